@@ -27,7 +27,7 @@ from apiserver.cluster.waiting import wait_nodes
 from apiserver.config import AccessConfig, ApiServerConfig, AuthorizationMode, Cloud, Runtime
 from apiserver.controllers import Controller
 from apiserver.diagnosis.history import History
-from apiserver.nodes.simulated import Devices, DeviceSource, Fleet, NodeSpec, try_devices
+from apiserver.nodes.simulated import Devices, DeviceSource, Fleet, NodeSpec, dry_run_devices
 from apiserver.protocols.kubelet_socket import KubeletSocket
 from apiserver.scheduler import Scheduler, SchedulerConfig, check_config
 from apiserver.server import Credentials
@@ -51,7 +51,7 @@ if TYPE_CHECKING:  # a cluster loads its components when it starts
 
 NODES_AGENT = "kubelet/kvcluster"
 COLLECT_AFTER_S = 0.5
-"""Startup delay of the garbage collector controller. It watches every resource, which is half of the work of a start.
+"""The startup delay of the garbage collector controller, whose watches of every resource are half of the startup work.
 """
 
 
@@ -62,6 +62,13 @@ class ClusterSnapshot(NamedTuple):
         store: The contents of the store.
         machines: The simulated nodes and their devices, of which the store holds only the published state. None if the
             cluster has no simulated nodes.
+
+    Example:
+
+        async with AsyncLocalCluster(nodes=0) as cluster:
+            empty = await cluster.snapshot()
+            ...  # create objects
+            await cluster.restore(empty)
     """
 
     store: Snapshot
@@ -315,13 +322,13 @@ class AsyncLocalCluster:
                 port=self._port,
                 access=self._access,
                 seed=self._seed,
-                has_own_nodes=self._nodes > 0 or self._snapshot is None,  # `apiserver nodes` may add some
+                has_own_nodes=self._nodes > 0 or self._snapshot is None,  # `apiserver nodes` may add nodes later
             )
             self._server = ApiServer(config, self._kv, self._clock)
             self._records = Records(self._server.registry, self._kv, self.client)
             self._server.control = self._records.before(self._handle_control)
             await self._server.start()
-            await try_devices(self.client(), self._devices.for_node("node-0", 0))
+            await dry_run_devices(self.client(), self._devices.for_node("node-0", 0))
             if self._virtual_clock is not None:
                 _ = self.fault_injector  # starts the request log now, for tests
             self._start_components()
@@ -404,7 +411,7 @@ class AsyncLocalCluster:
         if self.failed is not None and not self.failed.done():
             self.failed.set_exception(error)
 
-    def _begin_collecting(self) -> None:
+    def _start_garbage_collector(self) -> None:
         if self._manager is not None:
             self._manager.begin_collecting()
 
@@ -437,15 +444,13 @@ class AsyncLocalCluster:
             seed=self._seed or 0,
             devices=self._devices,
             socket=self._kubelet_socket,
-            machines=self._machines,
+            node_specs=self._machines,
             renew_leases=self._renew_leases,
         )
         return self._fleet
 
     async def _renew_leases(self, namespace: str, names: Iterable[str]) -> set[str]:
-        """Renews the Leases of simulated nodes in bulk, unless an injected fault might apply to the individual
-        requests.
-        """
+        """Renews the Leases of simulated nodes in bulk, unless an injected fault might apply to single requests."""
         if self._fault_injector is not None and self._fault_injector.faults.are_active:
             return set()
         return await self._api_server.renew_leases(namespace, names, NODES_AGENT)
@@ -494,7 +499,7 @@ class AsyncLocalCluster:
         """
         if self._fault_injector is None:
             self._fault_injector = ApiFaultInjector(
-                self._api_server, self._clock, self._seed or 0, self._begin_collecting
+                self._api_server, self._clock, self._seed or 0, self._start_garbage_collector
             )
         return self._fault_injector
 
@@ -578,10 +583,10 @@ class AsyncLocalCluster:
         Raises:
             ValueError: The resource is unknown.
         """
-        return await self._past.history(reference, namespace)
+        return await self._started_records.history(reference, namespace)
 
     @property
-    def _past(self) -> Records:
+    def _started_records(self) -> Records:
         assert self._records is not None, "the cluster is not started"
         return self._records
 
@@ -606,14 +611,14 @@ class AsyncLocalCluster:
         Returns:
             A snapshot for `restore`.
         """
-        machines = self._fleet.machines() if self._fleet is not None else None
+        machines = self._fleet.node_specs() if self._fleet is not None else None
         return ClusterSnapshot(await self.store.snapshots.create(), machines)
 
     async def restore(self, snapshot: ClusterSnapshot) -> None:
-        """Restores a snapshot, ends all faults, and clears the request log.
+        """Restores a snapshot, cancels all faults, and clears the request log.
 
         This restores objects, resource versions, leases, addresses, and the devices of simulated nodes. The scheduler,
-        controllers and nodes are restarted. Watches end with 410 Expired, as after an etcd restore in a real cluster,
+        controllers and nodes are restarted. Watches fail with 410 Expired, as after an etcd restore in a real cluster,
         and clients relist. An `advance` in progress is aborted.
 
         Args:
@@ -631,7 +636,7 @@ class AsyncLocalCluster:
                 self._fault_injector.faults.reject()
             await self.store.snapshots.restore(snapshot.store)
             self._machines = snapshot.machines
-            await self._past.begin()
+            await self._started_records.begin()
             await self._api_server.registry.relist()
             if self._fault_injector is not None:
                 self._fault_injector.requests.clear()
@@ -639,14 +644,14 @@ class AsyncLocalCluster:
             self._start_components()
             if self._fleet is not None:
                 fleet = self._fleet
-                await fleet.registered.wait()  # until then, `fleet.node` does not know them
+                await fleet.registered.wait()  # `fleet.node` finds only registered nodes
                 if fleet.is_over:
                     raise RuntimeError("the nodes cannot be registered in the restored cluster; the log says why")
 
     async def set_baseline(self) -> None:
         """Makes the current state the baseline that `reset` restores. Does nothing with `etcd_servers`."""
         self._baseline = await self.snapshot() if self._store is not None else None
-        await self._past.begin()
+        await self._started_records.begin()
 
     async def reset(self) -> None:
         """Restores the baseline, as `restore` does, and removes the routes of `service`.

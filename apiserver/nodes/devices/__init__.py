@@ -13,6 +13,8 @@ pod_resources  the PodResources API for monitoring agents
 cdi            reads Container Device Interface (CDI) specs
 sockets        gRPC over unix sockets
 paths          maps the kubelet's standard directories to host paths
+
+Upstream: pkg/kubelet/cm.
 """
 
 from apiserver.nodes.devices.manager import ContainerDevices, DeviceManager

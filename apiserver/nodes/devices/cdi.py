@@ -1,8 +1,9 @@
 """Reads Container Device Interface (CDI) specs, in which drivers describe what a container needs for a device.
 
-Each file has one kind of devices, such as "example.com/gpu", and for each device the variables, device nodes and mounts that a
-container gets. A device is named by "KIND=NAME".
-Source: the specification of CDI 1.0, github.com/cncf-tags/container-device-interface.
+Each file describes one device kind, such as "example.com/gpu", and for each device the environment variables, device
+nodes and mounts that a container gets. A device ID has the form "KIND=NAME".
+
+Source: the CDI 1.0 specification. Upstream: github.com/cncf-tags/container-device-interface.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from apiserver.objects.meta import load_documents
 MAX_FILE_BYTES = 1024 * 1024
 MAX_FILES = 10_000
 """The maximum number of files that are read from a directory."""
-MAX_PROBLEMS = 10
+MAX_ERRORS = 10
 """The maximum number of invalid files that an error lists."""
 _VENDOR = r"[A-Za-z](?:[A-Za-z0-9_.-]*[A-Za-z0-9])?"
 _KIND = re.compile(rf"{_VENDOR}/[A-Za-z](?:[A-Za-z0-9_-]*[A-Za-z0-9])?")
@@ -28,7 +29,7 @@ _UNSUPPORTED = ("netDevices", "intelRdt")
 
 
 class CdiError(Exception):
-    """A device is not described, or cannot be given to a container. The message is for events."""
+    """A device is in no CDI spec, or cannot be injected into a container. The message is used in events."""
 
 
 class Edits(NamedTuple):
@@ -41,7 +42,7 @@ class Edits(NamedTuple):
     hooks: Sequence[str] = ()
 
 
-class _Described(NamedTuple):
+class _SpecDevice(NamedTuple):
     """A device in a CDI spec. `shared` has the edits for all devices of the spec."""
 
     path: Path
@@ -50,55 +51,55 @@ class _Described(NamedTuple):
 
 
 def find_edits(directory: Path, ids: Iterable[str]) -> Edits:
-    """The edits for devices such as "example.com/gpu=gpu-0". Raises CdiError.
+    """Returns the container edits for devices such as "example.com/gpu=gpu-0". Raises CdiError.
 
     Invalid files are ignored, unless a device is found nowhere else.
     """
     wanted = list(dict.fromkeys(ids))
     if not wanted:
         return Edits()
-    found, problems = _read_dir(directory)
+    found, errors = _read_dir(directory)
     missing = [id for id in wanted if id not in found]
     if missing:
-        raise CdiError("; ".join([f"unresolvable CDI devices {', '.join(missing)}", *problems[:MAX_PROBLEMS]]))
-    parts: dict[str | Path, Object] = {}
+        raise CdiError("; ".join([f"unresolvable CDI devices {', '.join(missing)}", *errors[:MAX_ERRORS]]))
+    all_edits: dict[str | Path, Object] = {}
     for id in wanted:
         if len(found[id]) > 1:
             names = " and ".join(each.path.name for each in found[id])
             raise CdiError(f"unresolvable CDI devices {id}: it is described in {names}")
         (device,) = found[id]
-        parts.setdefault(device.path, device.shared)
-        parts[id] = device.own
-    return _join(parts.values())
+        all_edits.setdefault(device.path, device.shared)
+        all_edits[id] = device.own
+    return _merge(all_edits.values())
 
 
-def _read_dir(directory: Path) -> tuple[dict[str, list[_Described]], list[str]]:
+def _read_dir(directory: Path) -> tuple[dict[str, list[_SpecDevice]], list[str]]:
     """Returns the devices by name, and the errors of invalid files."""
-    found: dict[str, list[_Described]] = {}
-    problems = []
+    found: dict[str, list[_SpecDevice]] = {}
+    errors = []
     for path in sorted(directory.glob("*"))[:MAX_FILES]:
         if path.suffix in (".json", ".yaml"):
             try:
                 for id, device in _read_file(path).items():
                     found.setdefault(id, []).append(device)
             except (CdiError, OSError, ValueError) as error:
-                problems.append(f"{path.name}: {error}")
-    return found, problems
+                errors.append(f"{path.name}: {error}")
+    return found, errors
 
 
-def _read_file(path: Path) -> dict[str, _Described]:
+def _read_file(path: Path) -> dict[str, _SpecDevice]:
     documents = load_documents(read_beneath(str(path.parent), path.name, MAX_FILE_BYTES))
     if len(documents) != 1:
         raise CdiError("the file must have one document")
     spec = _typed(documents[0], dict, "the document")
-    kind, shared = _text(spec, "kind", _KIND), _edits(spec)
+    kind, shared = _string(spec, "kind", _KIND), _edits(spec)
     _typed(spec.get("cdiVersion"), str, "cdiVersion")
-    found: dict[str, _Described] = {}
+    found: dict[str, _SpecDevice] = {}
     for device in _typed(spec.get("devices"), list, "devices"):
-        id = f"{kind}={_text(_typed(device, dict, 'a device'), 'name', _NAME)}"
+        id = f"{kind}={_string(_typed(device, dict, 'a device'), 'name', _NAME)}"
         if id in found:
             raise CdiError(f"{id} occurs twice")
-        found[id] = _Described(path, shared, _edits(device))
+        found[id] = _SpecDevice(path, shared, _edits(device))
     return found
 
 
@@ -121,25 +122,25 @@ def _edits(holder: Object) -> Object:
     return edits
 
 
-def _join(parts: Iterable[Object]) -> Edits:
+def _merge(all_edits: Iterable[Object]) -> Edits:
     env: dict[str, str] = {}
     mounts: dict[str, Mount] = {}
     devices: dict[str, DeviceNode] = {}
     groups: dict[int, None] = {}
     hooks: dict[str, None] = {}
-    for part in parts:
+    for edits in all_edits:
         for field in _UNSUPPORTED:
-            if part.get(field):
+            if edits.get(field):
                 raise CdiError(f"this node does not support {field} of CDI devices")
-        env |= dict(each.split("=", 1) for each in part.get("env") or ())
-        for mount in part.get("mounts") or ():
+        env |= dict(each.split("=", 1) for each in edits.get("env") or ())
+        for mount in edits.get("mounts") or ():
             path = mount["containerPath"]
             mounts[path] = Mount(mount["hostPath"], path, "ro" in (mount.get("options") or ()))
-        for node in part.get("deviceNodes") or ():
+        for node in edits.get("deviceNodes") or ():
             path = node["path"]
             devices[path] = DeviceNode(node.get("hostPath") or path, path, node.get("permissions") or "rwm")
-        groups |= dict.fromkeys(part.get("additionalGids") or ())
-        hooks |= dict.fromkeys(hook["path"] for hook in part.get("hooks") or ())
+        groups |= dict.fromkeys(edits.get("additionalGids") or ())
+        hooks |= dict.fromkeys(hook["path"] for hook in edits.get("hooks") or ())
     return Edits([*env.items()], [*mounts.values()], [*devices.values()], [*groups], [*hooks])
 
 
@@ -153,8 +154,8 @@ def _list(holder: Mapping[str, Any], field: str, kind: type) -> list[Any]:
     return [_typed(each, kind, field) for each in _typed(holder.get(field) or [], list, field)]
 
 
-def _text(holder: Object, field: str, pattern: re.Pattern[str]) -> str:
-    text = _typed(holder.get(field), str, field)
-    if not pattern.fullmatch(text):
-        raise CdiError(f"{field} {text!r} is invalid")
-    return str(text)
+def _string(holder: Object, field: str, pattern: re.Pattern[str]) -> str:
+    value = _typed(holder.get(field), str, field)
+    if not pattern.fullmatch(value):
+        raise CdiError(f"{field} {value!r} is invalid")
+    return str(value)

@@ -80,19 +80,20 @@ class Claims:
     # ------------------------------------------------------------------------------------------------ pods
 
     async def prepare(self, pod: Object, *, is_running: bool = False) -> None:
-        """Prepares the pod's claims. `is_running` means that its containers already have their devices. Raises
-        DriverError.
+        """Prepares the pod's claims. Raises DriverError.
+
+        `is_running` means that its containers already have their devices.
         """
         if not pod["spec"].get("resourceClaims") and not extended_resource_claim(pod):
             return
         uid = pod["metadata"]["uid"]
-        mine = self.of_pod(uid)
-        if is_running and mine:
-            for claim in mine:
+        own = self.of_pod(uid)
+        if is_running and own:
+            for claim in own:
                 claim.is_ready = True
             return
-        claims = [self._remember(each, uid) for each in await self._read(pod)]
-        self._write_state()  # before the calls: after a crash, the drivers have to undo what they have begun
+        claims = [self._add_pod(each, uid) for each in await self._read(pod)]
+        self._write_state()  # Checkpoint first: after a crash, the drivers must unprepare what they began.
         async with _locked(claims):
             waiting = [claim for claim in claims if not claim.is_ready]
             for name, driver in {name: self._drivers.get(name) for claim in waiting for name in claim.drivers}.items():
@@ -103,7 +104,7 @@ class Claims:
                 self._write_state()
 
     async def release(self, uid: str) -> None:
-        """Called when no container of the pod runs any more. Unprepares the claims of which it was the last pod.
+        """Unprepares the claims that no other pod uses. Call it after all containers of the pod have exited.
 
         Raises DriverError; the pod then keeps its claims until the next call.
         """
@@ -116,12 +117,12 @@ class Claims:
         async with _locked(self.of_pod(uid)):
             last = [claim for claim in self.of_pod(uid) if claim.pods == {uid}]
             for name in {name: None for claim in last for name in claim.drivers}:
-                mine = [claim for claim in last if name in claim.drivers]
-                await _call(self._drivers.get(name), "NodeUnprepareResources", mine, pb.UnpreparedClaims)
+                own = [claim for claim in last if name in claim.drivers]
+                await _call(self._drivers.get(name), "NodeUnprepareResources", own, pb.UnpreparedClaims)
             for claim in last:
                 claim.is_ready = False
                 claim.devices.clear()
-            for claim in self.of_pod(uid):  # other pods may have come meanwhile
+            for claim in self.of_pod(uid):  # Other pods may have been added meanwhile.
                 claim.pods.remove(uid)
                 if not claim.pods:
                     del self._claims[claim.namespace, claim.name]
@@ -131,11 +132,11 @@ class Claims:
         return [claim for claim in self._claims.values() if uid in claim.pods]
 
     def pods(self) -> set[str]:
-        """The uids of all pods with claims."""
+        """Returns the UIDs of all pods with claims."""
         return {uid for claim in self._claims.values() for uid in claim.pods}
 
     def devices(self, pod: Object, container: Object) -> dict[str, list[PreparedDevice]]:
-        """The devices of a container, by the name of their claim. Raises DriverError."""
+        """Returns the devices of a container, by claim name. Raises DriverError."""
         wanted: dict[str, list[str]] = {}
         names = {each.name: each.claim_name for each in pod_claims(pod)}
         for each in (container.get("resources") or {}).get("claims") or ():
@@ -154,14 +155,14 @@ class Claims:
         return [device for each in known for device in self._select(pod, each, [request])]
 
     def using(self, driver: str) -> set[str]:
-        """The uids of the pods with devices of this driver."""
+        """Returns the UIDs of the pods that use devices of this driver."""
         return {uid for claim in self._claims.values() if driver in claim.drivers for uid in claim.pods}
 
     def _select(self, pod: Object, name: str, requests: Iterable[str]) -> list[PreparedDevice]:
         claim = self._claims.get((pod["metadata"]["namespace"], name))
         if claim is None:
             raise DriverError(f"unable to get claim info for ResourceClaim {name}")
-        main = {request.partition("/")[0] for request in requests}  # without the name of a subrequest
+        main = {request.partition("/")[0] for request in requests}  # Strips subrequest names.
         return [
             device
             for device in claim.devices
@@ -171,7 +172,7 @@ class Claims:
     # ------------------------------------------------------------------------------------------------ claims
 
     async def _read(self, pod: Object) -> list[Object]:
-        """The pod's claims from the API. Raises DriverError if the pod may not use one, or if its driver is missing."""
+        """Fetches the pod's claims. Raises DriverError if the pod may not use one, or if its driver is missing."""
         claims = []
         try:
             async for _, claim in read_claims(pod, partial(self._client.get, CLAIMS)):
@@ -182,7 +183,7 @@ class Claims:
             raise DriverError(str(rejection)) from None
         return claims
 
-    def _remember(self, claim: Object, pod: str) -> Claim:
+    def _add_pod(self, claim: Object, pod: str) -> Claim:
         """Records that the pod with this UID uses the claim. Raises DriverError."""
         metadata = claim["metadata"]
         key, uid = (metadata["namespace"], metadata["name"]), metadata["uid"]
@@ -190,12 +191,12 @@ class Claims:
         if known is None or not known.pods:
             known = self._claims[key] = Claim(*key, uid, _drivers_of(claim))
         elif known.uid != uid:
-            why = "still exists (previous pod force-deleted?!)"
-            raise DriverError(f"old ResourceClaim with same name {key[1]} and different UID {known.uid} {why}")
+            detail = "still exists (previous pod force-deleted?!)"
+            raise DriverError(f"old ResourceClaim with same name {key[1]} and different UID {known.uid} {detail}")
         known.pods.add(pod)
         return known
 
-    # ------------------------------------------------------------------------------------------------ state
+    # ------------------------------------------------------------------------------------------------ checkpoint
 
     def _write_state(self) -> None:
         """Writes the checkpoint. Raises OSError."""
@@ -230,8 +231,8 @@ def _read_claim(found: dict[str, Any]) -> Claim:
         PreparedDevice(driver, pool, name, tuple(requests), tuple(ids), share)
         for driver, pool, name, requests, ids, share in found["devices"]
     ]
-    who = found["namespace"], found["name"], found["uid"]
-    return Claim(*who, tuple(found["drivers"]), devices, set(found["pods"]))
+    identity = found["namespace"], found["name"], found["uid"]
+    return Claim(*identity, tuple(found["drivers"]), devices, set(found["pods"]))
 
 
 def _drivers_of(claim: Object) -> tuple[str, ...]:
@@ -240,7 +241,7 @@ def _drivers_of(claim: Object) -> tuple[str, ...]:
 
 @asynccontextmanager
 async def _locked(claims: Iterable[Claim]) -> AsyncIterator[None]:
-    """Locks all claims, in an order that is the same for all pods."""
+    """Locks the claims in a fixed order, which prevents deadlocks."""
     async with AsyncExitStack() as stack:
         for claim in sorted(claims, key=lambda claim: (claim.namespace, claim.name)):
             await stack.enter_async_context(claim.lock)
@@ -250,8 +251,8 @@ async def _locked(claims: Iterable[Claim]) -> AsyncIterator[None]:
 async def _prepare(driver: DraDriver, claims: Sequence[Claim]) -> None:
     response = await _call(driver, "NodePrepareResources", claims, pb.PreparedClaims)
     for claim in claims:
-        others = [device for device in claim.devices if device.driver != driver.name]
-        claim.devices = others + [
+        kept = [device for device in claim.devices if device.driver != driver.name]
+        claim.devices = kept + [
             PreparedDevice(
                 driver.name,
                 each.pool_name,

@@ -28,14 +28,14 @@ log = logging.getLogger(__name__)
 SLICES = resource_name("resource.k8s.io/v1/resourceslices")
 WIPE_S = 30.0
 CALL_S = 45.0
-"""How long a driver may take to prepare the claims of a pod."""
+"""The timeout for preparing the ResourceClaims of a pod."""
 FIRST_RETRY_S = 1.0
 LAST_RETRY_S = 300.0
 _SERVICES = {
     "v1.DRAPlugin": "/k8s.io.kubelet.pkg.apis.dra.v1.DRAPlugin/",
     "v1beta1.DRAPlugin": "/k8s.io.kubelet.pkg.apis.dra.v1beta1.DRAPlugin/",
 }
-"""The services that prepare claims, by the names that drivers register. Their messages are the same."""
+"""The gRPC services that prepare claims, by the names that drivers register. They use the same messages."""
 _Response = TypeVar("_Response", pb.PreparedClaims, pb.UnpreparedClaims)
 
 
@@ -72,7 +72,7 @@ class Drivers:
         return next((driver for driver in reversed(known) if driver.socket.is_connected), known[-1])
 
     async def register(self, name: str, endpoint: Path, versions: Sequence[str]) -> Callable[[], object]:
-        """See `registry.PluginHandler`."""
+        """Registers a DRA driver. Implements `registry.PluginHandler`."""
         if not name:
             raise DriverError("DRA driver name is empty")
         chosen = next((version for version in versions if version in _SERVICES), None)
@@ -86,13 +86,13 @@ class Drivers:
         drivers = self._by_name.setdefault(name, [])
         if any(driver.socket.path == endpoint for driver in drivers):
             raise DriverError(f"endpoint {endpoint} already registered for DRA driver plugin {name}")
-        driver = DraDriver(name, _SERVICES[chosen], DriverSocket(endpoint, self._clock, partial(self._check, name)))
+        driver = DraDriver(name, _SERVICES[chosen], DriverSocket(endpoint, self._clock, partial(self._sync_wipe, name)))
         drivers.append(driver)
         tasks = [
             self._tasks.start(driver.socket.keep_connected()),
             self._tasks.start(self._health.follow(name, driver.socket, versions)),
         ]
-        self._check(name)
+        self._sync_wipe(name)
 
         def remove() -> None:
             drivers.remove(driver)
@@ -101,7 +101,7 @@ class Drivers:
             for task in tasks:
                 task.cancel()
             driver.socket.close()
-            self._check(name)
+            self._sync_wipe(name)
 
         return remove
 
@@ -114,8 +114,8 @@ class Drivers:
                 await self._client.delete_collection(SLICES, field_selector=selector)
                 return
             except (StatusError, ServerUnreachableError) as error:
-                log.info("the resource slices of %s cannot be deleted: %s", name or self._node, error)
-                if isinstance(error, StatusError) and error.code in (403, 404):  # the server does not let nodes do this
+                log.info("the ResourceSlices of %s cannot be deleted: %s", name or self._node, error)
+                if isinstance(error, StatusError) and error.code in (403, 404):  # Nodes may not do this.
                     return
             failures += 1
             await self._clock.routine.sleep(backoff_s(failures, FIRST_RETRY_S, LAST_RETRY_S))
@@ -123,8 +123,8 @@ class Drivers:
     async def close(self) -> None:
         await cancel_tasks(self._tasks)
 
-    def _check(self, name: str) -> None:
-        """Deletes the driver's slices after WIPE_S, unless it is connected again before that."""
+    def _sync_wipe(self, name: str) -> None:
+        """Schedules the deletion of a disconnected driver's ResourceSlices after WIPE_S, or cancels it on reconnect."""
         if any(driver.socket.is_connected for driver in self._by_name.get(name, ())):
             if name in self._wipes:
                 self._wipes.pop(name).cancel()

@@ -16,9 +16,9 @@ from kvcluster import pb
 log = logging.getLogger(__name__)
 
 SERVICES = ("v1.DRAResourceHealth", "v1beta1.DRAResourceHealth", "v1alpha1.DRAResourceHealth")
-"""The services that report the health of devices, by the names that drivers register. Their messages are the same."""
+"""The gRPC services that report device health, by the names that drivers register. They use the same messages."""
 DEFAULT_TIMEOUT_S = 30
-"""After this time without a report, a device's health is Unknown."""
+"""The time without a report after which a device's health becomes Unknown."""
 RETRY_S = 5.0
 MAX_MESSAGE = 1024
 MAX_DEVICES = 100_000
@@ -29,7 +29,7 @@ _NAMES = {1: "Healthy", 2: "Unhealthy"}
 class _Health(NamedTuple):
     state: str
     message: str
-    until_s: float
+    expires_s: float
 
 
 class DeviceHealth:
@@ -38,12 +38,12 @@ class DeviceHealth:
     def __init__(self, clock: TimerClock, on_change: Callable[[str], object]) -> None:
         self._clock = clock
         self._on_change = on_change
-        self._known: dict[str, dict[tuple[str, str], _Health]] = {}
+        self._reports: dict[str, dict[tuple[str, str], _Health]] = {}
 
     def get(self, driver: str, pool: str, device: str) -> Object:
-        """The fields `health` and `message` of a ResourceHealth."""
-        found = self._known.get(driver, {}).get((pool, device))
-        if found is None or self._clock.now_s() > found.until_s:
+        """Returns the fields `health` and `message` of a ResourceHealth."""
+        found = self._reports.get(driver, {}).get((pool, device))
+        if found is None or self._clock.now_s() > found.expires_s:
             return {"health": "Unknown"}
         return {"health": found.state, **({"message": found.message} if found.message else {})}
 
@@ -55,12 +55,12 @@ class DeviceHealth:
                 async for report in socket.follow(
                     f"/{service}/NodeWatchResources", pb.DevicesEmpty(), pb.DevicesHealth
                 ):
-                    before = self._known.get(driver, {})
-                    self._known[driver] = (before if len(before) <= MAX_DEVICES else {}) | self._read(report)
+                    before = self._reports.get(driver, {})
+                    self._reports[driver] = (before if len(before) <= MAX_DEVICES else {}) | self._read(report)
                     self._on_change(driver)
             except DriverError as error:
-                log.info("the health of the devices of %s: %s", driver, error)
-            if self._known.pop(driver, None):
+                log.info("the device health stream of %s has failed: %s", driver, error)
+            if self._reports.pop(driver, None):
                 self._on_change(driver)
             await self._clock.routine.sleep(RETRY_S)
 
@@ -68,8 +68,8 @@ class DeviceHealth:
         found = {}
         for each in report.devices:
             timeout_s = each.health_check_timeout_seconds
-            until_s = self._clock.now_s() + (timeout_s if timeout_s > 0 else DEFAULT_TIMEOUT_S)
-            text = each.message if len(each.message) <= MAX_MESSAGE else each.message[: MAX_MESSAGE - 3] + "..."
+            expires_s = self._clock.now_s() + (timeout_s if timeout_s > 0 else DEFAULT_TIMEOUT_S)
+            message = each.message if len(each.message) <= MAX_MESSAGE else each.message[: MAX_MESSAGE - 3] + "..."
             state = _NAMES.get(each.health, "Unknown")
-            found[each.device.pool_name, each.device.device_name] = _Health(state, text, until_s)
+            found[each.device.pool_name, each.device.device_name] = _Health(state, message, expires_s)
         return found

@@ -31,14 +31,14 @@ from kvcluster import pb
 
 log = logging.getLogger(__name__)
 
-_Given = TypeVar("_Given", Mount, DeviceNode)
+_HostPathT = TypeVar("_Given", Mount, DeviceNode)
 REGISTRY = "plugins_registry"
 CLEAN_S = 60.0
 """The interval for releasing the devices of pods that terminated without the kubelet noticing."""
 
 
 class ContainerDevices(NamedTuple):
-    """What a container gets for its devices.
+    """The environment variables, mounts and device nodes that a container needs for its devices.
 
     Attributes:
         env: Environment variables that the container's own variables override.
@@ -91,7 +91,7 @@ class DeviceManager:
 
     async def run(self) -> None:
         """Registers drivers until cancelled."""
-        for directory in (CDI, "plugins", REGISTRY):  # which drivers expect to exist
+        for directory in (CDI, "plugins", REGISTRY):  # Drivers expect these to exist.
             try:
                 (self._root / directory).mkdir(parents=True, exist_ok=True)
             except OSError as error:
@@ -104,31 +104,31 @@ class DeviceManager:
                 except OSError as error:
                     log.warning("a service for devices cannot start: %s", error)
             stack.push_async_callback(self.drivers.close)
-            await self.drivers.wipe()  # until drivers register again, no pod may be scheduled for them
+            await self.drivers.wipe()  # No pod may be scheduled for a driver until it registers again.
             await self._registry.run()
 
     async def keep_clean(self) -> None:
         """Releases the devices of terminated pods, until cancelled. All pods of the node must be known."""
         while True:
             running = {pod["metadata"]["uid"] for pod in self._pods()}
-            ended = sorted((self.claims.pods() | self.plugins.pods()) - running)
-            errors = await asyncio.gather(*(self.release(uid) for uid in ended), return_exceptions=True)
-            for uid, error in zip(ended, errors, strict=True):
+            terminated = sorted((self.claims.pods() | self.plugins.pods()) - running)
+            errors = await asyncio.gather(*(self.release(uid) for uid in terminated), return_exceptions=True)
+            for uid, error in zip(terminated, errors, strict=True):
                 if error is not None:
-                    log.info("the devices of pod %s: %s", uid, error)
+                    log.info("the devices of pod %s cannot be released: %s", uid, error)
             await self._clock.routine.sleep(CLEAN_S)
 
     def capacity(self) -> tuple[dict[str, str], dict[str, str]]:
         """Returns the capacity and the allocatable quantities of extended resources."""
         found = self.plugins.capacity()
-        return {name: str(all) for name, (all, _) in found.items()}, {
-            name: str(well) for name, (_, well) in found.items()
+        return {name: str(total) for name, (total, _) in found.items()}, {
+            name: str(healthy) for name, (_, healthy) in found.items()
         }
 
     # ------------------------------------------------------------------------------------------------ pods
 
     async def prepare(self, pod: Object, *, is_running: bool = False) -> None:
-        """Gives the pod its devices. It is idempotent. `is_running` tells whether its containers have already started.
+        """Allocates and prepares the pod's devices. Idempotent. `is_running` means that its containers have started.
 
         Raises PluginAllocationError if the pod must be rejected, and RuntimeFailure if the call can be retried.
         """
@@ -136,11 +136,11 @@ class DeviceManager:
         try:
             await self.claims.prepare(pod, is_running=is_running)
         except (DriverError, StatusError, ServerUnreachableError, OSError) as error:
-            text = f"Failed to prepare dynamic resources: prepare dynamic resources: {error}"
-            raise RuntimeFailure("FailedPrepareDynamicResources", text) from error
+            message = f"Failed to prepare dynamic resources: prepare dynamic resources: {error}"
+            raise RuntimeFailure("FailedPrepareDynamicResources", message) from error
 
     async def start(self, pod: Object, container: Object) -> ContainerDevices:
-        """What the container gets. Called before each of its starts. Raises RuntimeFailure."""
+        """Returns the container's device configuration. Call it before each start. Raises RuntimeFailure."""
         try:
             allocated = await self.plugins.start(pod, container)
             claimed = self.claims.devices(pod, container)
@@ -154,18 +154,18 @@ class DeviceManager:
         mounts = [*(_mount(mount) for each in allocated for mount in each.mounts), *cdi.mounts]
         nodes = [*(_node(node) for each in allocated for node in each.devices), *cdi.devices]
         return ContainerDevices(
-            {name: text for each in allocated for name, text in each.envs.items()},
+            {name: value for each in allocated for name, value in each.envs.items()},
             [self._locate(mount) for mount in mounts],
             [self._locate(node) for node in nodes],
-            {name: text for each in allocated for name, text in each.annotations.items()},
+            {name: value for each in allocated for name, value in each.annotations.items()},
             dict(cdi.env),
             cdi.groups,
             cdi.hooks,
         )
 
-    def _locate(self, given: _Given) -> _Given:
+    def _locate(self, entry: _HostPathT) -> _HostPathT:
         """Maps the path to a host path: a driver may share files from its own directory under /var/lib/kubelet."""
-        return given._replace(host_path=str(locate(self._root, given.host_path)))
+        return entry._replace(host_path=str(locate(self._root, entry.host_path)))
 
     def with_health(self, pod: Object, containers: list[Object]) -> list[Object]:
         """Returns the pod's containerStatuses with the current health of their devices."""
@@ -192,9 +192,7 @@ class DeviceManager:
         ]
 
     async def release(self, uid: str) -> None:
-        """Releases the devices after all containers of the pod have exited. After a RuntimeFailure, the caller must
-        retry.
-        """
+        """Releases the devices after all containers of the pod have exited. Raises RuntimeFailure; retry then."""
         self.plugins.release(uid)
         try:
             await self.claims.release(uid)

@@ -21,7 +21,7 @@ _CDI_DIRS = (PurePosixPath("/etc/cdi"), PurePosixPath("/var/run/cdi"), PurePosix
 
 def locate(root: Path, path: str) -> Path:
     """Returns the host path for a path that a driver uses. `root` is the node's directory for drivers."""
-    given = PurePosixPath(re.sub("^/+", "/", path))  # pathlib keeps two slashes
+    given = PurePosixPath(re.sub("^/+", "/", path))  # pathlib keeps two leading slashes.
     for directory, own in ((KUBELET, root), *((directory, root / CDI) for directory in _CDI_DIRS)):
         if given.is_relative_to(directory) and ".." not in given.parts:
             return own / given.relative_to(directory)

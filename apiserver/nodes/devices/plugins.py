@@ -39,7 +39,7 @@ MAX_STATE_BYTES = 64 * 1024 * 1024
 GONE_S = 300.0
 """The grace period during which the node keeps the resource of a stopped plugin."""
 CONNECT_S = 10.0
-"""How long after its registration a plugin may begin to listen."""
+"""How long to wait for a registered plugin to start listening."""
 CALL_S = 45.0
 MAX_RESOURCES = 1000
 """The maximum number of resources. Further ones are rejected."""
@@ -59,7 +59,7 @@ class ExtendedResource:
         healthy: Whether each device is usable, by device ID.
         nodes: The NUMA nodes of each device.
         plugin: None if no plugin has registered since the kubelet started.
-        ended_s: When the plugin stopped, or None while it runs.
+        stopped_s: When the plugin stopped, or None while it runs.
     """
 
     name: str
@@ -67,11 +67,11 @@ class ExtendedResource:
     options: pb.PluginOptions = field(default_factory=pb.PluginOptions)
     healthy: dict[str, bool] = field(default_factory=dict)
     nodes: dict[str, tuple[int, ...]] = field(default_factory=dict)
-    ended_s: float | None = None
+    stopped_s: float | None = None
 
 
 Allocated = dict[tuple[str, str], tuple[Sequence[str], pb.AllocatedDevices]]
-"""The devices of a pod: by container and resource, their ids and what the container needs for them."""
+"""The devices of a pod: their IDs and the Allocate response, by container and resource."""
 
 
 class DevicePlugins:
@@ -92,7 +92,7 @@ class DevicePlugins:
     async def serving(self) -> AsyncIterator[None]:
         """Accepts plugins at kubelet.sock. Raises OSError."""
         self._directory.mkdir(parents=True, exist_ok=True)
-        for path in self._directory.iterdir():  # plugins register again when their socket is removed
+        for path in self._directory.iterdir():  # Plugins register again when their socket is removed.
             if path.is_socket():
                 path.unlink(missing_ok=True)
         methods = {f"/{VERSION}.Registration/Register".encode(): RpcMethod(UNARY, self._on_register)}
@@ -118,7 +118,7 @@ class DevicePlugins:
         self._tasks.start(respond())
 
     async def register(self, name: str, endpoint: Path, versions: Sequence[str]) -> Callable[[], object]:
-        """See `registry.PluginHandler`. A later plugin for the same resource replaces this one."""
+        """Registers a device plugin, replacing any other for the resource. Implements `registry.PluginHandler`."""
         if VERSION not in versions:
             wanted = f"Supported version is {[VERSION]}"
             raise DriverError(f'requested API version "{",".join(versions)}" is not supported by kubelet. {wanted}')
@@ -141,14 +141,14 @@ class DevicePlugins:
         old = resource.plugin
         resource.plugin = plugin
         resource.options = options
-        resource.ended_s = None
+        resource.stopped_s = None
         if old is not None:
             old.close()
         following = self._tasks.start(self._follow(resource, plugin))
         return following.cancel
 
     async def _follow(self, resource: ExtendedResource, plugin: DriverSocket) -> None:
-        """Keeps the devices of a resource up to date until its plugin ends."""
+        """Keeps the devices of a resource up to date until its plugin stops."""
         try:
             async for response in plugin.follow(_SERVICE + "ListAndWatch", pb.DevicesEmpty(), pb.PluginDevices):
                 if resource.plugin is not plugin:
@@ -159,21 +159,21 @@ class DevicePlugins:
                 }
                 self._on_change(resource.name)
         except DriverError as error:
-            log.info("the device plugin of %s: %s", resource.name, error)
+            log.info("the device plugin of %s has failed: %s", resource.name, error)
         finally:
             plugin.close()
             if resource.plugin is plugin:
                 resource.healthy = dict.fromkeys(resource.healthy, False)
-                resource.ended_s = self._clock.monotonic_s()
+                resource.stopped_s = self._clock.monotonic_s()
                 self._on_change(resource.name)
 
     # ------------------------------------------------------------------------------------------------ the node
 
     def capacity(self) -> dict[str, tuple[int, int]]:
-        """All devices and the healthy ones, by resource. The resource of a plugin that ended long ago has none."""
+        """Returns the total and healthy device counts by resource. Both are 0 once a plugin has been down for GONE_S."""
         found = {}
         for resource in self._resources.values():
-            is_gone = resource.ended_s is not None and self._clock.monotonic_s() - resource.ended_s >= GONE_S
+            is_gone = resource.stopped_s is not None and self._clock.monotonic_s() - resource.stopped_s >= GONE_S
             found[resource.name] = (0, 0) if is_gone else (len(resource.healthy), sum(resource.healthy.values()))
         return found
 
@@ -193,19 +193,22 @@ class DevicePlugins:
         needs = [(container, *need) for container in _containers(pod) for need in self._needs(container)]
         if not needs:
             return
-        mine: Allocated = {}
-        self._pods[uid] = mine
-        # By resource: devices of init containers, which exit before the next container starts.
-        free_again: dict[str, list[str]] = {}
+        allocated: Allocated = {}
+        self._pods[uid] = allocated
+        # The devices of init containers by resource. They are reusable, because an init container exits before the next
+        # container starts.
+        reusable_by_resource: dict[str, list[str]] = {}
         try:
             for container, name, count in needs:
-                again, key = free_again.setdefault(name, []), (container["name"], name)
-                ids = await self._choose(self._resources[name], count, again)
-                mine[key] = ids, pb.AllocatedDevices()  # reserved now, because other pods allocate during the call
-                mine[key] = ids, await self._ask(self._resources[name], ids)
-                has_ended = container in (pod["spec"].get("initContainers") or ()) and "restartPolicy" not in container
-                others = [id for id in again if id not in ids]
-                free_again[name] = [*others, *ids] if has_ended else others
+                reusable, key = reusable_by_resource.setdefault(name, []), (container["name"], name)
+                ids = await self._choose(self._resources[name], count, reusable)
+                allocated[key] = ids, pb.AllocatedDevices()  # Reserves them during the call.
+                allocated[key] = ids, await self._call_allocate(self._resources[name], ids)
+                is_init_container = (
+                    container in (pod["spec"].get("initContainers") or ()) and "restartPolicy" not in container
+                )
+                unused = [id for id in reusable if id not in ids]
+                reusable_by_resource[name] = [*unused, *ids] if is_init_container else unused
         except BaseException as error:
             self._pods.pop(uid, None)
             if isinstance(error, DriverError):
@@ -219,12 +222,12 @@ class DevicePlugins:
             (name, int_value(limits[name])) for name in limits if name in self._resources and int_value(limits[name])
         )
 
-    async def _choose(self, resource: ExtendedResource, count: int, again: Sequence[str]) -> list[str]:
-        """Chooses devices that no other pod has, first those in `again`. Raises DriverError."""
+    async def _choose(self, resource: ExtendedResource, count: int, reusable: Sequence[str]) -> list[str]:
+        """Chooses devices that no other pod has, preferring those in `reusable`. Raises DriverError."""
         healthy = [id for id, is_healthy in resource.healthy.items() if is_healthy]
         if not healthy:
             raise DriverError(f"no healthy devices present; cannot allocate unhealthy devices {resource.name}")
-        kept, preferred = list(again[:count]), []
+        kept, preferred = list(reusable[:count]), []
         if len(kept) < count and resource.options.get_preferred_allocation_available:
             request = pb.PreferredDevices(
                 available_ids=[*kept, *self._free(resource, healthy)], must_include_ids=kept, allocation_size=count
@@ -234,10 +237,10 @@ class DevicePlugins:
                 pb.PreferredAllocationResponse,
             )  # fmt: skip
             preferred = [id for each in response.container_responses[:1] for id in each.ids]
-        free = self._free(resource, healthy)  # again, because others may have got some meanwhile
+        free = self._free(resource, healthy)  # Recomputed, because other pods may have taken some meanwhile.
         if len(kept) + len(free) < count:
-            amounts = f"Requested: {count - len(kept)}, Available: {len(free)}"
-            raise DriverError(f"requested number of devices unavailable for {resource.name}. {amounts}")
+            counts = f"Requested: {count - len(kept)}, Available: {len(free)}"
+            raise DriverError(f"requested number of devices unavailable for {resource.name}. {counts}")
         order = [*kept, *(id for id in preferred if id in free), *free]
         return list(dict.fromkeys(order))[:count]
 
@@ -251,7 +254,7 @@ class DevicePlugins:
         }
         return [id for id in healthy if id not in used]
 
-    async def _ask(self, resource: ExtendedResource, ids: Sequence[str]) -> pb.AllocatedDevices:
+    async def _call_allocate(self, resource: ExtendedResource, ids: Sequence[str]) -> pb.AllocatedDevices:
         request = pb.AllocateRequest(container_requests=[pb.DeviceIds(ids=ids)])
         response = await _call(resource, "Allocate", request, pb.AllocateResponse)
         if not response.container_responses:
@@ -259,7 +262,7 @@ class DevicePlugins:
         return response.container_responses[0]
 
     async def start(self, pod: Object, container: Object) -> list[pb.AllocatedDevices]:
-        """What the container needs for its devices. Called before each start. Raises DriverError."""
+        """Returns the Allocate responses for the container. Call it before each start. Raises DriverError."""
         found = []
         for name, (ids, needed) in self.devices(pod["metadata"]["uid"], container["name"]).items():
             resource = self._resources.get(name)
@@ -269,11 +272,11 @@ class DevicePlugins:
         return found
 
     def devices(self, uid: str, container: str) -> Mapping[str, tuple[Sequence[str], pb.AllocatedDevices]]:
-        """The devices of a container, by resource."""
+        """Returns the devices of a container, by resource."""
         return {name: found for (owner, name), found in self._pods.get(uid, {}).items() if owner == container}
 
     def statuses(self, uid: str, container: str) -> list[Object]:
-        """The entries of a container's allocatedResourcesStatus."""
+        """Returns the entries of a container's allocatedResourcesStatus."""
         found = []
         for name, (ids, _) in self.devices(uid, container).items():
             healthy = self._resources[name].healthy if name in self._resources else {}
@@ -282,23 +285,23 @@ class DevicePlugins:
         return found
 
     def holds(self, uid: str) -> bool:
-        """Whether the pod has devices."""
+        """Returns whether the pod has devices."""
         return uid in self._pods
 
     def pods(self) -> set[str]:
-        """The uids of all pods with devices."""
+        """Returns the UIDs of all pods with devices."""
         return {*self._pods}
 
     def using(self, name: str) -> set[str]:
-        """The uids of the pods with devices of this resource."""
+        """Returns the UIDs of the pods that use devices of this resource."""
         return {uid for uid, pod in self._pods.items() if any(resource == name for _, resource in pod)}
 
     def release(self, uid: str) -> None:
-        """Called when no container of the pod runs any more."""
+        """Frees the pod's devices. Call it after all its containers have exited."""
         if self._pods.pop(uid, None) is not None:
             self._write_state()
 
-    # ------------------------------------------------------------------------------------------------ state
+    # ------------------------------------------------------------------------------------------------ checkpoint
 
     def _write_state(self) -> None:
         pods = {
@@ -312,12 +315,12 @@ class DevicePlugins:
             log.warning("the state of the device plugins cannot be written: %s", error)
 
     def _read_state(self) -> None:
-        """The node has its resources again, without devices until their plugins register."""
+        """Restores the checkpoint. Resources have no devices until their plugins register again."""
         file = self._directory / STATE
         try:
             found = json.loads(read_beneath(str(self._directory), STATE, MAX_STATE_BYTES))
             self._resources = {
-                name: ExtendedResource(name, ended_s=self._clock.monotonic_s()) for name in found["resources"]
+                name: ExtendedResource(name, stopped_s=self._clock.monotonic_s()) for name in found["resources"]
             }
             self._pods = {
                 uid: {

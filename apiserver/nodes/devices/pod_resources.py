@@ -1,4 +1,4 @@
-"""The PodResources API at pod-resources/kubelet.sock, which tells monitoring agents who uses which device.
+"""The PodResources API at pod-resources/kubelet.sock, from which monitoring agents read device assignments.
 
 Upstream: pkg/kubelet/apis/podresources.
 """
@@ -25,10 +25,9 @@ class PodResources:
         self._pods = pods
 
     def methods(self) -> Methods:
-        responses = {"List": self._list, "Get": self._get, "GetAllocatableResources": self._get_allocatable}
+        handlers = {"List": self._list, "Get": self._get, "GetAllocatableResources": self._get_allocatable}
         return {
-            f"/v1.PodResourcesLister/{name}".encode(): RpcMethod(UNARY, response)
-            for name, response in responses.items()
+            f"/v1.PodResourcesLister/{name}".encode(): RpcMethod(UNARY, handler) for name, handler in handlers.items()
         }
 
     def _list(self, call: ServiceCall, payload: bytes) -> None:
@@ -85,7 +84,7 @@ class PodResources:
         )
 
     def _find_claimed(self, pod: Object, container: Object) -> dict[str, list[PreparedDevice]]:
-        with suppress(DriverError):  # its claims are not prepared yet
+        with suppress(DriverError):  # Its claims are not prepared yet.
             return self._claims.devices(pod, container)
         return {}
 

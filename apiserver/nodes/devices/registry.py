@@ -38,8 +38,9 @@ class PluginHandler(Protocol):
 
 
 class DriverRegistry:
-    """Watches `directory` for sockets. `handlers` is keyed by plugin type; `locate` maps a driver's path to a host
-    path.
+    """Watches `directory` for sockets and registers their drivers.
+
+    `handlers` is keyed by plugin type. `locate` maps a driver's path to a host path.
     """
 
     def __init__(
@@ -51,7 +52,7 @@ class DriverRegistry:
         self._locate = locate
 
     async def run(self) -> None:
-        """Runs until cancelled."""
+        """Scans the directory every SCAN_S until cancelled."""
         tasks: dict[tuple[Path, int, int], asyncio.Task[None]] = {}
         try:
             while True:
@@ -65,7 +66,7 @@ class DriverRegistry:
             await cancel_tasks(tasks.values())
 
     def _scan(self) -> set[tuple[Path, int, int]]:
-        """Lists the sockets with inode and modification time, which tell a new socket from an old one of the same name."""
+        """Lists the sockets with inode and modification time, which distinguish a recreated socket from the old one."""
         found = set()
         for path in sorted(self._directory.glob("[!.]*"))[:MAX_SOCKETS]:
             try:
@@ -77,7 +78,7 @@ class DriverRegistry:
         return found
 
     async def _serve(self, path: Path) -> None:
-        """Registers a driver until this is cancelled, because its socket is gone."""
+        """Registers a driver, and deregisters it when this task is cancelled because its socket was removed."""
         failures = 0
         while True:
             socket = DriverSocket(path, self._clock)
@@ -87,7 +88,7 @@ class DriverRegistry:
             except DriverError as error:
                 log.warning("the driver at %s cannot be registered: %s", path.name, error)
             except Exception:  # one driver must not stop the others
-                log.exception("the driver at %s", path.name)
+                log.exception("the registration of the driver at %s has failed", path.name)
             finally:
                 socket.close()
             failures += 1
@@ -107,8 +108,8 @@ class DriverRegistry:
                 raise DriverError(f"no handler registered for plugin type: {info.type} at socket {socket.path}")
             remove = await handler(info.name, endpoint, info.supported_versions)
         except DriverError as error:
-            text = f"RegisterPlugin error -- {error}"
-            rejection = pb.DriverRegistered(plugin_registered=False, error=text)
+            message = f"RegisterPlugin error -- {error}"
+            rejection = pb.DriverRegistered(plugin_registered=False, error=message)
             await socket.call(service + "NotifyRegistrationStatus", rejection, pb.DevicesEmpty, CALL_S)
             raise
         try:

@@ -66,16 +66,16 @@ class DriverSocket:
         return self._channel is not None and self._channel.is_usable
 
     async def call(
-        self, method: str, request: PluginRequest, response_type: type[_Response], limit_s: float
+        self, method: str, request: PluginRequest, response_type: type[_Response], timeout_s: float
     ) -> _Response:
         """Makes a unary call. `method` is "/SERVICE/METHOD". Raises DriverError."""
         try:
-            async with _time_limit(self._clock, limit_s):
+            async with _timeout(self._clock, timeout_s):
                 channel = await self._connect()
                 response = await channel.call(method, request.SerializeToString())
             return response_type.FromString(response)  # type: ignore[attr-defined]
         except TimeoutError:
-            raise DriverError(f"rpc error: code = DeadlineExceeded desc = no response within {limit_s:g} s") from None
+            raise DriverError(f"rpc error: code = DeadlineExceeded desc = no response within {timeout_s:g} s") from None
         except KvClusterError as error:
             code: int = getattr(error, "code", None) or _CODES.get(type(error), codes.UNAVAILABLE)
             name = codes.NAMES[code] if code < len(codes.NAMES) else f"Code({code})"
@@ -83,8 +83,10 @@ class DriverSocket:
         except Exception as error:  # protobuf's errors have no common class
             raise DriverError(f"the response to {method} cannot be decoded: {error}") from error
 
-    async def follow(self, method: str, request: PluginRequest, kind: type[_Response]) -> AsyncIterator[_Response]:
-        """The messages of a stream, until the driver ends it. Each replaces the ones before: only the newest waits.
+    async def follow(
+        self, method: str, request: PluginRequest, response_type: type[_Response]
+    ) -> AsyncIterator[_Response]:
+        """Yields the messages of a server stream until the driver closes it. Only the newest message is buffered.
 
         Raises DriverError.
         """
@@ -98,22 +100,22 @@ class DriverSocket:
         try:
             while (message := await newest.get()) is not None:
                 try:
-                    decoded = kind.FromString(message)  # type: ignore[attr-defined]
+                    decoded = response_type.FromString(message)  # type: ignore[attr-defined]
                 except Exception as error:  # protobuf's errors have no common class
                     raise DriverError(f"a message of {method} cannot be decoded: {error}") from error
                 yield decoded
         finally:
             stream.cancel()
 
-    async def wait(self, limit_s: float) -> None:
-        """Connects, and waits up to `limit_s` for the driver to listen. Raises DriverError."""
-        until_s = self._clock.monotonic_s() + limit_s
+    async def wait(self, timeout_s: float) -> None:
+        """Connects, and waits up to `timeout_s` for the driver to listen. Raises DriverError."""
+        deadline_s = self._clock.monotonic_s() + timeout_s
         while True:
             try:
                 await self._connect()
                 return
             except KvClusterError as error:
-                if self._clock.monotonic_s() >= until_s:
+                if self._clock.monotonic_s() >= deadline_s:
                     raise DriverError(str(error)) from error
             await self._clock.routine.sleep(RECONNECT_S)
 
@@ -140,7 +142,7 @@ class DriverSocket:
                         channel = await open_channel(Endpoint("", 0, path=path), limits=LIMITS)
                     except ConnectionLostError as error:
                         raise ConnectionLostError(str(error).replace(path, str(self.path))) from error
-                channel.endpoint = Endpoint("", 0, path=str(self.path))  # for errors
+                channel.endpoint = Endpoint("", 0, path=str(self.path))  # Error messages show this path.
                 channel.on_lost = lambda reason: self._on_change()
                 self._channel = channel
                 self._on_change()
@@ -148,12 +150,12 @@ class DriverSocket:
 
 
 class _Newest:
-    """The newest message of a stream that was not read yet."""
+    """A buffer for the newest unread message of a stream."""
 
     def __init__(self) -> None:
         self._message: bytes | None = None
         self._error: Exception | None = None
-        self._is_over = False
+        self._is_finished = False
         self._changed = asyncio.Event()
 
     def on_message(self, payload: bytes) -> None:
@@ -161,7 +163,7 @@ class _Newest:
         self._changed.set()
 
     def on_end(self, error: Exception | None) -> None:
-        self._error, self._is_over = error, True
+        self._error, self._is_finished = error, True
         self._changed.set()
 
     async def get(self) -> bytes | None:
@@ -170,16 +172,16 @@ class _Newest:
         message, self._message = self._message, None
         if message is None and self._error is not None:
             raise DriverError(str(self._error))
-        if not self._is_over:
+        if not self._is_finished:
             self._changed.clear()
         return message
 
 
 @asynccontextmanager
-async def _time_limit(clock: TimerClock, limit_s: float) -> AsyncIterator[None]:
-    """Raises TimeoutError when the clock has advanced by limit_s."""
+async def _timeout(clock: TimerClock, timeout_s: float) -> AsyncIterator[None]:
+    """Raises TimeoutError when the clock has advanced by `timeout_s`."""
     async with asyncio.timeout(None) as limit:
-        timer = clock.call_later(limit_s, lambda: limit.reschedule(asyncio.get_running_loop().time()))
+        timer = clock.call_later(timeout_s, lambda: limit.reschedule(asyncio.get_running_loop().time()))
         try:
             yield
         finally:
@@ -210,7 +212,7 @@ def _short_path(path: Path) -> Iterator[str]:
     try:
         directory = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
     except OSError:
-        yield str(path)  # connecting to it fails with the right error
+        yield str(path)  # Connecting to it fails with the right error.
         return
     try:
         yield f"/proc/self/fd/{directory}/{path.name}"
@@ -248,18 +250,18 @@ def _bind(path: Path) -> socket.socket:
 
 
 class _Connection(asyncio.Protocol):
-    """One connection of a client."""
+    """The server side of one gRPC connection."""
 
-    def __init__(self, methods: Methods, others: set[_Connection]) -> None:
-        self._others = others
+    def __init__(self, methods: Methods, connections: set[_Connection]) -> None:
+        self._connections = connections
         self._wire = ServerConnection(methods, on_output=self._flush_later, on_bug=_log_bug)
         self._is_flushing = False
         self._transport: asyncio.Transport | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
-        self._others.add(self)
-        if len(self._others) > MAX_CONNECTIONS:
+        self._connections.add(self)
+        if len(self._connections) > MAX_CONNECTIONS:
             self.abort()
 
     def data_received(self, data: bytes) -> None:
@@ -267,7 +269,7 @@ class _Connection(asyncio.Protocol):
         self._flush()
 
     def connection_lost(self, error: Exception | None) -> None:
-        self._others.discard(self)
+        self._connections.discard(self)
         self._transport = None
         self._wire.lost()
 

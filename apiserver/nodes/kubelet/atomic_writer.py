@@ -30,25 +30,25 @@ def write_files(directory: Path, files: Mapping[str, File], group: int = -1) -> 
     data = directory / DATA
     if data.is_dir() and _read(data) == files:
         return False
-    dated = Path(mkdtemp(prefix=time.strftime("..%Y_%m_%d_%H_%M_%S.", time.gmtime()), dir=directory))
+    timestamped = Path(mkdtemp(prefix=time.strftime("..%Y_%m_%d_%H_%M_%S.", time.gmtime()), dir=directory))
     try:
-        _write(dated, files, group)
+        _write(timestamped, files, group)
         replacement = directory / "..data_tmp"
         replacement.unlink(missing_ok=True)
-        replacement.symlink_to(dated.name)
+        replacement.symlink_to(timestamped.name)
         replacement.rename(data)
         _link(directory, {name.partition("/")[0] for name in files})
-    finally:  # removes the dated directories that are not used: the previous one, or the new one after an error
+    finally:  # Removes unused timestamped directories: the previous one, or the new one after an error.
         for old in directory.glob("..[0-9]*"):
             if not data.is_symlink() or old.name != str(data.readlink()):
                 shutil.rmtree(old, ignore_errors=True)
     return True
 
 
-def _write(dated: Path, files: Mapping[str, File], group: int) -> None:
-    dated.chmod(0o755)
+def _write(timestamped: Path, files: Mapping[str, File], group: int) -> None:
+    timestamped.chmod(0o755)
     for name, file in files.items():
-        path = dated / name
+        path = timestamped / name
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(file.content)
         os.chown(path, -1, group)
@@ -56,7 +56,7 @@ def _write(dated: Path, files: Mapping[str, File], group: int) -> None:
 
 
 def _read(data: Path) -> dict[str, File]:
-    """The current files, by their paths."""
+    """Returns the current files by path."""
     found = {}
     for root, _, names in os.walk(data):
         for name in names:

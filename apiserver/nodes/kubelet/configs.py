@@ -91,7 +91,7 @@ def hostname_of(pod: Object) -> str:
 
 
 def hosts_file(pod: Object, address: str, domain: str) -> str:
-    """The content of /etc/hosts."""
+    """Returns the content of the pod's /etc/hosts."""
     name, subdomain = hostname_of(pod), None if pod["spec"].get("hostnameOverride") else pod["spec"].get("subdomain")
     full = f"{name}.{subdomain}.{pod['metadata']['namespace']}.svc.{domain}\t" if subdomain else ""
     aliases = [f"{alias['ip']}\t{chr(9).join(alias['hostnames'])}\n" for alias in pod["spec"].get("hostAliases") or ()]
@@ -135,11 +135,9 @@ def container_config(
     env: Mapping[str, str],
     mounts: Sequence[Mount],
     memory: str,
-    given: ContainerDevices,
+    device_config: ContainerDevices,
 ) -> ContainerConfig:
-    """Builds a container's configuration from its image ID, its environment, the node's memory and its devices
-    (`given`).
-    """
+    """Builds a container's configuration. `image` is the image ID, and `memory` is the node's allocatable memory."""
     security = security_of(pod, container)
     return ContainerConfig(
         container["name"],
@@ -150,16 +148,16 @@ def container_config(
         args=[expand(word, env) for word in container.get("args") or ()],
         working_dir=container.get("workingDir") or "",
         env=list(env.items()),
-        mounts=[*mounts, *given.mounts],
-        devices=given.devices,
+        mounts=[*mounts, *device_config.mounts],
+        devices=device_config.devices,
         limits=limits_of(container.get("resources") or {}),
-        security=security._replace(groups=[*security.groups, *given.groups]),
+        security=security._replace(groups=[*security.groups, *device_config.groups]),
         tty=bool(container.get("tty")),
         stdin=bool(container.get("stdin")),
         stdin_once=bool(container.get("stdinOnce")),
         labels=pod["metadata"].get("labels") or {},
         annotations={
-            **given.annotations,
+            **device_config.annotations,
             IMAGE: container.get("image", ""),
             RESOURCES: json.dumps(container.get("resources") or {}),
         },
@@ -202,24 +200,24 @@ def security_of(pod: Object, container: Object) -> Security:
     )
 
 
-def _profile(given: Object | None, directory: str = "") -> SecurityProfile | None:
-    if given is None:
+def _profile(profile: Object | None, directory: str = "") -> SecurityProfile | None:
+    if profile is None:
         return None
-    name = given.get("localhostProfile")
-    return SecurityProfile(given["type"], directory + name if name else "")
+    name = profile.get("localhostProfile")
+    return SecurityProfile(profile["type"], directory + name if name else "")
 
 
 def find_unsupported(pod: Object) -> ActionFailure | None:
-    """Why real nodes cannot run the pod as its spec demands, or None."""
+    """Returns why real nodes cannot run the pod as specified, or None."""
     policy = (pod["spec"].get("securityContext") or {}).get("supplementalGroupsPolicy")
     if policy == "Strict":
-        text = "SupplementalGroupsPolicy=Strict is not supported in this node"
-        return ActionFailure("SupplementalGroupsPolicyNotSupported", text)
+        message = "SupplementalGroupsPolicy=Strict is not supported in this node"
+        return ActionFailure("SupplementalGroupsPolicyNotSupported", message)
     return None
 
 
 def limits_of(resources: Object) -> Limits:
-    """Returns a container's limits, or else its pod's. `resources` is as in ContainerLife."""
+    """Returns a container's limits, or else its pod's. `resources` is as in ContainerTracker."""
     requests = resources.get("requests") or {}
     shared = (resources.get(POD) or {}).get("limits") or {}
     limits = {**shared, **(resources.get("limits") or {})}

@@ -17,7 +17,7 @@ from typing import NamedTuple
 from apiserver.client import Object, TimerClock
 from apiserver.config import KUBERNETES_VERSION
 from apiserver.nodes.pods import NOT_DONE, ActionFailure, find_port
-from apiserver.nodes.reports import os_error_text
+from apiserver.nodes.reports import format_os_error
 from apiserver.nodes.runtimes import Runtime, RuntimeFailure
 from kvcluster.security.trust import build_client_context
 from kvcluster.wire import ClientConnection, Outcome, codes
@@ -42,8 +42,9 @@ class HandlerTarget(NamedTuple):
 async def run_handler(
     target: HandlerTarget, handler: Object, timeout_s: float, *, is_hook: bool = False
 ) -> ActionFailure | None:
-    """Runs a handler, and returns None if it succeeds. A `timeout_s` of 0 means none. For hooks, any HTTP status
-    succeeds.
+    """Runs a handler. Returns the failure, or None if it succeeds.
+
+    A `timeout_s` of 0 disables the timeout. For hooks, any HTTP status is a success.
     """
     if "sleep" in handler:
         return await _sleep(target.clock, (handler["sleep"] or {}).get("seconds") or 0, timeout_s)
@@ -55,7 +56,7 @@ async def run_handler(
                 failure = await _get(target, handler["httpGet"])
                 return None if is_hook else failure
             if "grpc" in handler:
-                return await _ask_health(target, handler["grpc"])
+                return await _check_grpc_health(target, handler["grpc"])
             tcp = handler["tcpSocket"]
             _, writer = await target.runtime.connect(
                 target.sandbox_id, find_port(target.container, tcp), tcp.get("host") or ""
@@ -65,12 +66,12 @@ async def run_handler(
     except TimeoutError:
         if "exec" in handler:
             return ActionFailure("", f'command "{" ".join(handler["exec"].get("command") or ())}" timed out')
-        return ActionFailure("", f"{_place(target, handler)}: {TIMED_OUT}")
+        return ActionFailure("", f"{_destination(target, handler)}: {TIMED_OUT}")
     except OSError as error:
-        text = os_error_text(error)
-        _, _, where = _place(target, handler).rpartition("//")
-        dial = f"dial tcp {where.partition('/')[0]}: connect: {text}"
-        return ActionFailure("", f"{_place(target, handler)}: {dial}" if "httpGet" in handler else dial)
+        cause = format_os_error(error)
+        _, _, address = _destination(target, handler).rpartition("//")
+        dial = f"dial tcp {address.partition('/')[0]}: connect: {cause}"
+        return ActionFailure("", f"{_destination(target, handler)}: {dial}" if "httpGet" in handler else dial)
     except (RuntimeFailure, ValueError) as error:
         return ActionFailure(NOT_DONE, str(error))
 
@@ -78,25 +79,25 @@ async def run_handler(
 async def _sleep(clock: TimerClock, seconds: float, timeout_s: float) -> ActionFailure | None:
     is_too_long = 0 < timeout_s < seconds
     await clock.sleep(timeout_s if is_too_long else seconds)
-    return ActionFailure("", "the pause is longer than the time for the hook") if is_too_long else None
+    return ActionFailure("", "the sleep action exceeds the timeout of the hook") if is_too_long else None
 
 
 async def _run_command(target: HandlerTarget, command: Sequence[str]) -> ActionFailure | None:
     running = await target.runtime.exec(target.id, command)
     try:
         streams = [running.stdout] + ([running.stderr] if running.stderr is not None else [])
-        outputs = await asyncio.gather(*map(_read_some, streams))
+        outputs = await asyncio.gather(*map(_read_limited, streams))
         exit_code = await running.wait()
     finally:
         await running.close()
     return ActionFailure("", b"".join(outputs).decode("utf-8", "replace")) if exit_code else None
 
 
-async def _read_some(stream: asyncio.StreamReader) -> bytes:
-    """The first MAX_OUTPUT bytes of the output. The rest is read too, so that the command is not blocked."""
+async def _read_limited(stream: asyncio.StreamReader) -> bytes:
+    """Returns the first MAX_OUTPUT bytes of the output. The rest is drained, so that the command does not block."""
     kept = b""
-    while piece := await stream.read(MAX_OUTPUT):
-        kept += piece[: MAX_OUTPUT - len(kept)]
+    while chunk := await stream.read(MAX_OUTPUT):
+        kept += chunk[: MAX_OUTPUT - len(kept)]
     return kept
 
 
@@ -109,9 +110,9 @@ async def _get(target: HandlerTarget, http: Object) -> ActionFailure | None:
         "Connection": "close",
     }
     for header in http.get("httpHeaders") or ():
-        headers = {name: text for name, text in headers.items() if name.lower() != header["name"].lower()}
+        headers = {name: value for name, value in headers.items() if name.lower() != header["name"].lower()}
         headers[header["name"]] = header.get("value") or ""
-    lines = [f"GET {_path(http)} HTTP/1.1", *(f"{name}: {text}" for name, text in headers.items()), "", ""]
+    lines = [f"GET {_path(http)} HTTP/1.1", *(f"{name}: {value}" for name, value in headers.items()), "", ""]
     reader, writer = await target.runtime.connect(target.sandbox_id, port, host)
     try:
         if (http.get("scheme") or "HTTP").upper() == "HTTPS":
@@ -122,13 +123,13 @@ async def _get(target: HandlerTarget, http: Object) -> ActionFailure | None:
         writer.close()
     status = first.split()
     if len(status) < 2 or not status[0].startswith(b"HTTP/") or not status[1].isdigit():
-        text = first.decode("utf-8", "replace").strip()
-        return ActionFailure("", f'{_place(target, {"httpGet": http})}: malformed HTTP response "{text}"')
+        status_line = first.decode("utf-8", "replace").strip()
+        return ActionFailure("", f'{_destination(target, {"httpGet": http})}: malformed HTTP response "{status_line}"')
     code = int(status[1])
     return None if 200 <= code < 400 else ActionFailure("", f"HTTP probe failed with statuscode: {code}")
 
 
-async def _ask_health(target: HandlerTarget, grpc: Object) -> ActionFailure | None:
+async def _check_grpc_health(target: HandlerTarget, grpc: Object) -> ActionFailure | None:
     """Calls Health.Check. Field 1 of the request is the service's name, field 1 of the response its status."""
     from google.protobuf.wrappers_pb2 import StringValue  # lazy: protobuf takes 0.1 s to load
 
@@ -157,14 +158,14 @@ async def _ask_health(target: HandlerTarget, grpc: Object) -> ActionFailure | No
     return ActionFailure("", f"error: health rpc probe failed: {outcome.text}")
 
 
-def _place(target: HandlerTarget, handler: Object) -> str:
-    """The destination of a request, as at the beginning of Go's error texts."""
+def _destination(target: HandlerTarget, handler: Object) -> str:
+    """Returns the destination of a request, formatted as at the beginning of Go's error messages."""
     kind = next(kind for kind in ("httpGet", "tcpSocket", "grpc") if kind in handler)
-    place = handler[kind]
-    where = f"{place.get('host') or target.address}:{find_port(target.container, place)}"
+    action = handler[kind]
+    address = f"{action.get('host') or target.address}:{find_port(target.container, action)}"
     if kind != "httpGet":
-        return where
-    return f'Get "{(place.get("scheme") or "HTTP").lower()}://{where}{_path(place)}"'
+        return address
+    return f'Get "{(action.get("scheme") or "HTTP").lower()}://{address}{_path(action)}"'
 
 
 def _path(http: Object) -> str:

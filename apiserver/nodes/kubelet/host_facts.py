@@ -1,4 +1,4 @@
-"""Reads the host's capacity, usage and system information for the Node object."""
+"""Reads the host's capacity, usage and system information for the Node object. Upstream: pkg/kubelet/cadvisor."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def total_memory_bytes() -> int:
 
 
 def read_host_usage() -> ResourceUsage:
-    """The usage of the whole host since it has started. Source of the formats: proc_stat(5), proc_meminfo(5)."""
+    """Returns the usage of the whole host since boot. Source of the formats: proc_stat(5), proc_meminfo(5)."""
     user, nice, system, _, _, interrupts, soft_interrupts, *_ = map(int, _read("/proc/stat").split("\n")[0].split()[1:])
     ticks = user + nice + system + interrupts + soft_interrupts
     available = next(line.split()[1] for line in _read("/proc/meminfo").splitlines() if line.startswith("MemAvailable"))

@@ -75,7 +75,7 @@ class Kubelet:
         capacity: Mapping[str, str] | None = None,
         max_log_bytes: int = MAX_FILE_BYTES,
     ) -> None:
-        self.workers: dict[str, PodWorker] = {}  # by the pods' uids
+        self.workers: dict[str, PodWorker] = {}  # by pod UID
         self.registered = asyncio.Event()  # set when the Node exists
         self._client = client
         self.runtime = runtime
@@ -86,11 +86,12 @@ class Kubelet:
         self._capacity = capacity or {}
         self._max_log_bytes = max_log_bytes
         self._contents: dict[str, PodContents] = {}
-        self._mirrors: set[str] = set()  # uids of mirror pods, which never run, even if they lose their annotation
+        self._mirrors: set[str] = set()  # The UIDs of mirror pods, which never run, even if they lose their annotation.
 
     async def run(self) -> None:
-        """Runs the kubelet. Raises StatusError if the node is rejected, and OSError if `identity.host` is not a local
-        address.
+        """Runs the kubelet until cancelled.
+
+        Raises StatusError if the node is rejected, and OSError if `identity.host` is not a local address.
         """
         socket, identity = KubeletSocket(), self._identity
         port = SecurePort(self._client, identity.name, identity.host) if identity.host else None
@@ -157,8 +158,8 @@ class Kubelet:
             try:
                 await informers.synced()
                 await view.refresh()
-                self._pods.add_handler(on_change=self._pod_changed, on_delete=self._pod_gone)
-                self._remove_unwanted()
+                self._pods.add_handler(on_change=self._pod_changed, on_delete=self._pod_deleted)
+                self._remove_orphans()
                 group.create_task(devices.keep_clean())
                 await asyncio.Event().wait()
             finally:
@@ -166,7 +167,7 @@ class Kubelet:
                 await recorder.close()
 
     def find_pod(self, namespace: str, name: str) -> PodWorker | None:
-        """The pod, if it is on this node."""
+        """Returns the pod's worker, or None if the pod is not on this node."""
         pod = self._pods.get(name, namespace)
         return None if pod is None else self.workers.get(pod["metadata"]["uid"])
 
@@ -178,16 +179,16 @@ class Kubelet:
         if worker is not None:
             self._check_resize(worker, pod)
             worker.update(pod)
-            self._retry_resizes()  # it may need less now
+            self._retry_resizes()  # The pod may request less now.
             return
         if is_mirror(pod) or uid in self._mirrors:
             self._mirrors.add(uid)
             return
-        worker = PodWorker(pod, self._context, self._pod_ended)
+        worker = PodWorker(pod, self._context, self._pod_removed)
         if uid in self._contents:
             self._check_resize(worker, pod)
         elif not worker.machine.is_over:
-            rejection = find_unsupported(pod) or find_rejection(pod, self._others(uid), self._allocatable())
+            rejection = find_unsupported(pod) or find_rejection(pod, self._other_pods(uid), self._allocatable())
             if rejection is not None:
                 worker.machine.reject(ActionFailure(*rejection))
         self.workers[uid] = worker
@@ -199,13 +200,13 @@ class Kubelet:
     def _running(self) -> list[Object]:
         return [worker.machine.pod for worker in self.workers.values() if not worker.machine.is_over]
 
-    def _others(self, uid: str) -> list[Object]:
-        """The other pods that use resources of the node."""
+    def _other_pods(self, uid: str) -> list[Object]:
+        """Returns the other pods that use resources of the node."""
         machines = [worker.machine for worker in self.workers.values() if worker.uid != uid]
         others = [machine.size.granted_pod for machine in machines if not machine.is_over and not machine.is_deleted]
-        early = self._contents.keys() - self.workers.keys() - {uid}
-        if early:  # after a restart of the kubelet, some pods that run have no worker yet
-            found = [each for each in self._pods.list() if each["metadata"]["uid"] in early]
+        without_worker = self._contents.keys() - self.workers.keys() - {uid}
+        if without_worker:  # after a restart of the kubelet, some pods that run have no worker yet
+            found = [each for each in self._pods.list() if each["metadata"]["uid"] in without_worker]
             found = [each for each in found if not is_finished(each) and not is_deleting(each)]
             others += [{**each, "spec": allocated_spec(each)} for each in found]
         return others
@@ -216,15 +217,15 @@ class Kubelet:
         size.update(pod)
         size.rejection = None
         if size.is_resized:
-            size.rejection = find_resize_rejection(pod, self._others(worker.uid), self._allocatable())
+            size.rejection = find_resize_rejection(pod, self._other_pods(worker.uid), self._allocatable())
 
-    def _pod_gone(self, pod: Object) -> None:
+    def _pod_deleted(self, pod: Object) -> None:
         self._mirrors.discard(pod["metadata"]["uid"])
         worker = self.workers.get(pod["metadata"]["uid"])
         if worker is not None:
             worker.on_pod_delete()
 
-    def _pod_ended(self, worker: PodWorker) -> None:
+    def _pod_removed(self, worker: PodWorker) -> None:
         self.workers.pop(worker.uid, None)
 
     def _runtime_changed(self, contents: dict[str, PodContents]) -> None:
@@ -235,7 +236,7 @@ class Kubelet:
                     worker.on_runtime_change(contents.get(uid) or PodContents([], []))
                 except Exception:  # one pod must not stop the others
                     log.exception("pod %s", key_of(worker.machine.pod))
-        self._retry_resizes()  # another pod may have ended
+        self._retry_resizes()  # Another pod may have terminated.
 
     def _retry_resizes(self) -> None:
         waiting = [worker for worker in self.workers.values() if worker.machine.size.rejection is not None]
@@ -249,19 +250,19 @@ class Kubelet:
         while True:
             await self._clock.routine.sleep(LOG_CHECK_S)
             for worker in list(self.workers.values()):
-                for life in list(worker.machine.lives.values()):
-                    run = worker.find_run(life.name) if life.is_running else None
-                    with suppress(RuntimeFailure, OSError):  # the container may have ended meanwhile
+                for tracker in list(worker.machine.trackers.values()):
+                    run = worker.find_run(tracker.name) if tracker.is_running else None
+                    with suppress(RuntimeFailure, OSError):  # The container may have exited meanwhile.
                         if run is not None and rotate(run[1], format_time(self._clock.now_s()), self._max_log_bytes):
                             await self.runtime.reopen_log(run[0])
 
-    def _remove_unwanted(self) -> None:
+    def _remove_orphans(self) -> None:
         """Removes the pods that were deleted while no kubelet was running."""
         for uid, contents in self._contents.items():
             if uid not in self.workers:
                 self._group.create_task(self._remove(contents))
         for directory in [*self._root.glob("pods/*"), *self._root.glob("logs/*")]:
-            if directory.name.rpartition("_")[2] not in self.workers:  # both names end with the pod's uid
+            if directory.name.rpartition("_")[2] not in self.workers:  # Both names end with the pod's UID.
                 self._group.create_task(self.runtime.remove_dir(str(directory)))
 
     async def _remove(self, contents: PodContents) -> None:

@@ -1,9 +1,9 @@
 """Reads and rotates the log files of containers.
 
     2026-01-31T09:30:00.123456789Z stdout F a whole line
-    2026-01-31T09:30:00.123456789Z stdout P a part of a line, which the next line of this stream continues
+    2026-01-31T09:30:00.123456789Z stdout P a partial line, which the next line of this stream continues
 
-Only the newest file of a container is read. Upstream: pkg/kubelet/kuberuntime/logs and pkg/kubelet/logs.
+Only the newest file of a container is read. Upstream: k8s.io/cri-client/pkg/logs and pkg/kubelet/logs.
 """
 
 from __future__ import annotations
@@ -21,29 +21,29 @@ MAX_MESSAGE = 4096
 MAX_LOG = 2048
 MAX_LOG_LINES = 80
 
-PIECE_BYTES = 256 * 1024
+CHUNK_BYTES = 256 * 1024
 POLL_S = 0.1
 MAX_FILE_BYTES = 10 * 1024 * 1024
 MAX_FILES = 5
 
 
 async def read_log(
-    path: Path, query: LogQuery, clock: TimerClock, is_running: Callable[[], bool], piece_bytes: int = PIECE_BYTES
+    path: Path, query: LogQuery, clock: TimerClock, is_running: Callable[[], bool], chunk_bytes: int = CHUNK_BYTES
 ) -> AsyncIterator[bytes]:
-    """Yields the requested lines, reading `piece_bytes` at a time. Raises FileNotFoundError.
+    """Yields the requested lines, reading `chunk_bytes` at a time. Raises FileNotFoundError.
 
-    For `follow`, `is_running` tells whether the container may still write.
+    For `follow`, `is_running` returns whether the container may still write.
     """
-    reader = _Formatter(query)
+    formatter = _Formatter(query)
     file = path.open("rb")
     try:
         if query.tail >= 0:
-            file.seek(_find_tail(file, query.tail, piece_bytes))
-        while not reader.is_full:
+            file.seek(_find_tail(file, query.tail, chunk_bytes))
+        while not formatter.is_full:
             was_running = query.follow and is_running()
-            if data := file.read(piece_bytes):
-                if text := reader.format(data):
-                    yield text
+            if data := file.read(chunk_bytes):
+                if output := formatter.format(data):
+                    yield output
             elif _is_rotated(file, path):
                 file.close()
                 file = path.open("rb")
@@ -61,47 +61,47 @@ class _Formatter:
     def __init__(self, query: LogQuery) -> None:
         self._query = query
         self._rest = b""
-        self._is_inside = False
-        self._left = query.limit_bytes if query.limit_bytes >= 0 else None
+        self._is_partial = False
+        self._remaining_bytes = query.limit_bytes if query.limit_bytes >= 0 else None
 
     @property
     def is_full(self) -> bool:
-        """Whether limit_bytes are reached."""
-        return self._left == 0
+        """Whether the output has reached `limit_bytes`."""
+        return self._remaining_bytes == 0
 
     def format(self, data: bytes) -> bytes:
         *lines, self._rest = (self._rest + data).split(b"\n")
-        text = b"".join([self._format_line(line) for line in lines])
-        if self._left is not None:
-            text = text[: self._left]
-            self._left -= len(text)
-        return text
+        output = b"".join([self._format_line(line) for line in lines])
+        if self._remaining_bytes is not None:
+            output = output[: self._remaining_bytes]
+            self._remaining_bytes -= len(output)
+        return output
 
     def _format_line(self, line: bytes) -> bytes:
-        parts = line.split(b" ", 3)
-        if len(parts) < 4 or self._query.stream not in ("", parts[1].decode()):
+        fields = line.split(b" ", 3)
+        if len(fields) < 4 or self._query.stream not in ("", fields[1].decode()):
             return b""
-        if self._query.since_s and parse_time(parts[0].decode()) < self._query.since_s:
+        if self._query.since_s and parse_time(fields[0].decode()) < self._query.since_s:
             return b""
-        begins, self._is_inside = not self._is_inside, parts[2] == b"P"
-        stamp = parts[0] + b" " if self._query.timestamps and begins else b""
-        return stamp + parts[3] + (b"" if self._is_inside else b"\n")
+        begins, self._is_partial = not self._is_partial, fields[2] == b"P"
+        stamp = fields[0] + b" " if self._query.timestamps and begins else b""
+        return stamp + fields[3] + (b"" if self._is_partial else b"\n")
 
 
-def _find_tail(file: BinaryIO, lines: int, piece_bytes: int) -> int:
-    """The position of the last `lines` lines of the file."""
-    at = file.seek(0, os.SEEK_END)
-    wanted = lines + 1  # the line end before the first of them
-    while at > 0:
-        start = max(at - piece_bytes, 0)
+def _find_tail(file: BinaryIO, lines: int, chunk_bytes: int) -> int:
+    """Returns the offset of the last `lines` lines of the file."""
+    offset = file.seek(0, os.SEEK_END)
+    wanted = lines + 1  # Includes the newline before the first of them.
+    while offset > 0:
+        start = max(offset - chunk_bytes, 0)
         file.seek(start)
-        piece = file.read(at - start)
-        while (end := piece.rfind(b"\n")) >= 0:
+        chunk = file.read(offset - start)
+        while (end := chunk.rfind(b"\n")) >= 0:
             wanted -= 1
             if not wanted:
                 return start + end + 1
-            piece = piece[:end]
-        at = start
+            chunk = chunk[:end]
+        offset = start
     return 0
 
 
@@ -132,8 +132,8 @@ def read_message(path: Path, log_file: Path, spec: Object, exit_code: int) -> st
         return message
     # A line of the log is `TIME STREAM F|P TEXT`; the first line that was read may be incomplete.
     lines = [line.split(" ", 3) for line in _read_end(log_file, 2 * MAX_LOG).splitlines()]
-    texts = [parts[3] + ("\n" if parts[2] == "F" else "") for parts in lines if len(parts) == 4]
-    return "".join(texts[-MAX_LOG_LINES:])[-MAX_LOG:]
+    contents = [fields[3] + ("\n" if fields[2] == "F" else "") for fields in lines if len(fields) == 4]
+    return "".join(contents[-MAX_LOG_LINES:])[-MAX_LOG:]
 
 
 def _read_end(path: Path, size: int) -> str:

@@ -2,11 +2,11 @@
 
     /metrics             the kubelet and its process
     /metrics/cadvisor    the host and its containers, for dashboards
-    /metrics/resource    the same figures, for metrics-server
+    /metrics/resource    the same values, for metrics-server
     /pods /configz /healthz
 
 All nodes share the host, so each reports the usage of the whole host as its own.
-Source of the names: Kubernetes pkg/kubelet (server, metrics), cAdvisor.
+Upstream: pkg/kubelet/server, pkg/kubelet/metrics and cAdvisor.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from apiserver.nodes.reports import KUBELET_VERSION
 from apiserver.nodes.runtimes import ResourceUsage, Runtime
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
-Page = Callable[[], Awaitable[web.Response]]
+EndpointHandler = Callable[[], Awaitable[web.Response]]
 
 
 class MeasuredContainer(NamedTuple):
@@ -47,10 +47,10 @@ def measured_containers(
 ) -> Iterator[MeasuredContainer]:
     """Yields the containers that are in `usage`, which is keyed by container ID."""
     for worker in workers:
-        for name, life in worker.machine.lives.items():
-            run = life.current
+        for name, tracker in worker.machine.trackers.items():
+            run = tracker.current
             if run is not None and run.id in usage:
-                image = life.spec.get("image", "")
+                image = tracker.spec.get("image", "")
                 yield MeasuredContainer(worker.machine.pod, name, run.id, image, run.started_s, usage[run.id])
 
 
@@ -63,21 +63,21 @@ class Monitoring:
         self._workers = workers
         self._settings = settings
 
-    def pages(self) -> dict[str, Page]:
+    def pages(self) -> dict[str, EndpointHandler]:
         """Returns the request handlers by path."""
         return {
             "/metrics": self._describe_kubelet,
             "/metrics/cadvisor": self._describe_containers,
             "/metrics/resource": self._describe_resources,
             "/pods": self._list_pods,
-            "/configz": self._show_settings,
-            "/healthz": self._say_ok,
+            "/configz": self._configz,
+            "/healthz": self._healthz,
         }
 
-    async def _say_ok(self) -> web.Response:
+    async def _healthz(self) -> web.Response:
         return web.Response(text="ok")
 
-    async def _show_settings(self) -> web.Response:
+    async def _configz(self) -> web.Response:
         return web.json_response({"kubeletconfig": self._settings})
 
     async def _list_pods(self) -> web.Response:
@@ -85,8 +85,8 @@ class Monitoring:
         return web.json_response({"kind": "PodList", "apiVersion": "v1", "metadata": {}, "items": pods})
 
     async def _describe_kubelet(self) -> web.Response:
-        lives = [life for worker in self._workers.values() for life in worker.machine.lives.values()]
-        states = Counter(life.current.state for life in lives if life.current is not None)
+        trackers = [tracker for worker in self._workers.values() for tracker in worker.machine.trackers.values()]
+        states = Counter(tracker.current.state for tracker in trackers if tracker.current is not None)
         running = sum(worker.machine.sandbox is not None for worker in self._workers.values())
         return _respond(
             _gauge("kubelet_node_name", "The node's name. The count is always 1.", ("node",), {(self._node,): 1}),
@@ -103,12 +103,12 @@ class Monitoring:
 
     async def _describe_containers(self) -> web.Response:
         labels = ("container", "id", "image", "name", "namespace", "pod")
-        figures = {
-            (each.name, f"/{each.id}", each.image, each.id, *_place(each.pod)): each for each in await self._measure()
+        containers = {
+            (each.name, f"/{each.id}", each.image, each.id, *_pod_key(each.pod)): each for each in await self._measure()
         }
         return _respond(
-            *_usage("container", labels, {key: each.usage for key, each in figures.items()}),
-            _started(labels, {key: each.started_s for key, each in figures.items()}),
+            *_usage("container", labels, {key: each.usage for key, each in containers.items()}),
+            _started(labels, {key: each.started_s for key, each in containers.items()}),
             _gauge("machine_cpu_cores", "Number of logical CPU cores.", (), {(): os.cpu_count() or 1}),
             _gauge(
                 "machine_memory_bytes", "Amount of memory installed on the machine.", (), {(): total_memory_bytes()}
@@ -116,11 +116,11 @@ class Monitoring:
         )
 
     async def _describe_resources(self) -> web.Response:
-        containers = {(each.name, *_place(each.pod)): each for each in await self._measure()}
+        containers = {(each.name, *_pod_key(each.pod)): each for each in await self._measure()}
         pods: dict[tuple[str, ...], ResourceUsage] = {}
-        for (_, *place), each in containers.items():
-            before = pods.get(tuple(place), ResourceUsage(0, 0))
-            pods[tuple(place)] = ResourceUsage(*map(sum, zip(before, each.usage, strict=True)))
+        for (_, *pod_key), each in containers.items():
+            before = pods.get(tuple(pod_key), ResourceUsage(0, 0))
+            pods[tuple(pod_key)] = ResourceUsage(*map(sum, zip(before, each.usage, strict=True)))
         labels = ("container", "namespace", "pod")
         return _respond(
             *_usage("container", labels, {key: each.usage for key, each in containers.items()}),
@@ -134,25 +134,25 @@ class Monitoring:
         return list(measured_containers(self._workers.values(), await self._runtime.stats()))
 
 
-def _place(pod: Object) -> tuple[str, str]:
+def _pod_key(pod: Object) -> tuple[str, str]:
     return pod["metadata"]["namespace"], pod["metadata"]["name"]
 
 
-def _usage(what: str, labels: tuple[str, ...], values: Mapping[tuple[str, ...], ResourceUsage]) -> Iterator[Metric]:
-    time = CounterMetricFamily(f"{what}_cpu_usage_seconds", f"CPU time of the {what} in core-seconds.", labels=labels)
+def _usage(level: str, labels: tuple[str, ...], values: Mapping[tuple[str, ...], ResourceUsage]) -> Iterator[Metric]:
+    time = CounterMetricFamily(f"{level}_cpu_usage_seconds", f"CPU time of the {level} in core-seconds.", labels=labels)
     for key, used in values.items():
         time.add_metric(key, used.cpu_ns / 1e9)
     yield time
     memory = {key: used.memory_bytes for key, used in values.items()}
-    yield _gauge(f"{what}_memory_working_set_bytes", f"Working set of the {what} in bytes.", labels, memory)
+    yield _gauge(f"{level}_memory_working_set_bytes", f"Working set of the {level} in bytes.", labels, memory)
 
 
 def _started(labels: tuple[str, ...], values: Mapping[tuple[str, ...], float]) -> Metric:
     return _gauge("container_start_time_seconds", "Start time of the container since unix epoch.", labels, values)
 
 
-def _gauge(name: str, text: str, labels: tuple[str, ...], values: Mapping[tuple[str, ...], float]) -> Metric:
-    gauge = GaugeMetricFamily(name, text, labels=labels)
+def _gauge(name: str, help_text: str, labels: tuple[str, ...], values: Mapping[tuple[str, ...], float]) -> Metric:
+    gauge = GaugeMetricFamily(name, help_text, labels=labels)
     for key, value in values.items():
         gauge.add_metric(key, value)
     return gauge

@@ -28,13 +28,13 @@ class NodeIdentity(NamedTuple):
 
     name: str
     address: str
-    # Where API servers that cannot use the kubelet's socket reach it; "" and 0: nowhere.
+    # The address for API servers that cannot use the kubelet's unix socket. "" and 0 disable it.
     host: str = ""
     port: int = 0
-    # In addition to the usual ones.
+    # These are added to the default labels and annotations.
     labels: Mapping[str, str] = MappingProxyType({})
     annotations: Mapping[str, str] = MappingProxyType({})
-    # Set when the Node is created.
+    # Taints are set only when the Node is created.
     taints: tuple[Object, ...] = ()
 
 
@@ -90,16 +90,16 @@ class NodeAgent:
             timer.cancel()
             self._is_due.clear()
             try:
-                await self._beat()
+                await self._heartbeat()
             except (StatusError, ServerUnreachableError) as error:
-                log.info("node %s: %s", self._identity.name, error)
+                log.info("the heartbeat of node %s has failed: %s", self._identity.name, error)
 
     def report_soon(self) -> None:
-        """Called when the devices may have changed."""
+        """Triggers a status update if the device capacity has changed."""
         if self._devices() != self._reported_devices:
             self._is_due.set()
 
-    async def _beat(self) -> None:
+    async def _heartbeat(self) -> None:
         problems = await self._find_problems()
         node = None
         with ignoring("NotFound"):
@@ -154,7 +154,7 @@ class NodeAgent:
             return []
 
     async def _build(self) -> Object:
-        """The Node with its status."""
+        """Builds the Node with its status."""
         self._problems = await self._find_problems()
         identity, arch = self._identity, architecture()
         labels = {

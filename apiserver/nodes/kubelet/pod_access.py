@@ -1,4 +1,7 @@
-"""The kubelet API of real pods: logs, exec, attach, port-forward and resource usage (streaming.PodAccess)."""
+"""The kubelet API of real pods: logs, exec, attach, port-forward and resource usage (streaming.PodAccess).
+
+Upstream: pkg/kubelet/kubelet_pods.go.
+"""
 
 from __future__ import annotations
 
@@ -48,11 +51,11 @@ class RealPods:
         path = _find_log(pod, container, previous=query.previous)
 
         def is_running() -> bool:
-            return pod.machine.lives[container].is_running and path == _find_log(pod, container)
+            return pod.machine.trackers[container].is_running and path == _find_log(pod, container)
 
         try:
-            async with aclosing(read_log(path, query, self._clock, is_running)) as pieces:  # type: ignore[type-var]
-                return await send_text(request, pieces)
+            async with aclosing(read_log(path, query, self._clock, is_running)) as chunks:  # type: ignore[type-var]
+                return await send_text(request, chunks)
         except FileNotFoundError:
             raise RejectedError(500, f'the log of container "{container}" is gone') from None
 
@@ -70,14 +73,17 @@ class RealPods:
             return await serve_command(request, start)
         finally:
             self._commands[id] -= 1
-            self._commands += Counter()  # forgets containers without commands
+            self._commands += Counter()  # Drops the entries with a count of 0.
 
     async def attach(self, request: web.BaseRequest, pod: PodWorker, container: str) -> web.StreamResponse:
         id = _get_running(pod, container)
         return await serve_attached(request, lambda: self._runtime.attach(id))
 
     async def read_usage(self) -> PodUsage:
-        """The usage of all containers. CPU: the average since the last call, or over SAMPLE_S if that was too long ago."""
+        """Returns the usage of all containers.
+
+        CPU usage is averaged since the last call, or over SAMPLE_S if that call is older than MAX_WINDOW_S.
+        """
         if self._clock.monotonic_s() - self._measured.at_s > MAX_WINDOW_S:
             await self._measure()
             await self._clock.sleep(SAMPLE_S)
@@ -110,21 +116,21 @@ class RealPods:
 
 
 def _get_running(pod: PodWorker, container: str) -> str:
-    """The id of a running container in the runtime. Raises RejectedError."""
+    """Returns the runtime ID of a running container. Raises RejectedError."""
     found = pod.find_run(container)
-    if found is None or not pod.machine.lives[container].is_running:
+    if found is None or not pod.machine.trackers[container].is_running:
         raise RejectedError(500, f'container not found ("{container}")')
     return found[0]
 
 
 def _find_log(pod: PodWorker, container: str, *, previous: bool = False) -> Path:
-    if container not in pod.machine.lives:
+    if container not in pod.machine.trackers:
         raise RejectedError(404, f"container not found: {container}")
     found = pod.find_run(container, previous=previous)
     name = pod.machine.pod["metadata"]["name"]
     if found is None and previous:
         raise RejectedError(400, f'previous terminated container "{container}" in pod "{name}" not found')
     if found is None:
-        waiting = pod.machine.lives[container].waiting
+        waiting = pod.machine.trackers[container].waiting
         raise reject_waiting(name, container, waiting.reason if waiting is not None else "")
     return found[1]

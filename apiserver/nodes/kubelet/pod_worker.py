@@ -50,7 +50,7 @@ from apiserver.nodes.pods import (
     DownwardApiSource,
     HostInfo,
     PodAction,
-    PodMachine,
+    PodStateMachine,
     Sources,
     StatusWriter,
     build_environment,
@@ -58,7 +58,7 @@ from apiserver.nodes.pods import (
     check_user,
     expand_sub_path,
 )
-from apiserver.nodes.reports import keep_times, os_error_text
+from apiserver.nodes.reports import format_os_error, keep_times
 from apiserver.nodes.runtimes import Container, Limits, Mount, Runtime, RuntimeFailure, read_resolver
 from kvcluster.process.tasks import Tasks
 
@@ -75,7 +75,7 @@ class PodWorkerContext(NamedTuple):
     runtime: Runtime
     clock: TimerClock
     recorder: EventRecorder
-    # The objects that variables and volumes use.
+    # The objects that environment variables and volumes refer to.
     sources: Sources
     services: Informer
     view: RuntimeView
@@ -100,48 +100,48 @@ class PodWorker:
     def __init__(self, pod: Object, context: PodWorkerContext, on_end: Callable[[PodWorker], object]) -> None:
         metadata = pod["metadata"]
         self.uid: str = metadata["uid"]
-        self.machine = PodMachine(pod, context.clock.now_s())
+        self.machine = PodStateMachine(pod, context.clock.now_s())
         self.directory = context.root / "pods" / self.uid
         self.logs = context.root / "logs" / f"{metadata['namespace']}_{metadata['name']}_{self.uid}"
         self._context = context
         self._on_end = on_end
         self._volumes = Volumes(
             self.directory / "volumes", context.client, context.sources, context.clock,
-            lambda: self._others.start(self._refresh()), context.runtime, context.root / DRIVERS,
+            lambda: self._background.start(self._refresh()), context.runtime, context.root / DRIVERS,
         )  # fmt: skip
         self.tasks: dict[PodAction, asyncio.Task[None]] = {}
-        self._others = Tasks()
+        self._background = Tasks()
         self._timer: TimerHandle | None = None
         self._status = StatusWriter(context.client, context.clock, pod)
         self._messages: dict[str, str] = {}
-        self._has_seen = False
+        self._has_runtime_state = False
         self._is_closed = False
 
     # ------------------------------------------------------------------------------------------------ inputs
 
     def update(self, pod: Object) -> None:
-        """Called when the pod has changed in the API."""
+        """Handles an update of the pod in the API."""
         before = self.machine.pod
         self.machine.update(pod)
         self._status.observe(pod)
         if any(before["metadata"].get(field) != pod["metadata"].get(field) for field in ("labels", "annotations")):
-            self._others.start(self._refresh())
+            self._background.start(self._refresh())
         self.reconcile()
 
     def on_pod_delete(self) -> None:
-        """Called when the pod is no longer in the API. It ends without a grace period."""
+        """Handles the pod's removal from the API. The pod is terminated without a grace period."""
         self.machine.on_pod_delete()
         self._status.on_pod_delete()
         self.reconcile()
 
     def on_runtime_change(self, contents: PodContents) -> None:
-        """Called with the pod's sandboxes and containers in the runtime."""
+        """Handles a change of the pod's sandboxes and containers in the runtime."""
         self._messages = {each.id: self._message(each) for each in contents.containers if each.state == "exited"}
         containers = [
             each._replace(message=self._messages.get(each.id, "") or each.message) for each in contents.containers
         ]
         self.machine.on_runtime_change(contents.sandboxes, containers, self._context.clock.now_s())
-        self._has_seen = True
+        self._has_runtime_state = True
         self.reconcile()
 
     def find_run(self, container: str, *, previous: bool = False) -> tuple[str, Path] | None:
@@ -149,13 +149,13 @@ class PodWorker:
 
         With `previous`, they are those of the last terminated run. Rotated log files have longer names: 0.log.TIME.
         """
-        life = self.machine.lives.get(container)
-        if life is None:
+        tracker = self.machine.trackers.get(container)
+        if tracker is None:
             return None
         is_between = (
-            life.has_ended and life.waiting is not None
+            tracker.has_exited and tracker.waiting is not None
         )  # the last run is both the current and the previous one
-        run = life.before if previous and not is_between else life.current
+        run = tracker.before if previous and not is_between else tracker.current
         return None if run is None else (run.id, self._log_file(container, run.attempt))
 
     async def close(self) -> None:
@@ -164,22 +164,22 @@ class PodWorker:
         self._volumes.close()
         if self._timer is not None:
             self._timer.cancel()
-        tasks = [*self.tasks.values(), *self._others]
+        tasks = [*self.tasks.values(), *self._background]
         for task in tasks:
             task.cancel()
         await asyncio.gather(self._status.close(), *tasks, return_exceptions=True)
 
-    # ------------------------------------------------------------------------------------------------ working
+    # ------------------------------------------------------------------------------------------------ actions
 
     def reconcile(self) -> None:
         """Starts the actions that the state machine returns, sends its events, and writes a changed status."""
-        if self._is_closed or not self._has_seen:
+        if self._is_closed or not self._has_runtime_state:
             return
         now_s = self._context.clock.now_s()
         for action in self.machine.advance(now_s):
             task = self.tasks[action] = asyncio.get_running_loop().create_task(self._run(action))
             task.add_done_callback(partial(self._check_cancelled, action))
-        if self.machine.is_ending:
+        if self.machine.is_terminating:
             for action, task in self.tasks.items():
                 if action.verb in CANCELLABLE:
                     task.cancel()
@@ -197,13 +197,13 @@ class PodWorker:
         """Runs an action, and passes the result to the state machine."""
         result: ActionFailure | str | None
         try:
-            result = await self._carry_out(action)
+            result = await self._execute(action)
         except RuntimeFailure as error:
             result = ActionFailure(error.reason, error.message)
         except (StatusError, ServerUnreachableError) as error:
             result = ActionFailure("", str(error))
         except OSError as error:
-            result = ActionFailure("", os_error_text(error))
+            result = ActionFailure("", format_os_error(error))
         except Exception as error:
             log.exception("pod %s: %s", key_of(self.machine.pod), action)
             result = ActionFailure("", str(error))
@@ -217,18 +217,18 @@ class PodWorker:
     def _check_cancelled(self, action: PodAction, task: asyncio.Task[None]) -> None:
         """Finishes an action whose task was cancelled before its first step."""
         if task.cancelled() and not self._is_closed:
-            self._finish(action, ActionFailure("Cancelled", "the pod has to end"))
+            self._finish(action, ActionFailure("Cancelled", "the pod is terminating"))
 
     def _finish(self, action: PodAction, result: ActionFailure | str | None) -> None:
         self.tasks.pop(action, None)
         self.machine.finish(action, self._context.clock.now_s(), result)
         self.reconcile()
 
-    async def _carry_out(self, action: PodAction) -> ActionFailure | str | None:
+    async def _execute(self, action: PodAction) -> ActionFailure | str | None:
         runtime, pod = self._context.runtime, self.machine.pod
         match action.verb:
             case "mount":
-                await self._volumes.mount(self._facts())
+                await self._volumes.mount(self._downward_source())
                 await self._prepare_devices()
             case "run_sandbox":
                 dns = self._context.dns
@@ -261,13 +261,13 @@ class PodWorker:
         return None
 
     async def _pull(self, action: PodAction) -> str:
-        """Gets the image of a container, and before it those that the container mounts as volumes."""
+        """Pulls the container's image volumes and then its own image, if necessary. Returns the image ID."""
         context, pod, container = self._context, self.machine.pod, self._spec(action)
         mounted = {mount["name"] for mount in container.get("volumeMounts") or ()}
 
         async def get(source: Object) -> str:
-            tell = partial(self._record, container=action.name)
-            return await get_image(context.runtime, pod, source, context.sources.find, context.clock, tell)
+            record = partial(self._record, container=action.name)
+            return await get_image(context.runtime, pod, source, context.sources.find, context.clock, record)
 
         for volume in pod["spec"].get("volumes") or ():
             if "image" in volume and volume["name"] in mounted:
@@ -296,19 +296,21 @@ class PodWorker:
             raise RuntimeFailure("CreateContainerError", "the pod has no sandbox")
         image = await context.runtime.find_image(spec.get("image", ""))
         check_user(pod, spec, image.user if image is not None else "")
-        given = await context.devices.start(pod, spec)
+        device_config = await context.devices.start(pod, spec)
         services = context.services.list()
-        env = await build_environment(self._facts(), spec, services, context.sources.find, self._volumes.paths)
-        env = {**given.env, **env, **given.cdi_env}
-        if given.hooks:
-            text = f"This node does not run the hooks of CDI devices: {', '.join(given.hooks)}"
-            self._record("Warning", "DeviceHooksIgnored", text, action.name)
+        env = await build_environment(
+            self._downward_source(), spec, services, context.sources.find, self._volumes.paths
+        )
+        env = {**device_config.env, **env, **device_config.cdi_env}
+        if device_config.hooks:
+            message = f"This node does not run the hooks of CDI devices: {', '.join(device_config.hooks)}"
+            self._record("Warning", "DeviceHooksIgnored", message, action.name)
         try:
             mounts = await self._mounts(spec, action.attempt, env)
         except OSError as error:
-            raise RuntimeFailure("CreateContainerError", os_error_text(error)) from error
+            raise RuntimeFailure("CreateContainerError", format_os_error(error)) from error
         memory = context.allocatable.get("memory", "0")
-        config = container_config(pod, spec, action.attempt, action.detail, env, mounts, memory, given)
+        config = container_config(pod, spec, action.attempt, action.detail, env, mounts, memory, device_config)
         try:
             id = await context.runtime.create_container(sandbox.id, config)
         except RuntimeFailure as error:
@@ -318,37 +320,39 @@ class PodWorker:
         self._record("Normal", "Started", "Container started", action.name)
 
     async def _resize(self, action: PodAction, limits: Limits) -> None:
-        """Changes the limits of a running container. It would be killed at once with less memory than it uses."""
-        before = limits_of(self.machine.lives[action.name].resources).memory_bytes
+        """Changes the limits of a running container. Rejects a memory limit below its usage, which would kill it."""
+        before = limits_of(self.machine.trackers[action.name].resources).memory_bytes
         if limits.memory_bytes and not 0 < before <= limits.memory_bytes:
             usage = (await self._context.runtime.stats()).get(action.id)
             if usage is not None and usage.memory_bytes >= limits.memory_bytes:
-                what = f'container "{action.name}" memory limit ({limits.memory_bytes})'
-                text = f"attempting to set {what} below current usage ({usage.memory_bytes})"
-                raise RuntimeFailure("", f"cannot decrease memory limits: {text}")
+                subject = f'container "{action.name}" memory limit ({limits.memory_bytes})'
+                message = f"attempting to set {subject} below current usage ({usage.memory_bytes})"
+                raise RuntimeFailure("", f"cannot decrease memory limits: {message}")
         await self._context.runtime.resize_container(action.id, limits)
 
     async def _mounts(self, spec: Object, attempt: int, env: Mapping[str, str]) -> list[Mount]:
-        """The container's volumes, /etc/hosts and the file for its termination message. Raises RuntimeFailure, OSError."""
+        """Returns the mounts of volumes, /etc/hosts and the termination message. Raises RuntimeFailure or OSError."""
         message_file = self._message_file(spec["name"], attempt)
         message_file.parent.mkdir(parents=True, exist_ok=True)
         mounts = []
         for wanted in spec.get("volumeMounts") or ():
             if wanted["name"] not in self._volumes.paths:
-                text = f'cannot find volume "{wanted["name"]}" to mount into container "{spec["name"]}"'
-                raise RuntimeFailure(CONFIG_ERROR, text)
+                message = f'cannot find volume "{wanted["name"]}" to mount into container "{spec["name"]}"'
+                raise RuntimeFailure(CONFIG_ERROR, message)
             if wanted.get("recursiveReadOnly") == "Enabled":
-                text = f'volume "{wanted["name"]}" requested recursive read-only mode, but it is not supported by the runtime'
-                raise RuntimeFailure(CONFIG_ERROR, text)
+                message = f'volume "{wanted["name"]}" requested recursive read-only mode, but it is not supported by the runtime'
+                raise RuntimeFailure(CONFIG_ERROR, message)
             path, sub_path = await self._volumes.find(wanted["name"], expand_sub_path(wanted, env))
             propagation = wanted.get("mountPropagation") or "None"
-            is_fixed = wanted["name"] in self._volumes.updated | self._volumes.images.keys()
-            read_only = bool(wanted.get("readOnly")) or is_fixed
+            is_managed = wanted["name"] in self._volumes.updated | self._volumes.images.keys()
+            read_only = bool(wanted.get("readOnly")) or is_managed
             mounts.append(Mount(path, wanted["mountPath"], read_only, propagation, sub_path))
         has_hosts = any(each.container_path == "/etc/hosts" for each in mounts)
         if not self.machine.pod["spec"].get("hostNetwork") and not has_hosts:
             hosts = self.directory / "etc-hosts"
-            hosts.write_text(hosts_file(self.machine.pod, self._facts().pod_address, self._context.dns.domain))
+            hosts.write_text(
+                hosts_file(self.machine.pod, self._downward_source().pod_address, self._context.dns.domain)
+            )
             mounts.append(Mount(str(hosts), "/etc/hosts"))
         message_file.write_bytes(b"")
         message_file.chmod(0o666)
@@ -366,9 +370,9 @@ class PodWorker:
         await self._status.remove()
 
     async def _refresh(self) -> None:
-        """Updates volumes after a change of the objects that their files come from."""
+        """Updates the volumes after their source objects have changed."""
         if not self.machine.is_over:
-            await self._volumes.refresh(self._facts())
+            await self._volumes.refresh(self._downward_source())
 
     # ------------------------------------------------------------------------------------------------ reporting
 
@@ -393,21 +397,21 @@ class PodWorker:
 
     # ------------------------------------------------------------------------------------------------ helpers
 
-    def _facts(self) -> DownwardApiSource:
+    def _downward_source(self) -> DownwardApiSource:
         host, sandbox = self._context.host, self.machine.sandbox
         address = sandbox.ip if sandbox is not None else ""
         return DownwardApiSource(self.machine.pod, address or host.address, host.address, self._context.allocatable)
 
     def _spec(self, action: PodAction) -> Object:
-        life = self.machine.lives[action.name]
-        return {**life.spec, "resources": self.machine.size.granted(life)}
+        tracker = self.machine.trackers[action.name]
+        return {**tracker.spec, "resources": self.machine.size.granted(tracker)}
 
     def _target(self, action: PodAction) -> HandlerTarget:
         sandbox = self.machine.sandbox
         return HandlerTarget(
             self._context.runtime,
             sandbox.id if sandbox is not None else "",
-            self._facts().pod_address,
+            self._downward_source().pod_address,
             action.id,
             self._spec(action),
             self._context.clock,
@@ -419,10 +423,10 @@ class PodWorker:
     def _message_file(self, name: str, attempt: int) -> Path:
         return self.directory / "containers" / name / str(attempt)
 
-    def _message(self, ended: Container) -> str:
-        """The termination message of a container."""
-        life = self.machine.lives.get(ended.name)
-        if ended.id in self._messages or life is None:
-            return self._messages.get(ended.id, "")
-        path, log_file = self._message_file(ended.name, ended.attempt), self._log_file(ended.name, ended.attempt)
-        return read_message(path, log_file, life.spec, ended.exit_code)
+    def _message(self, exited: Container) -> str:
+        """Returns the termination message of a container."""
+        tracker = self.machine.trackers.get(exited.name)
+        if exited.id in self._messages or tracker is None:
+            return self._messages.get(exited.id, "")
+        path, log_file = self._message_file(exited.name, exited.attempt), self._log_file(exited.name, exited.attempt)
+        return read_message(path, log_file, tracker.spec, exited.exit_code)

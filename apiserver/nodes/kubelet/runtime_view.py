@@ -38,24 +38,24 @@ class RuntimeView:
         self._runtime = runtime
         self._clock = clock
         self._deliver = deliver
-        self._asked = asyncio.Event()
+        self._requested = asyncio.Event()
         self._next: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        runtime.on_change = lambda sandbox_id: self._asked.set()
+        runtime.on_change = lambda sandbox_id: self._requested.set()
 
     async def refresh(self) -> None:
-        """Returns when a list that was read after this call has been delivered."""
-        self._asked.set()
+        """Requests a relist, and waits until its result has been delivered."""
+        self._requested.set()
         await asyncio.shield(self._next)
 
     async def run(self) -> None:
-        """Runs until cancelled."""
+        """Relists on each request, and at least every RELIST_S, until cancelled."""
         while True:
-            timer = self._clock.routine.call_later(RELIST_S, self._asked.set)
+            timer = self._clock.routine.call_later(RELIST_S, self._requested.set)
             try:
-                await self._asked.wait()
+                await self._requested.wait()
             finally:
                 timer.cancel()
-            self._asked.clear()
+            self._requested.clear()
             delivered, self._next = self._next, asyncio.get_running_loop().create_future()
             while True:
                 try:

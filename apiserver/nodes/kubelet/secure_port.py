@@ -42,14 +42,14 @@ SUBRESOURCES = {
     "healthz": ("healthz", "proxy"),
     "configz": ("configz", "proxy"),
 }
-"""Permission for one of them is enough. All other paths need "proxy"."""
+"""The authorization subresources by path. Permission for one of them is enough. All other paths need "proxy"."""
 
 Check = Callable[["web.BaseRequest"], Awaitable[None]]
-"""Raises RejectedError for a request that is not allowed."""
+"""A callback that authenticates and authorizes a request. It raises RejectedError to deny it."""
 
 
 class SecurePort:
-    """Listens on a free port from construction. Clients wait until `serve` is called.
+    """The HTTPS listener. The constructor binds a free port, and clients wait until `serve` is called.
 
     Args:
         client: A client of the API server, which authenticates and authorizes the requests.
@@ -67,10 +67,11 @@ class SecurePort:
         self.is_local = ip_address(host).is_loopback
 
     async def serve(self, build: Callable[[Check], ConnectionServer], directory: Path) -> None:
-        """Serves requests until cancelled. `build` creates the server; `directory` receives the certificate and its
-        key.
+        """Serves requests until cancelled.
+
+        `build` creates the server. The certificate and its key are written to `directory`.
         """
-        context = _build_context(directory, [self._node, self._host], await self._read_authority())
+        context = _build_context(directory, [self._node, self._host], await self._read_client_ca())
         server = build(self._check)
         listener = await serve_tcp(server.connect, self._listening, context)
         try:
@@ -82,7 +83,7 @@ class SecurePort:
     def close(self) -> None:
         self._listening.close()
 
-    async def _read_authority(self) -> str:
+    async def _read_client_ca(self) -> str:
         """Returns the API server's client CA in PEM, or "" if it has none or does not publish it."""
         published: Object = {}
         try:
@@ -94,7 +95,7 @@ class SecurePort:
     # ------------------------------------------------------------------------------ authentication and authorization
 
     async def _check(self, request: web.BaseRequest) -> None:
-        """Raises RejectedError for a request that is not allowed."""
+        """Authenticates and authorizes a request. Raises RejectedError to deny it."""
         if is_pod(request.remote or ""):
             raise RejectedError(403, "Forbidden: pods on this host use the API server's proxy")
         path = request.path.strip("/").partition("/")[0]
@@ -108,17 +109,17 @@ class SecurePort:
                 if await self._allows(user, verb, subresource):
                     return
         except (StatusError, ServerUnreachableError) as error:
-            raise RejectedError(500, f"the API server does not say who may do this: {error}") from error
-        who = f"user={user['user']}, verb={verb}, resource=nodes, subresource(s)=[{' '.join(subresources)}]"
-        raise RejectedError(403, f"Forbidden ({who})")
+            raise RejectedError(500, f"delegated authentication or authorization has failed: {error}") from error
+        details = f"user={user['user']}, verb={verb}, resource=nodes, subresource(s)=[{' '.join(subresources)}]"
+        raise RejectedError(403, f"Forbidden ({details})")
 
     async def _authenticate(self, request: web.BaseRequest) -> Object | None:
-        """The user, with the fields of a SubjectAccessReview; None if the request does not prove who sends it."""
+        """Returns the user, as fields of a SubjectAccessReview, or None if the request is unauthenticated."""
         assert request.transport is not None
         certificate = request.transport.get_extra_info("peercert") or {}
-        parts = [part for parts in certificate.get("subject", ()) for part in parts]
-        if names := [value for field, value in parts if field == "commonName"]:
-            groups = [value for field, value in parts if field == "organizationName"]
+        subject = [attribute for rdn in certificate.get("subject", ()) for attribute in rdn]
+        if names := [value for field, value in subject if field == "commonName"]:
+            groups = [value for field, value in subject if field == "organizationName"]
             return {"user": names[-1], "groups": [*groups, "system:authenticated"]}
         scheme, _, token = request.headers.get("Authorization", "").partition(" ")
         if scheme.lower() != "bearer" or not token.strip():
@@ -140,9 +141,10 @@ class SecurePort:
         return bool(response["status"].get("allowed"))
 
 
-def _build_context(directory: Path, names: Sequence[str], authority: str) -> ssl.SSLContext:
-    """Builds the TLS context, with a new certificate for these names. Client certificates from `authority` are
-    optional.
+def _build_context(directory: Path, names: Sequence[str], client_ca: str) -> ssl.SSLContext:
+    """Builds the TLS context with a new certificate for `names`.
+
+    Client certificates are optional, and are verified against `client_ca`.
     """
     from kvcluster.security.pki import make_self_signed, write_pair  # lazy: it loads cryptography
 
@@ -150,7 +152,7 @@ def _build_context(directory: Path, names: Sequence[str], authority: str) -> ssl
     write_pair(directory, "kubelet", make_self_signed(names))
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(directory / "kubelet.crt", directory / "kubelet.key")
-    if authority:
-        load_ca_bundle(context, authority.encode())
+    if client_ca:
+        load_ca_bundle(context, client_ca.encode())
         context.verify_mode = ssl.CERT_OPTIONAL
     return context

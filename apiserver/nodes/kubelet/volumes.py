@@ -29,7 +29,7 @@ from apiserver.nodes.pods import (
     find_claimed,
     mount_failure,
 )
-from apiserver.nodes.reports import os_error_text
+from apiserver.nodes.reports import format_os_error
 from apiserver.nodes.runtimes import Runtime, RuntimeFailure, make_dir
 from apiserver.objects.meta import int_value, parse_time
 
@@ -92,18 +92,18 @@ class Volumes:
         self._renewal: TimerHandle | None = None
         self._uid = ""
 
-    async def mount(self, facts: DownwardApiSource) -> None:
+    async def mount(self, downward: DownwardApiSource) -> None:
         """Creates all volumes. Raises RuntimeFailure with the message for the kubelet's event."""
-        for volume in facts.pod["spec"].get("volumes") or ():
+        for volume in downward.pod["spec"].get("volumes") or ():
             try:
-                self.paths[volume["name"]] = await self._make(facts, volume)
+                self.paths[volume["name"]] = await self._set_up(downward, volume)
             except (VolumeError, StatusError, ServerUnreachableError, RuntimeFailure, OSError) as error:
                 raise mount_failure(volume, error) from error
 
     async def find(self, name: str, sub_path: str) -> tuple[str, str]:
-        """The host_path and the sub_path of a Mount. If there is nothing at the sub_path, a directory is created.
+        """Returns the `host_path` and `sub_path` of a Mount. A missing subPath is created as a directory.
 
-        Symlinks are resolved now, so that a sub_path of a ConfigMap is not updated. Raises RuntimeFailure.
+        Symlinks are resolved now, so that a subPath of a ConfigMap is not updated. Raises RuntimeFailure.
         """
         path = str(self.paths[name])
         if name in self.images:
@@ -111,24 +111,29 @@ class Volumes:
         if not sub_path:
             return path, ""
         try:
-            if name in self._memory_options:  # its contents are those that containers see
+            if name in self._memory_options:  # Only the runtime sees the contents of a tmpfs.
                 found = await self._runtime.mount_memory(path, self._memory_options[name], sub_path)
             else:
                 found = make_dir(path, sub_path)
         except (OSError, RuntimeFailure) as error:
-            why = os_error_text(error) if isinstance(error, OSError) else error.message
-            text = f'failed to prepare subPath for volumeMount "{name}" of container: {why}'
-            raise RuntimeFailure("CreateContainerConfigError", text) from error
+            cause = format_os_error(error) if isinstance(error, OSError) else error.message
+            message = f'failed to prepare subPath for volumeMount "{name}" of container: {cause}'
+            raise RuntimeFailure("CreateContainerConfigError", message) from error
         return (f"{path}/{found}", "") if name in self.updated else (path, found)
 
-    async def refresh(self, facts: DownwardApiSource) -> None:
+    async def refresh(self, downward: DownwardApiSource) -> None:
         """Writes the files that have changed. After an error, the old files stay."""
-        for volume in facts.pod["spec"].get("volumes") or ():
+        for volume in downward.pod["spec"].get("volumes") or ():
             if volume["name"] in self.paths and _has_files(volume):
                 try:
-                    await self._make(facts, volume)
+                    await self._set_up(downward, volume)
                 except (VolumeError, StatusError, ServerUnreachableError, OSError) as error:
-                    log.warning("volume %s of pod %s: %s", volume["name"], facts.pod["metadata"]["name"], error)
+                    log.warning(
+                        "volume %s of pod %s cannot be updated: %s",
+                        volume["name"],
+                        downward.pod["metadata"]["name"],
+                        error,
+                    )
 
     def close(self) -> None:
         """Stops the object watches and the token renewal."""
@@ -137,28 +142,28 @@ class Volumes:
             self._renewal.cancel()
             self._renewal = None
 
-    async def _make(self, facts: DownwardApiSource, volume: Object) -> Path:
+    async def _set_up(self, downward: DownwardApiSource, volume: Object) -> Path:
         path = self._directory / volume["name"]
-        group = (facts.pod["spec"].get("securityContext") or {}).get("fsGroup")
+        group = (downward.pod["spec"].get("securityContext") or {}).get("fsGroup")
         own_group = group if group is not None and os.getuid() == 0 else -1
         if _has_files(volume):
-            self._uid = facts.pod["metadata"]["uid"]
+            self._uid = downward.pod["metadata"]["uid"]
             self.updated.add(volume["name"])
 
             async def find(resource: str, namespace: str, name: str) -> Object | None:
                 return await self._sources.follow(self._uid, self._on_change, resource, namespace, name)
 
             async def issue(source: Object) -> str:
-                return await self._token(facts.pod, source)
+                return await self._token(downward.pod, source)
 
-            files = await build_files(facts, volume, find, issue)
+            files = await build_files(downward, volume, find, issue)
             if group is not None:
-                files = _share(files, with_all=own_group < 0)
+                files = _share(files, world_readable=own_group < 0)
             write_files(path, files, own_group)
         elif "hostPath" in volume:
             path = _host_path(volume["hostPath"], self._root)
         elif "persistentVolumeClaim" in volume or "ephemeral" in volume:
-            path = await self._claimed(facts.pod, volume)
+            path = await self._pvc_path(downward.pod, volume)
         elif "image" in volume:
             path.mkdir(parents=True, exist_ok=True)
         elif "emptyDir" in volume:
@@ -167,7 +172,7 @@ class Volumes:
             mode = 0o777 if own_group < 0 else 0o2777
             path.chmod(mode)
             if volume["emptyDir"].get("medium") == "Memory":
-                size, group = _memory_size(facts, volume["emptyDir"]), max(own_group, 0)
+                size, group = _memory_size(downward, volume["emptyDir"]), max(own_group, 0)
                 self._memory_options[volume["name"]] = options = f"size={size},mode={mode:o},gid={group}"
                 await self._runtime.mount_memory(str(path), options)
         else:
@@ -180,7 +185,7 @@ class Volumes:
         token, renew_s = self._tokens.get(wanted, ("", 0.0))
         now_s = self._clock.now_s()
         if now_s >= renew_s:
-            self._renew_after(RETRY_S)  # in case this fails
+            self._renew_after(RETRY_S)  # Schedules a retry in case the request fails.
             issued = await self._client.request_token(pod, audience=wanted[0], duration_s=wanted[1])
             token = issued["token"]
             renew_s = now_s + (parse_time(issued["expirationTimestamp"]) - now_s) * RENEW_AFTER
@@ -193,29 +198,29 @@ class Volumes:
             self._renewal.cancel()
         self._renewal = self._clock.routine.call_later(delay_s, self._on_change)
 
-    async def _claimed(self, pod: Object, volume: Object) -> Path:
+    async def _pvc_path(self, pod: Object, volume: Object) -> Path:
         """Returns the directory of the PersistentVolume that is bound to the PVC."""
         found = await find_claimed(pod, volume, self._sources.find)
-        place = found["spec"].get("hostPath") or found["spec"].get("local")
-        if place is None:
+        source = found["spec"].get("hostPath") or found["spec"].get("local")
+        if source is None:
             raise VolumeError(f'persistentvolume "{found["metadata"]["name"]}" is neither of type hostPath nor local')
-        return _host_path(place, self._root)
+        return _host_path(source, self._root)
 
 
-def _share(files: Files, *, with_all: bool) -> Files:
+def _share(files: Files, *, world_readable: bool) -> Files:
     """Makes the files readable for the pod's fsGroup.
 
-    `with_all` makes them world-readable, if the group cannot own them.
+    `world_readable` is needed if the group cannot own them.
     """
-    added = 0o444 if with_all else 0o440
+    added = 0o444 if world_readable else 0o440
     return {name: file._replace(mode=file.mode | added) for name, file in files.items()}
 
 
-def _memory_size(facts: DownwardApiSource, source: Object) -> int:
-    """The most bytes that a tmpfs volume may contain. Upstream: pkg/volume/emptydir."""
-    containers = facts.pod["spec"]["containers"]
+def _memory_size(downward: DownwardApiSource, source: Object) -> int:
+    """Returns the size limit of a tmpfs volume in bytes. Upstream: pkg/volume/emptydir."""
+    containers = downward.pod["spec"]["containers"]
     limits = [((each.get("resources") or {}).get("limits") or {}).get("memory") for each in containers]
-    sizes = [facts.allocatable.get("memory"), source.get("sizeLimit")]
+    sizes = [downward.allocatable.get("memory"), source.get("sizeLimit")]
     known = [int_value(size) for size in sizes if size and int_value(size)]
     return min([*known, sum(map(int_value, limits))] if all(limits) else known, default=0)
 

@@ -1,9 +1,9 @@
 """The pod lifecycle on a node, shared by real and simulated nodes.
 
-pod_machine         a state machine without I/O that starts, restarts and terminates containers
+state_machine       a state machine without I/O that starts, restarts and terminates containers
 running_containers  hooks, probes, resizes and graceful termination of running containers
 pod_size            desired and allocated resources
-container_life      the state of one container
+container_tracker   the state of one container
 probing             probe scheduling and thresholds
 actions             the actions and events that the state machine returns
 pod_report          builds the pod's status from the state machine
@@ -12,17 +12,19 @@ container_checks    checks of the image name and runAsNonRoot before a container
 environment         the environment variables of a container
 pod_fields          the downward API
 volume_files        the contents of ConfigMap, Secret, downward API and projected volumes; PVC lookup
+
+Upstream: pkg/kubelet and pkg/kubelet/kuberuntime.
 """
 
 from apiserver.nodes.pods.actions import ActionFailure, PodAction
 from apiserver.nodes.pods.container_checks import check_user, reject_image
-from apiserver.nodes.pods.container_life import IMAGE, POD, RESOURCES
+from apiserver.nodes.pods.container_tracker import IMAGE, POD, RESOURCES
 from apiserver.nodes.pods.environment import CONFIG_ERROR, Find, build_environment, expand, expand_sub_path
 from apiserver.nodes.pods.pod_fields import DownwardApiSource
-from apiserver.nodes.pods.pod_machine import CANCELLABLE, PodMachine
 from apiserver.nodes.pods.pod_report import HostInfo, build_status
 from apiserver.nodes.pods.probing import NOT_DONE, find_port
 from apiserver.nodes.pods.running_containers import MIN_GRACE_S
+from apiserver.nodes.pods.state_machine import CANCELLABLE, PodStateMachine
 from apiserver.nodes.pods.status_writer import StatusWriter
 from apiserver.nodes.pods.volume_files import (
     FILE_KINDS,

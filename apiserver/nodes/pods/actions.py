@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Literal, NamedTuple
 
-from apiserver.nodes.pods.container_life import ContainerLife
+from apiserver.nodes.pods.container_tracker import ContainerTracker
 
 RETRY_S = 10.0
 """The backoff after failures that have no backoff of their own."""
@@ -20,8 +20,8 @@ class PodAction(NamedTuple):
 
     mount             prepare the pod's volumes
     run_sandbox       create and start a sandbox. attempt: the number of earlier ones
-    pull              get the image of the container, by its pull policy. The result is the image's id
-    start             create and start the container. attempt: its restart count; detail: the image's id
+    pull              pull the container's image, according to its pull policy. The result is the image ID
+    start             create and start the container. attempt: its restart count; detail: the image ID
     hook              run a hook. detail: "postStart" or "preStop"; time_s: its timeout, 0: none
     probe             run a probe. detail: "startup", "readiness" or "liveness"; time_s: its timeout
     resize            resize the running container. detail: the new resources, as JSON
@@ -73,13 +73,13 @@ class Agenda:
         self.now_s, self.due_s = now_s, None
 
     def is_time(self, at_s: float) -> bool:
-        """Whether this time has come. If not, `due_s` is set so that the state machine continues then."""
+        """Returns whether `at_s` has been reached. If not, sets `due_s` so that the state machine continues then."""
         if self.now_s >= at_s:
             return True
         self.due_s = at_s if self.due_s is None else min(at_s, self.due_s)
         return False
 
     def record(
-        self, type: Literal["Normal", "Warning"], reason: str, message: str, life: ContainerLife | None = None
+        self, type: Literal["Normal", "Warning"], reason: str, message: str, tracker: ContainerTracker | None = None
     ) -> None:
-        self.events.append(PodEvent(type, reason, message, life.name if life is not None else ""))
+        self.events.append(PodEvent(type, reason, message, tracker.name if tracker is not None else ""))

@@ -10,13 +10,13 @@ import re
 from apiserver.client import Object
 from apiserver.nodes.pods.actions import ActionFailure
 from apiserver.nodes.pods.environment import CONFIG_ERROR
-from apiserver.nodes.reports import pod_text
+from apiserver.nodes.reports import format_pod
 from apiserver.nodes.runtimes import RuntimeFailure
 
-_PART = r"[a-z0-9]+(?:(?:\.|_{1,2}|-+)[a-z0-9]+)*"
+_COMPONENT = r"[a-z0-9]+(?:(?:\.|_{1,2}|-+)[a-z0-9]+)*"
 _HOST = r"(?:[A-Za-z0-9](?:[A-Za-z0-9.-]*[A-Za-z0-9])?|\[[0-9a-fA-F:]+\])(?::\d+)?"
 _REFERENCE = re.compile(
-    rf"(?:{_HOST}/)?{_PART}(?:/{_PART})*(?::\w[\w.-]{{0,127}})?(?:@[a-z0-9+._-]+:[0-9a-fA-F]{{32,}})?", re.A
+    rf"(?:{_HOST}/)?{_COMPONENT}(?:/{_COMPONENT})*(?::\w[\w.-]{{0,127}})?(?:@[a-z0-9+._-]+:[0-9a-fA-F]{{32,}})?", re.A
 )
 
 
@@ -33,10 +33,10 @@ def reject_image(image: str) -> ActionFailure | None:
 
 def check_user(pod: Object, container: Object, image_user: str) -> None:
     """Raises RuntimeFailure if the container violates runAsNonRoot. `image_user` is a number, a name, or "" for root."""
-    both = {**(pod["spec"].get("securityContext") or {}), **(container.get("securityContext") or {})}
-    if not both.get("runAsNonRoot"):
+    security_context = {**(pod["spec"].get("securityContext") or {}), **(container.get("securityContext") or {})}
+    if not security_context.get("runAsNonRoot"):
         return
-    user, problem = both.get("runAsUser"), ""
+    user, problem = security_context.get("runAsUser"), ""
     if user == 0:
         problem = "container's runAsUser breaks non-root policy"
     elif user is None and image_user in ("", "0"):
@@ -46,4 +46,4 @@ def check_user(pod: Object, container: Object, image_user: str) -> None:
             f"container has runAsNonRoot and image has non-numeric user ({image_user}), cannot verify user is non-root"
         )
     if problem:
-        raise RuntimeFailure(CONFIG_ERROR, f'{problem} (pod: "{pod_text(pod)}", container: {container["name"]})')
+        raise RuntimeFailure(CONFIG_ERROR, f'{problem} (pod: "{format_pod(pod)}", container: {container["name"]})')

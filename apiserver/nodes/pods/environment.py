@@ -1,7 +1,7 @@
 """The environment variables of a container.
 
 Variables come from Services, then envFrom, then env; later ones replace earlier ones. `$(NAME)` in a value, the command or the
-arguments is replaced by the value of an earlier variable; `$$(NAME)` becomes the text "$(NAME)".
+arguments is replaced by the value of an earlier variable; `$$(NAME)` becomes the literal "$(NAME)".
 
 Upstream: pkg/kubelet/kubelet_pods.go and pkg/kubelet/envvars.
 """
@@ -14,8 +14,8 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from pathlib import Path
 
 from apiserver.client import Object
-from apiserver.nodes.pods.pod_fields import DownwardApiSource, field_text, find_container, resource_text
-from apiserver.nodes.reports import os_error_text
+from apiserver.nodes.pods.pod_fields import DownwardApiSource, field_value, find_container, resource_value
+from apiserver.nodes.reports import format_os_error
 from apiserver.nodes.runtimes import RuntimeFailure, read_beneath
 
 MAX_BYTES = 1 << 20
@@ -26,7 +26,7 @@ _ENTRY = re.compile(
 
 CONFIG_ERROR = "CreateContainerConfigError"
 Find = Callable[[str, str, str], Awaitable[Object | None]]
-"""(resource, namespace, name) → the object; None if there is none."""
+"""A callback that returns the object for a resource, namespace and name, or None if it does not exist."""
 _REFERENCE = re.compile(r"\$\$|\$\(([^()]*)\)")
 _SOURCES = {
     "configMapKeyRef": ("configmaps", "configmap", "ConfigMap"),
@@ -36,17 +36,17 @@ _SOURCES = {
 }
 
 
-def expand(text: str, variables: Mapping[str, str]) -> str:
+def expand(template: str, variables: Mapping[str, str]) -> str:
     """Replaces `$(NAME)`; unknown names stay as they are."""
 
     def replace(found: re.Match[str]) -> str:
         return "$" if found[1] is None else variables.get(found[1], found[0])
 
-    return _REFERENCE.sub(replace, text)
+    return _REFERENCE.sub(replace, template)
 
 
 def expand_sub_path(mount: Object, variables: Mapping[str, str]) -> str:
-    """The path below a volume that a volumeMount shows; "": the whole volume. Raises RuntimeFailure if it is not allowed."""
+    """Returns the subPath of a volumeMount, or "" for the whole volume. Raises RuntimeFailure if it is invalid."""
     path = mount.get("subPath") or ""
     if mount.get("subPathExpr"):
         names = set(_REFERENCE.findall(mount["subPathExpr"])) - {""}
@@ -61,7 +61,7 @@ def expand_sub_path(mount: Object, variables: Mapping[str, str]) -> str:
 
 
 async def build_environment(
-    facts: DownwardApiSource,
+    downward: DownwardApiSource,
     container: Object,
     services: Iterable[Object],
     find: Find,
@@ -71,81 +71,84 @@ async def build_environment(
 
     Raises RuntimeFailure if a referenced object, file or key does not exist.
     """
-    variables = service_variables(facts.pod, services)
+    variables = service_variables(downward.pod, services)
     for source in container.get("envFrom") or ():
         kind = "configMapRef" if "configMapRef" in source else "secretRef"
-        held = await _data(facts.pod, kind, source[kind], find)
-        variables |= {f"{source.get('prefix') or ''}{name}": text for name, text in (held or {}).items()}
+        data = await _data(downward.pod, kind, source[kind], find)
+        variables |= {f"{source.get('prefix') or ''}{name}": value for name, value in (data or {}).items()}
     for variable in container.get("env") or ():
         reference = (variable.get("valueFrom") or {}).get("fileKeyRef")
         if reference is not None:
-            text = _from_file(reference, volumes)
+            value = _from_file(reference, volumes)
         else:
-            text = await _value(facts, container, variable, variables, find)
-        if text is not None:
-            variables[variable["name"]] = text
+            value = await _value(downward, container, variable, variables, find)
+        if value is not None:
+            variables[variable["name"]] = value
     return variables
 
 
 def _from_file(reference: Object, volumes: Mapping[str, Path]) -> str | None:
-    """A variable from a file in a volume; None if it is optional and missing."""
+    """Reads a variable from a file in a volume. Returns None if it is optional and missing."""
     key, path = reference["key"], reference["path"]
     try:
         content = read_beneath(str(volumes[reference["volumeName"]]), path.lstrip("/"), MAX_BYTES)
-        text = find_variable(content.decode("utf-8", "replace"), key)
+        value = find_variable(content.decode("utf-8", "replace"), key)
     except FileNotFoundError:
-        text = None
+        value = None
     except (OSError, ValueError) as error:
-        why = os_error_text(error) if isinstance(error, OSError) else str(error)
-        raise RuntimeFailure(CONFIG_ERROR, f"couldn't parse env file: {why}") from error
-    if text is None and not reference.get("optional"):
+        cause = format_os_error(error) if isinstance(error, OSError) else str(error)
+        raise RuntimeFailure(CONFIG_ERROR, f"couldn't parse env file: {cause}") from error
+    if value is None and not reference.get("optional"):
         raise RuntimeFailure(CONFIG_ERROR, f'environment variable key "{key}" not found in file "{path}"')
-    return text
+    return value
 
 
 async def _value(
-    facts: DownwardApiSource, container: Object, variable: Object, variables: Mapping[str, str], find: Find
+    downward: DownwardApiSource, container: Object, variable: Object, variables: Mapping[str, str], find: Find
 ) -> str | None:
     source = variable.get("valueFrom")
     if not source:
         return expand(variable.get("value") or "", variables)
     try:
         if "fieldRef" in source:
-            return field_text(facts, source["fieldRef"]["fieldPath"])
+            return field_value(downward, source["fieldRef"]["fieldPath"])
         if "resourceFieldRef" in source:
             reference = source["resourceFieldRef"]
             name = reference.get("containerName")
-            return resource_text(facts, find_container(facts.pod, name) if name else container, reference)
+            return resource_value(downward, find_container(downward.pod, name) if name else container, reference)
     except ValueError as error:
         raise RuntimeFailure(CONFIG_ERROR, str(error)) from None
     ((kind, reference),) = source.items()
     if kind not in _SOURCES:
         raise RuntimeFailure(CONFIG_ERROR, f"the source {kind} of variable {variable['name']} is not supported")
-    held = await _data(facts.pod, kind, reference, find)
-    if held is None or reference["key"] in held:
-        return None if held is None else held[reference["key"]]
+    data = await _data(downward.pod, kind, reference, find)
+    if data is None or reference["key"] in data:
+        return None if data is None else data[reference["key"]]
     if reference.get("optional"):
         return None
-    where = f"{_SOURCES[kind][2]} {facts.pod['metadata']['namespace']}/{reference['name']}"
-    raise RuntimeFailure(CONFIG_ERROR, f"couldn't find key {reference['key']} in {where}")
+    location = f"{_SOURCES[kind][2]} {downward.pod['metadata']['namespace']}/{reference['name']}"
+    raise RuntimeFailure(CONFIG_ERROR, f"couldn't find key {reference['key']} in {location}")
 
 
 async def _data(pod: Object, kind: str, reference: Object, find: Find) -> dict[str, str] | None:
-    """The data of a ConfigMap or Secret; None if it does not exist and is optional."""
-    resource, called, _ = _SOURCES[kind]
+    """Returns the data of a ConfigMap or Secret, or None if it is optional and missing."""
+    resource, singular, _ = _SOURCES[kind]
     found = await find(resource, pod["metadata"]["namespace"], reference["name"])
     if found is None:
         if reference.get("optional"):
             return None
-        raise RuntimeFailure(CONFIG_ERROR, f'{called} "{reference["name"]}" not found')
-    held: dict[str, str] = found.get("data") or {}
-    if called == "secret":
-        return {name: b64decode(text).decode("utf-8", "replace") for name, text in held.items()}
-    return held
+        raise RuntimeFailure(CONFIG_ERROR, f'{singular} "{reference["name"]}" not found')
+    data: dict[str, str] = found.get("data") or {}
+    if singular == "secret":
+        return {name: b64decode(value).decode("utf-8", "replace") for name, value in data.items()}
+    return data
 
 
 def service_variables(pod: Object, services: Iterable[Object]) -> dict[str, str]:
-    """Variables such as WEB_SERVICE_HOST, for the Services with an address in the pod's namespace, and for the API server."""
+    """Returns variables such as WEB_SERVICE_HOST for the API server and the Services in the pod's namespace.
+
+    Services without a cluster IP are skipped.
+    """
     variables: dict[str, str] = {}
     namespace, has_links = pod["metadata"]["namespace"], pod["spec"].get("enableServiceLinks", True)
     for service in sorted(services, key=lambda service: service["metadata"]["namespace"] == namespace):
@@ -182,17 +185,17 @@ def _protocol(port: Object) -> str:
     return str(port.get("protocol") or "TCP").lower()
 
 
-def find_variable(text: str, name: str) -> str | None:
-    """The value of a variable in a file with lines like NAME='value' (fileKeyRef), whose values may have several lines.
+def find_variable(content: str, name: str) -> str | None:
+    """Returns the value of a variable in an env file (fileKeyRef), or None if the file does not define it.
 
-    Returns None if the file does not have the variable. Raises ValueError for an invalid line. Source of the format: Kubernetes
-    pkg/kubelet/util/env.
+    Lines have the form NAME='value', and a value may span several lines. Raises ValueError for an invalid line.
+    Upstream: pkg/kubelet/util/env.
     """
     position = 0
-    while position < len(text):
-        entry = _ENTRY.match(text, position)
+    while position < len(content):
+        entry = _ENTRY.match(content, position)
         if entry is None:
-            line = text.count("\n", 0, position) + 1
+            line = content.count("\n", 0, position) + 1
             raise ValueError(f"invalid environment variable format at line {line}: expected NAME='value'")
         if entry["name"] == name:
             return entry["value"] or ""

@@ -26,45 +26,45 @@ class DownwardApiSource(NamedTuple):
     allocatable: Mapping[str, str]
 
 
-def field_text(facts: DownwardApiSource, path: str) -> str:
-    """The value of a field, such as "metadata.name". Raises ValueError for an unknown one."""
-    metadata, spec = facts.pod["metadata"], facts.pod["spec"]
+def field_value(downward: DownwardApiSource, path: str) -> str:
+    """Returns the value of a field such as "metadata.name". Raises ValueError for an unknown one."""
+    metadata, spec = downward.pod["metadata"], downward.pod["spec"]
     keyed = _KEYED.fullmatch(path)
     if keyed is not None:
         return str((metadata.get(keyed[1]) or {}).get(keyed[2], ""))
     if path in ("metadata.labels", "metadata.annotations"):
-        held = metadata.get(path.removeprefix("metadata.")) or {}
-        return "\n".join(f"{name}={json.dumps(text, ensure_ascii=False)}" for name, text in sorted(held.items()))
+        entries = metadata.get(path.removeprefix("metadata.")) or {}
+        return "\n".join(f"{name}={json.dumps(value, ensure_ascii=False)}" for name, value in sorted(entries.items()))
     values = {
         "metadata.name": metadata["name"],
         "metadata.namespace": metadata["namespace"],
         "metadata.uid": metadata["uid"],
         "spec.nodeName": spec.get("nodeName", ""),
         "spec.serviceAccountName": spec.get("serviceAccountName", ""),
-        "status.podIP": facts.pod_address,
-        "status.podIPs": facts.pod_address,
-        "status.hostIP": facts.host_address,
-        "status.hostIPs": facts.host_address,
+        "status.podIP": downward.pod_address,
+        "status.podIPs": downward.pod_address,
+        "status.hostIP": downward.host_address,
+        "status.hostIPs": downward.host_address,
     }
     if path not in values:
         raise ValueError(f"unsupported fieldPath: {path}")
     return str(values[path])
 
 
-def resource_text(facts: DownwardApiSource, container: Object, reference: Object) -> str:
-    """A request or limit of the container, in units of the divisor and rounded up, such as "250" for 250m with divisor 1m."""
+def resource_value(downward: DownwardApiSource, container: Object, reference: Object) -> str:
+    """Returns a request or limit in units of the divisor, rounded up, such as "250" for 250m with divisor 1m."""
     kind, _, resource = reference["resource"].partition(".")
     resources = container.get("resources") or {}
-    given = (resources.get(kind) or {}).get(resource)
-    if given is None and kind == "limits":
-        shared = (facts.pod["spec"].get("resources") or {}).get("limits") or {}
-        given = shared.get(resource) or facts.allocatable.get(resource)
+    quantity = (resources.get(kind) or {}).get(resource)
+    if quantity is None and kind == "limits":
+        shared = (downward.pod["spec"].get("resources") or {}).get("limits") or {}
+        quantity = shared.get(resource) or downward.allocatable.get(resource)
     divisor = parse_quantity(reference.get("divisor") or "1") or parse_quantity("1")
-    return str(int((parse_quantity(given or "0") / divisor).to_integral_value(ROUND_CEILING)))
+    return str(int((parse_quantity(quantity or "0") / divisor).to_integral_value(ROUND_CEILING)))
 
 
 def find_container(pod: Object, name: str) -> Object:
-    """The container's spec. Raises ValueError."""
+    """Returns the spec of the named container. Raises ValueError."""
     fields = ("containers", "initContainers", "ephemeralContainers")
     containers: list[Object] = [each for field in fields for each in pod["spec"].get(field) or ()]
     for container in containers:

@@ -1,4 +1,4 @@
-"""Builds the status of a pod from its state machine. Pure.
+"""Builds the status of a pod from its state machine. Pure functions.
 
 Upstream: pkg/kubelet/kubelet_pods.go.
 """
@@ -9,8 +9,8 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from apiserver.client import Object
-from apiserver.nodes.pods.container_life import KILLED, POD, ContainerLife
-from apiserver.nodes.pods.pod_machine import PodMachine
+from apiserver.nodes.pods.container_tracker import KILLED, POD, ContainerTracker
+from apiserver.nodes.pods.state_machine import PodStateMachine
 from apiserver.nodes.reports import build_pod_conditions, keep_times, restart_conditions, total_resources
 from apiserver.nodes.runtimes import Container
 from apiserver.objects.meta import format_time
@@ -36,8 +36,8 @@ class HostInfo(NamedTuple):
     runtime: str
 
 
-def build_status(machine: PodMachine, host: HostInfo, now_s: float) -> Object:
-    """The pod's whole status, without the fields that other clients write."""
+def build_status(machine: PodStateMachine, host: HostInfo, now_s: float) -> Object:
+    """Builds the pod's status, without the fields that other clients write."""
     pod = machine.pod
     phase = phase_of(machine)
     now = format_time(now_s)
@@ -60,10 +60,10 @@ def build_status(machine: PodMachine, host: HostInfo, now_s: float) -> Object:
             has_sandbox=machine.sandbox is not None,
             uninitialized=[]
             if _is_initialized(machine) or phase == "Succeeded"
-            else _names(machine, "init", "sidecar"),
-            unready=_names(machine, "sidecar", "main"),
+            else _unready_names(machine, "init", "sidecar"),
+            unready=_unready_names(machine, "sidecar", "main"),
             others=restart_conditions(pod["spec"], phase, is_restarting=machine.is_restarting)
-            | ({} if machine.is_ending else machine.size.resizing.conditions()),
+            | ({} if machine.is_terminating else machine.size.resizing.conditions()),
         ),
     }
     sandbox = machine.sandbox
@@ -71,61 +71,61 @@ def build_status(machine: PodMachine, host: HostInfo, now_s: float) -> Object:
     if address:
         status |= {"podIP": address, "podIPs": [{"ip": address}]}
     for field, roles in FIELDS:
-        lives = machine.of_role(*roles)
-        if lives:
-            status[field] = [_container_status(machine, life, host.runtime) for life in lives]
+        trackers = machine.of_role(*roles)
+        if trackers:
+            status[field] = [_container_status(machine, tracker, host.runtime) for tracker in trackers]
     status |= total_resources(machine.size.granted_pod["spec"])
     keep_times(status, pod.get("status") or {})
     return status
 
 
-def phase_of(machine: PodMachine) -> str:
-    """The pod's phase. It becomes Succeeded or Failed when nothing runs any more."""
+def phase_of(machine: PodStateMachine) -> str:
+    """Returns the pod's phase. It becomes Succeeded or Failed once no container runs any more."""
     if machine.is_over:
         known = (machine.pod.get("status") or {}).get("phase")
         if known in ("Succeeded", "Failed"):
             return str(known)
-        all_well = all(life.has_succeeded for life in machine.of_role("main"))
-        return "Succeeded" if all_well and not machine.reason else "Failed"
-    has_run = all(life.has_run for life in machine.of_role("main"))
+        all_succeeded = all(tracker.has_succeeded for tracker in machine.of_role("main"))
+        return "Succeeded" if all_succeeded and not machine.reason else "Failed"
+    has_run = all(tracker.has_run for tracker in machine.of_role("main"))
     return "Running" if _is_initialized(machine) and has_run else "Pending"
 
 
-def _is_initialized(machine: PodMachine) -> bool:
-    """A pod stays initialized while all its containers are restarted."""
+def _is_initialized(machine: PodStateMachine) -> bool:
+    """Returns whether the pod is initialized. It stays so while all its containers are restarted."""
     return machine.is_initialized or machine.was_initialized
 
 
-def _names(machine: PodMachine, *roles: str) -> Sequence[str]:
-    """The containers of these roles that are not ready. With the role "init": also the sidecars that have not started."""
+def _unready_names(machine: PodStateMachine, *roles: str) -> Sequence[str]:
+    """Returns the unready containers of these roles. With the role "init", a sidecar only has to be started."""
     return [
-        life.name
-        for life in machine.of_role(*roles)
-        if not (life.is_started if life.role == "sidecar" and "init" in roles else life.is_ready)
+        tracker.name
+        for tracker in machine.of_role(*roles)
+        if not (tracker.is_started if tracker.role == "sidecar" and "init" in roles else tracker.is_ready)
     ]
 
 
-def _container_status(machine: PodMachine, life: ContainerLife, runtime: str) -> Object:
-    current = life.current
-    image = life.spec.get("image", "")
-    wanted = machine.size.granted(life)
-    state, last = _states(machine, life, runtime)
-    resources = life.resources if life.is_running else wanted
+def _container_status(machine: PodStateMachine, tracker: ContainerTracker, runtime: str) -> Object:
+    current = tracker.current
+    image = tracker.spec.get("image", "")
+    wanted = machine.size.granted(tracker)
+    state, last = _states(machine, tracker, runtime)
+    resources = tracker.resources if tracker.is_running else wanted
     status: Object = {
-        "name": life.name,
+        "name": tracker.name,
         "image": image,
         "imageID": current.image if current is not None else "",
-        "ready": life.is_ready,
-        "started": life.is_started,
+        "ready": tracker.is_ready,
+        "started": tracker.is_started,
         "restartCount": current.attempt if current is not None else 0,
-        "resources": {name: held for name, held in resources.items() if name != POD},
+        "resources": {name: quantities for name, quantities in resources.items() if name != POD},
         "state": state,
         "lastState": last,
     }
     if wanted.get("requests"):
         status["allocatedResources"] = wanted["requests"]
-    if life.spec.get("volumeMounts"):
-        status["volumeMounts"] = [_mount(mount) for mount in life.spec["volumeMounts"]]
+    if tracker.spec.get("volumeMounts"):
+        status["volumeMounts"] = [_mount(mount) for mount in tracker.spec["volumeMounts"]]
     if current is not None and current.id:
         status["containerID"] = f"{runtime}://{current.id}"
     return status
@@ -136,35 +136,37 @@ def _mount(mount: Object) -> Object:
     return {**shown, "readOnly": True, "recursiveReadOnly": "Disabled"} if mount.get("readOnly") else shown
 
 
-def _states(machine: PodMachine, life: ContainerLife, runtime: str) -> tuple[Object, Object]:
-    """The container's `state` and `lastState`."""
-    current, before = life.current, life.before
+def _states(machine: PodStateMachine, tracker: ContainerTracker, runtime: str) -> tuple[Object, Object]:
+    """Returns the container's `state` and `lastState`."""
+    current, before = tracker.current, tracker.before
     last = {"terminated": _terminated(before, runtime)} if before is not None else {}
     if current is not None and current.state == "exited":
-        ended = {"terminated": _terminated(current, runtime)}
-        if life.waiting is None or machine.is_ending:
-            return ended, last
-        last = ended
-    elif life.is_running and not life.post_start and current is not None:
+        exited = {"terminated": _terminated(current, runtime)}
+        if tracker.waiting is None or machine.is_terminating:
+            return exited, last
+        last = exited
+    elif tracker.is_running and not tracker.post_start and current is not None:
         return {"running": {"startedAt": format_time(current.started_s)}}, last
-    if machine.is_over and life.role == "main" and not machine.of_role("init", "sidecar"):
+    if machine.is_over and tracker.role == "main" and not machine.of_role("init", "sidecar"):
         return {"terminated": dict(_NOT_FOUND)}, last
-    if life.waiting is not None:
-        waiting = {"reason": life.waiting.reason, "message": life.waiting.message}
-        return {"waiting": {name: text for name, text in waiting.items() if text}}, last
-    is_later = life.role != "ephemeral" and bool(machine.of_role("init", "sidecar")) and not machine.is_initialized
-    return {"waiting": {"reason": "PodInitializing" if is_later else "ContainerCreating"}}, last
+    if tracker.waiting is not None:
+        waiting = {"reason": tracker.waiting.reason, "message": tracker.waiting.message}
+        return {"waiting": {name: value for name, value in waiting.items() if value}}, last
+    is_initializing = (
+        tracker.role != "ephemeral" and bool(machine.of_role("init", "sidecar")) and not machine.is_initialized
+    )
+    return {"waiting": {"reason": "PodInitializing" if is_initializing else "ContainerCreating"}}, last
 
 
-def _terminated(ended: Container, runtime: str) -> Object:
+def _terminated(exited: Container, runtime: str) -> Object:
     state: Object = {
-        "exitCode": ended.exit_code,
-        "reason": ended.reason or ("Error" if ended.exit_code else "Completed"),
-        "startedAt": format_time(ended.started_s) if ended.started_s else None,
-        "finishedAt": format_time(ended.finished_s) if ended.finished_s else None,
+        "exitCode": exited.exit_code,
+        "reason": exited.reason or ("Error" if exited.exit_code else "Completed"),
+        "startedAt": format_time(exited.started_s) if exited.started_s else None,
+        "finishedAt": format_time(exited.finished_s) if exited.finished_s else None,
     }
-    if ended.message:
-        state["message"] = ended.message
-    if ended.id:
-        state["containerID"] = f"{runtime}://{ended.id}"
+    if exited.message:
+        state["message"] = exited.message
+    if exited.id:
+        state["containerID"] = f"{runtime}://{exited.id}"
     return state

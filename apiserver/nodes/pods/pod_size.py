@@ -10,72 +10,78 @@ from collections.abc import Iterator, Mapping
 
 from apiserver.client import Object
 from apiserver.nodes.pods.actions import PodEvent
-from apiserver.nodes.pods.container_life import POD, ContainerLife
+from apiserver.nodes.pods.container_tracker import POD, ContainerTracker
 from apiserver.nodes.reports import ResizeRejection, Resizing, reported_resources
 
 
 class PodSize:
-    """The resources of one pod. `lives` has the state of its containers by name."""
+    """The resources of one pod. `trackers` has the state of its containers by name."""
 
-    def __init__(self, pod: Object, lives: Mapping[str, ContainerLife]) -> None:
+    def __init__(self, pod: Object, trackers: Mapping[str, ContainerTracker]) -> None:
         self.update(pod)
         self.rejection: ResizeRejection | None = None
         self.resizing = Resizing(pod)
-        self._lives = lives
+        self._trackers = trackers
 
     def update(self, pod: Object) -> None:
-        """Called when the pod has changed in the API."""
+        """Handles an update of the pod in the API."""
         spec, shared = pod["spec"], pod["spec"].get("resources")
         containers = [each for field in ("initContainers", "containers") for each in spec.get(field) or ()]
         self.pod = pod
-        self._wanted = {
+        self._desired = {
             each["name"]: {**(each.get("resources") or {}), **({POD: shared} if shared else {})} for each in containers
         }
 
     @property
     def is_resized(self) -> bool:
-        """Whether the spec has other resources than the containers, including those that wait for a restart."""
-        lives = [life for life in self._lives.values() if life.current is not None]
+        """Whether the spec's resources differ from those of the containers, including any that wait for a restart."""
+        trackers = [tracker for tracker in self._trackers.values() if tracker.current is not None]
         return any(
-            life.resources != self._wanted.get(life.name, {}) for life in lives if life.is_running or life.is_restarted
+            tracker.resources != self._desired.get(tracker.name, {})
+            for tracker in trackers
+            if tracker.is_running or tracker.is_restarted
         )
 
     @property
     def granted_pod(self) -> Object:
-        """The pod, with the resources that the node gives it."""
+        """The pod with its allocated resources."""
         if self.rejection is None:
             return self.pod
         spec = dict(self.pod["spec"])
         for field in ("initContainers", "containers"):
             if spec.get(field):
-                spec[field] = [{**each, "resources": self.granted(self._lives[each["name"]])} for each in spec[field]]
+                spec[field] = [
+                    {**each, "resources": self.granted(self._trackers[each["name"]])} for each in spec[field]
+                ]
         if spec.get("resources"):
-            held = [life.resources[POD] for life in self._running() if POD in life.resources]
-            spec["resources"] = held[0] if held else spec["resources"]
+            allocated = [tracker.resources[POD] for tracker in self._running() if POD in tracker.resources]
+            spec["resources"] = allocated[0] if allocated else spec["resources"]
         return {**self.pod, "spec": spec}
 
-    def granted(self, life: ContainerLife) -> Object:
-        """The resources that the node gives a container."""
-        is_kept = self.rejection is not None and life.current is not None
-        return life.resources if is_kept else self._wanted.get(life.name, {})
+    def granted(self, tracker: ContainerTracker) -> Object:
+        """Returns the resources that are allocated to a container."""
+        is_kept = self.rejection is not None and tracker.current is not None
+        return tracker.resources if is_kept else self._desired.get(tracker.name, {})
 
     def follow(self) -> Iterator[PodEvent]:
-        """The events about resizes since the last call."""
-        is_done = all(life.resources == self.granted(life) for life in self._running())
+        """Yields the resize events since the last call."""
+        is_done = all(tracker.resources == self.granted(tracker) for tracker in self._running())
         for event in self.resizing.follow(self.pod, self.rejection, is_done=is_done):
             yield PodEvent(*event)
 
     def fail(self, error: str) -> PodEvent:
-        """Called when a running container could not be resized."""
+        """Records that a running container could not be resized, and returns the event."""
         return PodEvent(*self.resizing.fail(self.pod, error))
 
-    def _running(self) -> Iterator[ContainerLife]:
-        """The containers that run, or that are restarted to get other resources."""
-        return (life for life in self._lives.values() if life.is_running or life.kill_by_s is not None)
+    def _running(self) -> Iterator[ContainerTracker]:
+        """Returns the containers that are running, or are being restarted for a resize."""
+        return (
+            tracker for tracker in self._trackers.values() if tracker.is_running or tracker.kill_deadline_s is not None
+        )
 
 
 def adopt_size(pod: Object, status: Object) -> Object:
-    """The status of a container that an earlier kubelet has written, with the pod's own resources in its `resources`."""
+    """Adds the pod-level resources to a container status that an earlier kubelet has written."""
     if not pod["spec"].get("resources") or status.get("resources") is None:
         return status
     return {**status, "resources": {**status["resources"], POD: reported_resources(pod)}}

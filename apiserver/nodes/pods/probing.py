@@ -16,7 +16,7 @@ NOT_DONE = "Error"
 """The reason of an ActionFailure if the probe could not be run, so that the container's state is unknown."""
 
 
-class Probing:
+class ProbeState:
     """One probe of one running container.
 
     A container that has just started is probed more often than its period says, after 0.1 s, 0.2 s, 0.4 s and so on.
@@ -44,15 +44,15 @@ class Probing:
         self._extra_s = FIRST_EXTRA_S
 
     @classmethod
-    def constant(cls, kind: ProbeKind, result: bool) -> Probing:
-        """A probe that always has this result, and is never run."""
+    def constant(cls, kind: ProbeKind, result: bool) -> ProbeState:
+        """Returns a probe that always has this result and never runs."""
         probe = cls(kind, {}, 0.0)
         probe.result, probe.is_running = result, True
         return probe
 
     @property
     def is_over(self) -> bool:
-        """Whether the container is not probed any more: it has started, or has to be restarted."""
+        """Whether probing has stopped, because the container has started or must be restarted."""
         return self.result is not None if self.kind == "startup" else self.kind == "liveness" and self.result is False
 
     @property
@@ -70,25 +70,25 @@ class Probing:
             self._tick_s = now_s + self._period_s
         self.next_s = self._tick_s
 
-    def end(self, is_well: bool | None, now_s: float) -> bool:
-        """Records a result, and returns whether it counts. `is_well` is None if the probe could not be run."""
+    def end(self, succeeded: bool | None, now_s: float) -> bool:
+        """Records a result, and returns whether it counts. `succeeded` is None if the probe could not be run."""
         self.is_running = False
-        if not is_well and self.kind != "liveness" and self._last is not True and self._extra_s < self._period_s:
+        if not succeeded and self.kind != "liveness" and self._last is not True and self._extra_s < self._period_s:
             self.next_s = min(self._tick_s, now_s + self._extra_s)
             self._extra_s *= 2
-        if is_well is None or (self._is_extra and not is_well):
+        if succeeded is None or (self._is_extra and not succeeded):
             return not self._is_extra
-        self._count = self._count + 1 if is_well == self._last else 1
-        self._last = is_well
-        threshold = (self.spec.get("successThreshold") or 1) if is_well else (self.spec.get("failureThreshold") or 3)
+        self._count = self._count + 1 if succeeded == self._last else 1
+        self._last = succeeded
+        threshold = (self.spec.get("successThreshold") or 1) if succeeded else (self.spec.get("failureThreshold") or 3)
         if self._count >= threshold:
-            self.result = is_well
+            self.result = succeeded
         return True
 
 
-def find_port(container: Object, place: Object) -> int:
+def find_port(container: Object, action: Object) -> int:
     """Resolves the port, which may be named, of an httpGet or tcpSocket action. Raises ValueError for an unknown name."""
-    port = place.get("port") or 80
+    port = action.get("port") or 80
     if isinstance(port, int) or port.isdigit():
         return int(port)
     for each in container.get("ports") or ():

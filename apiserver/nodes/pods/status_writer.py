@@ -42,15 +42,15 @@ class StatusWriter:
         self.version = _version(pod)
         self._client = client
         self._clock = clock
-        self._pod = pod  # as last seen
+        self._pod = pod  # The last observed version.
         self._limiter = limiter
         self.status: Object = pod.get("status") or {}
         self._written = self.status
-        self._stored: Object | None = self.status  # None: unknown, because a write has failed
-        self._accepted = self.status  # from the response to the last write, so with the server's defaults
+        self._stored: Object | None = self.status  # None means unknown, after a failed write.
+        self._accepted = self.status  # The response to the last write, with the server's defaults.
         self._writing: asyncio.Task[None] | None = None
-        self._backoff: asyncio.Event | None = None  # set to end the current backoff
-        self._is_gone = False
+        self._backoff: asyncio.Event | None = None  # Setting it interrupts the current backoff.
+        self._is_deleted = False
 
     @property
     def is_writing(self) -> bool:
@@ -62,17 +62,17 @@ class StatusWriter:
         return _version(self._pod) > self.version and is_overwritten(self._pod, self._accepted)
 
     def observe(self, pod: Object) -> None:
-        """Called when the pod has changed in the API; `update` follows."""
+        """Records an update of the pod in the API. Call `update` afterwards."""
         self._pod = pod
 
     def on_pod_delete(self) -> None:
-        """Called when the watch reports that the pod was deleted or replaced. No further request is sent."""
-        self._is_gone = True
+        """Stops all further requests, after the watch has reported that the pod was deleted or replaced."""
+        self._is_deleted = True
         if self._backoff is not None:
             self._backoff.set()
 
     def update(self, status: Object) -> asyncio.Task[None] | None:
-        """Called when the status may have changed. Starts to write it, and returns the task, unless this is going on already."""
+        """Starts writing the status if it has changed. Returns the task, or None if no new write was started."""
         if status == self.status and not self.is_overwritten:
             return None
         is_first = self.status is self._pod.get("status")
@@ -127,7 +127,7 @@ class StatusWriter:
     async def _send(self, send: Callable[[], Awaitable[Object]]) -> Object | None:
         """Returns the response, or None if the pod is gone. Only the watch decides that: a proxy can also send a 404."""
         failures, rejection = 0, ""
-        while not self._is_gone:
+        while not self._is_deleted:
             first_s = FIRST_RETRY_S
             try:
                 async with self._limiter:
@@ -147,7 +147,7 @@ class StatusWriter:
 
     async def _back_off(self, delay_s: float) -> None:
         """Waits for `delay_s`, or until the pod is gone."""
-        if self._is_gone:
+        if self._is_deleted:
             return
         self._backoff = self._backoff or asyncio.Event()
         timer = self._clock.call_later(delay_s, self._backoff.set)

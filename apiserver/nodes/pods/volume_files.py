@@ -13,8 +13,8 @@ from typing import NamedTuple
 from apiserver.client import Client, Informer, InformerFactory, Object, TimerClock
 from apiserver.errors import ServerUnreachableError, StatusError, ignoring
 from apiserver.nodes.pods.environment import Find
-from apiserver.nodes.pods.pod_fields import DownwardApiSource, field_text, find_container, resource_text
-from apiserver.nodes.reports import os_error_text
+from apiserver.nodes.pods.pod_fields import DownwardApiSource, field_value, find_container, resource_value
+from apiserver.nodes.reports import format_os_error
 from apiserver.nodes.runtimes import RuntimeFailure
 from apiserver.objects.placement import is_prebound_to, pvc_name_of
 
@@ -23,9 +23,10 @@ DEFAULT_MODE = 0o644
 
 
 class Sources:
-    """Reads the objects that volumes and variables come from. `async with sources:` runs the watches.
+    """Reads the objects that volumes and environment variables refer to. `async with sources:` runs the watches.
 
-    There is one watch for each object, by its name, because a node may only read the objects of its own pods.
+    There is one watch for each object, by name, because a node may only read the objects of its own pods. Upstream:
+    pkg/kubelet/util/manager.
     """
 
     def __init__(self, client: Client, clock: TimerClock) -> None:
@@ -41,7 +42,7 @@ class Sources:
         await self._informers.stop()
 
     async def find(self, resource: str, namespace: str, name: str) -> Object | None:
-        """Reads the object from the server; None if it does not exist."""
+        """Reads the object from the server. Returns None if it does not exist."""
         with ignoring("NotFound"):
             return await self._client.get(resource, name, namespace or None)
         return None
@@ -49,15 +50,17 @@ class Sources:
     async def follow(
         self, uid: str, on_change: Callable[[], object], resource: str, namespace: str, name: str
     ) -> Object | None:
-        """Returns the object or None. Calls `on_change` after each later change, until `leave` is called with the pod's
-        `uid`.
+        """Returns the object or None, and watches it.
+
+        Calls `on_change` after each later change, until `leave` is called with the pod's `uid`.
         """
         informer = self._informers.informer(resource, namespace=namespace, field_selector=f"metadata.name={name}")
         users = self._users.get(informer)
         if users is None:
             users = self._users[informer] = {}
             informer.add_handler(on_change=partial(_call_all, users), on_delete=partial(_call_all, users))
-        users.setdefault(uid, lambda: None)  # already now, so that `leave` of another pod does not end the watch
+        # Registered before waiting, so that another pod's `leave` does not stop the watch.
+        users.setdefault(uid, lambda: None)
         await informer.synced()
         users[uid] = on_change
         return informer.get(name, namespace)
@@ -71,9 +74,9 @@ class Sources:
                 self._informers.drop(informer)
 
 
-def _call_all(functions: Mapping[str, Callable[[], object]], _: Object) -> None:
-    for function in list(functions.values()):
-        function()
+def _call_all(callbacks: Mapping[str, Callable[[], object]], _: Object) -> None:
+    for callback in list(callbacks.values()):
+        callback()
 
 
 class File(NamedTuple):
@@ -83,7 +86,7 @@ class File(NamedTuple):
 
 Files = dict[str, File]
 IssueToken = Callable[[Object], Awaitable[str]]
-"""The serviceAccountToken of a projected volume → a token that is valid for a while."""
+"""A callback that issues a short-lived token for the serviceAccountToken source of a projected volume."""
 
 
 class VolumeError(Exception):
@@ -94,36 +97,37 @@ async def find_claimed(pod: Object, volume: Object, find: Find) -> Object:
     """Returns the PersistentVolume that is bound to the volume's PVC. Raises VolumeError."""
     metadata = pod["metadata"]
     name = pvc_name_of(volume, metadata["name"])
-    claim = await find("persistentvolumeclaims", metadata["namespace"], name)
-    if claim is None:
+    pvc = await find("persistentvolumeclaims", metadata["namespace"], name)
+    if pvc is None:
         raise VolumeError(f'persistentvolumeclaim "{name}" not found')
-    bound = claim["spec"].get("volumeName") or ""
+    bound = pvc["spec"].get("volumeName") or ""
     found = await find("persistentvolumes", "", bound) if bound else None
-    if found is None or not is_prebound_to(found, claim):  # any PVC can name the PersistentVolume of another
+    # A PVC can name a PersistentVolume that is bound to another PVC.
+    if found is None or not is_prebound_to(found, pvc):
         raise VolumeError(f'persistentvolumeclaim "{name}" is not bound')
     return found
 
 
 def mount_failure(volume: Object, error: Exception) -> RuntimeFailure:
-    """The failure of a pod's mount action because of one volume, with the message for the kubelet's event."""
-    why = os_error_text(error) if isinstance(error, OSError) else str(error)
-    return RuntimeFailure("FailedMount", f'MountVolume.SetUp failed for volume "{volume["name"]}" : {why}')
+    """Returns the failure of a pod's mount action for one volume, with the message for the kubelet's event."""
+    cause = format_os_error(error) if isinstance(error, OSError) else str(error)
+    return RuntimeFailure("FailedMount", f'MountVolume.SetUp failed for volume "{volume["name"]}" : {cause}')
 
 
-async def build_files(facts: DownwardApiSource, volume: Object, find: Find, issue: IssueToken) -> Files:
-    """The files of a volume, by their paths. Raises VolumeError."""
+async def build_files(downward: DownwardApiSource, volume: Object, find: Find, issue: IssueToken) -> Files:
+    """Returns the files of a volume by path. Raises VolumeError."""
     if "projected" not in volume:
         kind = next(kind for kind in FILE_KINDS if kind in volume)
-        return await _source_files(facts, kind, volume[kind], volume[kind].get("defaultMode"), find, issue)
+        return await _source_files(downward, kind, volume[kind], volume[kind].get("defaultMode"), find, issue)
     files: Files = {}
     for source in volume["projected"].get("sources") or ():
         ((kind, details),) = source.items()
-        files |= await _source_files(facts, kind, details, volume["projected"].get("defaultMode"), find, issue)
+        files |= await _source_files(downward, kind, details, volume["projected"].get("defaultMode"), find, issue)
     return files
 
 
 async def _source_files(
-    facts: DownwardApiSource, kind: str, source: Object, mode: int | None, find: Find, issue: IssueToken
+    downward: DownwardApiSource, kind: str, source: Object, mode: int | None, find: Find, issue: IssueToken
 ) -> Files:
     mode = DEFAULT_MODE if mode is None else mode
     if kind == "serviceAccountToken":
@@ -132,39 +136,43 @@ async def _source_files(
         except (StatusError, ServerUnreachableError) as error:
             raise VolumeError(f"failed to fetch token: {error}") from error
     if kind == "downwardAPI":
-        return {item["path"]: File(_field(facts, item), item.get("mode", mode)) for item in source.get("items") or ()}
+        return {
+            item["path"]: File(_field(downward, item), item.get("mode", mode)) for item in source.get("items") or ()
+        }
     if kind not in ("configMap", "secret"):
         raise VolumeError(f"the source {kind} is not supported")
     name = source.get("name") or source.get("secretName") or ""
-    found = await find(f"{kind.lower()}s", facts.pod["metadata"]["namespace"], name)
+    found = await find(f"{kind.lower()}s", downward.pod["metadata"]["namespace"], name)
     if found is None and not source.get("optional"):
         raise VolumeError(f'{kind.lower()} "{name}" not found')
-    held = _content(kind, found or {})
+    data = _content(kind, found or {})
     if not source.get("items"):
-        return {key: File(content, mode) for key, content in held.items()}
+        return {key: File(content, mode) for key, content in data.items()}
     files = {}
     for item in source["items"]:
-        if item["key"] in held:
-            files[item["path"]] = File(held[item["key"]], item.get("mode", mode))
+        if item["key"] in data:
+            files[item["path"]] = File(data[item["key"]], item.get("mode", mode))
         elif not source.get("optional"):
             raise VolumeError(f"references non-existent {'config' if kind == 'configMap' else kind} key: {item['key']}")
     return files
 
 
 def _content(kind: str, found: Object) -> dict[str, bytes]:
-    texts, encoded = found.get("data") or {}, found.get("binaryData") or {}
+    plain, encoded = found.get("data") or {}, found.get("binaryData") or {}
     if kind == "secret":
-        texts, encoded = {}, texts
-    return {name: text.encode() for name, text in texts.items()} | {
-        name: b64decode(text) for name, text in encoded.items()
+        plain, encoded = {}, plain
+    return {name: value.encode() for name, value in plain.items()} | {
+        name: b64decode(value) for name, value in encoded.items()
     }
 
 
-def _field(facts: DownwardApiSource, item: Object) -> bytes:
+def _field(downward: DownwardApiSource, item: Object) -> bytes:
     try:
         if "fieldRef" in item:
-            return field_text(facts, item["fieldRef"]["fieldPath"]).encode()
+            return field_value(downward, item["fieldRef"]["fieldPath"]).encode()
         reference = item["resourceFieldRef"]
-        return resource_text(facts, find_container(facts.pod, reference.get("containerName", "")), reference).encode()
+        return resource_value(
+            downward, find_container(downward.pod, reference.get("containerName", "")), reference
+        ).encode()
     except ValueError as error:
         raise VolumeError(str(error)) from None

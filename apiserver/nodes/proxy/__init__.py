@@ -7,6 +7,8 @@ dns_server      serves cluster DNS, and forwards other queries to the host's res
 gateways        connects pods to endpoints outside the pod network, such as the API server
 node_ports      exposes NodePorts on localhost
 service_proxy   runs all of these and keeps them in sync
+
+Upstream: pkg/proxy and CoreDNS.
 """
 
 from apiserver.nodes.proxy.service_proxy import ServiceNetwork, ServiceProxy

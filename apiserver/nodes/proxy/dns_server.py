@@ -1,4 +1,7 @@
-"""The cluster DNS server, like CoreDNS: resolves Services and pods, and forwards other queries to the host."""
+"""The cluster DNS server: resolves Services and pods, and forwards other queries to the host's resolvers.
+
+Upstream: CoreDNS.
+"""
 
 from __future__ import annotations
 
@@ -29,20 +32,22 @@ _LABELS = {"k8s-app": NAME, "kubernetes.io/cluster-service": "true", "kubernetes
 _PORTS = (("dns", "UDP"), ("dns-tcp", "TCP"))
 
 PORT = 53
-MAX_QUESTIONS = 1000
+MAX_QUERIES = 1000
 """The maximum number of concurrent queries. Further ones are dropped, and clients retry them."""
 MAX_ALIASES = 8
 """The maximum length of a CNAME chain."""
-MAX_KNOWN, MAX_KNOWN_BYTES = 1000, 512
-"""Number of answers that are kept until a Service or its endpoints change, and the largest query for which one is kept. When the
-cache is full, it is cleared."""
+MAX_CACHED, MAX_CACHED_QUERY_BYTES = 1000, 512
+"""The maximum number of cached responses, and the largest query whose response is cached.
+
+The cache is cleared when it is full, or when a Service or its endpoints change.
+"""
 RESOLVER_TIMEOUT_S = 2.0
 IDLE_S = 10.0
-"""A TCP connection without a question is closed after this time (RFC 7766, section 6.2.3)."""
+"""The idle timeout of a TCP connection (RFC 7766, section 6.2.3)."""
 
 
 def find_resolvers() -> list[tuple[str, int]]:
-    """The resolvers of the host. The file is read each time, because laptops change their networks."""
+    """Returns the host's resolvers. The file is read each time, because laptops change networks."""
     return [(address, PORT) for address in read_resolver().servers]
 
 
@@ -54,12 +59,12 @@ class DnsServer:
     ) -> None:
         self._names = names
         self._resolvers = resolvers
-        self._open = Tasks()
-        self._known: dict[bytes, bytes] = {}
+        self._tasks = Tasks()
+        self._cache: dict[bytes, bytes] = {}
         self._changes = 0
 
     async def serve(self, datagrams: socket.socket, listener: socket.socket) -> None:
-        """Answers until cancelled. The sockets are bound, and non-blocking; they are closed at the end."""
+        """Serves queries until cancelled, and then closes the sockets. They must be bound and non-blocking."""
         loop = asyncio.get_running_loop()
         transport, _ = await loop.create_datagram_endpoint(lambda: _Datagrams(self), sock=datagrams)
         try:
@@ -67,80 +72,80 @@ class DnsServer:
                 await loop.create_future()
         finally:
             transport.close()
-            for task in self._open:
+            for task in self._tasks:
                 task.cancel()
 
     def start(self, work: Coroutine[None, None, None]) -> None:
         """Runs a task in the background; drops it if there are too many."""
-        if len(self._open) >= MAX_QUESTIONS:
+        if len(self._tasks) >= MAX_QUERIES:
             work.close()
             return
-        self._open.start(work)
+        self._tasks.start(work)
 
     async def _serve_connection(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.closing(writer), contextlib.suppress(OSError, asyncio.IncompleteReadError, TimeoutError):
             while True:
                 async with asyncio.timeout(IDLE_S):
-                    question = await _read_message(reader)
-                answer = await self.resolve(question, over_tcp=True)
-                if answer is None:
+                    payload = await _read_message(reader)
+                reply = await self.resolve(payload, over_tcp=True)
+                if reply is None:
                     return
-                writer.write(struct.pack("!H", len(answer)) + answer)
+                writer.write(struct.pack("!H", len(reply)) + reply)
                 await writer.drain()
 
-    async def resolve(self, question: bytes, *, over_tcp: bool = False) -> bytes | None:
+    async def resolve(self, payload: bytes, *, over_tcp: bool = False) -> bytes | None:
         """Returns the response to a DNS message, or None if the message is not a valid query."""
-        id, asked = question[:2], question[2:]
-        if self._changes != self._names.changes or len(self._known) >= MAX_KNOWN:
-            self._known.clear()
+        id, key = payload[:2], payload[2:]
+        if self._changes != self._names.changes or len(self._cache) >= MAX_CACHED:
+            self._cache.clear()
             self._changes = self._names.changes
-        if asked in self._known:
-            return id + self._known[asked]
+        if key in self._cache:
+            return id + self._cache[key]
         try:
-            query = dns.message.from_wire(question)
+            query = dns.message.from_wire(payload)
         except dns.exception.DNSException:
             return None
-        if len(query.question) != 1 or query.flags & dns.flags.QR:  # QR: an answer
+        if len(query.question) != 1 or query.flags & dns.flags.QR:  # QR marks a response.
             return None
         try:
             response = self._names.resolve(query)
         except dns.exception.DNSException:  # the query or a Service contains a name that cannot exist
             return _build_failure(query).to_wire()
         if response is None:
-            relayed = await self._ask_resolvers(question, over_tcp)
+            relayed = await self._forward(payload, over_tcp)
             if relayed is not None:
                 return relayed
             response = _build_failure(query)
         elif all(len(found) == 1 and found.rdtype != dns.rdatatype.CNAME for found in response.answer):
-            answer = response.to_wire()
-            if len(asked) <= MAX_KNOWN_BYTES:
-                self._known[asked] = answer[2:]
-            return answer
+            reply = response.to_wire()
+            if len(key) <= MAX_CACHED_QUERY_BYTES:
+                self._cache[key] = reply[2:]
+            return reply
         await self._follow_aliases(query, response)
         return response.to_wire(max_size=65535 if over_tcp else max(512, query.payload), prefer_truncation=True)
 
     async def _follow_aliases(self, query: dns.message.Message, response: dns.message.Message) -> None:
         """Adds the records of the name to which a CNAME record points: clients do not query it themselves."""
-        asked = query.question[0].rdtype
+        rdtype = query.question[0].rdtype
         for _ in range(MAX_ALIASES):
             last = response.answer[-1] if response.answer else None
-            if last is None or last.rdtype != dns.rdatatype.CNAME or asked == dns.rdatatype.CNAME:
+            if last is None or last.rdtype != dns.rdatatype.CNAME or rdtype == dns.rdatatype.CNAME:
                 return
-            onward = dns.message.make_query(last[0].target, asked)
+            onward = dns.message.make_query(last[0].target, rdtype)
             found = self._names.resolve(onward)
             if found is None:
-                relayed = await self._ask_resolvers(onward.to_wire(), over_tcp=False)
+                relayed = await self._forward(onward.to_wire(), over_tcp=False)
                 found = dns.message.from_wire(relayed) if relayed else None
             if found is None or not found.answer:
                 return
             response.answer += found.answer
 
-    async def _ask_resolvers(self, question: bytes, over_tcp: bool) -> bytes | None:
-        """Forwards the message unchanged, and returns the first answer."""
+    async def _forward(self, payload: bytes, over_tcp: bool) -> bytes | None:
+        """Forwards the query unchanged, and returns the first response."""
         for address in self._resolvers():
             with contextlib.suppress(OSError, TimeoutError, asyncio.IncompleteReadError):
                 async with asyncio.timeout(RESOLVER_TIMEOUT_S):
-                    return await (_ask_by_tcp if over_tcp else _ask_by_udp)(address, question)
+                    return await (_query_tcp if over_tcp else _query_udp)(address, payload)
         return None
 
 
@@ -158,32 +163,32 @@ class _Datagrams(asyncio.DatagramProtocol):
         self._transport: asyncio.DatagramTransport = transport
 
     def datagram_received(self, data: bytes, address: tuple[str, int]) -> None:
-        self._server.start(self._answer(data, address))
+        self._server.start(self._respond(data, address))
 
-    async def _answer(self, question: bytes, address: tuple[str, int]) -> None:
-        answer = await self._server.resolve(question)
-        if answer is not None:
-            self._transport.sendto(answer, address)
+    async def _respond(self, payload: bytes, address: tuple[str, int]) -> None:
+        reply = await self._server.resolve(payload)
+        if reply is not None:
+            self._transport.sendto(reply, address)
 
 
-async def _ask_by_udp(address: tuple[str, int], question: bytes) -> bytes:
+async def _query_udp(address: tuple[str, int], payload: bytes) -> bytes:
     loop = asyncio.get_running_loop()
-    with socket.socket(socket.AF_INET6 if ":" in address[0] else socket.AF_INET, socket.SOCK_DGRAM) as asking:
-        asking.setblocking(False)
-        asking.connect(address)
-        asking.send(question)
-        return await loop.sock_recv(asking, 65535)
+    with socket.socket(socket.AF_INET6 if ":" in address[0] else socket.AF_INET, socket.SOCK_DGRAM) as sock:
+        sock.setblocking(False)
+        sock.connect(address)
+        sock.send(payload)
+        return await loop.sock_recv(sock, 65535)
 
 
-async def _ask_by_tcp(address: tuple[str, int], question: bytes) -> bytes:
+async def _query_tcp(address: tuple[str, int], payload: bytes) -> bytes:
     reader, writer = await asyncio.open_connection(*address)
     with contextlib.closing(writer):
-        writer.write(struct.pack("!H", len(question)) + question)
+        writer.write(struct.pack("!H", len(payload)) + payload)
         return await _read_message(reader)
 
 
 async def _read_message(reader: asyncio.StreamReader) -> bytes:
-    """Over TCP, each message follows its length (RFC 1035, section 4.2.2)."""
+    """Reads a length-prefixed message from a TCP stream (RFC 1035, section 4.2.2)."""
     (size,) = struct.unpack("!H", await reader.readexactly(2))
     return await reader.readexactly(size)
 

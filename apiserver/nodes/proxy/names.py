@@ -30,13 +30,13 @@ from apiserver.nodes.proxy.service_ports import service_key_of
 from apiserver.objects.placement import is_endpoint_ready, is_headless
 
 TTL_S = 5
-"""Short, because endpoints come and go. CoreDNS has the same."""
+"""The TTL of all records, as in CoreDNS. It is short, because endpoints change often."""
 SPECIFICATION = "1.0.1"
 BY_SERVICE, BY_ADDRESS = "service", "address"
 """Indexes of the informers' stores."""
 
 Records = list[tuple[str, str]]
-"""(type, data as in a zone file)"""
+"""DNS records, each as its type and its data in zone file syntax."""
 
 
 class ClusterNames:
@@ -77,13 +77,13 @@ class ClusterNames:
         response.flags |= dns.flags.AA
         (question,) = query.question
         data: dict[str, list[str]] = {}
-        for type, text in records or ():
+        for type, value in records or ():
             if type == "CNAME" or question.rdtype in (dns.rdatatype.from_text(type), dns.rdatatype.ANY):
-                data.setdefault(type, []).append(text)
-        for type, texts in data.items():
-            first = query.id % len(texts)  # rotated, because many clients take the first address
+                data.setdefault(type, []).append(value)
+        for type, values in data.items():
+            first = query.id % len(values)  # rotated, because many clients take the first address
             response.answer.append(
-                dns.rrset.from_text(question.name, TTL_S, "IN", type, *texts[first:], *texts[:first])
+                dns.rrset.from_text(question.name, TTL_S, "IN", type, *values[first:], *values[:first])
             )
         if records is None:
             response.set_rcode(dns.rcode.NXDOMAIN)
@@ -133,7 +133,7 @@ class ClusterNames:
         return None
 
     def _endpoints(self, service: Object) -> Iterator[tuple[str, str, dict[tuple[str, str], int]]]:
-        """Yields (host name, address, named ports) of each ready endpoint. Pods without a host name have their address as one."""
+        """Yields the host name, address and named ports of each ready endpoint. The default host name is the address."""
         for found in self._slices.store.by_index(BY_SERVICE, key_of(service)):
             ports = {_port_key(port): port["port"] for port in found.get("ports") or () if port.get("name")}
             for endpoint in found.get("endpoints") or ():
@@ -159,9 +159,9 @@ def _port_key(port: Object) -> tuple[str, str]:
     return port["name"], (port.get("protocol") or "TCP").lower()
 
 
-def _pod_address(text: str) -> Records | None:
+def _pod_address(address: str) -> Records | None:
     try:
-        socket.inet_pton(socket.AF_INET, text)
+        socket.inet_pton(socket.AF_INET, address)
     except OSError:
         return None
-    return [("A", text)]
+    return [("A", address)]

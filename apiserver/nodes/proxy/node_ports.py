@@ -19,7 +19,7 @@ RETRY_S = 30.0
 
 
 class _Forwarding(NamedTuple):
-    """Connects a port of the host with a port of a Service."""
+    """A forwarding from a host port to a Service port."""
 
     node_port: int
     address: str
@@ -41,7 +41,7 @@ class NodePortForwarder:
         self._open: dict[str, dict[_Forwarding, asyncio.Server | asyncio.BaseTransport]] = {}
 
     async def run(self) -> None:
-        """Runs until cancelled. The caller runs the informer."""
+        """Forwards ports until cancelled. The caller runs the informer."""
         self._services.add_handler(on_change=self._changed, on_delete=self._changed)
         try:
             await self._queue.run(1, self._reconcile, lambda key, error: log.warning("ports of %s: %s", key, error))
@@ -73,7 +73,7 @@ class NodePortForwarder:
             del self._open[key]
 
     async def _open_port(self, forwarding: _Forwarding) -> asyncio.Server | asyncio.BaseTransport:
-        """Raises OSError if the port is taken."""
+        """Opens the port and forwards it. Raises OSError if it is in use."""
         opened, node = open_port(HOST, forwarding.node_port, forwarding.protocol), self._node
         return await forward(opened, forwarding.address, forwarding.port, node.connect, node.connect_datagrams)
 

@@ -17,7 +17,7 @@ from apiserver.nodes.proxy.service_ports import ServicePort
 
 TABLE = "ip services"
 
-_FRAME = """add table {table}
+_BASE_TABLE = """add table {table}
 delete table {table}
 table {table} {{
   map addresses {{ type ipv4_addr . inet_proto . inet_service : verdict; }}
@@ -58,9 +58,10 @@ class RuleSet(NamedTuple):
 NO_RULES = RuleSet({}, set(), {})
 
 
-def build_frame(nodes: str, service_range: str, *, hides_clients: bool) -> str:
-    """Builds a table without Services, as input for `nft -f -`. It rejects connections to Service IPs without
-    endpoints.
+def build_base_table(nodes: str, service_range: str, *, hides_clients: bool) -> str:
+    """Builds the base table, without Services, as input for `nft -f -`.
+
+    It rejects connections to Service IPs without endpoints.
 
     Args:
         nodes: The addresses that have NodePorts, as one address or an nftables set.
@@ -69,11 +70,14 @@ def build_frame(nodes: str, service_range: str, *, hides_clients: bool) -> str:
             bridged packets, because responses would bypass conntrack. Hairpin connections are always masqueraded.
     """
     hide = "goto hide_client" if hides_clients else "ip saddr . ip daddr vmap @selves"
-    return _FRAME.format(table=TABLE, nodes=nodes, services=service_range, hide=hide)
+    return _BASE_TABLE.format(table=TABLE, nodes=nodes, services=service_range, hide=hide)
 
 
 def build_rules(ports: Iterable[ServicePort]) -> RuleSet:
-    """A port without endpoints has no rules: connections to it are rejected. For the same address, the first port wins."""
+    """Builds the rules for Service ports. For the same address, the first port wins.
+
+    A port without endpoints has no rules, so connections to it are rejected.
+    """
     rules = RuleSet({}, set(), {})
     for port in ports:
         if not port.endpoints:
@@ -93,13 +97,13 @@ def build_rules(ports: Iterable[ServicePort]) -> RuleSet:
 
 
 def _balance(port: ServicePort) -> str:
-    """The rule that sends each connection to a random endpoint."""
-    targets = ", ".join(f"{place} : {address} . {number}" for place, (address, number) in enumerate(port.endpoints))
+    """Returns the rule that sends each connection to a random endpoint."""
+    targets = ", ".join(f"{index} : {address} . {number}" for index, (address, number) in enumerate(port.endpoints))
     return f"meta l4proto {port.protocol} dnat ip to numgen random mod {len(port.endpoints)} map {{ {targets} }}"
 
 
 def _add_affinity(rules: RuleSet, chain: str, port: ServicePort) -> None:
-    """Each endpoint has a chain, and a set of the same name with its clients."""
+    """Adds session affinity. Each endpoint gets a chain, and a set of the same name that holds its clients."""
     names = [f"{chain}/{address}/{number}" for address, number in port.endpoints]
     for name, (address, number) in zip(names, port.endpoints, strict=True):
         rules.clients.add(name)
@@ -107,25 +111,25 @@ def _add_affinity(rules: RuleSet, chain: str, port: ServicePort) -> None:
             f"update @{name} {{ ip saddr timeout {port.affinity_s}s }}",
             f"meta l4proto {port.protocol} dnat to {address}:{number}",
         )
-    choices = ", ".join(f"{place} : goto {name}" for place, name in enumerate(names))
+    choices = ", ".join(f"{index} : goto {name}" for index, name in enumerate(names))
     known = [f"ip saddr @{name} goto {name}" for name in names]
     rules.chains[chain] = (*known, f"numgen random mod {len(names)} vmap {{ {choices} }}")
 
 
 def build_changes(old: RuleSet, new: RuleSet) -> str:
-    """The commands that change the old rules into the new ones, as input of `nft -f -`; "" if nothing has changed."""
+    """Returns the `nft -f -` commands that turn the old rules into the new ones, or "" if they are equal."""
     return "".join(f"{command}\n" for command in _commands(old, new))
 
 
 def _commands(old: RuleSet, new: RuleSet) -> Iterator[str]:
     """Yields the commands in an order in which nothing is used before it exists, or removed while it is in use."""
-    for (where, key), _ in sorted(old.entries.items() - new.entries.items()):
-        yield f"delete element {TABLE} {where} {{ {key} }}"
+    for (map_name, key), _ in sorted(old.entries.items() - new.entries.items()):
+        yield f"delete element {TABLE} {map_name} {{ {key} }}"
     changed = [name for name, rules in new.chains.items() if old.chains.get(name) != rules]
-    gone = [name for name in old.chains if name not in new.chains]
+    removed = [name for name in old.chains if name not in new.chains]
     for name in changed:
         yield f"add chain {TABLE} {name}"
-    for name in (*changed, *gone):
+    for name in (*changed, *removed):
         if name in old.chains:
             yield f"flush chain {TABLE} {name}"
     for name in sorted(old.clients - new.clients):
@@ -135,7 +139,7 @@ def _commands(old: RuleSet, new: RuleSet) -> Iterator[str]:
     for name in changed:
         for rule in new.chains[name]:
             yield f"add rule {TABLE} {name} {rule}"
-    for name in gone:
+    for name in removed:
         yield f"delete chain {TABLE} {name}"
-    for (where, key), chain in sorted(new.entries.items() - old.entries.items()):
-        yield f"add element {TABLE} {where} {{ {key} : goto {chain} }}"
+    for (map_name, key), chain in sorted(new.entries.items() - old.entries.items()):
+        yield f"add element {TABLE} {map_name} {{ {key} : goto {chain} }}"

@@ -17,7 +17,7 @@ SERVICE_NAME = "kubernetes.io/service-name"
 DEFAULT_AFFINITY_S = 10800
 
 Endpoint = tuple[str, int]
-"""(IPv4 address, port)"""
+"""An IPv4 address and a port."""
 
 
 class ServicePort(NamedTuple):
@@ -67,8 +67,8 @@ def read_service(service: Object, slices: Sequence[Object]) -> list[ServicePort]
 
 
 def choose_endpoints(slices: Iterable[Object], port_name: str, protocol: str) -> tuple[Endpoint, ...]:
-    """The ready endpoints; if there are none, terminating ones that still serve."""
-    ready, ending = set(), set()
+    """Returns the ready endpoints or, if there are none, the terminating ones that are still serving."""
+    ready, terminating = set(), set()
     for endpoint_slice in slices:
         if endpoint_slice.get("addressType") != "IPv4":
             continue
@@ -83,12 +83,12 @@ def choose_endpoints(slices: Iterable[Object], port_name: str, protocol: str) ->
             if is_endpoint_ready(endpoint):
                 ready |= found
             elif conditions.get("serving") and conditions.get("terminating"):
-                ending |= found
-    return tuple(sorted(ready or ending))
+                terminating |= found
+    return tuple(sorted(ready or terminating))
 
 
 def service_key_of(endpoint_slice: Object) -> str:
-    """The key of the Service to which the slice belongs; "" if it belongs to none."""
+    """Returns the key of the Service that owns the EndpointSlice, or "" if there is none."""
     metadata = endpoint_slice["metadata"]
     name = (metadata.get("labels") or {}).get(SERVICE_NAME)
     return f"{metadata['namespace']}/{name}" if name else ""

@@ -22,7 +22,7 @@ from apiserver.nodes.proxy.dns_server import PORT, DnsServer, publish_dns_server
 from apiserver.nodes.proxy.gateways import Gateways
 from apiserver.nodes.proxy.names import BY_SERVICE, ClusterNames
 from apiserver.nodes.proxy.node_ports import NodePortForwarder
-from apiserver.nodes.proxy.rules import NO_RULES, RuleSet, build_changes, build_frame, build_rules
+from apiserver.nodes.proxy.rules import NO_RULES, RuleSet, build_base_table, build_changes, build_rules
 from apiserver.nodes.proxy.service_ports import SLICES, Endpoint, ServicePort, read_service, service_key_of
 from apiserver.nodes.runtimes.node_network import NODE_RANGE, NodeNamespace
 
@@ -31,7 +31,7 @@ log = logging.getLogger(__name__)
 RETRY_S = 10.0
 """The backoff after rules could not be written or a gateway could not be opened."""
 BRIDGE_FILTER = "/proc/sys/net/bridge/bridge-nf-call-iptables"
-"""1: the kernel filters packets on a bridge. The file exists if the module br_netfilter is loaded, which Docker does."""
+"""The sysctl that is 1 if the kernel filters bridged packets. It exists if br_netfilter is loaded, as by Docker."""
 
 
 class ServiceNetwork(NamedTuple):
@@ -70,7 +70,7 @@ class ServiceProxy:
         self._problem = ""
 
     async def run(self) -> None:
-        """Runs until cancelled."""
+        """Runs the proxy until cancelled."""
         recorder = EventRecorder(self._client, component="kube-proxy", clock=self._clock)
         node_ports = NodePortForwarder(self._node, self._services, recorder, self._clock)
         self._services.add_handler(on_change=self._service_changed, on_delete=self._service_changed)
@@ -85,7 +85,7 @@ class ServiceProxy:
                 group.create_task(DnsServer(self._names).serve(datagrams, listener))
                 await self._informers.synced()
                 group.create_task(node_ports.run())
-                await self._keep_rules(dns_ports)
+                await self._sync_rules(dns_ports)
         finally:
             await recorder.close()
 
@@ -95,7 +95,7 @@ class ServiceProxy:
         self._wake(key_of(service))
 
     def _slice_changed(self, *versions: Object) -> None:
-        """Takes the old and the new version of an EndpointSlice, which may belong to different Services."""
+        """Queues the Services of the old and the new version of an EndpointSlice, which may differ."""
         for endpoint_slice in versions:
             self._wake(service_key_of(endpoint_slice))
 
@@ -109,7 +109,7 @@ class ServiceProxy:
 
     # Rules ------------------------------------------------------------------------------------------------------------
 
-    async def _keep_rules(self, own: list[ServicePort]) -> None:
+    async def _sync_rules(self, own: list[ServicePort]) -> None:
         """Applies rule changes in batches. `own` are ports that belong to no Service; they come first."""
         ports: dict[str, list[ServicePort]] = {}
         written: RuleSet | None = None
@@ -123,7 +123,7 @@ class ServiceProxy:
                     try:
                         ports[key] = await gateways.replace_outside_endpoints(key, self._read(key))
                     except OSError as error:  # such as too many open files
-                        log.warning("the endpoints of Service %s outside the network of the pods: %s", key, error)
+                        log.warning("a gateway for Service %s cannot be opened: %s", key, error)
                         self._clock.call_later(RETRY_S, self._wake, key)
                     if not ports.get(key):
                         ports.pop(key, None)
@@ -132,13 +132,13 @@ class ServiceProxy:
             gateways.close()
 
     async def _write(self, old: RuleSet | None, new: RuleSet) -> RuleSet | None:
-        """Returns the rules that are now in force; None if they could not be written."""
+        """Applies the changes. Returns the rules that are now in force, or None if they could not be written."""
         commands = build_changes(old or NO_RULES, new)
         try:
             if old is None:
-                hides = await self._node.run("sh", "-c", f"cat {BRIDGE_FILTER} || true") != b"1\n"
+                masquerades = await self._node.run("sh", "-c", f"cat {BRIDGE_FILTER} || true") != b"1\n"
                 nodes = f"{{ {self._node.address}, {NODE_RANGE} }}"
-                commands = build_frame(nodes, self._network.addresses, hides_clients=hides) + commands
+                commands = build_base_table(nodes, self._network.addresses, hides_clients=masquerades) + commands
             if commands:
                 await self._node.run("nft", "-f", "-", stdin=commands.encode())
                 self._problem = ""
@@ -171,7 +171,7 @@ class ServiceProxy:
             log.warning("there is no Service for the DNS server: %s", error)
 
     def _open_dns(self) -> tuple[socket.socket, socket.socket, list[ServicePort]]:
-        """Returns sockets for UDP and TCP on a free port of the node, and the ports 53 that lead there."""
+        """Returns UDP and TCP sockets on a free port of the node, and the ServicePorts that forward port 53 to them."""
         listener, datagrams = self._node.new_socket(), self._node.new_socket(socket.SOCK_DGRAM)
         listener.bind((self._node.address, 0))
         endpoint = listener.getsockname()

@@ -1,6 +1,8 @@
 """Node registration, Lease renewal and status updates, shared by real and simulated nodes.
 
 Source of the intervals: the kubelet's defaults (nodeStatusReportFrequency, nodeLeaseDurationSeconds).
+
+Upstream: pkg/kubelet/kubelet_node_status.go and k8s.io/component-helpers/apimachinery/lease.
 """
 
 from __future__ import annotations
@@ -45,12 +47,11 @@ class NodeRegistration:
         self._reported_s = 0.0
 
     async def register(self, build: Callable[[], Awaitable[Object]], *, keeps_node: bool = False) -> Object:
-        """Creates or updates the Node and its Lease, and returns the Node. Waits for an API server that is still
-        starting.
+        """Creates or updates the Node and its Lease, and returns the Node. Retries while the API server is starting.
 
         Args:
             build: Returns the Node with its status. It is called for each attempt.
-            keeps_node: Leaves an existing Node its labels, and its status if it is ready.
+            keeps_node: Keeps the labels of an existing Node, and its status if it is ready.
 
         Raises:
             StatusError: The server rejects the node permanently (Forbidden or Invalid).
@@ -63,7 +64,7 @@ class NodeRegistration:
                 # 404: the namespace of the leases does not exist yet. 409: a concurrent write.
                 if isinstance(error, StatusError) and error.code not in (404, 409, 429) and error.code < 500:
                     raise
-                log.info("node %s: %s", self._name, error)
+                log.info("node %s cannot be registered yet: %s", self._name, error)
             failures += 1
             await self._clock.sleep(backoff_s(failures, FIRST_RETRY_S, LAST_RETRY_S))
 
@@ -71,10 +72,11 @@ class NodeRegistration:
         """Renews the Lease, or creates it. It is deleted with the Node. After an error, the next call reads it again."""
         lease, self._lease = self._lease, None
         lease = await self._write_lease(lease, node)
-        lease["metadata"].pop("managedFields", None)  # half of the object; an update without them keeps them
+        # They are half of the object, and an update without them keeps them.
+        lease["metadata"].pop("managedFields", None)
         self._lease = lease
 
-    def forget_lease(self) -> None:
+    def invalidate_lease(self) -> None:
         """Drops the cached Lease. It must be called when the Lease was renewed in another way."""
         self._lease = None
 
@@ -86,7 +88,7 @@ class NodeRegistration:
     async def report(self, node: Object, status: Object) -> Object:
         """Writes fields of the Node's status, and returns the Node. Conditions keep their timestamps from `node`."""
         keep_times(status, node.get("status") or {})
-        if "addresses" in status:  # several may have one type, by which a strategic merge would tell them apart
+        if "addresses" in status:  # A strategic merge would merge addresses of the same type.
             status = {**status, "addresses": [{"$patch": "replace"}, *status["addresses"]]}
         node = await self._client.patch_status(NODES, self._name, {"status": status})
         self._reported_s = self._clock.monotonic_s()
@@ -109,7 +111,7 @@ class NodeRegistration:
             node = await self._client.get(NODES, self._name)
             fields = ("annotations",) if keeps_node else ("annotations", "labels")
             wanted = {field: built["metadata"].get(field) or {} for field in fields}
-            if any(texts.items() - (node["metadata"].get(field) or {}).items() for field, texts in wanted.items()):
+            if any(entries.items() - (node["metadata"].get(field) or {}).items() for field, entries in wanted.items()):
                 node = await self._client.patch(NODES, self._name, {"metadata": wanted})
             if not keeps_node or not is_ready(node) or "capacity" not in node["status"]:
                 node = await self.report(node, built["status"])

@@ -7,6 +7,8 @@ log_query        the options and errors of log requests
 admit            kubelet admission of pods and resizes
 restarts         restart conditions and backoff
 resizing         the conditions and events of in-place resizes
+
+Upstream: pkg/kubelet/status, pkg/kubelet/nodestatus and pkg/kubelet/lifecycle.
 """
 
 from apiserver.nodes.reports.admit import Rejection, ResizeRejection, find_rejection, find_resize_rejection
@@ -15,20 +17,20 @@ from apiserver.nodes.reports.log_query import LogQuery, RejectedError, read_log_
 from apiserver.nodes.reports.node_conditions import KUBELET_VERSION, build_node_conditions, is_healthy
 from apiserver.nodes.reports.pod_conditions import (
     build_pod_conditions,
-    duration_text,
+    format_delay,
+    format_os_error,
+    format_pod,
     is_overwritten,
     is_reported,
     is_stale,
     keep_times,
-    os_error_text,
     patch_of,
-    pod_text,
 )
 from apiserver.nodes.reports.resizing import Resizing, needs_restart, reported_resources, resize_rank, total_resources
 from apiserver.nodes.reports.restarts import (
     RESTARTING_ALL,
     RESTARTING_ALL_CODE,
-    RESTARTING_ALL_TEXT,
+    RESTARTING_ALL_MESSAGE,
     BackOff,
     restart_conditions,
 )

@@ -54,11 +54,11 @@ def find_rejection(pod: Object, others: Iterable[Object], allocatable: Mapping[s
     for other in others:
         for resource, amount in pod_requests(other["spec"]).items():
             used[resource] = used.get(resource, 0) + amount
-    for resource, wanted in {"pods": 1, **pod_requests(pod["spec"])}.items():
+    for resource, requested in {"pods": 1, **pod_requests(pod["spec"])}.items():
         is_known = resource in available or is_native(resource)
-        if wanted and is_known and used.get(resource, 0) + wanted > available.get(resource, 0):
-            amounts = f"requested: {wanted}, used: {used.get(resource, 0)}, capacity: {available.get(resource, 0)}"
-            return Rejection(f"OutOf{resource}", f"Node didn't have enough resource: {resource}, {amounts}")
+        if requested and is_known and used.get(resource, 0) + requested > available.get(resource, 0):
+            details = f"requested: {requested}, used: {used.get(resource, 0)}, capacity: {available.get(resource, 0)}"
+            return Rejection(f"OutOf{resource}", f"Node didn't have enough resource: {resource}, {details}")
     return None
 
 
@@ -66,11 +66,11 @@ def find_resize_rejection(
     pod: Object, others: Iterable[Object], allocatable: Mapping[str, str]
 ) -> ResizeRejection | None:
     """Returns why the pod's resize does not fit now, or None. `others` must carry their allocated resources."""
-    available, wanted = count_resources(dict(allocatable)), pod_requests(pod["spec"])
+    available, requested = count_resources(dict(allocatable)), pod_requests(pod["spec"])
     for resource in POD_RESOURCES:
-        if wanted.get(resource, 0) > available.get(resource, 0):
-            amounts = f"requested: {wanted[resource]}, capacity: {available.get(resource, 0)}"
-            text = f"Node didn't have enough capacity: {resource}, {amounts}"
-            return ResizeRejection(INFEASIBLE, text, INFEASIBLE)
+        if requested.get(resource, 0) > available.get(resource, 0):
+            details = f"requested: {requested[resource]}, capacity: {available.get(resource, 0)}"
+            message = f"Node didn't have enough capacity: {resource}, {details}"
+            return ResizeRejection(INFEASIBLE, message, INFEASIBLE)
     rejection = find_rejection(pod, others, allocatable)
     return None if rejection is None else ResizeRejection(DEFERRED, rejection.message, rejection.reason)

@@ -19,7 +19,7 @@ from apiserver.objects.placement import (
 
 
 class ClaimRejectedError(Exception):
-    """Why the kubelet does not prepare the devices of a claim, for an event."""
+    """The pod may not use a ResourceClaim, so its devices are not prepared. The message is used in events."""
 
 
 async def read_claims(pod: Object, get: Callable[[str, str], Awaitable[Object]]) -> AsyncIterator[tuple[str, Object]]:
@@ -42,16 +42,16 @@ async def read_claims(pod: Object, get: Callable[[str, str], Awaitable[Object]])
 def _reject_claim(pod: Object, wanted: PodClaim, claim: Object | None) -> str:
     """Returns the message for ClaimRejectedError, or "" if the pod may use the claim. `claim` is None if it is missing."""
     metadata, name = pod["metadata"], wanted.claim_name
-    text = f"{metadata['namespace']}/{metadata['name']}"
+    pod_key = f"{metadata['namespace']}/{metadata['name']}"
     if not name:
-        return f'pod "{text}": ResourceClaim not created yet'
+        return f'pod "{pod_key}": ResourceClaim not created yet'
     if claim is None:
         return f'fetch ResourceClaim {name}: resourceclaims.resource.k8s.io "{name}" not found'
     if wanted.template_name and not is_owned_by_pod(claim, pod):
-        return f"ResourceClaim {metadata['namespace']}/{name} was not created for Pod {text} (Pod is not owner)"
+        return f"ResourceClaim {metadata['namespace']}/{name} was not created for Pod {pod_key} (Pod is not owner)"
     if not is_reserved_for(claim, pod):
-        who = f"pod {metadata['name']} ({metadata['uid']})"
-        return f"{who} is not allowed to use ResourceClaim {name} ({claim['metadata']['uid']})"
+        subject = f"pod {metadata['name']} ({metadata['uid']})"
+        return f"{subject} is not allowed to use ResourceClaim {name} ({claim['metadata']['uid']})"
     if not claim["status"].get("allocation"):
         return f"ResourceClaim {name}: not allocated"
     return ""

@@ -1,4 +1,4 @@
-"""Parses the options of container log requests (PodLogOptions)."""
+"""Parses the options of container log requests (PodLogOptions). Upstream: pkg/kubelet/server/server.go."""
 
 from __future__ import annotations
 
@@ -20,11 +20,12 @@ _PULL_FAILURES = {"ErrImagePull": "image can't be pulled", "ImagePullBackOff": "
 
 
 def reject_waiting(pod: str, container: str, reason: str) -> RejectedError:
-    """Returns the error for the log of a waiting container. `reason` is from its status, or "" while it is being
-    created.
+    """Returns the error for a log request for a waiting container.
+
+    `reason` is the waiting reason in its status, or "" while it is being created.
     """
-    why = _PULL_FAILURES.get(reason, reason or "ContainerCreating")
-    return RejectedError(400, f'container "{container}" in pod "{pod}" is waiting to start: {why}')
+    cause = _PULL_FAILURES.get(reason, reason or "ContainerCreating")
+    return RejectedError(400, f'container "{container}" in pod "{pod}" is waiting to start: {cause}')
 
 
 class LogQuery(NamedTuple):

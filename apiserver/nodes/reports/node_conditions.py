@@ -21,7 +21,7 @@ _READY = ("Ready", "True", "KubeletReady", "kubelet is posting ready status")
 
 
 def is_healthy(status: Object) -> bool:
-    """Whether the status of a Node has the conditions that a kubelet without problems reports."""
+    """Returns whether a Node's status has the conditions that a healthy kubelet reports."""
     found = {each["type"]: each.get("status") for each in status.get("conditions") or ()}
     return all(found.get(type) == value for type, value, _, _ in (*_HEALTHY, _READY))
 

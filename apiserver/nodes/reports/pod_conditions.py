@@ -13,7 +13,7 @@ from apiserver.objects.placement import RESIZE_PENDING
 
 RESIZE_IN_PROGRESS = "PodResizeInProgress"
 RESIZE_CONDITIONS = (RESIZE_PENDING, RESIZE_IN_PROGRESS)
-"""Conditions that a pod has only for a while."""
+"""The conditions that a pod has only during a resize."""
 _TERMINAL = ("Succeeded", "Failed")
 _OWN_CONDITIONS = ("PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady", "PodScheduled")
 _ADDRESS_LISTS = ("hostIPs", "podIPs")
@@ -28,22 +28,22 @@ def go_list(names: Iterable[str]) -> str:
     return f"[{' '.join(names)}]"
 
 
-def duration_text(seconds: float) -> str:
-    """Whole seconds, such as "40s" and "2m40s"."""
+def format_delay(seconds: float) -> str:
+    """Formats a duration in whole seconds, such as "40s" or "2m40s"."""
     minutes, rest = divmod(int(seconds), 60)
     return f"{minutes}m{rest}s" if minutes else f"{rest}s"
 
 
-def pod_text(pod: Object) -> str:
-    """The pod's name, namespace and uid, such as "web_default(1c2b…)"."""
+def format_pod(pod: Object) -> str:
+    """Formats the pod's name, namespace and UID, such as "web_default(1c2b…)"."""
     metadata = pod["metadata"]
     return f"{metadata['name']}_{metadata['namespace']}({metadata['uid']})"
 
 
-def os_error_text(error: OSError) -> str:
-    """The error, such as "no space left on device", after the file's path if there is one."""
-    text = error.strerror.lower() if error.strerror else str(error)
-    return f"{error.filename}: {text}" if error.filename else text
+def format_os_error(error: OSError) -> str:
+    """Formats an error as in "no space left on device", prefixed with the file's path if there is one."""
+    message = error.strerror.lower() if error.strerror else str(error)
+    return f"{error.filename}: {message}" if error.filename else message
 
 
 class Readiness(NamedTuple):
@@ -55,20 +55,20 @@ class Readiness(NamedTuple):
 
 
 def readiness_of(pod: Object) -> Readiness:
-    """The condition Ready of a pod whose containers are ready."""
+    """Returns the Ready condition of a pod whose containers are ready, according to its readiness gates."""
     conditions = {c["type"]: c.get("status") for c in (pod.get("status") or {}).get("conditions") or ()}
-    wrong = []
+    unmet = []
     for gate in (pod.get("spec") or {}).get("readinessGates") or ():
         type = gate["conditionType"]
         if type not in conditions:
-            wrong.append(f'corresponding condition of pod readiness gate "{type}" does not exist.')
+            unmet.append(f'corresponding condition of pod readiness gate "{type}" does not exist.')
         elif conditions[type] != "True":
-            wrong.append(f'the status of pod readiness gate "{type}" is not "True", but {conditions[type]}')
-    return Readiness("False", "ReadinessGatesNotReady", ", ".join(wrong)) if wrong else Readiness("True")
+            unmet.append(f'the status of pod readiness gate "{type}" is not "True", but {conditions[type]}')
+    return Readiness("False", "ReadinessGatesNotReady", ", ".join(unmet)) if unmet else Readiness("True")
 
 
 def is_stale(pod: Object) -> bool:
-    """Whether the status is older than the spec (after a resize or a new ephemeral container), or its readiness is wrong."""
+    """Returns whether the status lags behind the spec's generation, or its readiness conditions are out of date."""
     status = pod.get("status") or {}
     if status.get("observedGeneration", 0) != pod["metadata"].get("generation", 0):
         return True
@@ -84,17 +84,19 @@ def is_stale(pod: Object) -> bool:
 
 
 def is_overwritten(pod: Object, reported: Object) -> bool:
-    """Whether another client has changed a part of the pod's status that belongs to the kubelet.
+    """Returns whether another client has changed a status field that the kubelet owns.
 
     Args:
-        pod: The pod as it is now. If another client has given it a terminal phase, that is final, and the result is False.
+        pod: The current pod. A terminal phase from another client is final, and the result is then False.
         reported: The status as the API server stored it after the kubelet's last write.
     """
     status = pod.get("status") or {}
-    return status != reported and status.get("phase") not in _TERMINAL and _own_part(status) != _own_part(reported)
+    return (
+        status != reported and status.get("phase") not in _TERMINAL and _owned_fields(status) != _owned_fields(reported)
+    )
 
 
-def _own_part(status: Object) -> Object:
+def _owned_fields(status: Object) -> Object:
     conditions = {each["type"]: each for each in status.get("conditions") or () if each["type"] in _OWN_CONDITIONS}
     return {name: status.get(name) for name in _OWN_FIELDS} | conditions
 
@@ -113,19 +115,19 @@ def build_pod_conditions(
 
     `uninitialized` and `unready` are container names in spec order. `others` are further conditions, by type.
     """
-    is_over = phase in _TERMINAL
+    is_terminal = phase in _TERMINAL
     initialized = Readiness("True", "PodCompleted" if phase == "Succeeded" else "")
     if uninitialized:
-        text = f"containers with incomplete status: {go_list(uninitialized)}"
-        initialized = Readiness("False", "ContainersNotInitialized", text)
+        message = f"containers with incomplete status: {go_list(uninitialized)}"
+        initialized = Readiness("False", "ContainersNotInitialized", message)
     containers_ready = Readiness("True")
-    if is_over:
+    if is_terminal:
         containers_ready = Readiness("False", "PodCompleted" if phase == "Succeeded" else "PodFailed")
     elif unready:
-        text = f"containers with unready status: {go_list(unready)}"
-        containers_ready = Readiness("False", "ContainersNotReady", text)
+        message = f"containers with unready status: {go_list(unready)}"
+        containers_ready = Readiness("False", "ContainersNotReady", message)
     conditions = {
-        "PodReadyToStartContainers": Readiness(str(has_sandbox and not is_over)),
+        "PodReadyToStartContainers": Readiness(str(has_sandbox and not is_terminal)),
         "Initialized": initialized,
         "Ready": readiness_of(pod) if containers_ready.status == "True" else containers_ready,
         "ContainersReady": containers_ready,
@@ -133,7 +135,7 @@ def build_pod_conditions(
         **others,
     }
     generation = pod["metadata"].get("generation", 1)
-    return [_condition(type, held, now, generation) for type, held in conditions.items()]
+    return [_condition(type, readiness, now, generation) for type, readiness in conditions.items()]
 
 
 def keep_times(status: Object, before: Object) -> None:
@@ -147,17 +149,17 @@ def keep_times(status: Object, before: Object) -> None:
         status["startTime"] = before["startTime"]
 
 
-def _condition(type: str, held: Readiness, now: str, generation: int) -> Object:
-    condition = {"type": type, "status": held.status, "lastTransitionTime": now, "observedGeneration": generation}
-    if held.reason:
-        condition["reason"] = held.reason
-    if held.message:
-        condition["message"] = held.message
+def _condition(type: str, readiness: Readiness, now: str, generation: int) -> Object:
+    condition = {"type": type, "status": readiness.status, "lastTransitionTime": now, "observedGeneration": generation}
+    if readiness.reason:
+        condition["reason"] = readiness.reason
+    if readiness.message:
+        condition["message"] = readiness.message
     return condition
 
 
 def is_reported(status: Object, stored: Object) -> bool:
-    """Whether the stored status says the same as `status`. It may have more fields and conditions, which others have written."""
+    """Returns whether the stored status contains `status`. Other clients may have added fields and conditions."""
     known = {each["type"]: each for each in stored.get("conditions") or ()}
     conditions = status.get("conditions") or ()
     return all(known.get(each["type"]) == each for each in conditions) and all(
@@ -175,7 +177,7 @@ def patch_of(status: Object, before: Object | None) -> Object:
     if before is None:
         types = [*(each["type"] for each in wanted), *RESIZE_CONDITIONS]
         before = {"conditions": [{"type": type, "reason": "", "message": ""} for type in types]}
-        # A merge would keep other clients' addresses beside ours.
+        # A merge would keep the addresses that other clients have written.
         status = status | {name: [{"$patch": "replace"}, *status[name]] for name in _ADDRESS_LISTS if name in status}
     known = {each["type"]: each for each in before.get("conditions") or ()}
     conditions = [{**dict.fromkeys(known.pop(each["type"], ())), **each} for each in wanted]

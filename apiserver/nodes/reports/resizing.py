@@ -52,7 +52,10 @@ class Resizing:
         self._is_in_progress = RESIZE_IN_PROGRESS in known
 
     def follow(self, pod: Object, rejection: ResizeRejection | None, *, is_done: bool) -> Iterator[ResizeEvent]:
-        """Called when the pod or the node's free resources have changed. `is_done` tells whether the resize is applied."""
+        """Yields the events after a change of the pod or the node's free resources.
+
+        `is_done` is whether the resize has been applied.
+        """
         self.rejection = rejection
         if rejection is not None:
             if self._pending != rejection[:2]:
@@ -69,7 +72,7 @@ class Resizing:
         self._is_in_progress = not is_done
 
     def fail(self, pod: Object, error: str) -> ResizeEvent:
-        """Called when the containers could not be changed. It is tried again."""
+        """Records a failed resize, which will be retried, and returns the event."""
         self.error = error
         return ResizeEvent("Warning", "ResizeError", _message("Pod resize error", pod, error))
 
@@ -81,11 +84,11 @@ class Resizing:
         return {}
 
 
-def needs_restart(container: Object, held: Object) -> bool:
-    """Whether the container's resizePolicy requires a restart to get from the resources `held` to those of its spec."""
+def needs_restart(container: Object, current: Object) -> bool:
+    """Returns whether the resizePolicy requires a restart to get from the `current` resources to those of the spec."""
     new = container.get("resources") or {}
     return any(
-        (new.get(field) or {}).get(policy["resourceName"]) != (held.get(field) or {}).get(policy["resourceName"])
+        (new.get(field) or {}).get(policy["resourceName"]) != (current.get(field) or {}).get(policy["resourceName"])
         for policy in container.get("resizePolicy") or ()
         if policy["restartPolicy"] == "RestartContainer"
         for field in ("limits", "requests")
@@ -93,51 +96,51 @@ def needs_restart(container: Object, held: Object) -> bool:
 
 
 def total_resources(spec: Object) -> Object:
-    """The fields `resources` and `allocatedResources` of a pod's status: what the node has set aside for all its containers."""
+    """Returns the pod status fields `resources` and `allocatedResources`, the totals for all containers."""
     containers, overhead = spec["containers"], spec.get("overhead")
     if len(containers) == 1 and not (spec.get("resources") or spec.get("initContainers") or overhead):
-        held = {field: resource_list_of(containers[0], field) for field in ("limits", "requests")}
+        current = {field: resource_list_of(containers[0], field) for field in ("limits", "requests")}
     else:
-        held = {field: pod_amounts(spec, field) for field in ("limits", "requests")}
-        held["requests"] = add_usage(held["requests"], overhead or {})
-        limited = {name: amount for name, amount in (overhead or {}).items() if name in held["limits"]}
-        held["limits"] = add_usage(held["limits"], limited)
-    resources = {field: amounts for field, amounts in held.items() if amounts}
+        current = {field: pod_amounts(spec, field) for field in ("limits", "requests")}
+        current["requests"] = add_usage(current["requests"], overhead or {})
+        limited = {name: amount for name, amount in (overhead or {}).items() if name in current["limits"]}
+        current["limits"] = add_usage(current["limits"], limited)
+    resources = {field: quantities for field, quantities in current.items() if quantities}
     if not resources:
         return {}
-    return {"resources": resources, **({"allocatedResources": held["requests"]} if held["requests"] else {})}
+    return {"resources": resources, **({"allocatedResources": current["requests"]} if current["requests"] else {})}
 
 
 def reported_resources(pod: Object) -> Object:
-    """The pod's own resources (spec.resources) according to its status, which contains spec.overhead, too."""
+    """Returns the pod-level resources according to the status, minus the spec.overhead that the status includes."""
     spec, status = pod["spec"], (pod.get("status") or {}).get("resources") or {}
     overhead = spec.get("overhead") or {}
 
-    def find(field: str, name: str, wanted: str) -> str | None:
-        held = (status.get(field) or {}).get(name)
-        more = overhead.get(name)
-        if held is None or more is None:
-            return held
-        rest = parse_quantity(held) - parse_quantity(more)
-        return wanted if rest == parse_quantity(wanted) else format_quantity(rest, quantity_family(held))
+    def find(field: str, name: str, desired: str) -> str | None:
+        current = (status.get(field) or {}).get(name)
+        extra = overhead.get(name)
+        if current is None or extra is None:
+            return current
+        rest = parse_quantity(current) - parse_quantity(extra)
+        return desired if rest == parse_quantity(desired) else format_quantity(rest, quantity_family(current))
 
     return {
-        field: {name: find(field, name, wanted) for name, wanted in amounts.items()}
-        for field, amounts in (spec.get("resources") or {}).items()
+        field: {name: find(field, name, desired) for name, desired in quantities.items()}
+        for field, quantities in (spec.get("resources") or {}).items()
     }
 
 
 def resize_rank(pod: Object) -> tuple[bool, int, bool, str]:
-    """The sort key for deferred resizes: shrinking pods first, then by priority, QoS class and waiting time."""
+    """Returns the sort key for deferred resizes: shrinking pods first, then by priority, QoS class and waiting time."""
     status, spec = pod.get("status") or {}, pod["spec"]
-    wanted, held = pod_requests(spec), pod_requests(allocated_spec(pod))
-    grows = any(amount > held.get(name, 0) for name, amount in wanted.items())
+    desired, current = pod_requests(spec), pod_requests(allocated_spec(pod))
+    grows = any(amount > current.get(name, 0) for name, amount in desired.items())
     since = [each["lastTransitionTime"] for each in status.get("conditions") or () if each["type"] == RESIZE_PENDING]
     return grows, -(spec.get("priority") or 0), qos_class(spec) != "Guaranteed", since[0] if since else "9"
 
 
 def _message(title: str, pod: Object, error: str = "") -> str:
-    """The title, and the resources of the pod's containers as JSON."""
+    """Formats an event message: the title, followed by the resources of the pod's containers as JSON."""
     summary: Object = {
         field: [{"name": each["name"], "resources": each.get("resources") or {}} for each in pod["spec"][field]]
         for field in ("initContainers", "containers")

@@ -5,7 +5,7 @@ process/       runs pods as host processes, rootless and without images
 cri/           runs pods as containers in any CRI runtime
 node_network/  the Linux namespaces and the network in which pods run
 sandbox/       the helper process that holds those namespaces, and the isolation of workloads
-machine        the host's CPU architecture and DNS settings
+host           the host's CPU architecture and DNS settings
 requirements   finds the binaries that are missing on the host
 
 Modules are loaded on first use, because the helper process imports this package and needs none of them.
@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 from kvcluster.lazy import lazy_getattr
 
 if TYPE_CHECKING:
+    from apiserver.nodes.runtimes.host import architecture, read_resolver
     from apiserver.nodes.runtimes.interface import (
         Attached,
         Container,
@@ -39,7 +40,6 @@ if TYPE_CHECKING:
         full_name,
         short_name,
     )
-    from apiserver.nodes.runtimes.machine import architecture, read_resolver
     from apiserver.nodes.runtimes.requirements import can_protect_files, missing_packages
     from apiserver.nodes.runtimes.sandbox.safe_open import (
         make_dir,

@@ -5,12 +5,10 @@ A sandbox is the environment that the containers of one pod share: address, host
     pull_image ─► run_sandbox ─► create_container ─► start_container … stop_container ─► remove_container
                                                                     … stop_sandbox   ─► remove_sandbox
 
-The runtime chooses ids. Times are seconds since the epoch; 0.0 means that the event has not happened yet. Stopping and removing
-are idempotent, and do nothing for an id that no longer exists; every other call raises RuntimeFailure for it.
+The runtime chooses IDs. Times are seconds since the epoch; 0.0 means that the event has not happened yet. Stopping and removing
+are idempotent, and do nothing for an ID that no longer exists; every other call raises RuntimeFailure for it.
 
-Source of the verbs and fields: Kubernetes' cri-api, runtime.v1.
-
-Upstream: k8s.io/cri-api.
+Upstream: k8s.io/cri-api (runtime.v1).
 """
 
 from __future__ import annotations
@@ -214,9 +212,7 @@ class ContainerConfig(NamedTuple):
 
 
 class Container(NamedTuple):
-    """An existing container. `reason` and `message` explain its exit, such as "OOMKilled"; they are "" for a plain
-    exit.
-    """
+    """An existing container. `reason` and `message` explain an abnormal exit, such as "OOMKilled", or are ""."""
 
     id: str
     sandbox_id: str
@@ -264,7 +260,7 @@ class Attached(Protocol):
         """Waits for the process to exit. Returns its exit code, or 128 + the number of the signal that killed it."""
 
     async def close(self) -> None:
-        """Kills the command if it still runs. After `attach` it only ends the streams, and the container keeps running."""
+        """Kills the command if it still runs. After `attach`, it only closes the streams, not the container."""
 
 
 # Images -------------------------------------------------------------------------------------------------------------
@@ -287,7 +283,7 @@ class Image(NamedTuple):
 
 
 def full_name(name: str) -> str:
-    """The name with registry and tag, as all runtimes understand it: "web" is "docker.io/library/web:latest"."""
+    """Returns the fully qualified image name, such as "docker.io/library/web:latest" for "web"."""
     first, slash, _ = name.partition("/")
     if not slash or not (first == "localhost" or "." in first or ":" in first):
         name = f"docker.io/{name}" if slash else f"docker.io/library/{name}"
@@ -295,7 +291,7 @@ def full_name(name: str) -> str:
 
 
 def short_name(name: str) -> str:
-    """The last path component of the name, without tag: "nginx" for "docker.io/library/nginx:1.27@sha256:…"."""
+    """Returns the last path component without tag or digest, such as "nginx" for "docker.io/library/nginx:1.27"."""
     return name.rpartition("/")[2].partition("@")[0].partition(":")[0]
 
 
@@ -315,10 +311,10 @@ class Runtime(Protocol):
     on_change: Callable[[str], None]
 
     async def version(self) -> tuple[str, str]:
-        """The runtime's name and version, such as ("containerd", "1.6.20")."""
+        """Returns the runtime's name and version, such as ("containerd", "1.6.20")."""
 
     async def problems(self) -> list[str]:
-        """The reasons why the node cannot run pods at present, one sentence each."""
+        """Returns the reasons why the node currently cannot run pods, one sentence each."""
 
     async def run_sandbox(self, config: SandboxConfig) -> Sandbox: ...
 
@@ -343,17 +339,17 @@ class Runtime(Protocol):
         """
 
     async def mount_image(self, image: str, directory: str, sub_path: str = "") -> str:
-        """Mounts an image's files for containers on an empty directory, until the directory is deleted. It is
-        idempotent.
+        """Mounts an image's files for containers on an empty directory, until the directory is deleted.
 
-        `image` is an ID from `pull_image`. Returns the sub_path for `Mount`, with its symlinks resolved.
+        It is idempotent. `image` is an ID from `pull_image`. Returns the sub_path for `Mount`, with its symlinks
+        resolved.
         """
 
     async def remove_dir(self, path: str) -> None:
         """Removes a directory of the node with all that containers have written to it, also as other users."""
 
     async def create_container(self, sandbox_id: str, config: ContainerConfig) -> str:
-        """Returns the id of the new container."""
+        """Creates a container and returns its ID."""
 
     async def start_container(self, container_id: str) -> None:
         """Starts the container. Raises RuntimeFailure if that fails, for example because its binary does not exist."""
@@ -370,7 +366,7 @@ class Runtime(Protocol):
     async def list_containers(self) -> list[Container]: ...
 
     async def reopen_log(self, container_id: str) -> None:
-        """Begins a new log file, after the kubelet has renamed the old one."""
+        """Opens a new log file, after the kubelet has rotated the old one."""
 
     async def pull_image(self, name: str, secrets: Sequence[PullSecret] = ()) -> str:
         """Pulls an image and returns its ID. The `secrets` are tried in order; without any, the pull is anonymous."""
@@ -382,7 +378,7 @@ class Runtime(Protocol):
     async def exec(
         self, container_id: str, command: Sequence[str], *, tty: bool = False, stdin: bool = False
     ) -> Attached:
-        """Runs a command in the container. `stdin` tells whether it gets any input."""
+        """Runs a command in the container. With `stdin`, it can receive input."""
 
     async def attach(self, container_id: str) -> Attached: ...
 
@@ -396,4 +392,4 @@ class Runtime(Protocol):
         """
 
     async def stats(self) -> dict[str, ResourceUsage]:
-        """The usage of each running container, by its id."""
+        """Returns the usage of each running container, by container ID."""

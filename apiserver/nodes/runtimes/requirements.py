@@ -25,13 +25,13 @@ BINARIES: Mapping[str, Mapping[str, tuple[str, ...]]] = {
 SYSTEM_DIRS = "/usr/sbin:/sbin"
 """Directories with binaries that unprivileged users often lack in their PATH."""
 PLUGIN_DIRS = ("/usr/lib/cni", "/opt/cni/bin")
-"""Where the CNI plugins are, which connect pods to a network: on Debian, and elsewhere."""
+"""The directories of the CNI plugins on Debian and on other distributions."""
 _PLUGINS = ("bridge", "host-local", "loopback")
 _PT_INTERP = 3
 
 
 def search_path() -> str:
-    """The directories in which binaries for the nodes are searched, as a value of PATH."""
+    """Returns the PATH in which the binaries for nodes are searched."""
     return f"{os.environ.get('PATH', os.defpath)}:{SYSTEM_DIRS}"
 
 
@@ -53,7 +53,7 @@ def missing_packages(runtime: str, path: str = "", plugin_dirs: Sequence[str] = 
 
 
 def can_protect_files() -> bool:
-    """Whether the host can keep pods of the runtime "process" from changing its files: by Landlock or by namespaces."""
+    """Returns whether the host can protect its files from pods of the runtime "process", by Landlock or namespaces."""
     if kernel.can_restrict_writing():
         return True
     try:
@@ -63,7 +63,7 @@ def can_protect_files() -> bool:
 
 
 def find_plugins(directories: Sequence[str] = PLUGIN_DIRS) -> str | None:
-    """The directory of the CNI plugins."""
+    """Returns the directory of the CNI plugins, or None."""
     for directory in directories:
         if all(os.access(f"{directory}/{plugin}", os.X_OK) for plugin in _PLUGINS):
             return directory
@@ -80,15 +80,15 @@ def find_busybox(path: str = "") -> Path | None:
 
 
 def is_static(file: Path) -> bool:
-    """Whether a file is a binary that the kernel can start without a dynamic linker. Source of the layout: elf(5)."""
+    """Returns whether a file is a statically linked binary. Source of the layout: elf(5)."""
     with file.open("rb") as binary:
-        head = binary.read(64)
-        if len(head) < 64 or head[:4] != b"\x7fELF":
+        header = binary.read(64)
+        if len(header) < 64 or header[:4] != b"\x7fELF":
             return False
-        is_64_bit, order = head[4] == 2, "<" if head[5] == 1 else ">"
-        (start,) = struct.unpack_from(order + ("Q" if is_64_bit else "I"), head, 32 if is_64_bit else 28)
-        size, count = struct.unpack_from(order + "HH", head, 54 if is_64_bit else 42)
+        is_64_bit, order = header[4] == 2, "<" if header[5] == 1 else ">"
+        (start,) = struct.unpack_from(order + ("Q" if is_64_bit else "I"), header, 32 if is_64_bit else 28)
+        size, count = struct.unpack_from(order + "HH", header, 54 if is_64_bit else 42)
         binary.seek(start)
         table = binary.read(size * count)
-    kinds = [struct.unpack_from(order + "I", table, place)[0] for place in range(0, len(table), size)]
-    return _PT_INTERP not in kinds
+    segment_types = [struct.unpack_from(order + "I", table, offset)[0] for offset in range(0, len(table), size)]
+    return _PT_INTERP not in segment_types

@@ -19,9 +19,11 @@ annotations       annotations that control the simulation of a pod
 pod_access        the kubelet API: logs (container_logs), exec and resource usage
 callbacks         test callbacks that supply logs and handle exec (commands)
 addresses         IP address allocation for nodes and pods
+
+The closest counterpart elsewhere is kwok (sigs.k8s.io/kwok).
 """
 
-from apiserver.nodes.simulated.device_driver import try_devices
+from apiserver.nodes.simulated.device_driver import dry_run_devices
 from apiserver.nodes.simulated.device_handle import DeviceHandle
 from apiserver.nodes.simulated.devices import Devices, DeviceSource
 from apiserver.nodes.simulated.fleet import Fleet

@@ -18,7 +18,7 @@ class AddressesExhaustedError(Exception):
 
 
 def pod_network(index: int) -> str:
-    """The network of node `index`, such as "10.128.0.0/24". Raises ValueError beyond MAX_NODES."""
+    """Returns the pod CIDR of node `index`, such as "10.128.0.0/24". Raises ValueError beyond MAX_NODES."""
     if not 0 <= index < MAX_NODES:
         raise ValueError(f"a fleet has at most {MAX_NODES} nodes")
     return str(IPv4Network((int(POD_NETWORK.network_address) + (index << 8), 24)))
@@ -29,7 +29,7 @@ def node_address(index: int) -> str:
 
 
 class PodAddresses:
-    """The addresses of one node's pods, by the pods' uids."""
+    """The IP allocator for the pods of one node, keyed by pod UID."""
 
     def __init__(self, cidr: str) -> None:
         network = ip_network(cidr)

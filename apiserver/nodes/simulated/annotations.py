@@ -1,4 +1,4 @@
-"""Annotations that control the simulation of a pod. (docs/cluster.md lists all of them.)"""
+"""Annotations that control the simulation of a pod. docs/cluster.md lists all of them."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def annotation_of(pod: Object, name: str) -> str:
 
 
 def seconds_of(pod: Object, name: str) -> float | None:
-    """The number of seconds in an annotation; None if it is missing or invalid."""
+    """Returns the seconds in an annotation, or None if it is missing or invalid."""
     with suppress(ValueError):
         seconds = float(annotation_of(pod, name))
         return None if isnan(seconds) else max(seconds, 0.0)
@@ -33,6 +33,6 @@ def seconds_of(pod: Object, name: str) -> float | None:
 
 
 def exit_code_of(pod: Object, default: int = 0, name: str = EXIT_CODE) -> int:
-    """The exit code in an annotation; `default` if the annotation is missing or invalid."""
-    text = annotation_of(pod, name)
-    return int(text) if text.isascii() and text.isdigit() and len(text) < 4 else default
+    """Returns the exit code in an annotation, or `default` if it is missing or invalid."""
+    value = annotation_of(pod, name)
+    return int(value) if value.isascii() and value.isdigit() and len(value) < 4 else default

@@ -27,7 +27,7 @@ from apiserver.nodes.simulated.annotations import (
     exit_code_of,
     seconds_of,
 )
-from apiserver.nodes.simulated.command_outcomes import ENDLESS, Exit, find_end
+from apiserver.nodes.simulated.command_outcomes import ENDLESS, Exit, predict_exit
 from apiserver.nodes.simulated.image_names import is_missing, not_found
 
 SUCCESS = Exit(0.0)
@@ -85,7 +85,7 @@ def crash(exit_code: int, reason: str = "") -> Override:
     return Override({"end": Exit(0.0, exit_code, reason)})
 
 
-def end_once(exit_code: int) -> Override:
+def exit_once(exit_code: int) -> Override:
     return Override({"end": Exit(0.0, exit_code)}, is_once=True)
 
 
@@ -98,8 +98,8 @@ SIMULATIONS: dict[str, Callable[[Object], Override]] = {
     "hold": lambda pod: HOLD,
     "keep-running": lambda pod: KEEP_RUNNING,
     "not-ready": lambda pod: NOT_READY,
-    "fail": lambda pod: end_once(exit_code_of(pod, 1)),
-    "finish": lambda pod: end_once(0),
+    "fail": lambda pod: exit_once(exit_code_of(pod, 1)),
+    "finish": lambda pod: exit_once(0),
     "crash-loop": lambda pod: crash(exit_code_of(pod, 1)),
     "out-of-memory": lambda pod: crash(137, "OOMKilled"),
     "image-pull-error": lambda pod: fail_pulls(),
@@ -108,8 +108,9 @@ SIMULATIONS: dict[str, Callable[[Object], Override]] = {
 
 
 def find_behaviors(pod: Object, rules: Iterable[ScopedOverride], done: Container[object] = ()) -> dict[str, Behavior]:
-    """Returns the behavior of each container by name. `rules` are oldest first; `done` has the used (rule, container)
-    pairs.
+    """Returns the behavior of each container by name.
+
+    `rules` are ordered oldest first. `done` has the (rule, container) pairs whose one-time exit has happened.
     """
     spec = pod["spec"]
     unknown = ENDLESS if (spec.get("restartPolicy") or "Always") == "Always" else SOON
@@ -137,18 +138,21 @@ def _behavior_of(container: Object, unknown: Exit) -> Behavior:
 
 @lru_cache(maxsize=1024)  # called for each change of a pod
 def _default_behavior(image: str, words: tuple[str, ...], unknown: Exit) -> Behavior:
-    """`words` are command and args, or () for the image's entrypoint. `unknown` is the exit of an unknown command."""
+    """Returns the behavior that follows from the image and the command.
+
+    `words` are command and args, or () for the image's entrypoint. `unknown` is the exit of an unknown command.
+    """
     pull_failure = reject_image(image)
     if pull_failure is None and is_missing(image):
         pull_failure = ActionFailure("", not_found(image))
     end = (
-        find_end(image, words) if words or unknown is not SUCCESS else None
+        predict_exit(image, words) if words or unknown is not SUCCESS else None
     )  # init containers follow only their command
     return Behavior(end or unknown, pull_failure=pull_failure)
 
 
 def _annotated(pod: Object, behavior: Behavior, *, is_server: bool) -> Behavior:
-    """Applies the pod's annotations to a behavior. `is_server` tells whether the pod is meant to run forever."""
+    """Applies the pod's annotations to a behavior. `is_server` is true if the pod is meant to run forever."""
     end, on_term = behavior.end, behavior.on_term
     complete_s, term_s = seconds_of(pod, COMPLETE_AFTER), seconds_of(pod, TERMINATE_AFTER)
     if complete_s is not None and not is_server:
@@ -171,7 +175,7 @@ def _fields(rule: ScopedOverride) -> Mapping[str, Any]:
     return {**fields, "once_for": rule.key if is_once else None} if "end" in fields else fields
 
 
-def find_mistakes(pod: Object) -> Iterator[str]:
+def validate_annotations(pod: Object) -> Iterator[str]:
     """Yields a message for each invalid annotation of the pod. Such annotations have no effect."""
     name, seconds = annotation_of(pod, SIMULATE), annotation_of(pod, START_AFTER)
     if name and name not in SIMULATIONS:

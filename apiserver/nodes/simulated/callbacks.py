@@ -20,9 +20,9 @@ logger = logging.getLogger(__name__)
 R = TypeVar("R")
 
 LogFunction = Callable[[Object, str], str | Iterable[str]]
-"""(pod, container) → the whole log, or its lines."""
+"""A callback that takes a pod and a container name, and returns the whole log or its lines."""
 ExecFunction = Callable[[Object, str, list[str], str], str | tuple[int, str, str]]
-"""(pod, container, command, stdin) → stdout, or (exit code, stdout, stderr)."""
+"""A callback that takes (pod, container, command, stdin), and returns stdout or (exit code, stdout, stderr)."""
 
 
 def call_in_thread(function: Callable[..., R], *arguments: Any) -> asyncio.Future[R]:
@@ -44,10 +44,10 @@ def call_in_thread(function: Callable[..., R], *arguments: Any) -> asyncio.Futur
 async def callback_log(
     callback: LogFunction, pod: Object, container: str, query: LogQuery, now_s: Callable[[], float]
 ) -> AsyncIterator[AsyncIterator[bytes]]:
-    """Yields the log in chunks. With `follow`, each line is sent when the callback yields it; otherwise all are sent at
-    the end.
+    """Yields the log in chunks.
 
-    Raises RejectedError if the callback raises before it returns or yields a line.
+    With `follow`, each line is sent when the callback yields it. Otherwise all lines are sent at the end. Raises
+    RejectedError if the callback raises before it returns or yields a line.
     """
     log, loop = Log(), asyncio.get_running_loop()
 
@@ -57,33 +57,33 @@ async def callback_log(
         log.wake()
 
     def copy() -> None:
-        given = callback(deepcopy(pod), container)
-        if isinstance(given, str):
-            given = [given] if given else []
-        for texts in ([text] for text in given) if isinstance(given, Iterator) else [given]:
+        result = callback(deepcopy(pod), container)
+        if isinstance(result, str):
+            result = [result] if result else []
+        for chunks in ([chunk] for chunk in result) if isinstance(result, Iterator) else [result]:
             if log.ended:
                 return  # the client has disconnected
-            loop.call_soon_threadsafe(add, [line for text in texts for line in _split(text)])
+            loop.call_soon_threadsafe(add, [line for chunk in chunks for line in _split(chunk)])
 
-    def end(copying: asyncio.Future[None]) -> None:
+    def finish(copying: asyncio.Future[None]) -> None:
         if not copying.cancelled() and (error := copying.exception()) is not None:
-            logger.error("the function that gives the log of %s", key_of(pod), exc_info=error)
+            logger.error("the on_logs callback failed for %s", key_of(pod), exc_info=error)
         log.ended = True
         log.wake()
 
-    begun = log.changed
+    started = log.changed
     copying = call_in_thread(copy)
-    copying.add_done_callback(end)
+    copying.add_done_callback(finish)
     try:
-        await (begun.wait() if query.follow else asyncio.wait({copying}))
+        await (started.wait() if query.follow else asyncio.wait({copying}))
         if copying.done() and (error := copying.exception()) is not None and not log.lines:
-            raise RejectedError(500, f"the function that gives the log raised {error!r}")
+            raise RejectedError(500, f"the on_logs callback raised {error!r}")
         yield read_log(log, query, log.lines)
     finally:
         copying.cancel()
 
 
-def _split(text: str) -> list[str]:
-    if not isinstance(text, str):
-        raise TypeError(f"the log consists of text, not {text!r}")
-    return text.removesuffix("\n").split("\n")
+def _split(chunk: str) -> list[str]:
+    if not isinstance(chunk, str):
+        raise TypeError(f"the log must consist of strings, not {chunk!r}")
+    return chunk.removesuffix("\n").split("\n")

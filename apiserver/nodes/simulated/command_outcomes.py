@@ -36,14 +36,15 @@ MAX_SCRIPT = 4096
 _UNITS = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86400}
 _DURATION = re.compile(r"(\d+\.?\d*|\.\d+)([smhd]?)")
 _ASSIGNMENT = re.compile(r"[A-Za-z_]\w*=")
-_UNIMPORTANT = re.compile(r"(?m)(?:^|(?<=\s))#.*$|\\\n|\d*(?:>>?|<)(?:&\d|\s*[^\s;|&]+)")
-"""In a script: comments, continued lines and redirections."""
+_IGNORED = re.compile(r"(?m)(?:^|(?<=\s))#.*$|\\\n|\d*(?:>>?|<)(?:&\d|\s*[^\s;|&]+)")
+"""Matches comments, line continuations and redirections in a script."""
 _ENDLESS = re.compile(r"while\s+(true|:|\[\s*1\s*\])|until\s+false")
 
 
 class Exit(NamedTuple):
-    """How a process exits: `after_s` seconds after its start, or never with inf. An empty `reason` follows the exit
-    code.
+    """How a process exits: `after_s` seconds after its start, or never with inf.
+
+    An empty `reason` is derived from the exit code.
     """
 
     after_s: float
@@ -54,12 +55,12 @@ class Exit(NamedTuple):
 ENDLESS = Exit(inf)
 
 
-def find_end(image: str, words: Sequence[str]) -> Exit | None:
+def predict_exit(image: str, words: Sequence[str]) -> Exit | None:
     """Predicts a container's exit, or returns None. `words` are command and args, or () for the image's entrypoint."""
-    return _end_of(tuple(words) or (short_name(image),))
+    return _exit_of(tuple(words) or (short_name(image),))
 
 
-def _end_of(words: tuple[str, ...]) -> Exit | None:
+def _exit_of(words: tuple[str, ...]) -> Exit | None:
     binary, arguments = words[0].rpartition("/")[2], words[1:]
     if binary in _SERVERS:
         return ENDLESS
@@ -93,28 +94,28 @@ def _run_script(script: str) -> Exit | None:
     if len(script) > MAX_SCRIPT:
         return None
     after_s, exit_code = 0.0, 0
-    for joint, words in _commands(script):
-        if (joint == "&&" and exit_code) or (joint == "||" and not exit_code):
+    for operator, words in _commands(script):
+        if (operator == "&&" and exit_code) or (operator == "||" and not exit_code):
             continue
         if words == ["exit"]:
             break
         if _ENDLESS.match(" ".join(words)):
             return ENDLESS
-        end = _end_of(tuple(words[1:] if words[0] == "exec" and len(words) > 1 else words))
-        if end is None:
+        outcome = _exit_of(tuple(words[1:] if words[0] == "exec" and len(words) > 1 else words))
+        if outcome is None:
             return None
-        after_s, exit_code = after_s + end.after_s, end.exit_code
+        after_s, exit_code = after_s + outcome.after_s, outcome.exit_code
         if words[0] in ("exit", "exec") or after_s == inf:
             break
     return Exit(after_s, exit_code)
 
 
 def _commands(script: str) -> Iterator[tuple[str, list[str]]]:
-    """The commands of a script, without assignments, each with the operator before it: ";", "&&", "||", "|" or "&"."""
-    text = _UNIMPORTANT.sub("", script).strip().replace("\n", ";")
-    lexer = shlex.shlex(text, posix=True, punctuation_chars=";&|")
+    """Yields the commands of a script without assignments, each with the preceding operator (;, &&, ||, | or &)."""
+    cleaned = _IGNORED.sub("", script).strip().replace("\n", ";")
+    lexer = shlex.shlex(cleaned, posix=True, punctuation_chars=";&|")
     lexer.commenters = ""
-    joint, words = ";", list[str]()
+    operator, words = ";", list[str]()
     try:
         for token in (*lexer, ";"):
             if not token or token.strip(";&|"):
@@ -122,7 +123,7 @@ def _commands(script: str) -> Iterator[tuple[str, list[str]]]:
                     words.append(token)
                 continue
             if words:
-                yield joint, words
-            joint, words = token, []
+                yield operator, words
+            operator, words = token, []
     except ValueError:  # a quotation mark is missing
         yield ";", ["exit", "2"]

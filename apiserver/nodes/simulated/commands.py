@@ -21,8 +21,8 @@ from apiserver.nodes.streaming import serve_command
 log = logging.getLogger(__name__)
 
 MAX_STDIN_BYTES = 16 * 1024 * 1024
-QUIET_S = 1.0
-"""Input is complete if nothing arrives for this time, because some clients cannot close their input."""
+STDIN_IDLE_S = 1.0
+"""The idle time after which stdin counts as complete, because some clients cannot close it."""
 
 
 async def run_command(
@@ -30,8 +30,8 @@ async def run_command(
 ) -> web.StreamResponse:
     """Serves an exec request. `callback` is None if the container has none. Raises RejectedError."""
     if callback is None:
-        text = "no command runs in a simulated pod, unless a callback handles it: PodSelection.on_exec"
-        raise RejectedError(400, text)
+        message = "no command runs in a simulated pod, unless a callback handles it: PodSelection.on_exec"
+        raise RejectedError(400, message)
     if not _is_running(pod, container):
         raise RejectedError(500, f'container not found ("{container}")')
     command, has_stdin = request.query.getall("command", []), request.query.get("input") == "1"
@@ -68,7 +68,7 @@ class CallbackCommand:
         self._running = asyncio.ensure_future(self._run())
 
     async def write(self, data: bytes) -> None:
-        if not self._is_complete:  # otherwise the function has been called already
+        if not self._is_complete:  # Otherwise the callback has already been called.
             self._stdin += data
             self._changed.set()
 
@@ -80,7 +80,7 @@ class CallbackCommand:
         """Does nothing, because there is no terminal."""
 
     async def wait(self) -> int:
-        """Returns the exit code. Raises RuntimeFailure if the function raises, or returns something else."""
+        """Returns the exit code. Raises RuntimeFailure if the callback raises or returns an invalid result."""
         return await self._running
 
     async def close(self) -> None:
@@ -104,7 +104,7 @@ class CallbackCommand:
                 if len(self._stdin) > MAX_STDIN_BYTES:
                     raise RuntimeFailure("", f"the input is longer than {MAX_STDIN_BYTES} bytes")
                 self._changed.clear()
-                async with asyncio.timeout(QUIET_S):
+                async with asyncio.timeout(STDIN_IDLE_S):
                     await self._changed.wait()
         except TimeoutError:
             pass
@@ -112,7 +112,7 @@ class CallbackCommand:
             self._is_complete = True
 
     async def _call(self) -> tuple[int, str, str]:
-        """Calls the function. Returns (exit code, stdout, stderr). Raises RuntimeFailure."""
+        """Calls the callback. Returns (exit code, stdout, stderr). Raises RuntimeFailure."""
         stdin = self._stdin.decode("utf-8", "surrogateescape")
         try:
             result = await call_in_thread(self._callback, deepcopy(self._pod), self._container, self._command, stdin)
@@ -121,7 +121,7 @@ class CallbackCommand:
                     return 0, result, ""
                 case (int(), str(), str()):
                     return result
-            raise TypeError(f"it has to return text, or (exit code, stdout, stderr), not {result!r}")
+            raise TypeError(f"it must return a string or (exit code, stdout, stderr), not {result!r}")
         except Exception as error:
             log.exception("the on_exec callback failed for %s", key_of(self._pod))
             raise RuntimeFailure("", f"the on_exec callback raised {error!r}") from error

@@ -1,7 +1,7 @@
 r"""Logs of simulated containers: a start line, followed by the lines in the pod's annotations.
 
     nodes.kvcluster/logs: "one\ntwo"         for every container of the pod
-    nodes.kvcluster/logs.NAME: "three"       for one container, after those
+    nodes.kvcluster/logs.NAME: "three"       for one container, appended to those lines
 
 A test can append to an annotation while a client follows the log, and the client gets the new line. The time of a line is the
 start of the container, or the time at which the line was added.
@@ -45,7 +45,7 @@ class Log:
         total: The number of lines since the last start.
     """
 
-    __slots__ = ("changed", "ended", "lines", "previous", "annotated", "run", "total")
+    __slots__ = ("annotated", "changed", "ended", "lines", "previous", "run", "total")
 
     def __init__(self) -> None:
         self.run: tuple[str, int] | None = None
@@ -81,7 +81,7 @@ class ContainerLogs:
                 self._update(log, pod, name, self._now_s())
 
     def pod_gone(self, pod: Object) -> None:
-        """Ends the logs of the pod, and the requests that follow them."""
+        """Closes the pod's logs, and finishes the requests that follow them."""
         for name in _container_names(pod):
             log = self._logs.pop((pod["metadata"]["uid"], name), None)
             if log is not None:
@@ -96,8 +96,8 @@ class ContainerLogs:
         if query.previous:
             if log.previous is None and not ((status.get("lastState") or {}).get("terminated")):
                 name = pod["metadata"]["name"]
-                text = f'previous terminated container "{container}" in pod "{name}" not found'
-                raise RejectedError(400, text)
+                message = f'previous terminated container "{container}" in pod "{name}" not found'
+                raise RejectedError(400, message)
             # If a container waits for its next start, its last run is both the current and the previous one.
             lines = log.lines if waiting is not None else log.previous or deque()
             return read_log(log, query._replace(follow=False), lines)
@@ -118,8 +118,8 @@ class ContainerLogs:
 
     def _update(self, log: Log, pod: Object, container: str, now_s: float) -> None:
         status = _find_status(pod, container) or {}
-        state, ended = status.get("state") or {}, (status.get("lastState") or {}).get("terminated")
-        terminated = state.get("terminated") or (ended if "waiting" in state else None)
+        state, last_exit = status.get("state") or {}, (status.get("lastState") or {}).get("terminated")
+        terminated = state.get("terminated") or (last_exit if "waiting" in state else None)
         current = state.get("running") or terminated
         if not current or not current.get("startedAt"):
             return
@@ -131,8 +131,8 @@ class ContainerLogs:
                 log.lines = deque(maxlen=MAX_LINES)
                 log.annotated = ""
                 log.total = 0
-            elif ended is not None and ended is not terminated:
-                log.previous = deque([LogLine(parse_time(ended["startedAt"]), f"{container} started")])
+            elif last_exit is not None and last_exit is not terminated:
+                log.previous = deque([LogLine(parse_time(last_exit["startedAt"]), f"{container} started")])
             log.run = run
             log.append(LogLine(parse_time(started), f"{container} started"))
         annotated = _annotated(pod, container)
@@ -150,16 +150,16 @@ async def read_log(log: Log, query: LogQuery, lines: deque[LogLine]) -> AsyncIte
     chosen = [line for line in lines if line.time_s >= query.since_s]
     if query.tail >= 0:
         chosen = chosen[len(chosen) - query.tail :] if query.tail < len(chosen) else chosen
-    left = query.limit_bytes if query.limit_bytes >= 0 else None
+    remaining = query.limit_bytes if query.limit_bytes >= 0 else None
     seen, source = log.total, log.lines
     while True:
-        piece = b"".join([line.encode(query.timestamps) for line in chosen])
-        if left is not None:
-            piece = piece[:left]
-            left -= len(piece)
-        if piece:
-            yield piece
-        if not query.follow or left == 0:
+        chunk = b"".join([line.encode(query.timestamps) for line in chosen])
+        if remaining is not None:
+            chunk = chunk[:remaining]
+            remaining -= len(chunk)
+        if chunk:
+            yield chunk
+        if not query.follow or remaining == 0:
             return
         while log.total == seen and log.lines is source and not log.ended:
             await log.changed.wait()
@@ -194,5 +194,5 @@ def _find_status(pod: Object, container: str) -> Object | None:
 
 def _annotated(pod: Object, container: str) -> str:
     annotations = pod["metadata"].get("annotations") or {}
-    texts = (annotations.get(LOGS), annotations.get(f"{LOGS}.{container}"))
-    return "\n".join(text.rstrip("\n") for text in texts if text)
+    values = (annotations.get(LOGS), annotations.get(f"{LOGS}.{container}"))
+    return "\n".join(value.rstrip("\n") for value in values if value)

@@ -3,6 +3,8 @@
 The slices of one driver on one node form a pool. When devices are added or removed, all slices of the pool get a new
 generation. When only a taint changes, only the slice of that device is updated. One shared informer detects deleted
 slices.
+
+Upstream: k8s.io/dynamic-resource-allocation/resourceslice.
 """
 
 from __future__ import annotations
@@ -19,7 +21,7 @@ CLASSES = resource_name(f"{RESOURCE_V1}/deviceclasses")
 SLICES = resource_name(f"{RESOURCE_V1}/resourceslices")
 MAX_DEVICES = 64
 """The maximum number of devices in a ResourceSlice if one of them has a taint."""
-KEPT = ("name", "labels", "annotations")
+COPIED_METADATA = ("name", "labels", "annotations")
 """The metadata fields that are copied from a DeviceClass, which may come from another cluster."""
 Pool = tuple[str, str]
 """The names of a driver and a pool."""
@@ -44,12 +46,13 @@ class DeviceDriver:
         self._informers = informers
         self._dry_run = informers is None
         self._on_loss = on_loss
-        self._published: dict[str, tuple[str, Pool]] = {}  # uid and pool of each slice, by its name
-        self._stored: dict[Pool, dict[str, Object]] = {}  # slices by name; only what differs from them is written
+        self._published: dict[str, tuple[str, Pool]] = {}  # The UID and pool of each slice, by slice name.
+        # The stored slices by name. Only differences from them are written.
+        self._stored: dict[Pool, dict[str, Object]] = {}
         self._earlier: dict[str, set[Pool]] = {}  # pools from an earlier run, by node
         self._is_read = False
         self._classes: set[str] = set()  # names of the published DeviceClasses
-        self._beginning = asyncio.Lock()
+        self._init_lock = asyncio.Lock()
 
     async def publish(self, devices: NodeDevices, node: str, uid: str) -> None:
         """Creates and updates the objects for the Node with this `uid`. Raises StatusError if the server rejects one."""
@@ -57,16 +60,16 @@ class DeviceDriver:
         for spec in devices.slices():
             pools.setdefault((spec["driver"], spec["pool"]["name"]), []).extend(_split(spec))
         if pools or devices.classes:
-            async with self._beginning:
-                await self._begin(devices.classes)
+            async with self._init_lock:
+                await self._initialize(devices.classes)
         for key in self._earlier.pop(node, set()) - pools.keys():
             await self._delete_pool(key)
         owner = {"apiVersion": "v1", "kind": "Node", "name": node, "uid": uid, "controller": True}
         for key, specs in pools.items():
             await self._publish_pool(key, specs, {"ownerReferences": [owner]} if "nodeName" in specs[0] else {})
 
-    async def _begin(self, classes: Objects) -> None:
-        """Reads the slices of an earlier run, and publishes the classes; once for all nodes."""
+    async def _initialize(self, classes: Objects) -> None:
+        """Lists the slices of an earlier run and publishes the DeviceClasses, once for all nodes."""
         if not self._is_read:
             for each in (await self._client.list_all(SLICES))[0]:
                 name, spec = each["metadata"]["name"], each["spec"]
@@ -82,7 +85,7 @@ class DeviceDriver:
         for each in classes:
             name = each["metadata"]["name"]
             if name not in self._classes:
-                metadata = {field: each["metadata"][field] for field in KEPT if field in each["metadata"]}
+                metadata = {field: each["metadata"][field] for field in COPIED_METADATA if field in each["metadata"]}
                 await self._write(CLASSES, {**each, "metadata": metadata})
                 self._classes.add(name)
 
@@ -95,7 +98,7 @@ class DeviceDriver:
             self._on_loss(key[1])
 
     async def remove(self, devices: NodeDevices) -> None:
-        """Deletes the slices of drivers that stop."""
+        """Deletes the ResourceSlices of these devices, as when their drivers stop."""
         for pool in {(spec["driver"], spec["pool"]["name"]) for spec in devices.slices()}:
             await self._delete_pool(pool)
 
@@ -118,7 +121,7 @@ class DeviceDriver:
             for name, spec in zip(names, specs, strict=True)
         }
         for name, each in wanted.items():
-            if name not in before or not _has(before[name], each):
+            if name not in before or not _contains(before[name], each):
                 metadata = {"name": name, **each["metadata"]}
                 written = await self._write(
                     SLICES, {"apiVersion": RESOURCE_V1, "kind": "ResourceSlice", **each, "metadata": metadata}
@@ -146,13 +149,13 @@ class DeviceDriver:
             return await self._client.update(resource, {**obj, "metadata": metadata}, dry_run=self._dry_run)
 
 
-async def try_devices(client: Client, devices: NodeDevices) -> None:
+async def dry_run_devices(client: Client, devices: NodeDevices) -> None:
     """Publishes the devices as a dry run. Raises StatusError if the server rejects an object."""
     await DeviceDriver(client).publish(devices, "node-0", "00000000-0000-0000-0000-000000000000")
 
 
 def _split(spec: Object) -> Objects:
-    """The spec, or several with at most MAX_DEVICES devices each."""
+    """Splits a ResourceSlice spec into specs with at most MAX_DEVICES devices each."""
     devices = spec.get("devices") or []
     starts = range(0, max(len(devices), 1), MAX_DEVICES)
     return (
@@ -164,9 +167,9 @@ def _devices_of(spec: Object | None) -> list[str] | None:
     return None if spec is None else [device["name"] for device in spec.get("devices") or ()]
 
 
-def _has(stored: Object, wanted: Object) -> bool:
-    """Whether the stored object has all fields of `wanted`, and equal lists."""
+def _contains(stored: Object, wanted: Object) -> bool:
+    """Returns whether the stored object has all fields of `wanted`. Lists must be equal."""
     return all(
-        _has(stored.get(field) or {}, value) if isinstance(value, dict) else stored.get(field) == value
+        _contains(stored.get(field) or {}, value) if isinstance(value, dict) else stored.get(field) == value
         for field, value in wanted.items()
     )

@@ -40,7 +40,7 @@ class DeviceHandle:
         on_change: Callable[[str], None],
     ) -> None:
         self._node = node
-        self._keys = node.devices.with_parts(key)
+        self._keys = node.devices.with_partitions(key)
         self._nodes = nodes
         self._on_change = on_change
         self.driver, self.name = key.driver, key.name
@@ -91,9 +91,7 @@ class DeviceHandle:
         self._on_change(self._node.name)
 
     async def _publish(self) -> None:
-        """Publishes the change. If the server rejects it, for example because of an invalid taint, the device is
-        restored.
-        """
+        """Publishes the change. Restores the device if the server rejects it, for example for an invalid taint."""
         try:
             await self._nodes.publish_devices(self._node)
         except StatusError:
@@ -101,10 +99,10 @@ class DeviceHandle:
             raise
 
 
-def _parse_taint(text: str) -> Object:
-    """Reads KEY=VALUE:EFFECT or KEY:EFFECT. Raises ValueError."""
-    name, _, effect = text.rpartition(":")
+def _parse_taint(spec: str) -> Object:
+    """Parses KEY=VALUE:EFFECT or KEY:EFFECT. Raises ValueError."""
+    name, _, effect = spec.rpartition(":")
     key, _, value = name.partition("=")
     if not key or effect not in EFFECTS:
-        raise ValueError(f"taint {text!r}: write KEY=VALUE:EFFECT or KEY:EFFECT; effects are {', '.join(EFFECTS)}")
+        raise ValueError(f"taint {spec!r}: write KEY=VALUE:EFFECT or KEY:EFFECT; effects are {', '.join(EFFECTS)}")
     return {"key": key, **({"value": value} if value else {}), "effect": effect}

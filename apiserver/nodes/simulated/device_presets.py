@@ -16,15 +16,15 @@ from apiserver.client import Object, Objects
 
 RESOURCE_V1 = "resource.k8s.io/v1"
 PCI_ROOTS = ("pci0000:10", "pci0000:80")
-"""Each node has two PCIe roots, with half of its GPUs and half of its network functions."""
+"""The two PCIe roots of a node. Each has half of its GPUs and half of its network functions."""
 NODES_PER_DOMAIN = 4
-"""How many nodes an NVLink domain has. The label nvidia.com/gpu.clique names it."""
+"""The number of nodes in an NVLink domain, which the label nvidia.com/gpu.clique identifies."""
 GPUS = 8
 GPU_SLICES = 8
 """The number of memory slices of a GPU. Each MIG partition takes some of them."""
 GPU_DRIVER = "gpu.nvidia.com"
 GPUS_PER_SLICE = 3
-"""19 devices for each GPU, and a ResourceSlice with counters has at most 64."""
+"""The GPUs per ResourceSlice. Each GPU has 19 devices, and a slice with counters holds at most 64."""
 
 
 def _string(value: str) -> Object:
@@ -136,10 +136,10 @@ def _gpu(model: Gpu, node: str, number: int) -> Object:
 
 
 def _gpu_classes() -> Objects:
-    is_ours, kind = f"device.driver == '{GPU_DRIVER}'", f"device.attributes['{GPU_DRIVER}'].type"
+    matches_driver, kind = f"device.driver == '{GPU_DRIVER}'", f"device.attributes['{GPU_DRIVER}'].type"
     return [
-        _device_class("gpu.nvidia.com", f"{is_ours} && {kind} == 'gpu'", "nvidia.com/gpu"),
-        _device_class("mig.nvidia.com", f"{is_ours} && {kind} == 'mig'"),
+        _device_class("gpu.nvidia.com", f"{matches_driver} && {kind} == 'gpu'", "nvidia.com/gpu"),
+        _device_class("mig.nvidia.com", f"{matches_driver} && {kind} == 'mig'"),
     ]
 
 
@@ -179,21 +179,21 @@ def _with_partitions(model: Gpu, node: str, number: int) -> Objects:
 
     whole = _gpu(model, node, number)
     devices = [{**whole, **consumed(_all_counters(model))}]
-    for part in model.partitions:
+    for partition in model.partitions:
         attributes = {
             **_gpu_attributes(model, "mig", number),
-            "profile": _string(part.profile),
+            "profile": _string(partition.profile),
             "parentUUID": whole["attributes"]["uuid"],
         }
-        capacity = {"memory": {"value": part.memory}, "multiprocessors": {"value": str(part.sm_count)}}
-        for start in part.starts:
-            name = f"gpu-{number}-mig-{part.profile.replace('.', '')}-{part.number}-{start}"
-            used = consumed(_counters(part.memory, part.sm_count, range(start, start + part.size)))
+        capacity = {"memory": {"value": partition.memory}, "multiprocessors": {"value": str(partition.sm_count)}}
+        for start in partition.starts:
+            name = f"gpu-{number}-mig-{partition.profile.replace('.', '')}-{partition.number}-{start}"
+            used = consumed(_counters(partition.memory, partition.sm_count, range(start, start + partition.size)))
             devices.append({"name": name, "attributes": attributes, "capacity": capacity, **used})
     return devices
 
 
-# Others ---------------------------------------------------------------------------------------------------------------
+# Other drivers --------------------------------------------------------------------------------------------------------
 
 
 def _example(node: str, index: int) -> Objects:
@@ -273,4 +273,4 @@ PRESETS: dict[str, Callable[[str, int], Objects]] = {
     "sriov": _sriov,
     "tpu": _tpu,
 }
-"""By preset name, a function that takes a node's name and index and returns its objects."""
+"""The presets by name. Each takes a node's name and index, and returns its objects."""

@@ -41,7 +41,7 @@ class DeviceStatus:
         client: Writes the ResourceClaims.
         informers: Watches the ResourceClaims.
         clock: Supplies the timestamps of conditions.
-        is_healthy: Tells whether an allocated device can be prepared.
+        is_healthy: Returns whether an allocated device can be prepared.
     """
 
     def __init__(
@@ -53,7 +53,7 @@ class DeviceStatus:
         self._is_healthy = is_healthy
         self._is_preparing = False
         self._tasks = Tasks()
-        self._delayed: dict[tuple[str, ...], TimerHandle] = {}  # writes by claim and device
+        self._delayed: dict[tuple[str, ...], TimerHandle] = {}  # Pending retries by ResourceClaim and device.
 
     def prepare_claims(self) -> None:
         """Prepares devices with binding conditions from now on."""
@@ -62,8 +62,9 @@ class DeviceStatus:
             self._informers.informer(CLAIMS).add_handler(on_change=self._prepare)
 
     async def report(self, keys: Collection[Key], conditions: Mapping[str, str], reason: str, message: str) -> None:
-        """Sets device conditions in all ResourceClaims that have the devices. `conditions` maps each type to its
-        status.
+        """Sets device conditions in all ResourceClaims that have the devices.
+
+        `conditions` maps each type to its status.
         """
         for claim in (await self._client.list_all(CLAIMS))[0]:
             for device in claim_devices(claim):
@@ -95,15 +96,15 @@ class DeviceStatus:
         if key in self._delayed:
             self._delayed.pop(key).cancel()
         common = {"reason": reason, "message": message, "lastTransitionTime": format_time(self._clock.now_s())}
-        made = [{"type": type, "status": value, **common} for type, value in conditions.items()]
+        entries = [{"type": type, "status": value, **common} for type, value in conditions.items()]
         for _ in range(ATTEMPTS):
             try:
-                await self._set(claim["metadata"], device, made)
+                await self._set(claim["metadata"], device, entries)
                 return
             except (StatusError, ServerUnreachableError) as error:
                 code = error.code if isinstance(error, StatusError) else 503
                 if code not in (409, 429) and code < 500:
-                    log.debug("the claim %s: %s", claim["metadata"]["name"], error)
+                    log.debug("the status of ResourceClaim %s cannot be written: %s", claim["metadata"]["name"], error)
                     return
                 if code != 409:
                     break
@@ -125,7 +126,7 @@ class DeviceStatus:
 
 
 def _entry_of(claim: Object, device: Object) -> Object:
-    """The entry of a device in status.devices; a new one if there is none."""
+    """Returns the device's entry in status.devices, or a new one if there is none."""
     key = {field: device[field] for field in KEY if field in device}
     for each in (claim.get("status") or {}).get("devices") or ():
         if {field: each[field] for field in KEY if field in each} == key:

@@ -8,7 +8,7 @@ A user names a preset (device_presets.py), or gives the objects in a file:
     Node           labels and status.capacity of every node, or only of the node that metadata.name names
 
 The file can also come from a real cluster: `kubectl get nodes,deviceclasses,resourceslices -o yaml`. Then node-0 is like its
-first machine, and so on.
+first node, and so on.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ SHARED = ("allNodes", "nodeSelector", "perDeviceNodeSelection")
 Devices = str | Path | Mapping[str, Any] | Model | Sequence[Any]
 """A preset name, a file, a YAML string, an object, or a sequence of these."""
 HOSTNAME = "kubernetes.io/hostname"
-"""This label is never copied: each node keeps its own."""
+"""The hostname label, which is never copied: each node keeps its own."""
 MAX_NAMED = 20
 """The maximum number of devices that an error message lists."""
 _SIMULATED = re.compile(r"node-\d+")
@@ -47,13 +47,13 @@ class DeviceSource:
                 self._presets.append(PRESETS[each])
             else:
                 self._objects += _load(each)
-        machines = dict.fromkeys(map(_node_of, self._objects))
-        self._machines = [name for name in machines if name and not _SIMULATED.fullmatch(name)]
+        node_names = dict.fromkeys(map(_node_of, self._objects))
+        self._real_nodes = [name for name in node_names if name and not _SIMULATED.fullmatch(name)]
 
     def for_node(self, name: str, index: int) -> NodeDevices:
         """Returns the devices of the node with this name and index. The first node also gets the shared devices."""
         self._first = self._first or name
-        names = [None, name, *self._machines[index : index + 1]]
+        names = [None, name, *self._real_nodes[index : index + 1]]
 
         def has(obj: Object) -> bool:
             return _node_of(obj) in names and (name == self._first or not _is_shared(obj.get("spec") or {}))
@@ -76,7 +76,7 @@ def _load(source: Any) -> Objects:
 
 
 def _check(obj: Object) -> None:
-    """Raises ManifestError for what the driver cannot read; the server checks everything else."""
+    """Raises ManifestError for an object that the driver cannot read. The server validates everything else."""
     kind, version = obj["kind"], obj["apiVersion"]
     if kind not in KINDS:
         raise ManifestError(f"devices: {kind}: only {', '.join(KINDS)} are possible")
@@ -102,7 +102,7 @@ def _node_of(obj: Object) -> str | None:
 
 
 def _is_shared(spec: Object) -> bool:
-    """Whether the ResourceSlice with this spec is not local to one node."""
+    """Returns whether the ResourceSlice with this spec is not local to one node."""
     return any(spec.get(field) for field in SHARED)
 
 
@@ -155,10 +155,10 @@ class NodeDevices:
 
     def slices(self) -> Objects:
         """Returns the current specs of the ResourceSlices. Their `pool` has only a name."""
-        return [self._present(each) for each in self._specs]
+        return [self._current_spec(each) for each in self._specs]
 
     def find(self, name: str, driver: str = "") -> Key:
-        """The device of this name. Raises ValueError if there is none, or if several drivers have one."""
+        """Returns the key of the named device. Raises ValueError if it is unknown or ambiguous."""
         keys = [_key(spec, device) for spec in self._specs for device in spec.get("devices") or ()]
         found = [key for key in keys if key.name == name and driver in ("", key.driver)]
         if not found:
@@ -169,14 +169,14 @@ class NodeDevices:
             raise ValueError(f"{self._node} has several devices {name!r}; name the driver, too: {drivers}")
         return found[0]
 
-    def with_parts(self, key: Key) -> frozenset[Key]:
+    def with_partitions(self, key: Key) -> frozenset[Key]:
         """Returns the device and its partitions: it consumes a whole counter set, and they consume shares of that set."""
         counters = {each["name"]: each["counters"] for spec in self._specs for each in spec.get("sharedCounters") or ()}
         consumed = {
             _key(spec, device): {each["counterSet"]: each["counters"] for each in device.get("consumesCounters") or ()}
             for spec in self._specs if spec["driver"] == key.driver for device in spec.get("devices") or ()
         }  # fmt: skip
-        whole = {name for name, amounts in consumed[key].items() if amounts == counters.get(name)}
+        whole = {name for name, quantities in consumed[key].items() if quantities == counters.get(name)}
         return frozenset([key, *(each for each, sets in consumed.items() if whole & sets.keys())])
 
     def taint(self, keys: Iterable[Key], taint: Object) -> None:
@@ -188,9 +188,9 @@ class NodeDevices:
 
     def restore(self, keys: Collection[Key]) -> None:
         """Undoes all taints, removals and health changes of the devices."""
-        ended, names = {*keys}, {*map(str, keys)}
-        self._taints = {key: taint for key, taint in self._taints.items() if key not in ended}
-        self._removed = self._removed - ended
+        restored, names = {*keys}, {*map(str, keys)}
+        self._taints = {key: taint for key, taint in self._taints.items() if key not in restored}
+        self._removed = self._removed - restored
         self._health = {name: health for name, health in self._health.items() if name not in names}
 
     def set_health(self, keys: Iterable[Key], health: str, message: str) -> None:
@@ -207,20 +207,20 @@ class NodeDevices:
         return [
             {
                 **each,
-                "allocatedResourcesStatus": [self._measured(status) for status in each["allocatedResourcesStatus"]],
+                "allocatedResourcesStatus": [self._add_health(status) for status in each["allocatedResourcesStatus"]],
             }
             if "allocatedResourcesStatus" in each
             else each
             for each in containers
         ]
 
-    def _measured(self, status: Object) -> Object:
+    def _add_health(self, status: Object) -> Object:
         """Adds the current health to the status of one ResourceClaim's devices."""
         names = [device["resourceID"] for device in status["resources"]]
         devices = [{"resourceID": name, **self._health.get(name, {"health": "Healthy"})} for name in names]
         return {**status, "resources": devices}
 
-    def _present(self, spec: Object) -> Object:
+    def _current_spec(self, spec: Object) -> Object:
         if not (self._taints or self._removed) or "devices" not in spec:
             return spec
         devices = []
@@ -238,7 +238,7 @@ def _key(spec: Object, device: Object) -> Key:
 
 
 def _complete(spec: Object, node: str) -> Object:
-    """The spec with its node and the name of its pool."""
+    """Returns the spec with its node name and pool name filled in."""
     if _is_shared(spec):
         return {**spec, "pool": {"name": (spec.get("pool") or {}).get("name") or "shared"}}
     return {**spec, "nodeName": node, "pool": {"name": node}}

@@ -1,7 +1,7 @@
 """Cordons a node and evicts its pods, as `kubectl drain` does.
 
 A rejected eviction is retried when a PodDisruptionBudget in the namespace changes, and after RETRY_S of real time,
-because a test cannot advance its clock while it waits here. Upstream: kubectl's pkg/drain.
+because a test cannot advance its clock while it waits here. Upstream: k8s.io/kubectl/pkg/drain.
 """
 
 from __future__ import annotations
@@ -22,9 +22,10 @@ async def cordon(client: Client, node: str, *, is_cordoned: bool) -> None:
 
 
 async def drain(client: Client, node: str, *, force: bool, timeout_s: float) -> None:
-    """Returns when the pods are gone. Raises ValueError, before any eviction, if pods without a controller need `force`.
+    """Cordons the node, evicts its pods, and waits until they are gone.
 
-    Raises TimeoutError with the pods that are left, and why they were not evicted.
+    Raises ValueError, before any eviction, if pods without a controller need `force`. Raises TimeoutError with the
+    remaining pods, and why they were not evicted.
     """
     await cordon(client, node, is_cordoned=True)
     found, _ = await client.list_all("pods", field_selector=f"spec.nodeName={node}")
@@ -33,24 +34,24 @@ async def drain(client: Client, node: str, *, force: bool, timeout_s: float) -> 
     if unmanaged and not force:
         names = ", ".join(unmanaged)
         raise ValueError(f"no controller would replace these pods; use force=True to delete them: {names}")
-    left = {key_of(pod): "it is terminating" for pod in pods}
+    remaining = {key_of(pod): "it is terminating" for pod in pods}
     try:
         async with asyncio.timeout(timeout_s), asyncio.TaskGroup() as group:
             for pod in pods:
-                group.create_task(_evict(client, pod, left))
+                group.create_task(_evict(client, pod, remaining))
     except TimeoutError:
-        reasons = "; ".join(f"{pod}: {reason}" for pod, reason in left.items())
+        reasons = "; ".join(f"{pod}: {reason}" for pod, reason in remaining.items())
         raise TimeoutError(f"{node} is not drained after {timeout_s:g} s: {reasons}") from None
 
 
 def _is_ignored(pod: Object) -> bool:
-    """Whether the pod stays: static pods, and pods of DaemonSets, which would be created again at once."""
+    """Returns whether a drain skips the pod: static pods and DaemonSet pods would be recreated at once."""
     owner = controller_of(pod) or {}
     return is_mirror(pod) or (owner.get("kind") == "DaemonSet" and not is_finished(pod))
 
 
-async def _evict(client: Client, pod: Object, left: dict[str, str]) -> None:
-    """Returns when the pod is gone. Updates `left`, which maps the remaining pods to the reason."""
+async def _evict(client: Client, pod: Object, remaining: dict[str, str]) -> None:
+    """Evicts the pod and waits until it is gone. Updates `remaining`, which maps pods to why they remain."""
     name, namespace, uid = (pod["metadata"][field] for field in ("name", "namespace", "uid"))
     with ignoring("NotFound"):
         while True:
@@ -61,17 +62,17 @@ async def _evict(client: Client, pod: Object, left: dict[str, str]) -> None:
             except StatusError as error:
                 if error.code != 429:  # a PodDisruptionBudget forbids it now
                     raise
-                left[key_of(pod)] = error.message
+                remaining[key_of(pod)] = error.message
             await _next_change(client, PDBS, namespace, version)
-        left[key_of(pod)] = "it is terminating"
+        remaining[key_of(pod)] = "it is terminating"
         while pod["metadata"]["uid"] == uid:
             await _next_change(client, "pods", namespace, pod["metadata"]["resourceVersion"], f"metadata.name={name}")
             pod = await client.get("pods", name, namespace)
-    del left[key_of(pod)]
+    del remaining[key_of(pod)]
 
 
 async def _next_change(client: Client, resource: str, namespace: str, version: str, field_selector: str = "") -> None:
-    """Returns when something has changed since this version, or after RETRY_S."""
+    """Waits for a watch event after this resourceVersion, for at most RETRY_S."""
     stream = await client.watch(
         resource, namespace, resource_version=version, field_selector=field_selector, bookmarks=False, timeout_s=RETRY_S
     )

@@ -5,6 +5,8 @@ All nodes share one pod informer and one node informer, and a pod is simulated o
 
 The fleet is a client of any Kubernetes API server. Of the kubelet API, it implements logs, exec and resource usage
 (pod_access.py).
+
+The closest counterpart elsewhere is kwok (sigs.k8s.io/kwok).
 """
 
 from __future__ import annotations
@@ -67,8 +69,8 @@ class Fleet:
         seed: The seed for random delays.
         devices: The devices of every node, or None for no devices.
         socket: The socket of the kubelet API, which the caller closes. With None, the fleet opens one and closes it
-            when `run` ends.
-        machines: The result of `machines()` of an earlier fleet, to simulate its nodes instead of new ones.
+            when `run` exits.
+        node_specs: The result of `node_specs()` of an earlier fleet, to simulate its nodes instead of new ones.
         renew_leases: Renews the leases of many nodes in one call, if the API server is in this process.
 
     Raises:
@@ -86,7 +88,7 @@ class Fleet:
         seed: int = 0,
         devices: DeviceSource | None = None,
         socket: KubeletSocket | None = None,
-        machines: Sequence[NodeSpec] | None = None,
+        node_specs: Sequence[NodeSpec] | None = None,
         renew_leases: RenewLeases = renew_none,
     ) -> None:
         if not 0 <= count <= MAX_NODES - first:
@@ -100,9 +102,9 @@ class Fleet:
             client, self._clock, self._informers, range(first, first + count), capacity, seed,
             devices or DeviceSource(), renew_leases,
         )  # fmt: skip
-        if machines is not None:
-            self._nodes.replace(machines)
-        self.machines = self._nodes.machines
+        if node_specs is not None:
+            self._nodes.replace(node_specs)
+        self.node_specs = self._nodes.node_specs
         self._recorder = EventRecorder(client, component="kubelet", clock=self._clock)
         self._rules = PodRules(self._rule_changed, self._check_running)
         self._sizes = PodSizes(self._pods_on, self._nodes.allocatable_of, self._resume)
@@ -119,7 +121,7 @@ class Fleet:
         self._logs = ContainerLogs(self._clock.now_s)
         self._socket = socket or KubeletSocket()
         self._closes_socket = socket is None
-        self.registered = asyncio.Event()  # set when the nodes are registered, or `run` has ended
+        self.registered = asyncio.Event()  # Set when the nodes are registered, or `run` has exited.
         self.is_over = False
 
     def _build_server(self) -> ConnectionServer:
@@ -137,10 +139,12 @@ class Fleet:
             await self._nodes.register()
             self.registered.set()
             self._pods.add_handler(
-                on_add=self._pod_added, on_update=lambda old, pod: self._pod_changed(pod, old), on_delete=self._pod_gone
+                on_add=self._pod_added,
+                on_update=lambda old, pod: self._pod_changed(pod, old),
+                on_delete=self._pod_deleted,
             )
             async with self._sources, self._informers:
-                await self._nodes.queue.run(HEARTBEAT_WORKERS, self._nodes.heartbeat, _report)
+                await self._nodes.queue.run(HEARTBEAT_WORKERS, self._nodes.heartbeat, _log_error)
         finally:
             self.is_over = True
             self.registered.set()
@@ -243,7 +247,7 @@ class Fleet:
             return None
         node = pod["spec"]["nodeName"]
         allocatable = self._nodes.allocatable_of(node)
-        earlier = [other for other in self._pods_on(node) if _came_before(other, pod)]
+        earlier = [other for other in self._pods_on(node) if _precedes(other, pod)]
         rejection = find_rejection(pod, earlier, allocatable) if allocatable else None
         return None if rejection is None else ActionFailure(*rejection)
 
@@ -282,7 +286,7 @@ class Fleet:
         if node is not None:
             self._runs.restore(pod, node)
 
-    def _pod_gone(self, pod: Object) -> None:
+    def _pod_deleted(self, pod: Object) -> None:
         self._logs.pod_gone(pod)
         self._runs.remove(pod)
         self._sizes.remove(pod)
@@ -291,13 +295,13 @@ class Fleet:
             node.pods.release(pod["metadata"]["uid"])
 
 
-def _came_before(other: Object, pod: Object) -> bool:
+def _precedes(other: Object, pod: Object) -> bool:
     if other["metadata"]["uid"] == pod["metadata"]["uid"] or is_finished(other):
         return False
     first, second = ((each["metadata"]["creationTimestamp"], each["metadata"]["uid"]) for each in (other, pod))
     return (other.get("status") or {}).get("phase") == "Running" or first < second
 
 
-def _report(key: str | int, error: Exception) -> None:
+def _log_error(key: str | int, error: Exception) -> None:
     is_expected = isinstance(error, StatusError | ServerUnreachableError)
     log.log(logging.DEBUG if is_expected else logging.ERROR, "%s: %s", key, error, exc_info=not is_expected and error)

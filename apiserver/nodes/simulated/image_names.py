@@ -13,16 +13,16 @@ _MISSING = re.compile(
     r"(?<![a-z0-9])(?:no-?such|non-?exist|not-?exist|does-?nt-?exist|does-?not-?exist|(?:invalid|not-?found)(?![a-z0-9]))"
     r"|:404$|(?:^|/)nginx:1\.161$"
 )
-"""nginx:1.161 is the mistyped image of the stuck rollout in Kubernetes' documentation of Deployments."""
+"""Matches the names of missing images. nginx:1.161 is the typo in the Kubernetes documentation of Deployments."""
 
 
 def is_missing(image: str) -> bool:
-    """True for names such as `nginx:does-not-exist`, `registry.invalid/app` and `web:404`."""
+    """Returns True for names such as `nginx:does-not-exist`, `registry.invalid/app` and `web:404`."""
     return _MISSING.search(image) is not None
 
 
 def not_found(image: str) -> str:
-    """The error of containerd for an image that does not exist."""
+    """Returns containerd's error message for an image that does not exist."""
     name = full_name(image)
     failed = f'failed to pull and unpack image "{name}": failed to resolve reference "{name}": {name}: not found'
     return f"rpc error: code = NotFound desc = {failed}"

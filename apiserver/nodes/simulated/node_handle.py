@@ -22,7 +22,7 @@ from apiserver.nodes.simulated.draining import cordon, drain
 from apiserver.nodes.simulated.nodes import SimulatedNode, SimulatedNodes
 
 NOTICED_S = 60.0
-"""After this time the control plane has noticed a failure (node-monitor-grace-period: 50 s)."""
+"""The time within which the control plane detects a node failure (node-monitor-grace-period is 50 s)."""
 
 
 class NodeHandle:
@@ -61,8 +61,7 @@ class NodeHandle:
         pods are evicted 300 s later.
         """
         self._node.failed = True
-        # This timer tells callers who wait for a quiet cluster that changes will follow, before any component has
-        # noticed the failure.
+        # This timer keeps the cluster from counting as idle before any component has detected the failure.
         self._node.notice = self._clock.call_later(NOTICED_S, lambda: None)
         self._on_switch(self.name)
 
@@ -105,7 +104,7 @@ class NodeHandle:
 
         Args:
             force: Also evicts pods that have no controller.
-            timeout_s: The time limit, in seconds of real time.
+            timeout_s: The timeout, in seconds of real time.
 
         Raises:
             ValueError: A pod has no controller and `force` is false. Nothing is evicted.

@@ -1,6 +1,6 @@
 """Builds the Node objects of simulated nodes. Pure functions.
 
-Source of the fields: the kubelet's registration and status (Kubernetes pkg/kubelet/kubelet_node_status.go).
+Upstream: pkg/kubelet/kubelet_node_status.go.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ def build_status(name: str, index: int, capacity: Mapping[str, str], address: st
     """Builds the Node's status. `capacity` overrides and extends CAPACITY."""
     resources = {**CAPACITY, **capacity}
     handler = {"features": {"recursiveReadOnlyMounts": True, "userNamespaces": True}}
-    # The ids are derived from the node's index, so that they are the same in each run.
+    # The IDs are derived from the node's index, so that they are the same in each run.
     identity = f"{index:032x}"
     return {
         "capacity": resources,

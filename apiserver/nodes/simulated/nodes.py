@@ -1,7 +1,7 @@
 """Registration, lease renewal and status heartbeats of simulated nodes.
 
 Every node renews its lease every RENEW_INTERVAL_S. Renewals are spread over the interval in groups, one every
-TOGETHER_S. A group needs one timer and, if the API server is in the same process, one call. The work queue holds the
+GROUP_INTERVAL_S. A group needs one timer and, if the API server is in the same process, one call. The work queue holds the
 numbers of the groups that are due, and the names of nodes with work of their own: a status report, or a renewal that
 the batch left out.
 
@@ -9,6 +9,8 @@ A node whose Node object is deleted is no longer simulated: its lease is not ren
 garbage collector. If a Node of that name is created, the simulation resumes. A node restores its conditions and
 addresses if another client changes them. It accepts changes to its resources, which stand for different hardware. A
 failed node (node_handle.py) sends nothing.
+
+Upstream: pkg/kubelet/kubelet_node_status.go.
 """
 
 from __future__ import annotations
@@ -33,7 +35,7 @@ from apiserver.errors import StatusError
 from apiserver.nodes.registration import LEASE_NAMESPACE, NODES, RENEW_INTERVAL_S, NodeRegistration
 from apiserver.nodes.reports import build_node_conditions, is_healthy
 from apiserver.nodes.simulated.addresses import PodAddresses, node_address, pod_network
-from apiserver.nodes.simulated.device_driver import DeviceDriver, try_devices
+from apiserver.nodes.simulated.device_driver import DeviceDriver, dry_run_devices
 from apiserver.nodes.simulated.device_status import DeviceStatus
 from apiserver.nodes.simulated.devices import DeviceSource, Key, NodeDevices
 from apiserver.nodes.simulated.node_objects import build_addresses, build_node, build_status
@@ -45,12 +47,12 @@ REGISTRATIONS = 16
 """The maximum number of concurrent registrations."""
 FIRST_RETRY_S = 0.2
 LAST_RETRY_S = 7.0
-TOGETHER_S = 1.0
+GROUP_INTERVAL_S = 1.0
 MAX_NAMED = 20
 """The maximum number of nodes that an error message lists."""
 
 RenewLeases = Callable[[str, Iterable[str]], Awaitable[set[str]]]
-"""Renews leases in a batch: (namespace, lease names) → the names of the renewed leases."""
+"""A callback that renews a batch of leases, given their namespace and names, and returns the renewed names."""
 
 
 async def renew_none(namespace: str, names: Iterable[str]) -> set[str]:
@@ -94,11 +96,11 @@ class SimulatedNode:
         "registration", "uid",
     )  # fmt: skip
 
-    def __init__(self, machine: NodeSpec, registration: NodeRegistration) -> None:
-        self.name = machine.name
-        self.index = machine.index
-        self.devices = machine.devices
-        self.labels, self.capacity = machine.labels, machine.capacity
+    def __init__(self, spec: NodeSpec, registration: NodeRegistration) -> None:
+        self.name = spec.name
+        self.index = spec.index
+        self.devices = spec.devices
+        self.labels, self.capacity = spec.labels, spec.capacity
         self.registration = registration
         self.published = ""
         self.address = node_address(self.index)
@@ -136,13 +138,13 @@ class SimulatedNodes:
         self._capacity = capacity
         self._devices = devices
         self._renew = renew
-        self._overwritten: set[str] = set()  # the nodes that have to repair their status
+        self._overwritten: set[str] = set()  # The nodes that must restore their status.
         self._driver = DeviceDriver(client, informers, self._pool_changed)
         self.device_status = DeviceStatus(client, informers, clock, self._is_healthy)
         self._random = Random(seed).random
         self._nodes: dict[str, SimulatedNode] = {}
         for index in indexes:
-            self._add(self._build_machine(f"node-{index}", index))
+            self._add(self._build_spec(f"node-{index}", index))
         self.socket = ""
         self._groups: dict[int, tuple[list[SimulatedNode], TimerHandle]] = {}
         self.queue: WorkQueue[str | int] = WorkQueue(clock, base_delay_s=FIRST_RETRY_S, max_delay_s=LAST_RETRY_S)
@@ -152,41 +154,41 @@ class SimulatedNodes:
             on_delete=self._node_deleted,
         )
 
-    def _build_machine(
+    def _build_spec(
         self, name: str, index: int, labels: Mapping[str, str] = {}, capacity: Mapping[str, str] = {}
     ) -> NodeSpec:
         return NodeSpec(name, index, labels, capacity, self._devices.for_node(name, index))
 
-    def _add(self, machine: NodeSpec) -> SimulatedNode:
-        node = SimulatedNode(machine, NodeRegistration(self._client, self._clock, machine.name))
+    def _add(self, spec: NodeSpec) -> SimulatedNode:
+        node = SimulatedNode(spec, NodeRegistration(self._client, self._clock, spec.name))
         self._nodes[node.name] = node
         return node
 
-    def machines(self) -> list[NodeSpec]:
-        """The nodes with their present devices, for `replace` in another fleet."""
+    def node_specs(self) -> list[NodeSpec]:
+        """Returns the specs of the nodes with their current devices, for `replace` in another fleet."""
         return [
             NodeSpec(each.name, each.index, each.labels, each.capacity, copy(each.devices))
             for each in self._nodes.values()
         ]
 
-    def replace(self, machines: Iterable[NodeSpec]) -> None:
-        """Simulates these nodes instead, from the start."""
+    def replace(self, node_specs: Iterable[NodeSpec]) -> None:
+        """Replaces the initial nodes with these, before they are registered."""
         self._nodes.clear()
-        for each in machines:
+        for each in node_specs:
             self._add(replace(each, devices=copy(each.devices)))
 
     def find_present(self, name: str) -> SimulatedNode | None:
-        """The node, if it belongs to the fleet and its Node object exists."""
+        """Returns the node if it belongs to the fleet and its Node object exists, or else None."""
         node = self._nodes.get(name)
         return node if node is not None and node.present else None
 
     def find(self, name: str) -> SimulatedNode | None:
-        """The node, if it belongs to the fleet, its Node object exists, and it has not failed."""
+        """Returns the node as `find_present` does, but None if it has failed."""
         node = self.find_present(name)
         return None if node is None or node.failed else node
 
     def get(self, name: str) -> SimulatedNode:
-        """The node, failed or not. Raises ValueError if the fleet has no such node."""
+        """Returns the node, even if it has failed. Raises ValueError if the fleet has no such node."""
         node = self.find_present(name)
         if node is None:
             names = [known.name for known in self._nodes.values() if known.present]
@@ -195,7 +197,7 @@ class SimulatedNodes:
         return node
 
     def allocatable_of(self, name: str) -> Object:
-        """The resources that the node has for pods, as quantities by name."""
+        """Returns the node's allocatable resources, as quantities by name."""
         stored = self._informer.get(name) or {}
         return (stored.get("status") or {}).get("allocatable") or {}
 
@@ -214,7 +216,7 @@ class SimulatedNodes:
             raise ValueError(f"there is a node {name!r} already")
         known = self._nodes.get(name)
         index = known.index if known is not None else 1 + max((each.index for each in self._nodes.values()), default=-1)
-        await self._register(self._add(self._build_machine(name, index, labels, capacity)))
+        await self._register(self._add(self._build_spec(name, index, labels, capacity)))
 
     async def register(self) -> None:
         """Registers every node, a few at a time. Waits and raises as NodeRegistration.register does."""
@@ -277,7 +279,7 @@ class SimulatedNodes:
         except (StatusError, ServerUnreachableError) as error:
             if isinstance(error, StatusError) and error.reason == "Invalid":
                 raise
-            log.info("the devices of %s: %s", node.name, error)
+            log.info("the devices of %s cannot be published: %s", node.name, error)
             self.queue.add(node.name)  # `heartbeat` tries again
             return
         # The first renewal is at a random time, so that the nodes do not all renew together.
@@ -286,40 +288,40 @@ class SimulatedNodes:
     def _renew_after(self, node: SimulatedNode, delay_s: float) -> None:
         """Renews the lease together with those of the group whose time is nearest to `delay_s` seconds from now."""
         now_s = self._clock.monotonic_s()
-        node.group = number = round((now_s + delay_s) / TOGETHER_S)
+        node.group = number = round((now_s + delay_s) / GROUP_INTERVAL_S)
         if number not in self._groups:
-            timer = self._clock.routine.call_later(number * TOGETHER_S - now_s, self.queue.add, number)
+            timer = self._clock.routine.call_later(number * GROUP_INTERVAL_S - now_s, self.queue.add, number)
             self._groups[number] = [], timer
         self._groups[number][0].append(node)
 
     async def _renew_group(self, number: int) -> None:
         due = [
             node for node in self._groups.pop(number)[0] if node.group == number
-        ]  # the others have renewed meanwhile
+        ]  # The other nodes have renewed meanwhile.
         try:
-            renewed = await self._renew(LEASE_NAMESPACE, [node.name for node in due if self._is_quiet(node)])
+            renewed = await self._renew(LEASE_NAMESPACE, [node.name for node in due if self._only_renews(node)])
         except Exception as error:  # a store error; each node retries on its own
             log.info("the leases of %d nodes were not renewed together: %s", len(due), error)
             renewed = set()
         for node in due:
             if node.name in renewed:
-                node.registration.forget_lease()
+                node.registration.invalidate_lease()
                 self._renew_after(node, RENEW_INTERVAL_S)
             else:
                 self.queue.add(node.name)
 
-    def _is_quiet(self, node: SimulatedNode) -> bool:
-        """Whether the node has nothing to do but to renew its lease."""
+    def _only_renews(self, node: SimulatedNode) -> bool:
+        """Returns whether the node has nothing to do except renew its lease."""
         is_ready = node.present and not node.failed and node.published == node.uid
         return is_ready and node.name not in self._overwritten and not node.registration.is_report_due
 
     def _is_healthy(self, device: Object) -> bool:
-        """Whether a device in the allocation result of a ResourceClaim is healthy."""
+        """Returns whether a device in the allocation result of a ResourceClaim is healthy."""
         key = Key(device["driver"], device["pool"], device["device"])
         return all(node.devices.is_healthy(key) for node in self._nodes_of(key.pool))
 
     def _nodes_of(self, pool: str) -> Iterable[SimulatedNode]:
-        """The nodes whose drivers publish the pool."""
+        """Returns the nodes whose drivers publish the pool."""
         return [self._nodes[pool]] if pool in self._nodes else self._nodes.values()
 
     def _pool_changed(self, pool: str) -> None:
@@ -332,7 +334,7 @@ class SimulatedNodes:
         """Publishes the current devices of a node. Raises StatusError if the server rejects them."""
         if node.devices.must_be_prepared:
             self.device_status.prepare_claims()
-        node.published = node.uid  # before the requests: a slice that is lost meanwhile resets it
+        node.published = node.uid  # Set first, because a slice that is deleted during the requests resets it.
         try:
             await self._driver.publish(node.devices, node.name, node.uid)
         except BaseException:
@@ -340,11 +342,11 @@ class SimulatedNodes:
             raise
 
     async def replace_devices(self, node: SimulatedNode, source: DeviceSource) -> None:
-        """Gives a node other devices, with the labels and resources that belong to them. Raises StatusError."""
-        given = source.for_node(node.name, node.index)
-        await try_devices(self._client, given)
+        """Replaces the devices of a node, with their labels and resources. Raises StatusError."""
+        replacement = source.for_node(node.name, node.index)
+        await dry_run_devices(self._client, replacement)
         await self._driver.remove(node.devices)
-        before, node.devices = await self._build(node), given
+        before, node.devices = await self._build(node), replacement
         built = await self._build(node)
         labels = {**dict.fromkeys(before["metadata"]["labels"]), **built["metadata"]["labels"]}
         capacity = {**dict.fromkeys(before["status"]["capacity"]), **built["status"]["capacity"]}
@@ -353,7 +355,7 @@ class SimulatedNodes:
         await self.publish_devices(node)
 
     async def _build(self, node: SimulatedNode) -> Object:
-        """The Node with its status."""
+        """Builds the Node with its status."""
         labels = {**node.devices.labels, **node.labels}
         built = build_node(node.name, node.index, labels, pod_network(node.index))
         built["metadata"]["annotations"] |= socket_annotations(self.socket)

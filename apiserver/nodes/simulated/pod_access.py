@@ -45,11 +45,11 @@ class SimulatedPods:
         query = read_log_query(request.query, self._now_s())
         callback = self._find_callback("on_logs", pod, container)
         if callback is None:
-            async with aclosing(self._logs.open(pod, container, query)) as pieces:  # type: ignore[type-var]
-                return await send_text(request, pieces)
+            async with aclosing(self._logs.open(pod, container, query)) as chunks:  # type: ignore[type-var]
+                return await send_text(request, chunks)
         check_started(pod, container, previous=query.previous)
-        async with callback_log(callback, pod, container, query, self._now_s) as pieces:
-            return await send_text(request, pieces)
+        async with callback_log(callback, pod, container, query, self._now_s) as chunks:
+            return await send_text(request, chunks)
 
     async def exec(self, request: web.BaseRequest, pod: Object, container: str) -> web.StreamResponse:
         return await run_command(request, pod, container, self._find_callback("on_exec", pod, container))
@@ -58,17 +58,17 @@ class SimulatedPods:
         raise RejectedError(400, "simulated pods have no containers that could be attached to")
 
     async def read_usage(self) -> PodUsage:
-        """The usage of each container: from a rule, from annotations of the pod, or else the container's requests."""
+        """Returns the usage of each container: from a rule, from the pod's annotations, or else from its requests."""
         running = [pod for pod in self._list_pods() if (pod.get("status") or {}).get("phase") == "Running"]
-        ruled: dict[Callable[..., Any], tuple[int | None, int | None]] = {}
+        usage_by_rule: dict[Callable[..., Any], tuple[int | None, int | None]] = {}
 
         def measure(pod: Object, container: Object) -> ContainerUsage:
             usage, rule = _usage(pod, container), self._find_callback("use", pod, container["name"])
             if rule is None:
                 return usage
-            if rule not in ruled:
-                ruled[rule] = rule(running)
-            cpu_nanos, memory_bytes = ruled[rule]
+            if rule not in usage_by_rule:
+                usage_by_rule[rule] = rule(running)
+            cpu_nanos, memory_bytes = usage_by_rule[rule]
             return ContainerUsage(
                 usage.cpu_nanos if cpu_nanos is None else cpu_nanos,
                 usage.memory_bytes if memory_bytes is None else memory_bytes,

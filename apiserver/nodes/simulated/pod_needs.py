@@ -30,9 +30,9 @@ from apiserver.nodes.simulated.nodes import SimulatedNode
 from apiserver.objects.placement import claim_devices
 
 CLAIMS = resource_name("resource.k8s.io/v1/resourceclaims")
-OWN_TOKEN = "kube-api-access-"
+TOKEN_VOLUME_PREFIX = "kube-api-access-"
 """The name prefix of the service account token volume that is added to every pod. Its sources always exist."""
-CLAIMED = ("persistentVolumeClaim", "ephemeral")
+PVC_SOURCES = ("persistentVolumeClaim", "ephemeral")
 
 
 class PodNeeds:
@@ -46,10 +46,10 @@ class PodNeeds:
         """Stops watching the objects that the pod was missing."""
         self._sources.leave(uid)
 
-    # ------------------------------------------------------------------------------------------------ variables
+    # ------------------------------------------------------------------------------------------------ environment
 
     def has_variables(self, container: Object) -> bool:
-        """Whether variables of the container come from other objects, or its mounts from variables."""
+        """Returns whether the container's environment refers to other objects, or its mounts use subPathExpr."""
         return (
             bool(container.get("envFrom"))
             or any("valueFrom" in each for each in container.get("env") or ())
@@ -57,19 +57,21 @@ class PodNeeds:
         )
 
     async def check_variables(self, pod: Object, container: Object, on_change: Callable[[], object]) -> None:
-        """Raises RuntimeFailure if something is missing, and calls `on_change` when it appears."""
+        """Resolves the environment. Raises RuntimeFailure if an object is missing, and calls `on_change` when it
+        appears.
+        """
         mounts = [each for each in container.get("volumeMounts") or () if "subPathExpr" in each]
         services = (await self._client.list_all("services"))[0] if mounts else ()
         env = [_without_file(each) for each in container.get("env") or ()]
         find = self._finder(pod, on_change)
-        variables = await build_environment(_facts(pod), {**container, "env": env}, services, find)
+        variables = await build_environment(_downward_source(pod), {**container, "env": env}, services, find)
         for mount in mounts:
             expand_sub_path(mount, variables)
 
     # ------------------------------------------------------------------------------------------------ volumes and devices
 
     def has_volumes(self, pod: Object) -> bool:
-        """Whether the pod has devices, or volumes whose contents come from other objects."""
+        """Returns whether the pod has devices, or volumes whose contents come from other objects."""
         if pod["spec"].get("resourceClaims") or "extendedResourceClaimStatus" in (pod.get("status") or {}):
             return True
         return any(_is_checked(each) for each in pod["spec"].get("volumes") or ())
@@ -88,16 +90,17 @@ class PodNeeds:
 
         for volume in filter(_is_checked, pod["spec"].get("volumes") or ()):
             try:
-                if any(kind in volume for kind in CLAIMED):
+                if any(kind in volume for kind in PVC_SOURCES):
                     await find_claimed(pod, volume, find)
                 else:
-                    await build_files(_facts(pod), volume, find, issue)
+                    await build_files(_downward_source(pod), volume, find, issue)
             except (VolumeError, StatusError, ServerUnreachableError) as error:
                 raise mount_failure(volume, error) from error
         return await self._prepare_devices(pod, node)
 
     async def _prepare_devices(self, pod: Object, node: SimulatedNode) -> Mapping[str, Objects]:
-        """Does what the kubelet and the drivers do. A driver exists if it has published a ResourceSlice, or a test has.
+        """Simulates the preparation of the pod's ResourceClaims. A driver counts as registered if it has a
+        ResourceSlice.
 
         Upstream: pkg/kubelet/cm/dra/manager.go.
         """
@@ -110,8 +113,8 @@ class PodNeeds:
                     if not found:
                         raise ClaimRejectedError(f"DRA driver {driver} is not registered")
         except ClaimRejectedError as rejection:
-            text = f"Failed to prepare dynamic resources: prepare dynamic resources: {rejection}"
-            raise RuntimeFailure("FailedPrepareDynamicResources", text) from None
+            message = f"Failed to prepare dynamic resources: prepare dynamic resources: {rejection}"
+            raise RuntimeFailure("FailedPrepareDynamicResources", message) from None
         return {each["name"]: _describe(each, devices) for each in pod["spec"]["containers"]} if devices else {}
 
     def _finder(self, pod: Object, on_change: Callable[[], object]) -> Find:
@@ -124,20 +127,20 @@ class PodNeeds:
         return find
 
 
-def _facts(pod: Object) -> DownwardApiSource:
+def _downward_source(pod: Object) -> DownwardApiSource:
     return DownwardApiSource(pod, "", "", {})
 
 
 def _without_file(variable: Object) -> Object:
-    """The variable, with a value of its own if it comes from a file: there are no files."""
+    """Replaces a fileKeyRef with a placeholder value, because simulated pods have no files."""
     is_from_file = "fileKeyRef" in (variable.get("valueFrom") or {})
     return {"name": variable["name"], "value": variable["name"]} if is_from_file else variable
 
 
 def _is_checked(volume: Object) -> bool:
-    if volume["name"].startswith(OWN_TOKEN):
+    if volume["name"].startswith(TOKEN_VOLUME_PREFIX):
         return False
-    return any(kind in volume for kind in (*FILE_KINDS, *CLAIMED))
+    return any(kind in volume for kind in (*FILE_KINDS, *PVC_SOURCES))
 
 
 def _describe(container: Object, devices: Mapping[str, Objects]) -> Objects:

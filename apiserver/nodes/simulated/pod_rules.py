@@ -32,7 +32,7 @@ from apiserver.nodes.simulated.behaviors import (
     Override,
     ScopedOverride,
     crash,
-    end_once,
+    exit_once,
     fail_pulls,
     find_behaviors,
 )
@@ -58,18 +58,18 @@ class PodRule:
         act: An Override, or a callback for requests.
     """
 
-    def __init__(self, title: str, pods: PodSelection, act: Any, forget: Callable[[PodRule], None]) -> None:
+    def __init__(self, title: str, pods: PodSelection, act: Any, remove: Callable[[PodRule], None]) -> None:
         self.is_over = False
         self.title = title
         self.pods = pods
         self.act = act
-        self._forget = forget
+        self._remove = remove
 
     def end(self) -> None:
         """Ends the rule, so that the pods behave normally again. It is idempotent."""
         if not self.is_over:
             self.is_over = True
-            self._forget(self)
+            self._remove(self)
 
     def __enter__(self) -> Self:
         return self
@@ -107,10 +107,10 @@ class PodSelection:
         self._name = name
         self.container = container
         fields = {"labels": selector, "namespace": namespace, "name": name, "container": container}
-        self._text = ", ".join(f"{field} {value}" for field, value in fields.items() if value)
+        self._description = ", ".join(f"{field} {value}" for field, value in fields.items() if value)
 
     def __str__(self) -> str:
-        return f"pods with {self._text}" if self._text else "all pods"
+        return f"pods with {self._description}" if self._description else "all pods"
 
     def covers(self, pod: Object) -> bool:
         metadata = pod["metadata"]
@@ -157,8 +157,9 @@ class PodSelection:
         return self._rules.add("image_pull_error", self, fail_pulls(message))
 
     def keep_running(self) -> PodRule:
-        """Keeps the containers running. Use it to observe a Job in progress, whose pods otherwise complete after a
-        second.
+        """Keeps the containers running.
+
+        Use it to observe a Job in progress, whose pods otherwise complete after a second.
 
         Returns:
             The rule, which applies until it is ended.
@@ -187,7 +188,7 @@ class PodSelection:
         Raises:
             ValueError: The exit code is out of range.
         """
-        return self._rules.add("crash_loop", self, crash(_checked(exit_code)))
+        return self._rules.add("crash_loop", self, crash(_validate_exit_code(exit_code)))
 
     def out_of_memory(self) -> PodRule:
         """Makes the containers exit after every start, with the reason OOMKilled and exit code 137.
@@ -211,9 +212,9 @@ class PodSelection:
         Raises:
             ValueError: The exit code is out of range.
         """
-        if _checked(exit_code) == 0:
+        if _validate_exit_code(exit_code) == 0:
             raise ValueError("exit_code 0 is no failure; use finish()")
-        return self._rules.add("fail", self, end_once(exit_code))
+        return self._rules.add("fail", self, exit_once(exit_code))
 
     def finish(self) -> PodRule:
         """Makes the containers of each pod exit once, with exit code 0. With restartPolicy Always, they are restarted.
@@ -221,7 +222,7 @@ class PodSelection:
         Returns:
             The rule, which applies until it is ended.
         """
-        return self._rules.add("finish", self, end_once(0))
+        return self._rules.add("finish", self, exit_once(0))
 
     def handle_term(self, exit_code: int = 0, seconds: float = 0.0) -> PodRule:
         """Makes the containers handle SIGTERM. Use it to test graceful shutdown.
@@ -240,7 +241,9 @@ class PodSelection:
         """
         if seconds < 0:
             raise ValueError(f"seconds {seconds}: it must not be negative")
-        return self._rules.add("handle_term", self, Override({"on_term": Exit(seconds, _checked(exit_code))}))
+        return self._rules.add(
+            "handle_term", self, Override({"on_term": Exit(seconds, _validate_exit_code(exit_code))})
+        )
 
     def use(self, *, cpu: str = "", memory: str = "", together: bool = False) -> PodRule:
         """Sets the resource usage of each container, for `kubectl top` and HorizontalPodAutoscalers.
@@ -319,18 +322,19 @@ class PodRules:
 
     def add(self, title: str, pods: PodSelection, override: Override) -> PodRule:
         self._check()
-        rule = PodRule(title, pods, override, self._forget)
+        rule = PodRule(title, pods, override, self._remove)
         self._rules.append(rule)
         self._on_change(rule)
         return rule
 
-    def _forget(self, rule: PodRule) -> None:
+    def _remove(self, rule: PodRule) -> None:
         self._rules.remove(rule)
         self._on_change(rule)
 
     def add_callback(self, title: str, pods: PodSelection, function: Callable[..., Any]) -> PodRule:
-        """Adds a rule with a callback. `title` is the name of PodSelection's method. Raises TypeError if it is not
-        callable.
+        """Adds a rule with a callback. Raises TypeError if it is not callable.
+
+        `title` is the name of PodSelection's method.
         """
         if not callable(function):
             raise TypeError(f"{title} takes a function, not {function!r}")
@@ -352,7 +356,7 @@ class PodRules:
         return find_behaviors(pod, rules, done)
 
 
-def _checked(exit_code: int) -> int:
+def _validate_exit_code(exit_code: int) -> int:
     if not 0 <= exit_code <= 255:
         raise ValueError(f"exit_code {exit_code}: it must be between 0 and 255")
     return exit_code
@@ -365,7 +369,7 @@ def _names(spec: Object) -> list[str]:
 def add_rules(file: Path, select: Callable[..., PodSelection]) -> None:
     """Adds the rules in a YAML file. Rules have the names of PodSelection's methods:
 
-        # Pods of the shop take five seconds to start. The first argument says for which pods a rule is.
+        # Pods in the namespace shop take five seconds to start. The first argument selects the pods.
         slow_start: {namespace: shop, seconds: 5}
         ---
         crash_loop: {selector: app=db, exit_code: 3}
@@ -383,21 +387,21 @@ def add_rules(file: Path, select: Callable[..., PodSelection]) -> None:
             _add(str(file), document, select)
 
 
-def _add(where: str, document: Any, select: Callable[..., PodSelection]) -> None:
+def _add(source: str, document: Any, select: Callable[..., PodSelection]) -> None:
     if not isinstance(document, dict) or len(document) != 1 or next(iter(document)) not in RULES:
         raise ValueError(
-            f"{where}: a document has the name of one rule, and its arguments; rules are {', '.join(RULES)}"
+            f"{source}: a document has the name of one rule, and its arguments; rules are {', '.join(RULES)}"
         )
-    ((name, given),) = document.items()
-    arguments = {} if given is None else given
+    ((name, raw),) = document.items()
+    arguments = {} if raw is None else raw
     if not isinstance(arguments, dict):
-        raise ValueError(f"{where}: {name}: the arguments are a mapping, not {arguments!r}")
+        raise ValueError(f"{source}: {name}: the arguments are a mapping, not {arguments!r}")
     pods = {field: arguments[field] for field in SELECTION if field in arguments}
-    wrong = [field for field, value in pods.items() if not isinstance(value, str)]
-    if wrong:
-        raise ValueError(f"{where}: {name}: {wrong[0]}: a string is required")
-    others = {field: value for field, value in arguments.items() if field not in pods}
+    invalid = [field for field, value in pods.items() if not isinstance(value, str)]
+    if invalid:
+        raise ValueError(f"{source}: {name}: {invalid[0]}: a string is required")
+    rule_arguments = {field: value for field, value in arguments.items() if field not in pods}
     try:
-        getattr(select(**pods), name)(**others)
+        getattr(select(**pods), name)(**rule_arguments)
     except (TypeError, ValueError) as error:
-        raise ValueError(f"{where}: {name}: {error}") from error
+        raise ValueError(f"{source}: {name}: {error}") from error

@@ -1,11 +1,13 @@
 """A fake container runtime for one simulated pod.
 
     pod, rules ─► Behavior of each container ─► container exits ─┐
-                                                                 ├─► PodMachine ─► PodActions ─► … ─► status
+                                                                 ├─► PodStateMachine ─► PodActions ─► … ─► status
     time ────────────────────────────────────────────────────────┘
 
 The kubelet's state machine (apiserver/nodes/pods) makes the decisions. Its actions take no time, unless a container's
 Behavior says otherwise.
+
+On real nodes, kubelet/pod_worker.py does this job.
 """
 
 from __future__ import annotations
@@ -33,7 +35,7 @@ from apiserver.nodes.pods import (
     ActionFailure,
     HostInfo,
     PodAction,
-    PodMachine,
+    PodStateMachine,
     StatusWriter,
     build_status,
     check_user,
@@ -43,8 +45,8 @@ from apiserver.nodes.reports import ResizeRejection, keep_times
 from apiserver.nodes.runtimes import Container, RuntimeFailure, Sandbox
 from apiserver.nodes.simulated.addresses import AddressesExhaustedError
 from apiserver.nodes.simulated.annotations import TERMINATION_MESSAGE, annotation_of
-from apiserver.nodes.simulated.behaviors import SUCCESS, Behavior, find_mistakes
-from apiserver.nodes.simulated.command_outcomes import Exit, find_end
+from apiserver.nodes.simulated.behaviors import SUCCESS, Behavior, validate_annotations
+from apiserver.nodes.simulated.command_outcomes import Exit, predict_exit
 from apiserver.nodes.simulated.image_names import not_found
 from apiserver.nodes.simulated.nodes import SimulatedNode
 from apiserver.nodes.simulated.pod_needs import PodNeeds
@@ -59,7 +61,7 @@ SHORT_S = 1.0
 LONG_S = 3600.0
 KILLED = 137
 IMAGE_USER = "1000"
-"""The user of every image. A node without images cannot know it, and most images for runAsNonRoot have one."""
+"""The user of every image. The real one is unknown, and most images for runAsNonRoot set one."""
 UNHEALTHY = "Readiness probe failed: HTTP probe failed with statuscode: 503"
 
 
@@ -70,7 +72,7 @@ class RunContext(NamedTuple):
     clock: TimerClock
     recorder: EventRecorder
     needs: PodNeeds
-    # Limits the number of requests at the same time.
+    # Limits the number of concurrent requests.
     requests: asyncio.Semaphore
     # Returns why a pod cannot be resized now.
     find_resize_rejection: Callable[[Object], ResizeRejection | None]
@@ -78,8 +80,8 @@ class RunContext(NamedTuple):
     find_rejection: Callable[[Object], ActionFailure | None]
 
 
-WHEN_SET = ("generation", "deletionTimestamp", "deletionGracePeriodSeconds")
-"""The metadata fields that tell whether a pod update concerns its node."""
+RELEVANT_METADATA = ("generation", "deletionTimestamp", "deletionGracePeriodSeconds")
+"""The metadata fields whose change makes a pod update relevant to its node."""
 
 
 class Due(NamedTuple):
@@ -107,7 +109,7 @@ class PodRun:
         done: set[object], on_written: Callable[[PodRun], None], jitter_s: Callable[[], float],
     ) -> None:  # fmt: skip
         now_s = context.clock.now_s()
-        self.machine = PodMachine(pod, now_s)
+        self.machine = PodStateMachine(pod, now_s)
         self._node = node
         self._context = context
         self._find_behaviors = find_behaviors
@@ -121,7 +123,7 @@ class PodRun:
         self._stops: dict[str, tuple[float, int]] = {}  # exit time and exit code of the containers that got SIGTERM
         self._hooks: list[tuple[float, PodAction, ActionFailure | None]] = []
         self._mount: PodAction | None = None  # waits until the pod may start
-        self._notices_s = 0.0
+        self._restart_not_before_s = 0.0
         self._devices: Mapping[str, Objects] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._timers: list[TimerHandle] = []
@@ -135,42 +137,42 @@ class PodRun:
             self._begin(pod)
 
     def _begin(self, pod: Object) -> None:
-        for mistake in find_mistakes(pod):
-            self._context.recorder.event(pod, "Warning", "InvalidAnnotation", mistake)
+        for message in validate_annotations(pod):
+            self._context.recorder.event(pod, "Warning", "InvalidAnnotation", message)
         rejection = self._context.find_rejection(pod)
         if rejection is not None:
             self.machine.reject(rejection)
         self.machine.has_volumes = not (self._start_s or self._context.needs.has_volumes(pod))
 
     def _restore(self, pod: Object) -> None:
-        """Finds the containers in the status that an earlier run has written."""
+        """Restores the containers from the status that an earlier run has written."""
         metadata, status = pod["metadata"], pod["status"]
         uid, address = metadata["uid"], status.get("podIP") or ""
         self._sandboxes = [
             Sandbox(uid, metadata["name"], metadata["namespace"], uid, address, True, self.machine.started_s)
         ]
         known = {each["name"]: each for field in STATUS_FIELDS for each in status.get(field) or ()}
-        for life in self.machine.lives.values():
-            if life.current is not None:
-                image, image_id = known[life.name].get("image", ""), known[life.name].get("imageID", "")
-                container = life.current._replace(sandbox_id=uid, image=image_id, annotations={IMAGE: image})
+        for tracker in self.machine.trackers.values():
+            if tracker.current is not None:
+                image, image_id = known[tracker.name].get("image", ""), known[tracker.name].get("imageID", "")
+                container = tracker.current._replace(sandbox_id=uid, image=image_id, annotations={IMAGE: image})
                 self._containers[container.id] = container
-                if container.state == "running" and not known[life.name]["ready"]:
-                    self._unready.add(life.name)
+                if container.state == "running" and not known[tracker.name]["ready"]:
+                    self._unready.add(tracker.name)
         self._devices = {
             name: each["allocatedResourcesStatus"] for name, each in known.items() if "allocatedResourcesStatus" in each
         }
         self.machine.has_volumes = True
-        self._show(self._context.clock.now_s())
+        self._report_containers(self._context.clock.now_s())
 
     # ------------------------------------------------------------------------------------------------ for PodRuns
 
     def update(self, pod: Object) -> None:
-        """Called when the pod or the rules have changed."""
+        """Handles a change of the pod or the rules."""
         before = self.machine.pod["metadata"]
         metadata = pod["metadata"]
         behaviors = self._find_behaviors(pod)
-        is_same = all(before.get(field) == metadata.get(field) for field in WHEN_SET)
+        is_same = all(before.get(field) == metadata.get(field) for field in RELEVANT_METADATA)
         self.machine.update(pod)
         self._status.observe(pod)
         has_new_status = self._status.is_overwritten or pod["spec"].get("readinessGates")
@@ -179,7 +181,7 @@ class PodRun:
         if behaviors != self._behaviors:
             self._behaviors = behaviors
             self.machine.retry()
-            self._show(self._context.clock.now_s())
+            self._report_containers(self._context.clock.now_s())
         self.settle()
 
     def settle(self) -> None:
@@ -205,7 +207,7 @@ class PodRun:
 
     @property
     def is_idle(self) -> bool:
-        """Whether nothing happens without a change, and the pod as last seen contains the status."""
+        """Whether no work is pending, and the last observed pod contains the written status."""
         return (
             not (self._timers or self.is_sending)
             and int(self.machine.pod["metadata"]["resourceVersion"]) >= self._status.version
@@ -246,10 +248,10 @@ class PodRun:
     def _advance(self, now_s: float) -> bool:
         """Runs the next step. Returns whether there was one."""
         machine = self.machine
-        has_ended = self._exit_containers(now_s)
-        for name, life in machine.lives.items():
-            if not life.image and self._behaviors[name].pull_failure is None:
-                life.image = f"{RUNTIME}://{life.spec.get('image', '')}"
+        has_exits = self._exit_containers(now_s)
+        for name, tracker in machine.trackers.items():
+            if not tracker.image and self._behaviors[name].pull_failure is None:
+                tracker.image = f"{RUNTIME}://{tracker.spec.get('image', '')}"
         hooks = [each for each in self._hooks if each[0] <= now_s]
         self._hooks = [each for each in self._hooks if each[0] > now_s]
         for _, action, result in hooks:
@@ -257,12 +259,12 @@ class PodRun:
         if self._mount is not None and (machine.is_deleted or now_s >= machine.started_s + self._start_s):
             mount, self._mount = self._mount, None
             self._prepare(mount, now_s)
-        if now_s < self._notices_s and not machine.is_deleted:
-            return has_ended
+        if now_s < self._restart_not_before_s and not machine.is_deleted:
+            return has_exits
         actions = machine.advance(now_s)
         for action in actions:
-            self._carry_out(action, now_s)
-        return has_ended or bool(actions)
+            self._execute(action, now_s)
+        return has_exits or bool(actions)
 
     def _set_timers(self, now_s: float) -> None:
         for timer in self._timers:
@@ -282,21 +284,21 @@ class PodRun:
             yield Due(at_s)
         for container in self._containers.values():
             if container.state == "running":
-                at_s, exit_code, _ = self._end_of(container)
-                life = machine.lives[container.name]
-                is_again = should_restart(life.spec, exit_code, life.restart_policy)
-                yield Due(at_s, is_routine=container.id not in self._stops and (is_again or at_s - now_s >= LONG_S))
-        if now_s < self._notices_s:
-            yield Due(self._notices_s)
+                at_s, exit_code, _ = self._exit_of(container)
+                tracker = machine.trackers[container.name]
+                will_restart = should_restart(tracker.spec, exit_code, tracker.restart_policy)
+                yield Due(at_s, is_routine=container.id not in self._stops and (will_restart or at_s - now_s >= LONG_S))
+        if now_s < self._restart_not_before_s:
+            yield Due(self._restart_not_before_s)
         elif machine.due_s is not None:
-            yield Due(machine.due_s, is_routine=not machine.is_ending and machine.due_s - now_s > SHORT_S)
-        limit_s = machine.pod["spec"].get("activeDeadlineSeconds")
-        if limit_s is not None and not machine.is_ending:
-            yield Due(machine.started_s + limit_s)
+            yield Due(machine.due_s, is_routine=not machine.is_terminating and machine.due_s - now_s > SHORT_S)
+        active_deadline_s = machine.pod["spec"].get("activeDeadlineSeconds")
+        if active_deadline_s is not None and not machine.is_terminating:
+            yield Due(machine.started_s + active_deadline_s)
 
     # ------------------------------------------------------------------------------------------------ containers
 
-    def _end_of(self, container: Container) -> tuple[float, int, str]:
+    def _exit_of(self, container: Container) -> tuple[float, int, str]:
         """Returns the exit time, exit code and status reason of a running container."""
         end = self._behaviors[container.name].end
         at_s = container.started_s + end.after_s
@@ -306,38 +308,38 @@ class PodRun:
     def _exit_containers(self, now_s: float) -> bool:
         """Marks the containers whose exit time has come as exited. Returns whether there were any."""
         running = [each for each in self._containers.values() if each.state == "running"]
-        ended = [(each, *end[1:]) for each in running if (end := self._end_of(each))[0] <= now_s]
-        message = annotation_of(self.machine.pod, TERMINATION_MESSAGE) if ended else ""
-        for container, exit_code, reason in ended:
+        exited = [(each, *end[1:]) for each in running if (end := self._exit_of(each))[0] <= now_s]
+        message = annotation_of(self.machine.pod, TERMINATION_MESSAGE) if exited else ""
+        for container, exit_code, reason in exited:
             self._containers[container.id] = container._replace(
                 state="exited", finished_s=now_s, exit_code=exit_code, reason=reason, message=message
             )
             once_for = self._behaviors[container.name].once_for
             if once_for is not None and container.id not in self._stops:
                 self._done.add((once_for, container.name))
-        if ended:
+        if exited:
             self._behaviors = self._find_behaviors(self.machine.pod)
-            self._show(now_s)
-            if any(self.machine.lives[each.name].is_restarted for each, _, _ in ended):
-                self._notices_s = now_s + NOTICE_S
-        return bool(ended)
+            self._report_containers(now_s)
+            if any(self.machine.trackers[each.name].is_restarted for each, _, _ in exited):
+                self._restart_not_before_s = now_s + NOTICE_S
+        return bool(exited)
 
-    def _show(self, now_s: float) -> None:
+    def _report_containers(self, now_s: float) -> None:
         """Reports the containers and their probe results to the state machine."""
         self.machine.on_runtime_change(self._sandboxes, list(self._containers.values()), now_s)
-        for name, life in self.machine.lives.items():
-            if life.is_running:
+        for name, tracker in self.machine.trackers.items():
+            if tracker.is_running:
                 is_ready = self._behaviors[name].is_ready
-                if is_ready and any(_find_unknown_port(life.spec, each.kind) for each in life.probes):
-                    continue  # the state machine finds out
-                life.set_probe_results(is_ready=is_ready)
+                if is_ready and any(_find_unknown_port(tracker.spec, each.kind) for each in tracker.probes):
+                    continue  # The state machine runs the probe and gets the error.
+                tracker.set_probe_results(is_ready=is_ready)
                 if not is_ready and name not in self._unready:
                     self._record("Warning", "Unhealthy", UNHEALTHY, name)
                 (self._unready.discard if is_ready else self._unready.add)(name)
 
     # ------------------------------------------------------------------------------------------------ actions
 
-    def _carry_out(self, action: PodAction, now_s: float) -> None:
+    def _execute(self, action: PodAction, now_s: float) -> None:
         result: ActionFailure | None = None
         match action.verb:
             case "mount":
@@ -348,7 +350,7 @@ class PodRun:
             case "pull":
                 result = self._pull(action)
             case "start":
-                spec = self.machine.lives[action.name].spec
+                spec = self.machine.trackers[action.name].spec
                 try:
                     check_user(self.machine.pod, spec, IMAGE_USER)
                 except RuntimeFailure as error:
@@ -359,7 +361,7 @@ class PodRun:
                     return
                 self._start(action, now_s)
             case "probe":
-                result = _find_unknown_port(self.machine.lives[action.name].spec, action.detail)
+                result = _find_unknown_port(self.machine.trackers[action.name].spec, action.detail)
             case "stop":
                 self._stop(action, now_s)
             case "hook":
@@ -375,11 +377,11 @@ class PodRun:
                 self._spawn(action, self._status.remove())
                 return
         if action.verb not in ("pull", "probe", "stop", "resize"):
-            self._show(now_s)
+            self._report_containers(now_s)
         self.machine.finish(action, now_s, result)
 
     def retry(self) -> None:
-        """Called when an object that the pod needs has changed."""
+        """Retries the failed actions, after an object that the pod needs has changed."""
         self.machine.retry()
         self.settle()
 
@@ -410,7 +412,7 @@ class PodRun:
         """Fails a pull. All other images count as present on the node and are never pulled."""
         failure, image = (
             self._behaviors[action.name].pull_failure,
-            self.machine.lives[action.name].spec.get("image", ""),
+            self.machine.trackers[action.name].spec.get("image", ""),
         )
         assert failure is not None
         message = failure.message or not_found(image)
@@ -422,13 +424,13 @@ class PodRun:
         return ActionFailure(failure.reason, message)
 
     def _start(self, action: PodAction, now_s: float) -> None:
-        life, uid = self.machine.lives[action.name], self.machine.pod["metadata"]["uid"]
+        tracker, uid = self.machine.trackers[action.name], self.machine.pod["metadata"]["uid"]
         id = f"{uid}/{action.name}/{action.attempt}" if action.attempt else f"{uid}/{action.name}"
-        granted, image = self.machine.size.granted(life), life.spec.get("image", "")
-        has_others = granted != (life.spec.get("resources") or {})
+        granted, image = self.machine.size.granted(tracker), tracker.spec.get("image", "")
+        differs_from_spec = granted != (tracker.spec.get("resources") or {})
         self._containers[id] = Container(
             id, uid, action.name, action.attempt, "running", action.detail, now_s, now_s,
-            annotations={IMAGE: image, RESOURCES: json.dumps(granted)} if has_others else {IMAGE: image},
+            annotations={IMAGE: image, RESOURCES: json.dumps(granted)} if differs_from_spec else {IMAGE: image},
         )  # fmt: skip
 
     def _stop(self, action: PodAction, now_s: float) -> None:
@@ -439,14 +441,16 @@ class PodRun:
         )
 
     def _run_hook(self, action: PodAction, now_s: float) -> None:
-        """Hooks that sleep take their time, and commands that are known to fail fail. All others succeed at once."""
-        handler = self.machine.lives[action.name].spec["lifecycle"][action.detail]
-        end = find_end("", (handler.get("exec") or {}).get("command") or ("true",)) or SUCCESS
+        """Simulates a hook. Sleeps take their time, commands that are known to fail do so, and the rest succeed at
+        once.
+        """
+        handler = self.machine.trackers[action.name].spec["lifecycle"][action.detail]
+        end = predict_exit("", (handler.get("exec") or {}).get("command") or ("true",)) or SUCCESS
         if "sleep" in handler:
             end = Exit(float(handler["sleep"].get("seconds") or 0))
-        limit_s = action.time_s or inf
-        has_failed = end.exit_code != 0 or end.after_s > limit_s
-        self._hooks.append((now_s + min(end.after_s, limit_s), action, ActionFailure("", "") if has_failed else None))
+        timeout_s = action.time_s or inf
+        has_failed = end.exit_code != 0 or end.after_s > timeout_s
+        self._hooks.append((now_s + min(end.after_s, timeout_s), action, ActionFailure("", "") if has_failed else None))
 
     def _spawn(self, action: PodAction, work: Coroutine[object, object, None]) -> None:
         """Runs an action that sends requests in a task."""
@@ -465,7 +469,7 @@ class PodRun:
             now_s = self._context.clock.now_s()
             if action.verb == "start" and failure is None:
                 self._start(action, now_s)
-                self._show(now_s)
+                self._report_containers(now_s)
             self.machine.finish(action, now_s, failure)
             self.settle()
 
@@ -496,12 +500,12 @@ class PodRun:
 
 
 def _find_unknown_port(container: Object, kind: str) -> ActionFailure | None:
-    """Why a probe of this kind cannot be run: the container has no port of this name. All other probes succeed."""
+    """Returns the failure of a probe that names an unknown port, or None."""
     probe = container.get(f"{kind}Probe") or {}
     try:
-        for place in (probe.get("httpGet"), probe.get("tcpSocket")):
-            if place is not None:
-                find_port(container, place)
+        for action in (probe.get("httpGet"), probe.get("tcpSocket")):
+            if action is not None:
+                find_port(container, action)
     except ValueError as error:
         return ActionFailure(NOT_DONE, str(error))
     return None

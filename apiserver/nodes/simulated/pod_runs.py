@@ -17,12 +17,13 @@ from kvcluster.process.tasks import Tasks
 log = logging.getLogger(__name__)
 
 FindBehaviors = Callable[[Object, Container[object]], Mapping[str, Behavior]]
-"""(pod, done) → the behavior of each container by name; see `find_behaviors`."""
+"""A callback that returns the behavior of each container by name, given the pod and `done`. See `find_behaviors`."""
 
 
 JITTER_S, MAX_JITTER_S = 0.001, 0.1
-"""A pod starts, and a container stops, after a random delay of up to JITTER_S for each busy pod. So thousands of pods
-do not write their status at once, and a test with one pod does not wait.
+"""The jitter for each busy pod, and its maximum. Pod starts and container stops get a random delay of up to that.
+
+So thousands of pods do not write their status at once, and a test with one pod does not wait.
 """
 REJECT_AFTER_S = 1.0
 """The delay before a rejected pod fails. It prevents a hot loop with a controller that replaces the pod at once."""
@@ -35,21 +36,21 @@ class PodRuns:
         self._context = context
         self._random = random
         self._find_behaviors = find_behaviors
-        self._new: dict[str, tuple[Object, TimerHandle]] = {}  # pods by uid that start soon
+        self._new: dict[str, tuple[Object, TimerHandle]] = {}  # The pods that start soon, by UID.
         self._runs: dict[str, PodRun] = {}
         self._done: dict[str, set[object]] = {}  # the one-time rules that were applied, by pod
         self._closing = Tasks()
 
     def update(self, pod: Object, node: SimulatedNode, old: Object | None = None) -> None:
-        """Called when the pod or the rules have changed. `old` is the previous version of the pod."""
+        """Handles a change of the pod or the rules. `old` is the previous version of the pod."""
         uid = pod["metadata"]["uid"]
         if uid in self._runs:
-            self._follow(self._runs[uid], pod, self._runs[uid].update)
+            self._step(self._runs[uid], pod, self._runs[uid].update)
         elif uid in self._new:
             self._new[uid] = pod, self._new[uid][1]
         elif old is not None and _has_started(old) and not is_finished(old) and is_overwritten(pod, old["status"]):
             run = self._open(old, node)  # the old status is the only record of the containers
-            self._follow(run, pod, run.update)
+            self._step(run, pod, run.update)
         elif not _has_started(pod) and not is_deleting(pod):
             delay_s = REJECT_AFTER_S if self._context.find_rejection(pod) else self._jitter_s()
             self._new[uid] = pod, self._context.clock.call_later(delay_s, self._start, uid, node)
@@ -66,7 +67,7 @@ class PodRuns:
         if uid in self._new:
             return
         run = self._runs.get(uid) or self._open(pod, node)
-        self._follow(run, pod, lambda pod: run.settle())
+        self._step(run, pod, lambda pod: run.settle())
 
     def _open(self, pod: Object, node: SimulatedNode) -> PodRun:
         uid = pod["metadata"]["uid"]
@@ -90,7 +91,7 @@ class PodRuns:
             self._closing.start(run.close(is_gone=is_gone))
 
     def remove(self, pod: Object) -> None:
-        """Removes everything about a pod that is gone."""
+        """Drops all state of a deleted pod."""
         self._done.pop(pod["metadata"]["uid"], None)
         self.stop(pod, is_gone=True)
 
@@ -102,7 +103,7 @@ class PodRuns:
     def _jitter_s(self) -> float:
         return self._random() * min((len(self._new) + len(self._runs)) * JITTER_S, MAX_JITTER_S)
 
-    def _follow(self, run: PodRun, pod: Object, act: Callable[[Object], None]) -> None:
+    def _step(self, run: PodRun, pod: Object, act: Callable[[Object], None]) -> None:
         try:
             act(pod)
         except Exception:  # one pod must not stop the others
@@ -114,7 +115,7 @@ class PodRuns:
             self.stop(run.machine.pod)
 
     def _is_steady(self, pod: Object) -> bool:
-        """Whether nothing happens to the pod by itself."""
+        """Returns whether the pod is in a steady state, in which nothing happens to it by itself."""
         status, spec = pod.get("status") or {}, pod["spec"]
         if is_deleting(pod) or is_finished(pod):
             return not is_deleting(pod)

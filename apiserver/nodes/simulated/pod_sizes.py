@@ -33,12 +33,13 @@ class PodSizes:
         self._pods_on = pods_on
         self._allocatable = allocatable
         self._resume = resume
-        self._granted: dict[str, Object] = {}  # pods by uid, with the resources that they got last
+        self._granted: dict[str, Object] = {}  # The pods by UID, with their last allocated resources.
         self._waiting: dict[str, ResizeRejection] = {}
 
     def find_rejection(self, pod: Object) -> ResizeRejection | None:
-        """Returns why the resize is not admitted. With None it is admitted, and the node's deferred resizes are
-        retried.
+        """Returns why the resize is not admitted, or None if it is.
+
+        After an admission, the node's deferred resizes are retried.
         """
         rejection = self._decide(pod)
         if rejection is None:
@@ -48,7 +49,7 @@ class PodSizes:
     def _decide(self, pod: Object) -> ResizeRejection | None:
         uid, node = pod["metadata"]["uid"], pod["spec"]["nodeName"]
         others = [each for each in self._pods_on(node) if each["metadata"]["uid"] != uid and not is_finished(each)]
-        rejection = find_resize_rejection(pod, map(self._held, others), self._allocatable(node))
+        rejection = find_resize_rejection(pod, map(self._allocated, others), self._allocatable(node))
         self._waiting.pop(uid, None)
         if rejection is None:
             self._granted[uid] = pod
@@ -57,12 +58,12 @@ class PodSizes:
         return rejection
 
     def adopt(self, pod: Object) -> None:
-        """Called with each pod that already existed. Its resize may have been deferred."""
+        """Records the deferred resize of a pod that already existed, if it has one."""
         if (find_condition(pod, RESIZE_PENDING) or {}).get("reason") == DEFERRED:
             self._waiting[pod["metadata"]["uid"]] = ResizeRejection(DEFERRED, "", "")
 
     def remove(self, pod: Object) -> None:
-        """Called when the pod has terminated or is gone."""
+        """Frees the resources of a pod that has terminated or was deleted."""
         self._granted.pop(pod["metadata"]["uid"], None)
         self._waiting.pop(pod["metadata"]["uid"], None)
         self.retry(pod["spec"]["nodeName"])
@@ -77,5 +78,5 @@ class PodSizes:
             if self._decide(each) != before:
                 self._resume(each)
 
-    def _held(self, pod: Object) -> Object:
+    def _allocated(self, pod: Object) -> Object:
         return self._granted.get(pod["metadata"]["uid"]) or {**pod, "spec": allocated_spec(pod)}

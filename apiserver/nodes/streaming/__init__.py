@@ -1,15 +1,17 @@
 """The kubelet's streaming server for exec, attach and port-forward, over WebSocket and SPDY.
 
-    client ══ WebSocket or SPDY ══ API server, which passes on bytes ══ kubelet, with this package ══ a process or port of the pod
+    client ══ WebSocket or SPDY ══ API server, which proxies bytes ══ kubelet, with this package ══ a process or port of the pod
 
 One connection carries several streams. When the client disconnects, the pod still gets what has arrived (streams.py).
 The protocol depends on the client:
 
-    kubectl, exec and attach        WebSocket, one byte for the stream before each message      channels.py
-    kubectl, port-forward           SPDY in the messages of a WebSocket                         spdy.py, spdy_streams.py
+    kubectl, exec and attach        WebSocket, a channel byte before each message               channels.py
+    kubectl, port-forward           SPDY in the messages of a WebSocket                         spdy_streams.py
     kubectl up to 1.29, client-go   SPDY on the connection itself                               the same
 
 Modules are loaded on first use, because most API servers serve no streams.
+
+Upstream: k8s.io/kubelet/pkg/cri/streaming.
 """
 
 from __future__ import annotations

@@ -2,13 +2,14 @@
 
 The client chooses a subprotocol:
 
-    (none), channel.k8s.io      bytes
-    base64.channel.k8s.io       text: the channel's digit, then the data in base64
-    v4.channel.k8s.io, v4.…     the same; the result of a command comes as a Status, not as the text of an error
-    v5.channel.k8s.io           the same; and the client can end its side of a stream, by [CLOSE, channel]
+    (none), channel.k8s.io      binary frames
+    base64.channel.k8s.io       text frames: the channel's digit, then the data in base64
+    v4.channel.k8s.io, v4.…     the same, but the result of a command is a Status instead of an error message
+    v5.channel.k8s.io           the same, and the client can half-close a stream with [CLOSE, channel]
 
-In the others, the client's streams only end with the connection. The server never ends a single stream.
-Source: Kubernetes, apimachinery/pkg/util/httpstream/wsstream and kubelet/pkg/cri/streaming.
+Before v5, the client's streams close only with the connection. The server never closes a single stream.
+
+Upstream: k8s.io/apimachinery/pkg/util/httpstream/wsstream and k8s.io/kubelet/pkg/cri/streaming.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from apiserver.protocols.web_sockets import WebSocket
 V5 = "v5.channel.k8s.io"
 CLOSE = 255
 ZERO = ord("0")
-PIECE_BYTES = 32 * 1024
+CHUNK_BYTES = 32 * 1024
 
 
 class ChannelSession:
@@ -42,7 +43,7 @@ class ChannelSession:
         ]
 
     async def greet(self, number: int) -> None:
-        """Sends an empty message, which tells the client that it is connected."""
+        """Sends an empty message, which signals to the client that it is connected."""
         with suppress(OSError):  # it has disconnected already
             await self._socket.write(self._encode(number, b""), is_text=self._is_text)
 
@@ -63,8 +64,8 @@ class ChannelSession:
             await self.streams[number].receive(data, is_last=is_last)
 
     async def _send(self, number: int, data: bytes, is_last: bool) -> None:
-        for start in range(0, len(data), PIECE_BYTES):
-            await self._socket.write(self._encode(number, data[start : start + PIECE_BYTES]), is_text=self._is_text)
+        for start in range(0, len(data), CHUNK_BYTES):
+            await self._socket.write(self._encode(number, data[start : start + CHUNK_BYTES]), is_text=self._is_text)
 
     def _encode(self, number: int, data: bytes) -> bytes:
         return bytes([ZERO + number]) + base64.b64encode(data) if self._is_text else bytes([number]) + data

@@ -1,14 +1,14 @@
-"""exec and attach: connects a client with the input and output of a process.
+"""Serves exec and attach, which connect a client to the standard streams of a process.
 
     stream      direction    content
     stdin       ─►           input of the process
     resize      ─►           sizes of the client's terminal, as JSON: {"Width": 80, "Height": 24}
     stdout      ◄─           standard output; if the process has a terminal, also standard error
     stderr      ◄─           standard error
-    error       ◄─           a Status at the end: how the process has ended, or why it could not start
+    error       ◄─           a Status at the end: how the process exited, or why it could not start
 
 The client chooses streams by the query parameters input, output, error and tty.
-Source: Kubernetes, kubelet/pkg/cri/streaming/remotecommand.
+Upstream: k8s.io/kubelet/pkg/cri/streaming/remotecommand.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ async def serve_command(request: web.BaseRequest, start: Start) -> web.StreamRes
 
 
 async def serve_attached(request: web.BaseRequest, start: Start) -> web.StreamResponse:
-    """Connects the client with a process that runs already. If the client disconnects, the process gets its input."""
+    """Serves an attach request for a running process. Input that arrived before a disconnect is still delivered."""
     return await _serve(request, start, is_command=False)
 
 
@@ -83,13 +83,13 @@ async def _serve(request: web.BaseRequest, start: Start, *, is_command: bool) ->
 
 
 def _wanted_streams(query: Mapping[str, str]) -> set[str]:
-    asked = {name for name in ("input", "output", "error", "tty") if query.get(name) in ("1", "true")}
+    requested = {name for name in ("input", "output", "error", "tty") if query.get(name) in ("1", "true")}
     names = {"input": "stdin", "output": "stdout", "error": "stderr", "tty": "resize"}
-    return {names[name] for name in asked if (name, "tty" in asked) != ("error", True)} | {"error"}
+    return {names[name] for name in requested if (name, "tty" in requested) != ("error", True)} | {"error"}
 
 
 async def _connect_opened(wanted: set[str], session: SpdySession, start: Start, *, is_command: bool) -> None:
-    """Waits until the client has opened its streams."""
+    """Waits until the client has opened its streams, and connects them to the process."""
     streams: dict[str, Stream] = {}
     async with asyncio.timeout(OPEN_S):
         while not wanted <= set(streams):
@@ -107,7 +107,7 @@ async def _connect(
     try:
         process = await start()
         try:
-            code = await _copy(streams, process, ends_with_client=not is_command)
+            code = await _copy(streams, process, stops_on_disconnect=not is_command)
         finally:
             await process.close()
         if code and is_command:
@@ -119,24 +119,29 @@ async def _connect(
         await stream.close()
 
 
-async def _copy(streams: Mapping[str, Stream], process: Attached, *, ends_with_client: bool) -> int:
+async def _copy(streams: Mapping[str, Stream], process: Attached, *, stops_on_disconnect: bool) -> int:
     """Copies the streams until the process exits, and returns its exit code.
 
-    With `ends_with_client`, it also returns 0 once the client has disconnected and its input is delivered.
+    With `stops_on_disconnect`, it also returns 0 once the client has disconnected and its input is delivered.
     """
     inputs = [("stdin", _write_input), ("resize", _resize)]
     feeding = asyncio.gather(*(feed(streams[name], process) for name, feed in inputs if name in streams))
 
-    async def leave() -> None:
+    async def wait_for_disconnect() -> None:
         await streams["error"].hung_up.wait()
         await feeding
 
-    reading, leaving = asyncio.ensure_future(_read_outputs(streams, process)), asyncio.ensure_future(leave())
+    reading, disconnecting = (
+        asyncio.ensure_future(_read_outputs(streams, process)),
+        asyncio.ensure_future(wait_for_disconnect()),
+    )
     try:
-        await asyncio.wait({reading, leaving} if ends_with_client else {reading}, return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait(
+            {reading, disconnecting} if stops_on_disconnect else {reading}, return_when=asyncio.FIRST_COMPLETED
+        )
         return reading.result() if reading.done() else 0
     finally:
-        await cancel_tasks((reading, leaving, feeding))
+        await cancel_tasks((reading, disconnecting, feeding))
 
 
 async def _write_input(stream: Stream, process: Attached) -> None:
@@ -145,7 +150,7 @@ async def _write_input(stream: Stream, process: Attached) -> None:
             await process.write(data)
         process.close_stdin()
     except BrokenPipeError:
-        async for _ in stream:  # the process reads no more
+        async for _ in stream:  # The process has closed its stdin.
             pass
 
 
@@ -159,7 +164,7 @@ async def _resize(stream: Stream, process: Attached) -> None:
 
 
 async def _read_outputs(streams: Mapping[str, Stream], process: Attached) -> int:
-    """Returns the exit code, when all output was sent."""
+    """Sends all output, and then returns the exit code."""
     async with asyncio.TaskGroup() as group:
         for name, output in (("stdout", process.stdout), ("stderr", process.stderr)):
             if output is not None:

@@ -1,13 +1,13 @@
 """The HTTP API of a kubelet, which the API server calls.
 
     GET /containerLogs/NAMESPACE/POD/CONTAINER     with the query parameters of PodLogOptions
-    GET /exec/NAMESPACE/POD/CONTAINER              see commands.py; also POST, with which clients of SPDY begin
+    GET /exec/NAMESPACE/POD/CONTAINER              see commands.py; also POST, which SPDY clients use
     GET /attach/NAMESPACE/POD/CONTAINER            as exec
     GET /portForward/NAMESPACE/POD                 as exec; see ports.py
     GET /stats/summary                             CPU and memory that the containers use, as JSON
     GET …                                          further endpoints of some kubelets
 
-Source of the paths and messages: Kubernetes pkg/kubelet/server.
+Upstream: pkg/kubelet/server.
 """
 
 from __future__ import annotations
@@ -23,19 +23,19 @@ from apiserver.protocols.pod_usage import PodUsage, encode_summary
 
 SHUTDOWN_S = 0.2
 _Pod = TypeVar("_Pod")
-_Given = TypeVar("_Given", contravariant=True)
+_PodContra = TypeVar("_Given", contravariant=True)
 
 
-class PodAccess(Protocol[_Given]):
+class PodAccess(Protocol[_PodContra]):
     """The backend of the kubelet API. Each method responds to a request or raises RejectedError."""
 
-    async def send_log(self, request: web.BaseRequest, pod: _Given, container: str) -> web.StreamResponse: ...
+    async def send_log(self, request: web.BaseRequest, pod: _PodContra, container: str) -> web.StreamResponse: ...
 
-    async def exec(self, request: web.BaseRequest, pod: _Given, container: str) -> web.StreamResponse: ...
+    async def exec(self, request: web.BaseRequest, pod: _PodContra, container: str) -> web.StreamResponse: ...
 
-    async def attach(self, request: web.BaseRequest, pod: _Given, container: str) -> web.StreamResponse: ...
+    async def attach(self, request: web.BaseRequest, pod: _PodContra, container: str) -> web.StreamResponse: ...
 
-    async def forward_ports(self, request: web.BaseRequest, pod: _Given) -> web.StreamResponse: ...
+    async def forward_ports(self, request: web.BaseRequest, pod: _PodContra) -> web.StreamResponse: ...
 
     async def read_usage(self) -> PodUsage: ...
 
@@ -55,17 +55,17 @@ class KubeletServer:
         self,
         access: PodAccess[_Pod],
         find_pod: Callable[[str, str], _Pod | None],
-        pages: Mapping[str, Callable[[], Awaitable[web.Response]]] = {},
+        handlers: Mapping[str, Callable[[], Awaitable[web.Response]]] = {},
         check: Callable[[web.BaseRequest], Awaitable[None]] | None = None,
     ) -> None:
         self._access: PodAccess[Any] = access
         self._find_pod = find_pod
-        self._pages = pages
+        self._handlers = handlers
         self._check = check
         self._web = web.Server(self._handle, handler_cancellation=True, access_log=None)
 
     def connect(self) -> asyncio.BaseProtocol:
-        """The protocol object of a new connection."""
+        """Returns the asyncio protocol for a new connection."""
         return self._web()
 
     async def stop(self) -> None:
@@ -89,7 +89,7 @@ class KubeletServer:
         return pod
 
     async def _route(self, request: web.BaseRequest) -> web.StreamResponse:
-        match request.method, *[part for part in request.path.split("/") if part]:
+        match request.method, *[segment for segment in request.path.split("/") if segment]:
             case "GET", "containerLogs", namespace, pod, container:
                 return await self._access.send_log(request, self._get_pod(namespace, pod), container)
             case "GET" | "POST", "exec", namespace, pod, container:
@@ -100,16 +100,16 @@ class KubeletServer:
                 return await self._access.forward_ports(request, self._get_pod(namespace, pod))
             case "GET", "stats", "summary":
                 return web.json_response(encode_summary(await self._access.read_usage()))
-            case "GET", *parts if page := self._pages.get("/" + "/".join(parts)):
-                return await page()
+            case "GET", *segments if handler := self._handlers.get("/" + "/".join(segments)):
+                return await handler()
         return web.Response(status=404, text="404 page not found\n")
 
 
-async def send_text(request: web.BaseRequest, pieces: AsyncIterator[bytes]) -> web.StreamResponse:
-    """Sends each piece as soon as it is available."""
+async def send_text(request: web.BaseRequest, chunks: AsyncIterator[bytes]) -> web.StreamResponse:
+    """Streams a plain-text response, and sends each chunk as soon as it is available."""
     response = web.StreamResponse(headers={"Content-Type": "text/plain"})
     await response.prepare(request)
-    async for piece in pieces:
-        await response.write(piece)
+    async for chunk in chunks:
+        await response.write(chunk)
     await response.write_eof()
     return response

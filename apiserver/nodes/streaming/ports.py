@@ -1,12 +1,12 @@
-"""port-forward: connects a client with ports of a pod.
+"""Serves port-forward, which connects a client to the ports of a pod.
 
 Each connection to a port has two streams: one for its data, and one for an error. With SPDY the client opens them when it needs
 them, with the headers port, requestid and streamtype. In a WebSocket there is one connection for each port in the query; channels
 2n and 2n + 1 belong to the n-th port, and both begin with its number.
 
-The API server itself uses `Upgrade: tcp`, an extension of ours: the upgraded connection carries the bytes of one port.
+The API server itself uses `Upgrade: tcp`, a kvcluster extension: the upgraded connection carries the bytes of one port.
 
-Source: Kubernetes, kubelet/pkg/cri/streaming/portforward.
+Upstream: k8s.io/kubelet/pkg/cri/streaming/portforward.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ MAX_PORTS = 100
 READ_BYTES = 64 * 1024
 
 Connect = Callable[[int], Awaitable[tuple[asyncio.StreamReader, asyncio.StreamWriter]]]
-"""Connects to a port of the pod. Raises OSError."""
+"""A callback that connects to a port of the pod. It raises OSError."""
 
 
 async def serve_ports(request: web.BaseRequest, connect: Connect) -> web.StreamResponse:
@@ -40,7 +40,7 @@ async def serve_ports(request: web.BaseRequest, connect: Connect) -> web.StreamR
             if (protocol := choose_protocol(request, SOCKET_PROTOCOLS)) is None:
                 return reject_protocol(request, SOCKET_PROTOCOLS)
             try:
-                ports = [_read_port(text) for text in request.query.getall("port", [])]
+                ports = [_parse_port(value) for value in request.query.getall("port", [])]
             except ValueError as error:
                 return web.Response(status=400, text=str(error))
             if not ports and protocol != TUNNEL:
@@ -67,16 +67,16 @@ async def serve_ports(request: web.BaseRequest, connect: Connect) -> web.StreamR
 
 async def _join_port(request: web.BaseRequest, connect: Connect) -> web.StreamResponse:
     try:
-        reader, writer = await connect(_read_port(request.query.get("port", "")))
+        reader, writer = await connect(_parse_port(request.query.get("port", "")))
     except (OSError, ValueError) as failure:
         return web.Response(status=502, text=str(failure))
     return await join(request, {"Connection": "Upgrade", "Upgrade": "tcp"}, reader, writer)
 
 
-def _read_port(text: str) -> int:
-    if not text.isdecimal() or not 0 < int(text) < 65536:
-        raise ValueError(f"port {text!r} is not a number from 1 to 65535")
-    return int(text)
+def _parse_port(value: str) -> int:
+    if not value.isdecimal() or not 0 < int(value) < 65536:
+        raise ValueError(f"port {value!r} is not a number from 1 to 65535")
+    return int(value)
 
 
 async def _serve_spdy(link: Link, connect: Connect) -> None:
@@ -106,16 +106,16 @@ async def _forward_channels(session: ChannelSession, ports: list[int], connect: 
 
 
 async def _forward(port: str, data: Stream, error: Stream, connect: Connect) -> None:
-    """One connection to the port, until both sides have ended it."""
+    """Forwards one connection to the port, until both sides have closed it."""
     try:
-        reader, writer = await connect(_read_port(port))
+        reader, writer = await connect(_parse_port(port))
     except (OSError, ValueError) as failure:
         await error.write(f"error forwarding port {port}: {failure}".encode())
     else:
         sending = asyncio.ensure_future(_send(data, writer))
         try:
-            while piece := await reader.read(READ_BYTES):
-                await data.write(piece)
+            while chunk := await reader.read(READ_BYTES):
+                await data.write(chunk)
         except OSError as failure:
             await error.write(f"error forwarding port {port}: {failure}".encode())
         finally:
@@ -127,13 +127,13 @@ async def _forward(port: str, data: Stream, error: Stream, connect: Connect) -> 
 
 async def _send(data: Stream, writer: asyncio.StreamWriter) -> None:
     try:
-        async for piece in data:
-            writer.write(piece)
+        async for chunk in data:
+            writer.write(chunk)
             await writer.drain()
         if data.hung_up.is_set():
-            writer.close()  # nobody reads the response; the pod gets what was written before
+            writer.close()  # The client is gone. The pod still gets the buffered data.
         else:
             writer.write_eof()
     except OSError:
-        async for _ in data:  # the pod reads no more
+        async for _ in data:  # The pod has stopped reading.
             pass

@@ -13,7 +13,7 @@ from apiserver.nodes.streaming.streams import Link, Stream
 from apiserver.protocols.spdy import Opened, Received, Reset, SpdyConnection, SpdyError
 
 MAX_STREAMS = 1000
-PIECE_BYTES = 64 * 1024
+CHUNK_BYTES = 64 * 1024
 
 
 class SpdySession:
@@ -31,11 +31,11 @@ class SpdySession:
         return self._streams.values()
 
     async def accept(self) -> Stream | None:
-        """The next stream that the client has opened; None when it has disconnected."""
+        """Returns the next stream that the client opens, or None after it has disconnected."""
         return await self._opened.get()
 
     async def run(self) -> None:
-        """Reads from the client until it disconnects. Raises SpdyError for what is not SPDY, and for too many streams."""
+        """Reads from the client until it disconnects. Raises SpdyError for invalid frames or too many streams."""
         try:
             while data := await self._link.read():
                 for event in self._connection.receive(data):
@@ -62,22 +62,22 @@ class SpdySession:
             await stream.receive(b"", is_last=True)
         else:
             await stream.receive(event.data, is_last=event.is_last)
-            self._forget(event.stream)
+            self._drop_if_closed(event.stream)
 
-    async def _send(self, number: int, data: bytes, is_last: bool) -> None:
-        if number not in self._streams:
-            return  # the client has given it up
-        for start in range(0, len(data), PIECE_BYTES):
-            self._connection.send(number, data[start : start + PIECE_BYTES])
+    async def _send(self, stream_id: int, data: bytes, is_last: bool) -> None:
+        if stream_id not in self._streams:
+            return  # The client has reset it.
+        for start in range(0, len(data), CHUNK_BYTES):
+            self._connection.send(stream_id, data[start : start + CHUNK_BYTES])
             await self._flush()
         if is_last:
-            self._connection.send(number, b"", is_last=True)
-            self._forget(number)
+            self._connection.send(stream_id, b"", is_last=True)
+            self._drop_if_closed(stream_id)
             await self._flush()
 
-    def _forget(self, number: int) -> None:
-        if number in self._streams and self._streams[number].is_over:
-            del self._streams[number]
+    def _drop_if_closed(self, stream_id: int) -> None:
+        if stream_id in self._streams and self._streams[stream_id].is_over:
+            del self._streams[stream_id]
 
     async def _flush(self) -> None:
         if output := self._connection.take_output():

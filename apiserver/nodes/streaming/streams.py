@@ -1,4 +1,7 @@
-"""Multiplexed streams and the server's side of a session, common to WebSocket and SPDY."""
+"""Multiplexed streams and the server's side of a session, common to WebSocket and SPDY.
+
+Upstream: k8s.io/apimachinery/pkg/util/httpstream.
+"""
 
 from __future__ import annotations
 
@@ -12,8 +15,8 @@ from apiserver.protocols.web_sockets import WebSocket
 
 log = logging.getLogger(__name__)
 
-MAX_PIECES, PIECE_BYTES = 64, 64 * 1024
-"""Backpressure: reading from the client stops when this many chunks are queued. Also the maximum chunk size."""
+MAX_CHUNKS, CHUNK_BYTES = 64, 64 * 1024
+"""The number of queued chunks at which backpressure stops reading from the client, and the maximum chunk size."""
 
 
 class Stream:
@@ -31,30 +34,30 @@ class Stream:
         self.headers = headers
         self.hung_up = hung_up
         self._send = send
-        self._received: asyncio.Queue[bytes] = asyncio.Queue(MAX_PIECES)
-        self._is_ended = self._is_closed = False
+        self._received: asyncio.Queue[bytes] = asyncio.Queue(MAX_CHUNKS)
+        self._is_remote_closed = self._is_closed = False
 
     async def receive(self, data: bytes, *, is_last: bool = False) -> None:
-        """Called by the session with received data. Waits while the queue is full."""
-        if self._is_ended:
+        """Queues data that the session has received. Waits while the queue is full."""
+        if self._is_remote_closed:
             return
-        for start in range(0, len(data), PIECE_BYTES):
-            await self._received.put(data[start : start + PIECE_BYTES])
+        for start in range(0, len(data), CHUNK_BYTES):
+            await self._received.put(data[start : start + CHUNK_BYTES])
         if is_last:
-            self._is_ended = True
+            self._is_remote_closed = True
             await self._received.put(b"")
 
     @property
     def is_over(self) -> bool:
-        """Whether both sides have ended it."""
-        return self._is_ended and self._is_closed
+        """Whether both sides have closed the stream."""
+        return self._is_remote_closed and self._is_closed
 
     async def __aiter__(self) -> AsyncIterator[bytes]:
         while data := await self._received.get():
             yield data
 
     async def write(self, data: bytes) -> None:
-        """Sends it to the client, or drops it if the client has disconnected."""
+        """Sends data to the client, or drops it if the client has disconnected."""
         if data:
             await self._try_send(data, False)
 
@@ -75,14 +78,14 @@ class Link(Protocol):
     """A connection that carries the bytes of a SPDY session: a WebSocket (SocketLink), or an upgraded HTTP connection."""
 
     async def read(self) -> bytes:
-        """The next bytes, b"" at the end."""
+        """Returns the next bytes, or b"" at EOF."""
 
     async def write(self, data: bytes) -> None:
         """Writes data, and waits under backpressure. Raises ConnectionError if the client has disconnected."""
 
 
 class SocketLink:
-    """A WebSocket. The boundaries of its messages have no meaning."""
+    """A Link over a WebSocket. Message boundaries are ignored."""
 
     def __init__(self, socket: WebSocket) -> None:
         self._socket = socket
@@ -109,9 +112,10 @@ class StreamSession(Protocol):
 
 
 async def work_for(session: StreamSession, work: Coroutine[Any, Any, None]) -> None:
-    """Returns when the work is done. It is cancelled if the client sends something invalid, but not if the client disconnects.
+    """Runs `work` while reading from the session, and returns when it is done.
 
-    Then the work gets what has arrived, and the end of each stream. What it writes is dropped.
+    The work is cancelled if the client sends invalid data, but not if it disconnects. After a disconnect, the work gets
+    the buffered data and then EOF on each stream, and what it writes is dropped.
     """
     working, reading = asyncio.ensure_future(work), asyncio.ensure_future(_read(session))
     try:
@@ -126,7 +130,7 @@ async def work_for(session: StreamSession, work: Coroutine[Any, Any, None]) -> N
         if isinstance(error, SpdyError):
             log.info("a client was disconnected: %s", error)
         elif isinstance(error, Exception) and not isinstance(error, TimeoutError):
-            log.error("a session with a pod", exc_info=error)
+            log.error("a streaming session with a pod has failed", exc_info=error)
 
 
 async def _read(session: StreamSession) -> None:

@@ -6,6 +6,8 @@ streams     exec, attach and port-forward
 sub_paths   race-free subPath mounts
 containerd  runs containerd in a node's namespaces, also rootless
 archives    builds and stores image archives for all nodes on the host
+
+Upstream: k8s.io/cri-client.
 """
 
 from apiserver.nodes.runtimes.cri.archives import (

@@ -18,12 +18,12 @@ from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import quote, unquote
 
+from apiserver.nodes.runtimes.host import architecture
 from apiserver.nodes.runtimes.interface import full_name
-from apiserver.nodes.runtimes.machine import architecture
 from kvcluster.process.user_files import open_file
 
 Commands = Callable[[str, Path, Path], list[list[str]]]
-"""(name, directory with the Dockerfile, archive to write) → the commands to run."""
+"""A function that returns the build commands for an image name, a Dockerfile's directory and an archive path."""
 ENGINES: dict[str, Commands] = {
     "buildah": lambda name, directory, file: [
         ["buildah", "build", "--isolation", "chroot", "--layers", "--tag", name, str(directory)],
@@ -56,18 +56,18 @@ class StoredImage(NamedTuple):
 
 
 def default_dir() -> Path:
-    """$XDG_DATA_HOME/kvcluster, where images stay for the next cluster."""
+    """Returns $XDG_DATA_HOME/kvcluster, where images persist across clusters."""
     return Path(os.environ.get("XDG_DATA_HOME") or Path.home() / ".local/share") / "kvcluster"
 
 
 class ImageArchives:
-    """The archives of images in a directory, which is created with the first one."""
+    """The image archives in a directory, which is created on first use."""
 
     def __init__(self, directory: Path | None = None) -> None:
         self._directory = directory or default_dir() / "images"
 
     def path(self, name: str) -> Path:
-        """The path of an image's archive, which need not exist."""
+        """Returns the path of an image's archive, which need not exist."""
         return self._directory / (quote(full_name(name), safe="") + _SUFFIX)
 
     def add(self, file: Path) -> list[str]:
@@ -77,9 +77,9 @@ class ImageArchives:
             raise ArchiveError(f"{file}: the image has no name; save it by name, as in `docker save -o {file} web:1`")
         self._directory.mkdir(parents=True, exist_ok=True)
         for name in names:
-            unfinished = self.path(name).with_suffix(f".{os.getpid()}")
-            shutil.copyfile(file, unfinished)
-            unfinished.rename(self.path(name))
+            temporary = self.path(name).with_suffix(f".{os.getpid()}")
+            shutil.copyfile(file, temporary)
+            temporary.rename(self.path(name))
         return names
 
     def list(self) -> list[StoredImage]:
@@ -88,7 +88,7 @@ class ImageArchives:
 
 
 def read_names(file: Path) -> list[str]:
-    """The names in an archive of `docker save`, or in an OCI archive. Raises ArchiveError."""
+    """Returns the image names in a `docker save` archive or an OCI archive. Raises ArchiveError."""
     try:
         with open_file(file) as opened, tarfile.open(fileobj=opened) as archive:
             members = archive.getnames()
@@ -100,9 +100,9 @@ def read_names(file: Path) -> list[str]:
         raise ArchiveError(f"{file} is not an image archive: {error}") from error
     if index == "manifest.json":
         return [name for image in listed for name in image.get("RepoTags") or ()]
-    notes = [manifest.get("annotations") or {} for manifest in listed["manifests"]]
+    annotations_list = [manifest.get("annotations") or {} for manifest in listed["manifests"]]
     keys = "io.containerd.image.name", "org.opencontainers.image.ref.name"
-    return [name for note in notes if (name := note.get(keys[0]) or note.get(keys[1]))]
+    return [name for entry in annotations_list if (name := entry.get(keys[0]) or entry.get(keys[1]))]
 
 
 def write_archive(file: Path, name: str, layer: bytes, command: Sequence[str]) -> None:
@@ -143,7 +143,7 @@ class BuildError(Exception):
 
 
 def find_engine() -> str | None:
-    """The first engine that is installed and works: docker's client alone, without its daemon, builds nothing."""
+    """Returns the first build engine that is installed and works. Docker does not work without its daemon."""
     for engine in ENGINES:
         if shutil.which(engine) is not None:
             probe = subprocess.run([engine, "info"], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, check=False)
@@ -161,5 +161,5 @@ def build_image(name: str, directory: Path) -> list[str]:
         file = Path(scratch) / "image.tar"
         for command in ENGINES[engine](full_name(name), directory, file):
             if code := subprocess.run(command, check=False).returncode:
-                raise BuildError(f"`{' '.join(command[:2])}` ended with exit code {code}")
+                raise BuildError(f"`{' '.join(command[:2])}` exited with code {code}")
         return ImageArchives().add(file)

@@ -84,7 +84,10 @@ state = "/run/containerd"
 
 @contextlib.contextmanager
 def lock_dir() -> Iterator[Path]:
-    """A directory for one containerd at a time. A later one reuses it, with the pulled images; a concurrent one gets another."""
+    """Locks and yields a state directory for one containerd.
+
+    A later containerd reuses it, with the pulled images. A concurrent one gets another directory.
+    """
     for number in itertools.count():
         directory = default_dir() / f"containerd-{number}"
         keep_private(directory)
@@ -124,7 +127,7 @@ class Containerd:
         self._lock, self._mounting = asyncio.Lock(), asyncio.Lock()
 
     async def start(self) -> None:
-        """Returns when containerd responds. Raises RuntimeFailure with the last line of its log."""
+        """Starts containerd and waits until it responds. Raises RuntimeFailure with the last line of its log."""
         busybox = find_busybox()
         if busybox is None:
             raise RuntimeFailure("", "a static busybox is missing (package busybox-static)")
@@ -141,7 +144,7 @@ class Containerd:
             async with asyncio.timeout(START_S):
                 while not await self._is_responding():
                     if running.ended.done():
-                        raise RuntimeFailure("", f"containerd has ended: {self._last_line()}")
+                        raise RuntimeFailure("", f"containerd has exited: {self._last_line()}")
         except TimeoutError:
             raise RuntimeFailure("", f"containerd does not respond after {START_S:g} s: {self._last_line()}") from None
         await self._load_pause(busybox)
@@ -153,13 +156,13 @@ class Containerd:
             code = await running.ended
             if not self._node.is_running:
                 return
-            log.warning("containerd has ended with exit code %s, and is started again: %s", code, self._last_line())
+            log.warning("containerd has exited with code %s and is restarted: %s", code, self._last_line())
             await asyncio.sleep(RESTART_S)
             with contextlib.suppress(RuntimeFailure):
                 running = await self._run(proxy)
 
     def runtime(self, name: str, address: str) -> CriRuntime:
-        """A runtime for the kubelet of the node with this name and address. The caller has to open it."""
+        """Returns a runtime for the kubelet of the node with this name and address. The caller must open it."""
         return CriRuntime(
             self.socket,
             name,
@@ -221,8 +224,9 @@ class Containerd:
             raise RuntimeFailure("ErrImagePull", output.decode(errors="replace").strip())
 
     async def _load_pause(self, busybox: Path) -> None:
-        """Builds and loads the pause image, whose process holds a pod's namespaces. The public one would need the
-        internet.
+        """Builds and loads the pause image, whose process holds a pod's namespaces.
+
+        The public pause image would need internet access.
         """
         file, layer = self._directory / "pause.tar", io.BytesIO()
         with tarfile.open(fileobj=layer, mode="w") as files:
@@ -237,8 +241,8 @@ class Containerd:
             try:
                 await self._node.run("sh", "-c", _MOUNT_IMAGE, self.socket, image, directory)
             except subprocess.CalledProcessError as error:
-                text = f"cannot mount the files of the image: {error.stderr.decode(errors='replace').strip()}"
-                raise RuntimeFailure("CreateContainerError", text) from error
+                message = f"cannot mount the files of the image: {error.stderr.decode(errors='replace').strip()}"
+                raise RuntimeFailure("CreateContainerError", message) from error
 
     async def load_image(self, name: str) -> bool:
         """Loads an image from the archives, unless it is loaded already. Returns False if there is no such archive."""

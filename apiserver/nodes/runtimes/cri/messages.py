@@ -1,4 +1,7 @@
-"""Converts between the types of `apiserver.nodes.runtimes` and CRI's protobuf messages."""
+"""Converts between the types of `apiserver.nodes.runtimes` and CRI's protobuf messages.
+
+Upstream: pkg/kubelet/kuberuntime.
+"""
 
 from __future__ import annotations
 
@@ -18,11 +21,11 @@ from apiserver.nodes.runtimes.interface import (
 from kvcluster import pb
 
 NODE_LABEL = "kvcluster/node"
-"""The node of a sandbox or container. Several nodes may share a runtime, which may also have containers of others."""
+"""The label with the node of a sandbox or container. A runtime may serve several nodes, and other clients too."""
 CONFIG_ANNOTATION = "kvcluster/sandbox"
-"""The sandbox's configuration. CRI needs it again for each container, and a restarted kubelet does not have it."""
+"""The annotation with the sandbox's configuration, which CRI needs for each container, even after a kubelet restart."""
 STREAMS_ANNOTATION = "kvcluster/streams"
-"""Which of "tty" and "stdin" a container has, for `attach`."""
+"""The annotation that lists which of "tty" and "stdin" a container has, for `attach`."""
 RUNNING = 1
 """The state of a running container in CRI's messages."""
 
@@ -33,11 +36,11 @@ _PROFILES = {"RuntimeDefault": 0, "Unconfined": 1, "Localhost": 2}
 _PROPAGATIONS = {"None": 0, "HostToContainer": 1, "Bidirectional": 2}
 _STATES = ("created", "running", "exited", "exited")
 _CPU_PERIOD_US, _MIN_CPU_QUOTA_US = 100_000, 1000
-"""Per period, a container may use the CPU for its quota. The kernel rejects a smaller one. Upstream: pkg/kubelet/cm."""
+"""The CFS period, and the smallest CFS quota that the kernel accepts. Upstream: pkg/kubelet/cm."""
 
 
 def build_sandbox(config: SandboxConfig, node: str) -> pb.PodSandboxConfig:
-    made = pb.PodSandboxConfig(
+    message = pb.PodSandboxConfig(
         metadata=pb.PodSandboxMetadata(
             name=config.name, uid=config.uid, namespace=config.namespace, attempt=config.attempt
         ),
@@ -62,10 +65,10 @@ def build_sandbox(config: SandboxConfig, node: str) -> pb.PodSandboxConfig:
             ),
         ),
     )
-    kept = base64.b64encode(made.SerializeToString()).decode()
-    made.labels.update({**config.labels, NODE_LABEL: node})
-    made.annotations.update({**config.annotations, CONFIG_ANNOTATION: kept})
-    return made
+    encoded = base64.b64encode(message.SerializeToString()).decode()
+    message.labels.update({**config.labels, NODE_LABEL: node})
+    message.annotations.update({**config.annotations, CONFIG_ANNOTATION: encoded})
+    return message
 
 
 def _namespaces(config: SandboxConfig) -> pb.NamespaceOption:
@@ -85,11 +88,11 @@ def read_sandbox(found: pb.PodSandbox, ip: str) -> Sandbox:
     )  # fmt: skip
 
 
-def _without(notes: Mapping[str, str], own: str) -> dict[str, str]:
-    return {name: value for name, value in notes.items() if name != own}
+def _without(entries: Mapping[str, str], own: str) -> dict[str, str]:
+    return {name: value for name, value in entries.items() if name != own}
 
 
-def kept_config(found: pb.PodSandbox) -> pb.PodSandboxConfig:
+def stored_config(found: pb.PodSandbox) -> pb.PodSandboxConfig:
     return pb.PodSandboxConfig.FromString(base64.b64decode(found.annotations[CONFIG_ANNOTATION]))
 
 
@@ -149,7 +152,7 @@ def build_resources(limits: Limits, oom_score: int = 0) -> pb.LinuxContainerReso
 
 
 def _security(security: Security, namespaces: pb.NamespaceOption, image_user: str) -> pb.LinuxContainerSecurityContext:
-    made = pb.LinuxContainerSecurityContext(
+    message = pb.LinuxContainerSecurityContext(
         capabilities=pb.Capability(
             add_capabilities=security.added_capabilities, drop_capabilities=security.dropped_capabilities
         ),
@@ -165,16 +168,16 @@ def _security(security: Security, namespaces: pb.NamespaceOption, image_user: st
     )
     user = security.user
     if security.group is not None:
-        made.run_as_group.value = security.group
-        made.run_as_group.SetInParent()
+        message.run_as_group.value = security.group
+        message.run_as_group.SetInParent()
         if user is None and image_user and not image_user.isdigit():
-            made.run_as_username = image_user
+            message.run_as_username = image_user
         elif user is None:  # runtimes reject a group without a user
             user = int(image_user or 0)
     if user is not None:
-        made.run_as_user.value = user
-        made.run_as_user.SetInParent()  # 0 is root, not the image's user
-    return made
+        message.run_as_user.value = user
+        message.run_as_user.SetInParent()  # 0 is root, not the image's user
+    return message
 
 
 def _profile(profile: SecurityProfile) -> pb.SecurityProfile:
@@ -182,9 +185,9 @@ def _profile(profile: SecurityProfile) -> pb.SecurityProfile:
 
 
 def read_container(found: pb.CriContainer, status: pb.CriContainerStatus) -> Container:
-    """Drops the reasons "Completed" and "Error", which add nothing to the exit code.
+    """Converts a CRI container. Drops the reasons "Completed" and "Error", which add nothing to the exit code.
 
-    containerd records the start of a process a little late, for a short one even after its end.
+    containerd records the start of a process a little late, for a short-lived one even after its exit.
     """
     finished_ns = status.finished_at and max(status.started_at, status.finished_at)
     return Container(

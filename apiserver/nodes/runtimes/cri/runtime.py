@@ -84,7 +84,7 @@ class CriRuntime:
         self._new_socket: NewSocket = network.new_socket if network is not None else new_local_socket
         self._load_image, self._mount_image = load_image, mount_image
         self._is_rootless = is_rootless
-        self._processes: dict[str, int] = {}
+        self._pids: dict[str, int] = {}
         self._limits: dict[str, Limits] = {}
         self._sub_paths: dict[str, SubPathMounts] = {}
         self._memory_limits = MemoryLimits(network, self._kill) if network is not None else None
@@ -93,12 +93,12 @@ class CriRuntime:
         self._opening = asyncio.Lock()
         self._has_events = False
         self._addresses: dict[str, str] = {}
-        self._known: dict[str, tuple[int, Container]] = {}
+        self._status_cache: dict[str, tuple[int, Container]] = {}
         self._seen: dict[str, tuple[str, int]] = {}
         self._woken, self._changed = asyncio.Event(), asyncio.Event()
 
     async def open(self) -> None:
-        """Raises RuntimeFailure if no runtime responds at the socket."""
+        """Connects and starts watching for changes. Raises RuntimeFailure if no runtime responds at the socket."""
         await self._call("Version", pb.CriId(), pb.CriVersion)
         self._watching = asyncio.create_task(self._watch())
 
@@ -125,7 +125,7 @@ class CriRuntime:
         return response_type.FromString(response)  # type: ignore[attr-defined]
 
     async def _get_channel(self) -> Channel:
-        """The open connection, or a new one, on which containerd is asked for its events. Raises ConnectionLostError."""
+        """Returns the open connection, or opens one and subscribes to containerd's events. Raises ConnectionLostError."""
         async with self._opening:
             if self._channel is None or not self._channel.is_usable:
                 self._channel = await open_channel(parse_endpoints(f"unix://{self._path}")[0])
@@ -136,7 +136,7 @@ class CriRuntime:
                 self._woken.set()
             return self._channel
 
-    async def _try(self, method: str, request: Any) -> None:
+    async def _call_idempotent(self, method: str, request: Any) -> None:
         """Makes an idempotent call. Does nothing if the sandbox, container or image no longer exists."""
         try:
             await self._call(method, request, pb.CriId)
@@ -158,11 +158,11 @@ class CriRuntime:
     # Changes ----------------------------------------------------------------------------------------------------------
 
     def on_message(self, payload: bytes) -> None:
-        """Called for each event of containerd. Its content is not read, because the lists of containers say more."""
+        """Triggers a poll for each containerd event. The payload is ignored, because the container lists say more."""
         self._woken.set()
 
     def on_end(self, error: Exception | None) -> None:
-        """Called when there will be no more events: the connection is lost, or the runtime does not send any."""
+        """Falls back to polling when the event stream closes, after a disconnect or if the runtime has no events."""
         self._has_events = False
         self._woken.set()
 
@@ -177,9 +177,9 @@ class CriRuntime:
                 delays_s = iter(DELAYS_AFTER_EVENT_S)
                 await asyncio.sleep(next(delays_s))
             with contextlib.suppress(RuntimeFailure):  # the kubelet reports it
-                await self._look()
+                await self._poll()
 
-    async def _look(self) -> None:
+    async def _poll(self) -> None:
         before, now = self._seen, {}
         for each in await self._containers():
             now[each.id] = each.pod_sandbox_id, each.state
@@ -206,8 +206,8 @@ class CriRuntime:
             config = config._replace(ports=())
         try:
             request = pb.RunPodSandboxRequest(config=messages.build_sandbox(config, self._node))
-            made = await self._call("RunPodSandbox", request, pb.CriId, "CreatePodSandboxError")
-            sandbox = next(sandbox for sandbox in await self.list_sandboxes() if sandbox.id == made.id)
+            created = await self._call("RunPodSandbox", request, pb.CriId, "CreatePodSandboxError")
+            sandbox = next(sandbox for sandbox in await self.list_sandboxes() if sandbox.id == created.id)
             if host_ports is not None:
                 await host_ports.forward_to(sandbox.ip)
         except BaseException:
@@ -221,11 +221,11 @@ class CriRuntime:
     async def stop_sandbox(self, sandbox_id: str) -> None:
         if (host_ports := self._host_ports.pop(sandbox_id, None)) is not None:
             host_ports.close()
-        await self._try("StopPodSandbox", pb.CriId(id=sandbox_id))
+        await self._call_idempotent("StopPodSandbox", pb.CriId(id=sandbox_id))
 
     async def remove_sandbox(self, sandbox_id: str) -> None:
         await self.stop_sandbox(sandbox_id)
-        await self._try("RemovePodSandbox", pb.CriId(id=sandbox_id))
+        await self._call_idempotent("RemovePodSandbox", pb.CriId(id=sandbox_id))
         self._addresses.pop(sandbox_id, None)
 
     async def list_sandboxes(self) -> list[Sandbox]:
@@ -243,7 +243,7 @@ class CriRuntime:
         return self._addresses[sandbox_id]
 
     async def mount_memory(self, directory: str, options: str, sub_path: str = "") -> str:
-        """Mounts nothing for a runtime of the host: the directory stays on the disk."""
+        """Mounts a tmpfs. With a runtime on the host, nothing is mounted, and the directory stays on disk."""
         try:
             if self._network is None:
                 return make_dir(directory, sub_path)
@@ -253,8 +253,8 @@ class CriRuntime:
 
     async def mount_image(self, image: str, directory: str, sub_path: str = "") -> str:
         if self._mount_image is None or self._network is None:
-            text = "volumes of type image need the containerd that --runtime cri starts without --runtime-socket"
-            raise RuntimeFailure("CreateContainerError", text)
+            message = "volumes of type image need the containerd that --runtime cri starts without --runtime-socket"
+            raise RuntimeFailure("CreateContainerError", message)
         await self._mount_image(image, directory)
         try:
             return await self._network.resolve(directory, sub_path)
@@ -273,10 +273,10 @@ class CriRuntime:
         found = next((each for each in await self._sandboxes() if each.id == sandbox_id), None)
         if found is None:
             raise RuntimeFailure("", f'sandbox "{sandbox_id}" not found')
-        sandbox, target_id = messages.kept_config(found), ""
+        sandbox, target_id = messages.stored_config(found), ""
         if config.target:
             target_id = await self._find_running(sandbox_id, config.target)
-        if self._is_rootless:  # runc then ignores the host's path of a device
+        if self._is_rootless:  # Rootless runc ignores the host path of a device.
             devices = [
                 Mount(each.host_path, each.container_path, "w" not in each.permissions) for each in config.devices
             ]
@@ -289,12 +289,12 @@ class CriRuntime:
                 config=messages.build_container(config, sandbox, self._node, target_id, image.user if image else ""),
                 sandbox_config=sandbox,
             )
-            made = await self._call("CreateContainer", request, pb.CriId, "CreateContainerError")
+            created = await self._call("CreateContainer", request, pb.CriId, "CreateContainerError")
         except BaseException:
             sub_paths.release()
             raise
-        self._limits[made.id], self._sub_paths[made.id] = config.limits, sub_paths
-        return made.id
+        self._limits[created.id], self._sub_paths[created.id] = config.limits, sub_paths
+        return created.id
 
     async def _find_running(self, sandbox_id: str, name: str) -> str:
         for each in await self._containers():
@@ -329,24 +329,24 @@ class CriRuntime:
             return
         for each in await self._containers():
             if each.id == container_id:
-                self._memory_limits.set(await self._process(container_id), checked, each.pod_sandbox_id)
+                self._memory_limits.set(await self._pid(container_id), checked, each.pod_sandbox_id)
 
-    async def _kill(self, process: int) -> None:
-        for container_id, known in [*self._processes.items()]:
-            if known == process:
+    async def _kill(self, pid: int) -> None:
+        for container_id, known in [*self._pids.items()]:
+            if known == pid:
                 await self.stop_container(container_id, 0)
 
     async def stop_container(self, container_id: str, grace_s: float) -> None:
-        await self._try("StopContainer", pb.CriId(id=container_id, timeout=math.ceil(grace_s)))
+        await self._call_idempotent("StopContainer", pb.CriId(id=container_id, timeout=math.ceil(grace_s)))
 
     async def remove_container(self, container_id: str) -> None:
-        await self._try("RemoveContainer", pb.CriId(id=container_id))
-        self._known.pop(container_id, None)
+        await self._call_idempotent("RemoveContainer", pb.CriId(id=container_id))
+        self._status_cache.pop(container_id, None)
         self._limits.pop(container_id, None)
         self._release_sub_paths(container_id)
-        process = self._processes.pop(container_id, 0)
+        pid = self._pids.pop(container_id, 0)
         if self._memory_limits is not None:
-            self._memory_limits.remove(process)
+            self._memory_limits.remove(pid)
 
     async def list_containers(self) -> list[Container]:
         return [await self._read(found) for found in await self._containers()]
@@ -358,15 +358,15 @@ class CriRuntime:
 
     async def _read(self, found: pb.CriContainer) -> Container:
         """Adds times and exit codes, which are not in the runtime's list. They are read when the state has changed."""
-        state, container = self._known.get(found.id, (-1, None))
+        state, container = self._status_cache.get(found.id, (-1, None))
         if state != found.state or container is None:
             request = pb.ContainerStatusRequest(container_id=found.id)
             status = (await self._call("ContainerStatus", request, pb.ContainerStatusResponse)).status
             state, container = status.state, messages.read_container(found, status)
             if self._memory_limits is not None and container.state == "exited":
-                reason = self._memory_limits.remove(self._processes.get(found.id, 0))
+                reason = self._memory_limits.remove(self._pids.get(found.id, 0))
                 container = container._replace(reason=reason or container.reason)
-            self._known[found.id] = state, container
+            self._status_cache[found.id] = state, container
         return container
 
     async def reopen_log(self, container_id: str) -> None:
@@ -403,12 +403,12 @@ class CriRuntime:
         response = await self._call("ListImages", pb.CriId(), pb.ListImagesResponse)
         return [messages.read_image(found) for found in response.images]
 
-    # For kubectl ------------------------------------------------------------------------------------------------------
+    # Streaming and stats ----------------------------------------------------------------------------------------------
 
     async def exec(
         self, container_id: str, command: Sequence[str], *, tty: bool = False, stdin: bool = False
     ) -> Attached:
-        """If the command cannot be started, `wait` raises the error."""
+        """Runs a command in the container. If it cannot be started, `wait` raises the error."""
         has_input = stdin or tty
         request = pb.CriExecRequest(
             container_id=container_id, cmd=command, tty=tty, stdin=has_input, stdout=True, stderr=not tty
@@ -449,9 +449,9 @@ class CriRuntime:
     async def stats(self) -> dict[str, ResourceUsage]:
         if self._network is not None:
             running = [each.id for each in await self._containers() if each.state == messages.RUNNING]
-            processes = {await self._process(id): id for id in running}
+            processes = {await self._pid(id): id for id in running}
             used = await self._network.read_usage(*processes) if processes else {}
-            return {processes[process]: ResourceUsage(*figures) for process, figures in used.items()}
+            return {processes[pid]: ResourceUsage(*values) for pid, values in used.items()}
         wanted = pb.ContainerStatsFilter(label_selector={messages.NODE_LABEL: self._node})
         request = pb.ListContainerStatsRequest(filter=wanted)
         response = await self._call("ListContainerStats", request, pb.ListContainerStatsResponse)
@@ -463,10 +463,10 @@ class CriRuntime:
             if each.HasField("cpu")
         }
 
-    async def _process(self, container_id: str) -> int:
-        """The id of the container's first process, which containerd returns in addition to CRI's fields."""
-        if container_id not in self._processes:
+    async def _pid(self, container_id: str) -> int:
+        """Returns the PID of the container's init process, which containerd reports in the verbose status."""
+        if container_id not in self._pids:
             request = pb.ContainerStatusRequest(container_id=container_id, verbose=True)
             response = await self._call("ContainerStatus", request, pb.ContainerStatusResponse)
-            self._processes[container_id] = json.loads(response.info["info"])["pid"]
-        return self._processes[container_id]
+            self._pids[container_id] = json.loads(response.info["info"])["pid"]
+        return self._pids[container_id]

@@ -2,8 +2,8 @@
 
     CRI: Exec → a URL ─── POST, Upgrade: SPDY/3.1 ──▶ streams for stdin, stdout, stderr, the terminal's size, the result
 
-It uses SPDY, not WebSocket, because only SPDY can end a single stream, such as the input of `cat`.
-Source: k8s.io/kubelet/pkg/cri/streaming.
+It uses SPDY, not WebSocket, because only SPDY can half-close a single stream, such as the input of `cat`.
+Upstream: k8s.io/kubelet/pkg/cri/streaming.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ from apiserver.protocols.forwarding import NewSocket
 from apiserver.protocols.spdy import Opened, Received, SpdyConnection, SpdyError
 
 COMMANDS, PORTS = "v4.channel.k8s.io", "portforward.k8s.io"
-"""The protocols inside SPDY."""
-PIECE_BYTES = 64 * 1024
+"""The subprotocols on top of SPDY."""
+CHUNK_BYTES = 64 * 1024
 DETACH_S = 1.0
 """How long the runtime may take to pass on the last input, after `attach`."""
 
@@ -43,20 +43,20 @@ class SpdyClientSession(asyncio.Protocol):
         self._may_write.set()
 
     def open(self, headers: Mapping[str, str]) -> tuple[int, asyncio.StreamReader]:
-        """Opens a stream. Returns its number, and a reader for the server's data."""
-        number, reader = self._spdy.open(headers), asyncio.StreamReader()
+        """Opens a stream. Returns its ID, and a reader for the server's data."""
+        stream_id, reader = self._spdy.open(headers), asyncio.StreamReader()
         reader.set_transport(self._transport)
-        self._streams[number] = reader
+        self._streams[stream_id] = reader
         self._flush()
-        return number, reader
+        return stream_id, reader
 
     async def send(self, stream: int, data: bytes) -> None:
         """Sends data, and waits under backpressure. Raises BrokenPipeError if the server has closed the stream."""
-        for start in range(0, len(data), PIECE_BYTES):
+        for start in range(0, len(data), CHUNK_BYTES):
             await self._may_write.wait()
             if self._transport.is_closing() or self._streams[stream].at_eof():
                 raise BrokenPipeError("the process has closed its input")
-            self._spdy.send(stream, data[start : start + PIECE_BYTES])
+            self._spdy.send(stream, data[start : start + CHUNK_BYTES])
             self._flush()
 
     def end(self, stream: int) -> None:
@@ -87,8 +87,8 @@ class SpdyClientSession(asyncio.Protocol):
                 return
             head, _, data = self._head.partition(b"\r\n\r\n")
             if head.split(b" ", 2)[1] != b"101":
-                text = (data or head.partition(b"\r\n")[0]).decode(errors="replace").strip()
-                self.accepted.set_exception(RuntimeFailure("", f"the runtime rejects the stream: {text}"))
+                message = (data or head.partition(b"\r\n")[0]).decode(errors="replace").strip()
+                self.accepted.set_exception(RuntimeFailure("", f"the runtime rejects the stream: {message}"))
                 return
             self.accepted.set_result(None)
         try:
@@ -119,18 +119,19 @@ class SpdyClientSession(asyncio.Protocol):
 
 async def open_session(url: str, protocol: str, new_socket: NewSocket) -> SpdyClientSession:
     """Connects to the streaming server with the protocol COMMANDS or PORTS. Raises RuntimeFailure."""
-    parts = urlsplit(url)
+    target = urlsplit(url)
     request = (
-        f"POST {parts.path}{'?' + parts.query if parts.query else ''} HTTP/1.1\r\nHost: {parts.netloc}\r\nContent-Length: 0\r\n"
+        f"POST {target.path}{'?' + target.query if target.query else ''} HTTP/1.1\r\n"
+        f"Host: {target.netloc}\r\nContent-Length: 0\r\n"
         f"Connection: Upgrade\r\nUpgrade: SPDY/3.1\r\nX-Stream-Protocol-Version: {protocol}\r\n\r\n"
     )
-    loop, made = asyncio.get_running_loop(), new_socket()
+    loop, sock = asyncio.get_running_loop(), new_socket()
     try:
-        await loop.sock_connect(made, (parts.hostname or "127.0.0.1", parts.port or 80))
-        transport, session = await loop.create_connection(SpdyClientSession, sock=made)
+        await loop.sock_connect(sock, (target.hostname or "127.0.0.1", target.port or 80))
+        transport, session = await loop.create_connection(SpdyClientSession, sock=sock)
     except OSError as error:
-        made.close()
-        raise RuntimeFailure("", f"cannot reach the runtime's streaming server at {parts.netloc}: {error}") from error
+        sock.close()
+        raise RuntimeFailure("", f"cannot reach the runtime's streaming server at {target.netloc}: {error}") from error
     try:
         transport.write(request.encode())
         await session.accepted
@@ -170,9 +171,9 @@ class CommandStreams:
         await self._session.send(self._stdin, data)
 
     def close_stdin(self) -> None:
-        """After `attach`, the runtime decides whether the process's input ends, too."""
+        """Closes stdin. After `attach`, the runtime decides whether the stdin of the process is closed too."""
         if self._is_terminal and self._exit_code is None:
-            self._session.send_now(self._stdin, b"\x04")  # what a user types to end the input (Ctrl-D)
+            self._session.send_now(self._stdin, b"\x04")  # Ctrl-D, which means EOF on a terminal
         elif self._stdin:
             self._session.end(self._stdin)
             self._stdin = 0
@@ -182,7 +183,7 @@ class CommandStreams:
             self._session.send_now(self._size, json.dumps({"Width": columns, "Height": rows}).encode())
 
     async def wait(self) -> int:
-        """Raises RuntimeFailure if the command could not be started, which a runtime only reports here."""
+        """Returns the exit code. Raises RuntimeFailure if the command could not start, which is only reported here."""
         result = await asyncio.shield(self._result)
         if self._exit_code is not None:
             return await self._exit_code()
@@ -197,40 +198,40 @@ class CommandStreams:
         raise RuntimeFailure("", status.get("message") or "the command failed")
 
     async def close(self) -> None:
-        """Ends the streams. A runtime offers no way to kill the command.
+        """Closes the streams. A runtime offers no way to kill the command.
 
-        containerd drops input that it has not passed on when the connection ends, and passes on none of later clients. So the
-        input of `attach` is ended first, and then containerd ends the output.
+        containerd drops input that it has not forwarded when the connection closes, and then forwards none from later
+        clients. So the stdin of `attach` is closed first, and containerd then closes the output.
         """
         if self._exit_code is not None and self._has_stdin:
             self.close_stdin()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(DETACH_S):
-                    while await self.stdout.read(PIECE_BYTES):
+                    while await self.stdout.read(CHUNK_BYTES):
                         pass
         self._session.close()
 
 
 async def forward_port(session: SpdyClientSession, port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    """A connection to a port of the pod, through the streaming server. It ends at once if nobody listens there."""
+    """Connects to a port of the pod through the streaming server. The connection closes at once if nothing listens."""
     headers = {"port": str(port), "requestid": "0"}
     session.open({**headers, "streamtype": "error"})
-    number, received = session.open({**headers, "streamtype": "data"})
+    stream_id, received = session.open({**headers, "streamtype": "data"})
     near, far = socket.socketpair()
     reader, writer = await asyncio.open_connection(sock=far)
 
     async def send() -> None:
-        while data := await reader.read(PIECE_BYTES):
-            await session.send(number, data)
-        session.end(number)
+        while data := await reader.read(CHUNK_BYTES):
+            await session.send(stream_id, data)
+        session.end(stream_id)
 
     async def receive() -> None:
-        while data := await received.read(PIECE_BYTES):
+        while data := await received.read(CHUNK_BYTES):
             writer.write(data)
             await writer.drain()
         writer.write_eof()
 
-    async def carry() -> None:
+    async def relay() -> None:
         try:
             await asyncio.gather(send(), receive())
         except OSError:
@@ -239,5 +240,5 @@ async def forward_port(session: SpdyClientSession, port: int) -> tuple[asyncio.S
             writer.close()
             session.close()
 
-    session.work = asyncio.create_task(carry())
+    session.work = asyncio.create_task(relay())
     return await asyncio.open_connection(sock=near)

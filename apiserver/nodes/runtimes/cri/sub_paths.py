@@ -2,6 +2,8 @@
 
 Until the runtime has mounted a path, another container may replace it with a symlink. So the path is opened once and
 bind-mounted under the pod's log directory, which no container can change. The runtime gets that path.
+
+Upstream: pkg/volume/util/subpath.
 """
 
 from __future__ import annotations
@@ -39,8 +41,8 @@ class SubPathMounts:
             else:
                 mounts.bind(mount.host_path, mount.sub_path, path)
         except OSError as error:
-            text = f'failed to prepare subPath "{mount.sub_path}": {error.strerror}'
-            raise RuntimeFailure("CreateContainerError", text) from error
+            message = f'failed to prepare subPath "{mount.sub_path}": {error.strerror}'
+            raise RuntimeFailure("CreateContainerError", message) from error
         return mount._replace(host_path=path, sub_path="")
 
     def release(self) -> None:

@@ -5,6 +5,8 @@ bare_node      a node without namespaces, for systems that forbid them
 host_ports     the hostPorts of pods
 outgoing       egress from pods to other networks, such as the internet
 memory_limits  kills containers that exceed their memory limit
+
+The closest counterparts elsewhere are RootlessKit and the CNI bridge plugin.
 """
 
 import subprocess
@@ -46,6 +48,6 @@ async def open_namespace(*, runs_images: bool = False) -> NodeNamespace:
         await forward_outgoing(node)
     except (OSError, subprocess.CalledProcessError) as error:
         missing = missing_packages("process")
-        why = f"apt-get install {' '.join(missing)}" if missing else f"`nft` does not run here: {error}"
-        node.limits = f"Services have no addresses, and pods cannot reach other networks: {why}"
+        hint = f"apt-get install {' '.join(missing)}" if missing else f"`nft` does not run here: {error}"
+        node.limits = f"Services have no addresses, and pods cannot reach other networks: {hint}"
     return node

@@ -34,11 +34,11 @@ _SUPERVISOR = (
 
 
 _DEVICES = ("/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom", "/dev/tty")
-"""Not /dev/pts, which contains the terminals of the user."""
+"""The devices that workloads may write to. /dev/pts is excluded, because it contains the user's terminals."""
 
 
 class _Environment(NamedTuple):
-    """What the processes of a container share: `variables` with the path of its directory, and the files `allowed`."""
+    """The environment variables and the allowed files that the processes of a container share."""
 
     variables: dict[str, str]
     allowed: Allowed
@@ -47,14 +47,14 @@ class _Environment(NamedTuple):
 class BareNode:
     """A node without namespaces. Call `start` first and `close` last.
 
-    `why` is the system's error, and `limits` tells users what does not work. Each pod has its own address in
+    `reason` is the system's error, and `limits` describes what does not work. Each pod has its own address in
     127.0.0.0/8, which is in the environment variables HOST and POD_IP.
     """
 
-    def __init__(self, why: str = "no namespaces") -> None:
+    def __init__(self, reason: str = "no namespaces") -> None:
         self.limits = (
-            f"Pods run as plain processes ({why}): they can write only to $TMPDIR and their volumes below $POD_ROOT, ports below "
-            "1024 need root, and pods that use the same port have to listen on $POD_IP. Services have no addresses."
+            f"Pods run as plain processes ({reason}): they can write only to $TMPDIR and their volumes below $POD_ROOT, ports "
+            "below 1024 need root, and pods that use the same port have to listen on $POD_IP. Services have no addresses."
         )
         self.address = "127.0.0.1"
         self.host_ports: set[tuple[str, int, str]] = set()
@@ -67,27 +67,27 @@ class BareNode:
         self.is_running = False
 
     async def start(self) -> None:
-        self._lifeline, self._lifeline_end = os.pipe()
+        self._lifeline, self._lifeline_writer = os.pipe()
         self.is_running = True
 
     async def close(self) -> None:
-        """Returns when no process of the node is left."""
+        """Stops the node, and waits until all its processes have exited."""
         if self.is_running:
             self.is_running = False
-            os.close(self._lifeline_end)
+            os.close(self._lifeline_writer)
             os.close(self._lifeline)
         await asyncio.gather(*self._waiting)
         self._directory.cleanup()
 
     @contextlib.asynccontextmanager
     async def node_address(self) -> AsyncIterator[str]:
-        """The address of one more node, which is that of all nodes."""
+        """Yields the address for an additional node. All nodes share the same one."""
         yield self.address
 
     async def add_pod(
         self, pod: str, hostname: str, *, host_network: bool = False, settings: Mapping[str, str] = {}
     ) -> str:
-        """Returns the pod's address. The hostname is the host's; settings are ignored."""
+        """Allocates and returns the pod's address. The hostname is the host's, and sysctls are ignored."""
         free = (address for address in self._next_addresses if address not in self._addresses.values())
         self._addresses[pod] = self.address if host_network else next(free)
         return self._addresses[pod]
@@ -99,11 +99,11 @@ class BareNode:
         return await asyncio.open_connection(host, port)
 
     def connect_datagrams(self, host: str, port: int) -> socket.socket:
-        """Returns a UDP socket that sends to this address, and receives from it. It does not block."""
-        made = socket.socket(type=socket.SOCK_DGRAM)
-        made.setblocking(False)
-        made.connect((host, port))
-        return made
+        """Returns a non-blocking UDP socket that is connected to this address."""
+        sock = socket.socket(type=socket.SOCK_DGRAM)
+        sock.setblocking(False)
+        sock.connect((host, port))
+        return sock
 
     async def mount_memory(self, directory: str, options: str, sub_path: str = "") -> str:
         """Mounts nothing: the directory stays on the disk."""
@@ -117,45 +117,45 @@ class BareNode:
     ) -> RunningProcess:
         """Starts a process, or raises OSError. `within` is ignored, because there are no PID namespaces."""
         if not self.is_running:
-            raise ConnectionResetError("the node has ended")
+            raise ConnectionResetError("the node has stopped")
         environment = self._environments.get(beside) or self._make_dir(spec, self._addresses.get(pod, self.address))
-        trouble, trouble_end = os.pipe()
+        error_pipe, error_pipe_writer = os.pipe()
         try:
             with tempfile.TemporaryFile() as file:
                 file.write(_adapt(spec, environment.variables).encode())
                 file.flush()
-                numbers = self._lifeline, file.fileno(), trouble_end
+                descriptors = self._lifeline, file.fileno(), error_pipe_writer
                 allowed = environment.allowed
                 supervisor = await asyncio.create_subprocess_exec(
-                    sys.executable, "-I", "-S", "-c", _SUPERVISOR, *map(str, numbers), json.dumps(allowed),
-                    pass_fds=(*numbers, *allowed.opened),
+                    sys.executable, "-I", "-S", "-c", _SUPERVISOR, *map(str, descriptors), json.dumps(allowed),
+                    pass_fds=(*descriptors, *allowed.opened),
                     stdin=streams.stdin, stdout=streams.stdout, stderr=streams.stderr, start_new_session=True,
                 )  # fmt: skip
         except BaseException:
-            os.close(trouble)
+            os.close(error_pipe)
             if not beside:
                 _close_all(environment.allowed.opened)
             raise
         finally:
-            os.close(trouble_end)
+            os.close(error_pipe_writer)
         self._supervisors[supervisor.pid] = supervisor
         self._environments[supervisor.pid] = environment
-        ended = asyncio.ensure_future(self._wait(supervisor))
-        self._waiting.add(ended)
-        ended.add_done_callback(self._waiting.discard)
-        return await finish_start(RunningProcess(supervisor.pid, ended), trouble)
+        exited = asyncio.ensure_future(self._wait(supervisor))
+        self._waiting.add(exited)
+        exited.add_done_callback(self._waiting.discard)
+        return await finish_start(RunningProcess(supervisor.pid, exited), error_pipe)
 
     def _make_dir(self, spec: ProcessSpec, address: str) -> _Environment:
-        """Makes a directory for a container, with symlinks to its volumes. Raises OSError if it cannot show them."""
+        """Creates a container's directory, with symlinks to its volumes. Raises OSError if one cannot be linked."""
         root = tempfile.mkdtemp(dir=self._directory.name)
-        places, writable = {"/": root}, [root, *filter(os.path.exists, _DEVICES)]
+        host_paths, writable = {"/": root}, [root, *filter(os.path.exists, _DEVICES)]
         readable: list[str] = []
         with contextlib.ExitStack() as opened:
             for volume in sorted(spec.volumes or (), key=lambda volume: volume.target):
                 path = f"{os.path.realpath(volume.source)}/{volume.sub_path}"
                 source = path_of(opened.enter_context(open_beneath("/", path)))
-                _link(volume, places)
-                places[volume.target] = source
+                _link(volume, host_paths)
+                host_paths[volume.target] = source
                 (readable if volume.read_only else writable).append(source)
             os.makedirs(root + "/tmp", exist_ok=True)
             kept, read = ([os.open(path, os.O_PATH) for path in paths] for paths in (writable, readable))
@@ -163,7 +163,7 @@ class BareNode:
         return _Environment(variables, Allowed(kept, read, [*private_paths(), "/dev/pts"]))
 
     async def _wait(self, supervisor: asyncio.subprocess.Process) -> int:
-        """Returns the exit code of a workload. The last one of a container deletes its directory."""
+        """Returns the exit code of a workload. The container's directory is deleted after its last workload."""
         code = await supervisor.wait()
         del self._supervisors[supervisor.pid]
         environment = self._environments.pop(supervisor.pid)
@@ -185,18 +185,23 @@ class BareNode:
         return read_own_memory(process)
 
 
-def _link(volume: Volume, places: dict[str, str]) -> None:
-    """Creates the symlink to a volume, maybe in another one that workloads can change. `places` has paths by target."""
-    outer = max((target for target in places if (volume.target + "/").startswith(target.rstrip("/") + "/")), key=len)
+def _link(volume: Volume, host_paths: dict[str, str]) -> None:
+    """Creates the symlink to a volume, possibly inside another one that workloads can change.
+
+    `host_paths` maps the targets that are already linked to their paths.
+    """
+    outer = max(
+        (target for target in host_paths if (volume.target + "/").startswith(target.rstrip("/") + "/")), key=len
+    )
     directory, name = os.path.split(os.path.relpath(volume.target, outer))
     source = os.path.join(volume.source, volume.sub_path) if volume.sub_path else volume.source
-    with open_beneath(places[outer], directory, make="directory") as above:
+    with open_beneath(host_paths[outer], directory, make="directory") as parent:
         try:
-            os.symlink(source, name, dir_fd=above)
+            os.symlink(source, name, dir_fd=parent)
         except FileExistsError:
-            if os.path.isdir(source) and not os.path.islink(f"{path_of(above)}/{name}"):
-                why = "without namespaces, a volume cannot hide a directory of another one"
-                raise OSError(errno.EOPNOTSUPP, why, volume.target) from None
+            if os.path.isdir(source) and not os.path.islink(f"{path_of(parent)}/{name}"):
+                reason = "without namespaces, a volume cannot hide a directory of another one"
+                raise OSError(errno.EOPNOTSUPP, reason, volume.target) from None
 
 
 def _close_all(descriptors: Iterable[int]) -> None:

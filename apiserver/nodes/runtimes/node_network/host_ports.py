@@ -1,4 +1,7 @@
-"""The hostPorts of a pod, through which clients outside the pod network reach it."""
+"""The hostPorts of a pod, through which clients outside the pod network reach it.
+
+Upstream: the CNI portmap plugin.
+"""
 
 from __future__ import annotations
 
@@ -40,23 +43,23 @@ class HostPorts:
                 raise RuntimeFailure("CreatePodSandboxError", f"host port {port.host_port}: {reason}") from error
 
     def _open(self, port: PortMapping) -> None:
-        """Raises OSError, and ValueError if the address is a name: to look it up would block this process."""
-        node, place = self._node, ip_address(port.host_ip or "127.0.0.1")
+        """Opens a port. Raises OSError, or ValueError for a host name, because resolving it would block."""
+        node, host_ip = self._node, ip_address(port.host_ip or "127.0.0.1")
         network = node if isinstance(node, NodeNamespace) else None
-        if network is None or str(place) != self._address:
-            key = str(place), port.host_port, port.protocol
+        if network is None or str(host_ip) != self._address:
+            key = str(host_ip), port.host_port, port.protocol
             if network is None or key not in node.host_ports:
                 self._opened.append((port, open_port(*key)))
                 node.host_ports.add(key)
                 self._held.add(key)
-        if not port.host_ip or place.is_unspecified:
-            place = ip_address(self._address)
-        if network is not None and (place.is_loopback or str(place) == self._address):
-            opened = open_port(str(place), port.host_port, port.protocol, network.new_socket)
+        if not port.host_ip or host_ip.is_unspecified:
+            host_ip = ip_address(self._address)
+        if network is not None and (host_ip.is_loopback or str(host_ip) == self._address):
+            opened = open_port(str(host_ip), port.host_port, port.protocol, network.new_socket)
             self._opened.append((port, opened))
 
     async def forward_to(self, address: str) -> None:
-        """Connects the ports with the pod that has this address."""
+        """Forwards the ports to the pod with this address."""
         while self._opened:
             port, opened = self._opened.pop()
             connect, connect_datagrams = self._node.connect, self._node.connect_datagrams

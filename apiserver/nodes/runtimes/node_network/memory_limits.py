@@ -25,13 +25,13 @@ class _Limit(NamedTuple):
 
 
 class MemoryLimits:
-    """Polls the containers that have a limit, or whose pod has one. `end` kills a container's process."""
+    """Polls the containers that have a limit, or whose pod has one. `kill` kills a container's process."""
 
-    def __init__(self, node: NodeNamespace | BareNode, end: Callable[[int], Awaitable[None]]) -> None:
+    def __init__(self, node: NodeNamespace | BareNode, kill: Callable[[int], Awaitable[None]]) -> None:
         self._node = node
-        self._end = end
+        self._kill_process = kill
         self._limits: dict[int, _Limit] = {}
-        self._ended: set[int] = set()
+        self._killed: set[int] = set()
         self._task: asyncio.Task[None] | None = None
 
     def set(self, process: int, limits: Limits, pod: str) -> None:
@@ -43,13 +43,13 @@ class MemoryLimits:
             self._task = asyncio.create_task(self._check())
 
     def remove(self, process: int) -> str:
-        """Forgets an exited process. Returns the reason for the container's status, or "" if it kept to its limit."""
+        """Stops tracking an exited process. Returns "OOMKilled" if it was killed for its memory usage, or else ""."""
         self._limits.pop(process, None)
         if not self._limits:
             self.close()
-        if process not in self._ended:
+        if process not in self._killed:
             return ""
-        self._ended.remove(process)
+        self._killed.remove(process)
         return "OOMKilled"
 
     def close(self) -> None:
@@ -84,5 +84,5 @@ class MemoryLimits:
                     await self._kill(max(used, key=used.__getitem__))
 
     async def _kill(self, process: int) -> None:
-        self._ended.add(process)
-        await self._end(process)
+        self._killed.add(process)
+        await self._kill_process(process)

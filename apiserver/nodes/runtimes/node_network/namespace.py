@@ -1,12 +1,12 @@
 """A node in Linux namespaces, whose sockets, pod networks and processes this unprivileged process controls.
 
-    this process (asyncio, no special rights)          the node: user, network, mount and PID namespace
+    this process (asyncio, unprivileged)               the node: user, network, mount and PID namespace
       kubelet, proxy, DNS, probes  ◀── sockets ──────    keeper, PID 1 (runtimes/sandbox)
                                    ─── requests ────▶      ├ bridge pods0 10.244.0.1
                                                            └ pods: eth0 10.244.0.2 …, processes
 
 A socket stays in the network namespace in which it was created, whichever process uses it. So servers and clients for the pods
-are plain asyncio code in this process. When this process ends, even by SIGKILL, so does everything in the node.
+are plain asyncio code in this process. When this process exits, even by SIGKILL, so does everything in the node.
 """
 
 from __future__ import annotations
@@ -34,11 +34,11 @@ from apiserver.protocols.forwarding import connect_socket
 from kvcluster.process.private_dir import private_paths, remove_dir
 
 POD_RANGE = IPv4Network("10.244.0.0/16")
-"""The addresses of the bridge (the first one), of the pods and of the nodes."""
+"""The pod CIDR, which contains the addresses of the bridge (the first one), the pods and the nodes."""
 NODE_RANGE = IPv4Network("10.244.255.0/24")
-"""The last addresses, for nodes. All nodes have one network, in which each has an address of its own."""
+"""The range for node addresses, at the end of the pod CIDR. All nodes share one network."""
 MAX_REQUESTS = 32
-"""Limit of concurrent requests to the keeper. Further ones wait in this process."""
+"""The maximum number of concurrent requests to the keeper. Further ones are queued in this process."""
 CODE_DIR = str(Path(__file__).resolve().parents[4])
 _INSIDE = f"import os, sys; sys.path.append({CODE_DIR!r}); from apiserver.nodes.runtimes.sandbox."
 _KEEPER = _INSIDE + "keeper import main; main()"
@@ -88,7 +88,8 @@ class NodeNamespace:
         self.limits = ""  # a message for users about what does not work on the host
         self.servers: list[asyncio.Server] = []  # closed with the node
         self.host_ports: set[tuple[str, int, str]] = set()  # open on the host: (address, port, protocol)
-        self.api_ports: frozenset[int] | None = None  # of the API server, if it is on the host; None: not known yet
+        # The API server's ports if it runs on the host, or None while they are unknown.
+        self.api_ports: frozenset[int] | None = None
         self.pod_range = pod_range
         self.address = str(self.pod_range[1])
         self._runs_images = runs_images
@@ -100,23 +101,23 @@ class NodeNamespace:
         self._returned_addresses: deque[str] = deque()
         self._addresses: dict[str, str] = {}
         self._results: deque[asyncio.Future[Any]] = deque()
-        self._endings: dict[int, asyncio.Future[int]] = {}
+        self._exit_futures: dict[int, asyncio.Future[int]] = {}
         self._slots = asyncio.Semaphore(MAX_REQUESTS)
         self._keeper: asyncio.subprocess.Process | None = None
 
-    # Start and end ----------------------------------------------------------------------------------------------------
+    # Start and stop ---------------------------------------------------------------------------------------------------
 
     async def start(self) -> None:
-        """Raises NamespacesRejectedError."""
+        """Starts the keeper and creates the bridge. Raises NamespacesRejectedError."""
         self._requests, requests = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._sockets, sockets = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         ready = self._expect_result()
         asyncio.get_running_loop().add_reader(self._requests, self._receive)
         with requests, sockets:
-            numbers = requests.fileno(), sockets.fileno()
+            fds = requests.fileno(), sockets.fileno()
             try:
                 self._keeper = await asyncio.create_subprocess_exec(
-                    *self._command(), *map(str, numbers), *(["has-mounts"] if self._runs_images else []), pass_fds=numbers,
+                    *self._command(), *map(str, fds), *(["has-mounts"] if self._runs_images else []), pass_fds=fds,
                     stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE,
                     start_new_session=True,  # so that Ctrl-C only reaches this process
                 )  # fmt: skip
@@ -136,7 +137,7 @@ class NodeNamespace:
         user, python = self._user, [self._python, "-I", "-S", "-c"]
         command = [*_NEW_NAMESPACES, *(_OWN_MOUNTS if self._runs_images else [])]
         if user == os.getuid() == 0 and _is_admin():
-            if not self._runs_images:  # those have cgroups, which need root outside
+            if not self._runs_images:  # Nodes that run images use cgroups, which need real root.
                 command = [*python, _IN_USER_NAMESPACE, *command]
         else:
             command += ["--map-root-user", *(["--map-auto"] if self._runs_images else [])]
@@ -145,26 +146,26 @@ class NodeNamespace:
         return [*command, *python, _KEEPER]
 
     async def close(self) -> None:
-        """Returns when no process of the node is left."""
+        """Stops the node, and waits until all its processes have exited."""
         for server in self.servers:
             server.close()
         if self.is_running:
-            self._on_keeper_end()
+            self._on_keeper_exit()
         if self._keeper is not None:
             await self._keeper.wait()
 
-    def _on_keeper_end(self) -> None:
+    def _on_keeper_exit(self) -> None:
         asyncio.get_running_loop().remove_reader(self._requests)
         self._requests.close()
         self._sockets.close()
         for result in self._results:
             if not result.done():
-                result.set_exception(ConnectionResetError("the node's namespaces have ended"))
-        for ending in self._endings.values():
-            if not ending.done():
-                ending.set_result(137)
+                result.set_exception(ConnectionResetError("the node's namespaces no longer exist"))
+        for exit_future in self._exit_futures.values():
+            if not exit_future.done():
+                exit_future.set_result(137)
         self._results.clear()
-        self._endings.clear()
+        self._exit_futures.clear()
 
     @property
     def is_running(self) -> bool:
@@ -177,30 +178,30 @@ class NodeNamespace:
         self._sockets.send(json.dumps([pod, socket.AF_INET, kind]).encode())
         reply, descriptors, _, _ = socket.recv_fds(self._sockets, 4096, 1)
         if not descriptors:
-            raise OSError(reply.decode() or "the node's namespaces have ended")
-        made = socket.socket(fileno=descriptors[0])
-        made.setblocking(False)
-        os.set_inheritable(made.fileno(), False)
-        return made
+            raise OSError(reply.decode() or "the node's namespaces no longer exist")
+        sock = socket.socket(fileno=descriptors[0])
+        sock.setblocking(False)
+        os.set_inheritable(sock.fileno(), False)
+        return sock
 
     async def connect(self, host: str, port: int, pod: str = "") -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         """Connects from the node, or from a pod, to an IPv4 address. Raises OSError."""
         return await connect_socket(self.new_socket(pod=pod), host, port)
 
     def connect_datagrams(self, host: str, port: int) -> socket.socket:
-        """Returns a UDP socket of the node that sends to this address, and receives from it."""
-        made = self.new_socket(socket.SOCK_DGRAM)
-        made.connect((host, port))
-        return made
+        """Returns a UDP socket of the node that is connected to this address."""
+        sock = self.new_socket(socket.SOCK_DGRAM)
+        sock.connect((host, port))
+        return sock
 
     async def add_route(self, network: str) -> None:
-        """Lets the node's own processes send to these addresses, such as "10.96.0.0/16". The node's rules forward the packets."""
+        """Routes a CIDR such as "10.96.0.0/16" to the bridge for the node's own processes. nftables rules forward it."""
         range = IPv4Network(network)
         await self._request("add_route", str(range.network_address), range.prefixlen)
 
     @contextlib.asynccontextmanager
     async def node_address(self) -> AsyncIterator[str]:
-        """An address for one more node that shares this network. Raises OSError."""
+        """Yields an address for an additional node that shares this network. Raises OSError."""
         if not self._node_addresses:
             raise OSError(errno.EADDRNOTAVAIL, f"all addresses of {NODE_RANGE} are in use")
         address = self._node_addresses.popleft()
@@ -212,7 +213,7 @@ class NodeNamespace:
                 await self._request("remove_address", address)
             self._node_addresses.append(address)
 
-    # Pods' networks ---------------------------------------------------------------------------------------------------
+    # Pod networks -----------------------------------------------------------------------------------------------------
 
     async def add_pod(
         self, pod: str, hostname: str, *, host_network: bool = False, settings: Mapping[str, str] = {}
@@ -235,7 +236,7 @@ class NodeNamespace:
         return address
 
     def _allocate_address(self) -> str:
-        """Reuses addresses as late as possible."""
+        """Returns a free pod address. Released addresses are reused as late as possible."""
         address = next(self._free_addresses, "")
         if not address and not self._returned_addresses:
             raise OSError(errno.EADDRNOTAVAIL, f"all addresses of {self.pod_range} are in use")
@@ -248,7 +249,7 @@ class NodeNamespace:
             self._returned_addresses.append(self._addresses.pop(pod))
 
     async def mount_memory(self, directory: str, options: str, sub_path: str = "") -> str:
-        """See Runtime.mount_memory. Raises OSError."""
+        """Mounts a tmpfs, as `Runtime.mount_memory` does. Raises OSError."""
         return str(await self._request("mount_memory", directory, options, sub_path))
 
     async def resolve(self, volume: str, path: str) -> str:
@@ -256,7 +257,7 @@ class NodeNamespace:
         return str(await self._request("resolve", volume, path))
 
     async def bind(self, volume: str, sub_path: str, target: str) -> None:
-        """Mounts a file or directory of a volume at a new path, on nodes that run images. It ends when the path is deleted."""
+        """Bind-mounts a path in a volume at `target`, until `target` is deleted. Only for nodes that run images."""
         await self._request("bind", volume, sub_path, target)
 
     async def remove_dir(self, path: str) -> None:
@@ -275,38 +276,38 @@ class NodeNamespace:
         `within` is a running process of the pod whose PID namespace it joins. Raises OSError if the process cannot be
         started.
         """
-        trouble, trouble_end = os.pipe()
+        error_pipe, error_pipe_writer = os.pipe()
         try:
             with tempfile.TemporaryFile() as file:
                 file.write(spec._replace(hidden=private_paths()).encode())
                 file.flush()
-                descriptors = [file.fileno(), *streams, trouble_end]
+                descriptors = [file.fileno(), *streams, error_pipe_writer]
                 process = await self._request(
                     *(("join", beside) if beside else ("start", pod, within)), descriptors=descriptors
                 )
         except BaseException:
-            os.close(trouble)
+            os.close(error_pipe)
             raise
         finally:
-            os.close(trouble_end)
-        return await finish_start(RunningProcess(process, self._ending(process)), trouble)
+            os.close(error_pipe_writer)
+        return await finish_start(RunningProcess(process, self._exit_future(process)), error_pipe)
 
     async def run(self, *command: str, stdin: bytes = b"") -> bytes:
         """Runs a command in the node, such as `nft`, and returns its output. Raises subprocess.CalledProcessError."""
-        output, output_end = os.pipe()
+        output, output_writer = os.pipe()
         with tempfile.TemporaryFile() as source, tempfile.TemporaryFile() as errors:
             source.write(stdin)
             source.seek(0)
             env = {**os.environ, "PATH": search_path()}
             try:
                 running = await self.start_process(
-                    ProcessSpec([*command], env), StdioFds(source.fileno(), output_end, errors.fileno())
+                    ProcessSpec([*command], env), StdioFds(source.fileno(), output_writer, errors.fileno())
                 )
             except BaseException:
                 os.close(output)
                 raise
             finally:
-                os.close(output_end)
+                os.close(output_writer)
             printed = await _read_all(output)
             if code := await running.ended:
                 errors.seek(0)
@@ -314,7 +315,7 @@ class NodeNamespace:
         return printed
 
     async def send_signal(self, process: int, number: int) -> None:
-        """Does nothing if the process has exited."""
+        """Sends a signal to a process. Does nothing if it has exited."""
         with contextlib.suppress(ProcessLookupError):
             await self._request("signal", process, number)
 
@@ -334,9 +335,9 @@ class NodeNamespace:
     async def _request(self, *request: Any, descriptors: list[int] | None = None) -> Any:
         async with self._slots:
             if not self.is_running:
-                raise ConnectionResetError("the node's namespaces have ended")
+                raise ConnectionResetError("the node's namespaces no longer exist")
             message = json.dumps(request).encode()
-            if len(message) > MAX_MESSAGE_BYTES:  # the keeper would get only a part of it
+            if len(message) > MAX_MESSAGE_BYTES:  # The keeper would receive it truncated.
                 raise OSError(errno.EMSGSIZE, os.strerror(errno.EMSGSIZE))
             socket.send_fds(self._requests, [message], descriptors or [])
             return await self._expect_result()
@@ -349,12 +350,12 @@ class NodeNamespace:
     def _receive(self) -> None:
         message = self._requests.recv(1 << 20)
         if not message:
-            self._on_keeper_end()
+            self._on_keeper_exit()
             return
         reply = json.loads(message)
         if isinstance(reply, dict):
             for process, exit_code in reply["ended"]:
-                self._ending(process).set_result(exit_code)
+                self._exit_future(process).set_result(exit_code)
             return
         result, *rest = reply
         waiting = self._results.popleft()
@@ -365,16 +366,16 @@ class NodeNamespace:
         else:
             waiting.set_result(result)
 
-    def _ending(self, process: int) -> asyncio.Future[int]:
-        """The future for a process's exit code. Called twice for each process: when it was started, and when it has exited."""
-        ending = self._endings.pop(process, None)
-        if ending is None:
-            ending = self._endings[process] = asyncio.get_running_loop().create_future()
-        return ending
+    def _exit_future(self, process: int) -> asyncio.Future[int]:
+        """Returns the future for a process's exit code. It is called twice: at the start and at the exit."""
+        exit_future = self._exit_futures.pop(process, None)
+        if exit_future is None:
+            exit_future = self._exit_futures[process] = asyncio.get_running_loop().create_future()
+        return exit_future
 
 
 def _group_of(user: int) -> int:
-    """The group of the user's account, which a process needs to get subordinate ids."""
+    """Returns the user's primary group, which a process needs to get subordinate IDs."""
     try:
         return pwd.getpwuid(user).pw_gid
     except KeyError:
@@ -382,25 +383,26 @@ def _group_of(user: int) -> int:
 
 
 def _is_admin() -> bool:
-    """Whether this process may create namespaces without a user namespace. Root in a container often may not."""
+    """Returns whether this process may create namespaces without a user namespace. Root in a container often may not."""
     with open("/proc/self/status") as file:
-        (rights,) = (int(line.split()[1], 16) for line in file if line.startswith("CapEff:"))
-    return bool(rights >> _CAP_SYS_ADMIN & 1)
+        (capabilities,) = (int(line.split()[1], 16) for line in file if line.startswith("CapEff:"))
+    return bool(capabilities >> _CAP_SYS_ADMIN & 1)
 
 
-async def finish_start(running: RunningProcess, trouble: int) -> RunningProcess:
-    """Waits until the process has started, which closes the pipe `trouble`. Raises the OSError that the pipe may
-    contain.
+async def finish_start(running: RunningProcess, error_pipe: int) -> RunningProcess:
+    """Waits until the process has started, which closes `error_pipe`.
+
+    Raises the OSError that the process has written to the pipe, if any.
     """
-    if problem := await _read_all(trouble):
+    if problem := await _read_all(error_pipe):
         await running.ended
-        number, text, name = json.loads(problem)
-        raise OSError(number, text, name)
+        number, message, name = json.loads(problem)
+        raise OSError(number, message, name)
     return running
 
 
 async def _read_all(descriptor: int) -> bytes:
-    """Reads a pipe to its end and closes it."""
+    """Reads a pipe until EOF and closes it."""
     reader = asyncio.StreamReader()
     pipe = os.fdopen(descriptor, "rb", 0)
     transport, _ = await asyncio.get_running_loop().connect_read_pipe(

@@ -20,7 +20,7 @@ from kvcluster.process.listening import BACKLOG
 
 _ORIGINAL_TARGET = 80  # SO_ORIGINAL_DST of linux/netfilter_ipv4.h
 _SERVICE_RANGE = "10.96.0.0/12"
-"""Addresses of Services, which are not redirected."""
+"""The Service CIDR, whose addresses are not redirected."""
 _LOCALHOST = (0, 127)
 """The first bytes of addresses that reach localhost. Only a pod's forged packets can have them."""
 _RULES = """
@@ -38,7 +38,10 @@ table ip outgoing {{
 async def connect_outside(
     node: NodeNamespace, host: str, port: int
 ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    """Connects from the host on behalf of a process in the node. The API server can see that. Raises OSError."""
+    """Connects from the host on behalf of a process in the node. Raises OSError.
+
+    The API server can recognize such connections as coming from a pod.
+    """
     if node.api_ports is None or port in node.api_ports:
         return await connect_for_pod(host, port)
     return await asyncio.open_connection(host, port)
@@ -77,16 +80,16 @@ async def open_http_proxy(node: NodeNamespace, connect: Connect | None = None, *
     URL of the upstream proxy; with None, it comes from the environment.
     """
     connect = connect or partial(connect_outside, node)
-    further = urlsplit(beyond if beyond is not None else getproxies().get("https", ""))
+    upstream = urlsplit(beyond if beyond is not None else getproxies().get("https", ""))
 
     async def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.closing(writer), contextlib.suppress(OSError, ValueError, asyncio.IncompleteReadError):
             head = await reader.readuntil(b"\r\n\r\n")
             method, target = head.decode("latin-1").split(" ", 2)[:2]
-            is_tunnel = method == "CONNECT" and not further.hostname
-            place = further if further.hostname else urlsplit("//" + target if is_tunnel else target)
+            is_tunnel = method == "CONNECT" and not upstream.hostname
+            destination = upstream if upstream.hostname else urlsplit("//" + target if is_tunnel else target)
             try:
-                other_reader, other_writer = await connect(place.hostname or "", place.port or 80)
+                other_reader, other_writer = await connect(destination.hostname or "", destination.port or 80)
             except OSError as error:
                 writer.write(f"HTTP/1.1 502 {error.strerror or error}\r\n\r\n".encode())
                 return

@@ -1,9 +1,10 @@
-"""Log files of containers, in the format of Kubernetes' container runtime interface.
+"""Writes container log files in the CRI log format.
 
     2026-01-31T09:30:00.123456789Z stdout F a whole line
-    2026-01-31T09:30:00.123456789Z stderr P a part of a line, whose rest follows or is missing
+    2026-01-31T09:30:00.123456789Z stderr P a partial line, whose rest follows or is missing
 
-Source: kubernetes/design-proposals, kubelet-cri-logging. Sizes and flags are containerd's.
+Source: kubernetes/design-proposals, kubelet-cri-logging. Upstream: containerd's CRI logger, whose sizes and flags it
+uses.
 """
 
 from __future__ import annotations
@@ -12,8 +13,8 @@ import contextlib
 import os
 import time
 
-MAX_PIECE_BYTES = 16384
-"""Longer lines are split."""
+MAX_ENTRY_BYTES = 16384
+"""The maximum size of a log entry. Longer lines are split."""
 
 
 class ContainerLog:
@@ -21,7 +22,7 @@ class ContainerLog:
 
     def __init__(self, path: str) -> None:
         self._path = path
-        self._unfinished = {b"stdout": b"", b"stderr": b""}
+        self._buffers = {b"stdout": b"", b"stderr": b""}
         os.makedirs(os.path.dirname(path), exist_ok=True)
         self._file = self._open()
 
@@ -29,38 +30,38 @@ class ContainerLog:
         return os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o640)
 
     def write(self, stream: bytes, data: bytes) -> None:
-        """Writes complete lines, and keeps the rest until its line is complete. On a full disk, lines are lost."""
-        *lines, rest = (self._unfinished[stream] + data).split(b"\n")
-        head = self._head(stream)
+        """Writes complete lines, and buffers the rest. On a full disk, lines are lost."""
+        *lines, rest = (self._buffers[stream] + data).split(b"\n")
+        prefix = self._prefix(stream)
         written = []
         for line in lines:
-            pieces = _cut(line)
-            written += [head + b"P " + piece for piece in pieces[:-1]]
-            written.append(head + b"F " + pieces[-1])
-        *pieces, self._unfinished[stream] = _cut(rest)
-        written += [head + b"P " + piece for piece in pieces]
+            chunks = _split(line)
+            written += [prefix + b"P " + chunk for chunk in chunks[:-1]]
+            written.append(prefix + b"F " + chunks[-1])
+        *chunks, self._buffers[stream] = _split(rest)
+        written += [prefix + b"P " + chunk for chunk in chunks]
         self._append(written)
 
     def end(self, stream: bytes) -> None:
         """Writes an incomplete last line."""
-        if rest := self._unfinished[stream]:
-            self._unfinished[stream] = b""
-            self._append([self._head(stream) + b"P " + rest])
+        if rest := self._buffers[stream]:
+            self._buffers[stream] = b""
+            self._append([self._prefix(stream) + b"P " + rest])
 
     def reopen(self) -> None:
-        """Begins a new file, after the old one was renamed."""
+        """Opens a new file, after the old one was rotated."""
         new = self._open()
         os.close(self._file)
         self._file = new
 
     def close(self) -> None:
-        """Writes incomplete last lines. Later output is lost."""
-        for stream in self._unfinished:
+        """Flushes incomplete last lines and closes the file. Later output is lost."""
+        for stream in self._buffers:
             self.end(stream)
         os.close(self._file)
-        self._file = -1  # the number may soon be that of another file
+        self._file = -1  # The descriptor may soon be reused.
 
-    def _head(self, stream: bytes) -> bytes:
+    def _prefix(self, stream: bytes) -> bytes:
         return format_time(time.time_ns()).encode() + b" " + stream + b" "
 
     def _append(self, lines: list[bytes]) -> None:
@@ -69,11 +70,11 @@ class ContainerLog:
                 os.write(self._file, b"\n".join(lines) + b"\n")
 
 
-def _cut(line: bytes) -> list[bytes]:
-    return [line[start : start + MAX_PIECE_BYTES] for start in range(0, len(line), MAX_PIECE_BYTES)] or [b""]
+def _split(line: bytes) -> list[bytes]:
+    return [line[start : start + MAX_ENTRY_BYTES] for start in range(0, len(line), MAX_ENTRY_BYTES)] or [b""]
 
 
 def format_time(now_ns: int) -> str:
-    """RFC 3339 with nanoseconds, without trailing zeros."""
+    """Formats a time as RFC 3339 with nanoseconds, without trailing zeros."""
     seconds, rest_ns = divmod(now_ns, 1_000_000_000)
     return time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(seconds)) + f".{rest_ns:09}".rstrip("0").rstrip(".") + "Z"

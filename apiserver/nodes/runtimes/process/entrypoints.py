@@ -73,8 +73,9 @@ def find_image(config: ContainerConfig, images: Mapping[str, KnownImage]) -> Kno
 
 
 def build_process_spec(pod: SandboxConfig, ip: str, config: ContainerConfig, image: KnownImage) -> ProcessSpec:
-    """Builds the spec. It inherits PATH and HOME from this process, so it finds the binaries that the user has
-    installed.
+    """Builds the ProcessSpec of a container.
+
+    It inherits PATH and HOME from this process, so it finds the binaries that the user has installed.
     """
     env = {
         "PATH": os.environ.get("PATH", os.defpath) + ":/usr/local/sbin:/usr/sbin:/sbin",
@@ -120,8 +121,8 @@ def explain(error: OSError, spec: ProcessSpec, config: ContainerConfig | None = 
     """Formats a start error as other runtimes do. `config` is given for a container's main process."""
     reason = (error.strerror or str(error)).lower().replace("$path", "$PATH")
     if error.filename == spec.command[0]:
-        text = f'exec: "{spec.command[0]}": {reason}'
+        message = f'exec: "{spec.command[0]}": {reason}'
         if config is not None and not (config.command or config.args):
-            text += f'. On this node the image "{config.image}" is only a name: install its binary on the host'
-        return text
+            message += f'. On this node the image "{config.image}" is only a name: install its binary on the host'
+        return message
     return f"{reason}: {error.filename}" if error.filename else reason

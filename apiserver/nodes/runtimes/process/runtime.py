@@ -34,16 +34,16 @@ from apiserver.nodes.runtimes.node_network import (
 )
 from apiserver.nodes.runtimes.process.container_log import ContainerLog
 from apiserver.nodes.runtimes.process.entrypoints import IMAGES, KnownImage, build_process_spec, explain, find_image
-from apiserver.nodes.runtimes.process.streams import Ends, ProcessStreams
+from apiserver.nodes.runtimes.process.streams import ParentStdio, ProcessStreams
 from apiserver.nodes.runtimes.sandbox.safe_open import open_beneath
 from kvcluster import __version__
 from kvcluster.process.tasks import Tasks
 from kvcluster.timing.clock import Clock, SystemClock
 
 _HOLDER = ["sh", "-c", "trap '' CHLD; exec sleep infinity"]
-"""PID 1 of pods whose containers share their processes. It ignores SIGCHLD, so that ended children leave no zombies."""
+"""The command of PID 1 in pods with a shared PID namespace. It ignores SIGCHLD, so that no zombies remain."""
 LAST_OUTPUT_S = 2.0
-"""How long to wait for output after the end of a container that shares its processes with others."""
+"""How long to wait for the remaining output after a container with a shared PID namespace has exited."""
 
 
 @dataclass(slots=True)
@@ -58,7 +58,7 @@ class _Pod:
 
 @dataclass(slots=True)
 class _Run:
-    """One run of a container. `start`, `running`, `ends` and `log` are set when it starts.
+    """One run of a container. `start`, `running`, `stdio` and `log` are set when it starts.
 
     Attributes:
         exited: Set when `container` has its exit code.
@@ -71,7 +71,7 @@ class _Run:
     spec: ProcessSpec
     start: asyncio.Task[None] | None = None
     running: RunningProcess | None = None
-    ends: Ends | None = None
+    stdio: ParentStdio | None = None
     log: ContainerLog | None = None
     held: list[int] = field(default_factory=list)
     exited: asyncio.Event = field(default_factory=asyncio.Event)
@@ -111,7 +111,7 @@ class ProcessRuntime:
         return "process", __version__
 
     async def problems(self) -> list[str]:
-        return [] if self._node.is_running else ["The process that holds the node's namespaces has ended."]
+        return [] if self._node.is_running else ["The process that holds the node's namespaces has exited."]
 
     async def close(self) -> None:
         """Kills all containers."""
@@ -201,10 +201,10 @@ class ProcessRuntime:
             raise RuntimeFailure("", f"volume in memory: {error.strerror}") from error
 
     async def mount_image(self, image: str, directory: str, sub_path: str = "") -> str:
-        text = (
+        message = (
             f'on this node the image "{image}" is only a name, without files. Volumes of type image need --runtime cri'
         )
-        raise RuntimeFailure("CreateContainerError", text)
+        raise RuntimeFailure("CreateContainerError", message)
 
     async def remove_dir(self, path: str) -> None:
         await self._node.remove_dir(path)
@@ -235,20 +235,20 @@ class ProcessRuntime:
         try:
             run.log = ContainerLog(os.path.join(directory, run.config.log_path))
             run.held = _hold_volumes(run.config, directory)
-            run.ends = Ends(terminal=run.config.tty, stdin=run.config.stdin, log=run.log)
-            async with _opened(run.ends) as streams:
+            run.stdio = ParentStdio(terminal=run.config.tty, stdin=run.config.stdin, log=run.log)
+            async with _opened(run.stdio) as streams:
                 run.running = await self._node.start_process(
                     run.spec, streams, pod=run.container.sandbox_id, within=sharing.process if sharing else 0
                 )
         except OSError as error:
             message = explain(error, run.spec, run.config)
-            self._end(
+            self._finish(
                 run, run.container._replace(started_s=started_s, exit_code=128, reason="StartError", message=message)
             )
             raise RuntimeFailure("RunContainerError", message) from error
         run.container = run.container._replace(state="running", started_s=started_s)
         self._memory_limits.set(run.running.process, run.config.limits, run.container.sandbox_id)
-        self._watchers.start(self._wait_for_end(run, run.running, run.ends, sharing is not None))
+        self._watchers.start(self._wait_for_exit(run, run.running, run.stdio, sharing is not None))
 
     def _find_target(self, run: _Run) -> RunningProcess | None:
         """Returns the process of the container whose PID namespace this one joins."""
@@ -258,20 +258,20 @@ class ProcessRuntime:
                 return other.running
         return None
 
-    async def _wait_for_end(self, run: _Run, running: RunningProcess, ends: Ends, is_shared: bool) -> None:
+    async def _wait_for_exit(self, run: _Run, running: RunningProcess, stdio: ParentStdio, is_shared: bool) -> None:
         exit_code = await running.ended
-        for command in [*run.commands]:  # the kernel has ended them only if the container had processes of its own
+        for command in [*run.commands]:  # The kernel has killed them only if the container had its own PID namespace.
             with contextlib.suppress(ConnectionResetError):
                 await self._node.send_signal(command, signal.SIGKILL)
         reason = self._memory_limits.remove(running.process)
-        # The log must be complete before others see the end of the container.
-        await asyncio.wait([asyncio.ensure_future(ends.wait_ended())], timeout=LAST_OUTPUT_S if is_shared else None)
-        self._end(run, run.container._replace(exit_code=exit_code, reason=reason))
+        # The log must be complete before the container is reported as exited.
+        await asyncio.wait([asyncio.ensure_future(stdio.wait_closed())], timeout=LAST_OUTPUT_S if is_shared else None)
+        self._finish(run, run.container._replace(exit_code=exit_code, reason=reason))
 
-    def _end(self, run: _Run, container: Container) -> None:
+    def _finish(self, run: _Run, container: Container) -> None:
         run.container = container._replace(state="exited", finished_s=self._clock.now_s())
-        if run.ends is not None:
-            run.ends.close()
+        if run.stdio is not None:
+            run.stdio.close()
         if run.log is not None:
             run.log.close()
             run.log = None
@@ -329,7 +329,7 @@ class ProcessRuntime:
     async def list_images(self) -> list[Image]:
         return [*self._images.values()]
 
-    # For kubectl ------------------------------------------------------------------------------------------------------
+    # Streaming and stats ----------------------------------------------------------------------------------------------
 
     async def exec(
         self, container_id: str, command: Sequence[str], *, tty: bool = False, stdin: bool = False
@@ -337,7 +337,7 @@ class ProcessRuntime:
         starting = asyncio.create_task(self._exec(container_id, command, tty, stdin))
         try:
             return await asyncio.shield(starting)
-        except asyncio.CancelledError:  # such as by the timeout of a probe
+        except asyncio.CancelledError:  # For example, a probe has timed out.
             self._watchers.start(_close_started(starting))
             raise
 
@@ -347,13 +347,13 @@ class ProcessRuntime:
             raise RuntimeFailure("", f'container "{run.config.name}" is not running')
         env = {**run.spec.env, **({"TERM": "xterm"} if tty else {})}
         spec = run.spec._replace(command=[*command], env=env, volumes=None, terminal=tty)
-        ends = Ends(terminal=tty, stdin=stdin)
+        stdio = ParentStdio(terminal=tty, stdin=stdin)
         try:
-            async with _opened(ends) as streams:
-                readers = ends.attach()  # before the process can write
+            async with _opened(stdio) as streams:
+                readers = stdio.attach()  # before the process can write
                 running = await self._node.start_process(spec, streams, beside=run.running.process)
         except OSError as error:
-            ends.close()
+            stdio.close()
             raise RuntimeFailure("", explain(error, spec)) from error
 
         run.commands.add(running.process)
@@ -363,21 +363,21 @@ class ProcessRuntime:
 
         async def close() -> None:
             await self._node.send_signal(running.process, signal.SIGKILL)
-            ends.close()
+            stdio.close()
 
-        return ProcessStreams(ends, readers, running.ended, close)
+        return ProcessStreams(stdio, readers, running.ended, close)
 
     async def attach(self, container_id: str) -> Attached:
         run = self._run(container_id)
-        if run.running is None or run.ends is None or run.exited.is_set():
+        if run.running is None or run.stdio is None or run.exited.is_set():
             raise RuntimeFailure("", f'container "{run.config.name}" is not running')
-        ends, once = run.ends, run.config.stdin_once and not run.config.tty  # as with containerd
+        stdio, once = run.stdio, run.config.stdin_once and not run.config.tty  # as with containerd
 
         async def close() -> None:
             if once:
-                ends.close_stdin()
+                stdio.close_stdin()
 
-        return ProcessStreams(ends, ends.attach(), run.running.ended, close, ends_stdin=once)
+        return ProcessStreams(stdio, stdio.attach(), run.running.ended, close, closes_stdin=once)
 
     async def connect(
         self, sandbox_id: str, port: int, host: str = "", *, from_inside: bool = False
@@ -393,14 +393,14 @@ class ProcessRuntime:
     async def stats(self) -> dict[str, ResourceUsage]:
         used = await self._node.read_usage()
         running = {run.running.process: id for id, run in self._runs.items() if run.running and not run.exited.is_set()}
-        return {running[process]: ResourceUsage(*figures) for process, figures in used.items() if process in running}
+        return {running[process]: ResourceUsage(*values) for process, values in used.items() if process in running}
 
 
 def _hold_volumes(config: ContainerConfig, directory: str) -> list[int]:
-    """Opens volumes in other file systems than `directory`.
+    """Opens the volumes that are on other file systems than `directory`, so that the host cannot unmount them.
 
-    So the host cannot unmount them while the container runs. Without this, `umount` would succeed, but the container would
-    keep the file system in use, and a memory stick would not be written.
+    Otherwise `umount` would succeed while the container keeps the file system in use, and a USB drive would not be
+    flushed.
     """
     held, own = [], os.stat(directory).st_dev
     for mount in config.mounts:
@@ -417,12 +417,12 @@ async def _close_started(starting: asyncio.Task[Attached]) -> None:
 
 
 @contextlib.asynccontextmanager
-async def _opened(ends: Ends) -> AsyncIterator[StdioFds]:
+async def _opened(stdio: ParentStdio) -> AsyncIterator[StdioFds]:
     """Yields the child's ends of its streams, and closes them after its start."""
-    streams = await ends.open()
+    streams = await stdio.open()
     try:
         yield streams
-        ends.take_terminal()
+        stdio.take_terminal()
     finally:
         for descriptor in set(streams):
             os.close(descriptor)

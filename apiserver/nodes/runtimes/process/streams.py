@@ -15,7 +15,7 @@ from apiserver.nodes.runtimes.node_network import StdioFds
 from apiserver.nodes.runtimes.process.container_log import ContainerLog
 
 _END_OF_INPUT = b"\x04"
-"""What a terminal's user types to end the input (Ctrl-D)."""
+"""Ctrl-D, which means EOF on a terminal."""
 
 _WRITE_BYTES = 65536
 
@@ -23,14 +23,14 @@ _WRITE_BYTES = 65536
 class Output(asyncio.Protocol):
     """One output stream of a process. The data goes to the log, if there is one, and to all attached readers.
 
-    A slow reader makes the process wait.
+    A slow reader applies backpressure to the process.
     """
 
     def __init__(self, stream: bytes, log: ContainerLog | None) -> None:
         self._stream, self._log = stream, log
         self._readers: list[asyncio.StreamReader] = []
         self._transport: asyncio.BaseTransport | None = None
-        self.ended = asyncio.get_running_loop().create_future()
+        self.closed = asyncio.get_running_loop().create_future()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = transport
@@ -49,12 +49,12 @@ class Output(asyncio.Protocol):
             self._log.end(self._stream)
         for reader in self._readers:
             reader.feed_eof()
-        if not self.ended.done():
-            self.ended.set_result(None)
+        if not self.closed.done():
+            self.closed.set_result(None)
 
     def attach(self) -> asyncio.StreamReader:
         reader = asyncio.StreamReader()
-        if self.ended.done():
+        if self.closed.done():
             reader.feed_eof()
         else:
             if self._transport is not None:
@@ -66,7 +66,7 @@ class Output(asyncio.Protocol):
         if reader in self._readers:
             self._readers.remove(reader)
             reader.feed_eof()
-            if self._transport is not None and not self.ended.done():
+            if self._transport is not None and not self.closed.done():
                 self._transport.resume_reading()  # type: ignore[attr-defined]
 
     def close(self) -> None:
@@ -90,7 +90,7 @@ class TerminalTransport(asyncio.ReadTransport):
             data = os.read(self._terminal, 65536)
         except BlockingIOError:
             return
-        except OSError:  # the last process of the terminal has ended
+        except OSError:  # The last process of the terminal has exited.
             data = b""
         if data:
             self._output.data_received(data)
@@ -101,12 +101,12 @@ class TerminalTransport(asyncio.ReadTransport):
         self._loop.remove_reader(self._terminal)
 
     def resume_reading(self) -> None:
-        if not self._output.ended.done():  # afterwards, the number may be that of another file
+        if not self._output.closed.done():  # After that, the descriptor may have been reused.
             self._loop.add_reader(self._terminal, self._read)
 
     def close(self) -> None:
-        """The terminal itself stays open."""
-        if not self._output.ended.done():
+        """Stops reading. The terminal itself stays open."""
+        if not self._output.closed.done():
             self._loop.remove_reader(self._terminal)
             self._output.connection_lost(None)
 
@@ -117,11 +117,11 @@ class Input:
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
         self._lock = asyncio.Lock()
-        self._room: asyncio.Future[None] | None = None
+        self._writable: asyncio.Future[None] | None = None
         os.set_blocking(descriptor, False)
 
     async def write(self, data: bytes) -> None:
-        """Raises BrokenPipeError if nobody reads it any more."""
+        """Writes all data, and waits under backpressure. Raises BrokenPipeError if the reader has closed its end."""
         async with self._lock:
             while data:
                 if self._descriptor < 0:
@@ -129,22 +129,22 @@ class Input:
                 try:
                     data = data[os.write(self._descriptor, data[:_WRITE_BYTES]) :]
                 except BlockingIOError:
-                    await self._wait_for_room()
+                    await self._wait_writable()
 
-    async def _wait_for_room(self) -> None:
-        loop, self._room = asyncio.get_running_loop(), asyncio.get_running_loop().create_future()
+    async def _wait_writable(self) -> None:
+        loop, self._writable = asyncio.get_running_loop(), asyncio.get_running_loop().create_future()
         loop.add_writer(self._descriptor, self._wake)
         try:
-            await self._room
+            await self._writable
         finally:
             self._wake()
 
     def _wake(self) -> None:
-        if self._room is not None:
+        if self._writable is not None:
             asyncio.get_running_loop().remove_writer(self._descriptor)
-            if not self._room.done():
-                self._room.set_result(None)
-            self._room = None
+            if not self._writable.done():
+                self._writable.set_result(None)
+            self._writable = None
 
     def close(self) -> None:
         if self._descriptor >= 0:
@@ -160,7 +160,7 @@ class Readers(NamedTuple):
     stderr: asyncio.StreamReader | None
 
 
-class Ends:
+class ParentStdio:
     """The parent's ends of a child's standard streams. With a terminal, there is always stdin and never stderr.
 
     The child opens the terminal, because it must belong to the container. Call `take_terminal` after its start.
@@ -177,24 +177,24 @@ class Ends:
     async def open(self) -> StdioFds:
         """Returns the process's ends of the streams. Close them when it has started."""
         if self.stderr is None:
-            self._new_terminal, theirs = socket.socketpair()
-            end = theirs.detach()
+            self._new_terminal, child_socket = socket.socketpair()
+            end = child_socket.detach()
             return StdioFds(end, end, end)
         if self._has_stdin:
             stdin, end = os.pipe()
             self.stdin = Input(end)
         else:
             stdin = os.open(os.devnull, os.O_RDONLY)
-        ends = []
+        child_fds = []
         for output in (self.stdout, self.stderr):
-            end, its_end = os.pipe()
+            end, child_end = os.pipe()
             await _read(end, output)
-            os.fchmod(its_end, 0o622)  # so that any user of the process can open it as /dev/stdout
-            ends.append(its_end)
-        return StdioFds(stdin, *ends)
+            os.fchmod(child_end, 0o622)  # so that any user of the process can open it as /dev/stdout
+            child_fds.append(child_end)
+        return StdioFds(stdin, *child_fds)
 
     def take_terminal(self) -> None:
-        """Does nothing if the process has none. Raises ProcessLookupError if the process was killed before it could open one."""
+        """Receives the terminal from the child, if it has one. Raises ProcessLookupError if it was killed first."""
         if self._new_terminal is not None:
             with self._new_terminal:
                 self._new_terminal.setblocking(False)
@@ -210,20 +210,20 @@ class Ends:
         """Returns readers for the output from now on."""
         return Readers(self.stdout.attach(), None if self.stderr is None else self.stderr.attach())
 
-    async def wait_ended(self) -> None:
+    async def wait_closed(self) -> None:
         """Waits until the process, and everything that it has started, has closed its output."""
         for output in self._outputs():
-            await output.ended
+            await output.closed
 
     async def write(self, data: bytes) -> None:
-        """Writes to stdin. Raises BrokenPipeError if there is none, or nobody reads it any more."""
+        """Writes to stdin. Raises BrokenPipeError if there is none, or the reader has closed it."""
         if self.stdin is None:
             raise BrokenPipeError("the process has no input")
         await self.stdin.write(data)
 
     def close_stdin(self) -> None:
         if self.terminal >= 0:
-            with contextlib.suppress(OSError):  # nobody reads it any more
+            with contextlib.suppress(OSError):  # The reader has closed it.
                 os.write(self.terminal, _END_OF_INPUT)
         elif self.stdin is not None:
             self.stdin.close()
@@ -246,37 +246,37 @@ class ProcessStreams:
 
     def __init__(
         self,
-        ends: Ends,
+        stdio: ParentStdio,
         readers: Readers,
-        ended: asyncio.Future[int],
+        exited: asyncio.Future[int],
         close: Callable[[], Awaitable[None]],
         *,
-        ends_stdin: bool = True,
+        closes_stdin: bool = True,
     ) -> None:
-        self._ends = ends
-        self._ended = ended
+        self._stdio = stdio
+        self._exited = exited
         self._close = close
-        self._ends_stdin = ends_stdin
+        self._closes_stdin = closes_stdin
         self.stdout, self.stderr = readers
 
     async def write(self, data: bytes) -> None:
-        await self._ends.write(data)
+        await self._stdio.write(data)
 
     def close_stdin(self) -> None:
-        if self._ends_stdin:
-            self._ends.close_stdin()
+        if self._closes_stdin:
+            self._stdio.close_stdin()
 
     def resize(self, columns: int, rows: int) -> None:
-        if self._ends.terminal >= 0:
-            termios.tcsetwinsize(self._ends.terminal, (rows, columns))
+        if self._stdio.terminal >= 0:
+            termios.tcsetwinsize(self._stdio.terminal, (rows, columns))
 
     async def wait(self) -> int:
-        return await asyncio.shield(self._ended)
+        return await asyncio.shield(self._exited)
 
     async def close(self) -> None:
-        self._ends.stdout.detach(self.stdout)
-        if self._ends.stderr is not None and self.stderr is not None:
-            self._ends.stderr.detach(self.stderr)
+        self._stdio.stdout.detach(self.stdout)
+        if self._stdio.stderr is not None and self.stderr is not None:
+            self._stdio.stderr.detach(self.stderr)
         await self._close()
 
 

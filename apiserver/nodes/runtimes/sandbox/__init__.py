@@ -12,4 +12,6 @@ kernel        system call wrappers
 seccomp       isolates keyrings, rlimits and priorities
 owners        lets chown to unmapped users succeed
 usage         CPU time and memory of workloads
+
+The closest counterpart elsewhere is runc's libcontainer.
 """

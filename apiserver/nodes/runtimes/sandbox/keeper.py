@@ -8,9 +8,9 @@ after the host has unmounted them.
 
 It processes messages from two unix sockets, one at a time:
 
-    requests   [verb, argument, …] and descriptors   →  [result] or [null, errno, text]
+    requests   [verb, argument, …] and descriptors   →  [result] or [null, errno, message]
                a message {"ended": [[PID, exit code], …]} when workloads have exited
-    sockets    [pod or "", family, type]             →  a new socket of that pod's network, or of the node's; or an error text
+    sockets    [pod or "", family, type]             →  a new socket of that pod's network, or of the node's; or an error message
 
 Only the standard library is loaded, so that it starts at once and needs little memory (python -I -S).
 """
@@ -45,7 +45,7 @@ _POD_NAMESPACES = {"net": kernel.NEW_NETWORK, "uts": kernel.NEW_HOSTNAME, "ipc":
 
 
 class Keeper:
-    """The state of a node's init process. `has_mounts` tells whether it has its own mount namespace."""
+    """The state of a node's init process. `has_mounts` means that it has its own mount namespace."""
 
     def __init__(self, requests: socket.socket, *, has_mounts: bool) -> None:
         self._requests = requests
@@ -94,8 +94,9 @@ class Keeper:
     def do_add_pod(
         self, pod: str, hostname: str, address: str, prefix_length: int, gateway: str, settings: dict[str, str]
     ) -> None:
-        """Creates a pod's namespaces and network, with the sysctls in `settings`. Without `address`, it shares the
-        node's network.
+        """Creates a pod's namespaces and network, with the sysctls in `settings`.
+
+        Without `address`, the pod shares the node's network.
         """
         kernel.unshare(kernel.NEW_HOSTNAME | kernel.NEW_IPC | (kernel.NEW_NETWORK if address else 0))
         try:
@@ -122,7 +123,7 @@ class Keeper:
         kernel.enter(network, kernel.NEW_NETWORK)
 
     def do_remove_pod(self, pod: str) -> None:
-        """The kernel removes the pod's network when the last workload in it has exited."""
+        """Closes the pod's namespace descriptors. The kernel removes its network when its last workload has exited."""
         for descriptor in self._pods.pop(pod, {}).values():
             os.close(descriptor)
 
@@ -150,8 +151,9 @@ class Keeper:
         return self._fork_in(process, LaunchFds(*streams))
 
     def _fork_in(self, process: int, streams: LaunchFds, namespaces: dict[int, int] | None = None) -> int:
-        """Starts a process in the PID namespace of another one. Without `namespaces`, it joins all of that one's
-        namespaces.
+        """Starts a process in the PID namespace of another one.
+
+        Without `namespaces`, it joins all namespaces of that process.
         """
         self._check(process)
         target = kernel.open_process(process)
@@ -175,7 +177,7 @@ class Keeper:
 
     def _check(self, process: int) -> None:
         if process not in self._workloads:
-            raise ProcessLookupError(3, "the process has ended")
+            raise ProcessLookupError(3, "the process has exited")
 
     def do_usage(self, *arguments: int) -> None:
         """Writes the usage of workloads to a file, because it can be too long for a message.
@@ -197,7 +199,7 @@ class Keeper:
     # The loop ---------------------------------------------------------------------------------------------------------
 
     def serve_request(self) -> bool:
-        """Serves one request. Returns False if there will be no more."""
+        """Serves one request. Returns False at EOF."""
         message, descriptors, _, _ = socket.recv_fds(self._requests, MAX_MESSAGE_BYTES, MAX_DESCRIPTORS)
         for descriptor in descriptors:
             os.set_inheritable(descriptor, False)
@@ -213,30 +215,30 @@ class Keeper:
         self._requests.send(json.dumps(result).encode())
         return True
 
-    def report_ended(self) -> None:
+    def report_exits(self) -> None:
         """Reports all exited workloads in one message, so that the socket does not fill up while the other side is busy."""
-        ended = []
+        exited = []
         while self._workloads:
             process, status = os.waitpid(-1, os.WNOHANG)
             if not process:
                 break
-            if process in self._workloads:  # others are orphans of the node's own workloads
+            if process in self._workloads:  # The rest are orphans of the node's own workloads.
                 self._workloads.remove(process)
                 code = os.waitstatus_to_exitcode(status)
-                ended.append([process, code if code >= 0 else 128 - code])
-        if ended:
-            self._requests.send(json.dumps({"ended": ended}).encode())
+                exited.append([process, code if code >= 0 else 128 - code])
+        if exited:
+            self._requests.send(json.dumps({"ended": exited}).encode())
 
     def protect_new_mounts(self) -> None:
-        """Must be called when the host has mounted or unmounted something."""
+        """Makes new host mounts read-only in containers. Call it after each change of the host's mounts."""
         protect_new_mounts(self._processes, self._workloads, [self._memory_volumes.namespace])
 
-    def give_socket(self, sockets: socket.socket) -> None:
+    def serve_socket(self, sockets: socket.socket) -> None:
         pod, family, kind = json.loads(sockets.recv(MAX_MESSAGE_BYTES))
         try:
             kernel.enter((self._pods[pod] if pod else self._own)[kernel.NEW_NETWORK], kernel.NEW_NETWORK)
-            with socket.socket(family, kind) as made:
-                rights = [(socket.SOL_SOCKET, socket.SCM_RIGHTS, array.array("i", [made.fileno()]))]
+            with socket.socket(family, kind) as sock:
+                rights = [(socket.SOL_SOCKET, socket.SCM_RIGHTS, array.array("i", [sock.fileno()]))]
                 sockets.sendmsg([b"ok"], rights)
         except (OSError, KeyError) as error:
             sockets.send(f"no socket: {error!r}".encode())
@@ -253,20 +255,23 @@ def _enter(namespaces: dict[int, int]) -> None:
         kernel.enter(descriptor, kind)
 
 
-def _write(path: str, text: str) -> None:
+def _write(path: str, value: str) -> None:
     with open(path, "w") as file:
-        file.write(text)
+        file.write(value)
 
 
 def main() -> None:
-    """Started with the numbers of the two sockets as arguments, and "has-mounts" if it has a mount namespace of its own."""
-    numbers = [*map(int, sys.argv[1:3])]
-    close_others(*numbers)
-    _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))  # for all pods, and inherited by them
-    requests, sockets = (socket.socket(fileno=number) for number in numbers)
-    for given in (requests, sockets):
-        given.set_inheritable(False)
+    """Runs the keeper.
+
+    The arguments are the descriptors of the two sockets, and "has-mounts" if it has its own mount namespace.
+    """
+    descriptors = [*map(int, sys.argv[1:3])]
+    close_others(*descriptors)
+    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))  # for all pods, and inherited by them
+    requests, sockets = (socket.socket(fileno=number) for number in descriptors)
+    for sock in (requests, sockets):
+        sock.set_inheritable(False)
     woken, wakes = socket.socketpair()
     wakes.setblocking(False)
     woken.setblocking(False)
@@ -283,7 +288,7 @@ def main() -> None:
         if requests in ready and not keeper.serve_request():
             return
         if sockets in ready:
-            keeper.give_socket(sockets)
+            keeper.serve_socket(sockets)
         if woken in ready:
             woken.recv(4096)
-            keeper.report_ended()
+            keeper.report_exits()

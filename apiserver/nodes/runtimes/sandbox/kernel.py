@@ -18,7 +18,7 @@ from typing import NamedTuple
 NEW_MOUNTS, NEW_HOSTNAME, NEW_IPC, NEW_USERS, NEW_PROCESSES, NEW_NETWORK = (
     0x00020000, 0x04000000, 0x08000000, 0x10000000, 0x20000000, 0x40000000,
 )  # fmt: skip
-"""Kinds of namespaces, for `unshare` and `enter`."""
+"""The namespace types (CLONE_NEW*), for `unshare` and `enter`."""
 
 READ_ONLY, NO_DEVICES, REMOUNT, BIND, MOVE, RECURSIVE, PRIVATE = 0x1, 0x4, 0x20, 0x1000, 0x2000, 0x4000, 0x40000
 """Flags of `mount`."""
@@ -27,7 +27,8 @@ _DETACH = 2
 _SET_SUBREAPER, _DROP_FROM_BOUNDING_SET = 36, 24
 _PTRACE, _ADMIN = 19, 21
 _KEPT = {0, 1, 3, 4, 5, 6, 7, 8, 10, 13, 18, 29, 31}
-"""Capabilities: to change files and ids, to end processes, to listen on ports below 1024. Source: capabilities(7)."""
+"""The capabilities to keep: changing files and IDs, killing processes, binding ports below 1024. See capabilities(7).
+"""
 _MOUNT_SETATTR, _WHOLE_TREE = 442, 0x8000
 _FLAGS = {b"ro": READ_ONLY, b"nosuid": 0x2, b"nodev": NO_DEVICES, b"noexec": 0x8}
 UNREACHABLE = (errno.ENOENT, errno.ENOTDIR, errno.EACCES, errno.EINVAL)
@@ -39,9 +40,9 @@ _GET_VERSION = 1
 _PIDFD_OPEN = 434
 _BELOW_PATH = 1
 _CHANGE_FILES, _CHANGE_DIRS, _READ_FILES = 0x4002, 0x3FF0, 0x4
-"""Rights of Landlock: to write and truncate files; to create, remove and move what is in a directory; to read files."""
+"""Landlock access rights: writing and truncating files; creating, removing and moving entries; reading files."""
 _SCOPES = 0x3
-"""Landlock denies signals to processes outside the sandbox, and connections to their abstract unix sockets."""
+"""The Landlock scopes that deny signals to processes outside the sandbox, and connections to their abstract sockets."""
 _NO_NEW_PRIVILEGES = 38
 _libc = ctypes.CDLL(None, use_errno=True)
 
@@ -65,13 +66,13 @@ def unshare(kinds: int) -> None:
 
 
 def unshare_users() -> None:
-    """Moves this process, of root, into a new user namespace with the same ids.
+    """Moves this root process into a new user namespace with an identity mapping of IDs.
 
-    Root keeps the permissions for files there, but has no rights over the host's mounts, devices and settings.
+    Root keeps its file permissions there, but has no privileges over the host's mounts, devices and settings.
     """
     waiting, ready = os.pipe()
     owner, child = os.getpid(), os.fork()
-    if child == 0:  # which stays outside, because only a process there may allow all ids
+    if child == 0:  # The child stays outside, because only a process there may map all IDs.
         os.close(ready)
         os.read(waiting, 1)
         for name in ("uid_map", "gid_map"):
@@ -97,8 +98,8 @@ def enter(namespace: int, kinds: int) -> None:
 
 
 def mount(source: str, target: str, kind: str = "", flags: int = 0, options: str = "") -> None:
-    texts = map(os.fsencode, (source, target, kind, options))
-    source_bytes, target_bytes, kind_bytes, option_bytes = texts
+    encoded = map(os.fsencode, (source, target, kind, options))
+    source_bytes, target_bytes, kind_bytes, option_bytes = encoded
     _check(_libc.mount(source_bytes, target_bytes, kind_bytes, flags, option_bytes), target)
 
 
@@ -153,7 +154,7 @@ def make_tree_read_only(target: str, flags: int = 0) -> None:
 
 
 def change_root(directory: str, old: str) -> None:
-    """Makes a mounted directory the root directory. The old one is found at `old`, a directory in it."""
+    """Calls pivot_root to make a mounted directory the root. The old root moves to `old`, a directory in it."""
     _check(_libc.pivot_root(os.fsencode(directory), os.fsencode(directory + old)), directory)
     os.chdir("/")
 
@@ -169,34 +170,38 @@ def adopt_orphans() -> None:
 
 
 def give_up_mounting() -> None:
-    """After the next exec, this process can neither change mounts nor inspect processes that can."""
+    """Drops CAP_SYS_ADMIN and CAP_SYS_PTRACE from the bounding set.
+
+    After the next exec, this process can neither change mounts nor inspect processes that can.
+    """
     for capability in (_PTRACE, _ADMIN):
         _check(_libc.prctl(_DROP_FROM_BOUNDING_SET, capability, 0, 0, 0))
 
 
 def drop_host_capabilities() -> None:
-    """After the next exec, this process has no privileges over the host, such as its disks and network, even as root.
+    """Reduces the bounding set to the default capabilities of container runtimes, without CAP_MKNOD.
 
-    It keeps the default capabilities of container runtimes, except CAP_MKNOD.
+    After the next exec, this process has no privileges over the host, such as its disks and network, even as root.
     """
     for capability in set(range(64)) - _KEPT:
         _libc.prctl(_DROP_FROM_BOUNDING_SET, capability, 0, 0, 0)  # fails for unprivileged users, who have none
 
 
 def reject_new_privileges() -> None:
-    """Sets no_new_privs. It disables setuid binaries such as `sudo`. Unprivileged users need it to restrict
-    themselves.
+    """Sets no_new_privs, which disables setuid binaries such as `sudo`.
+
+    Unprivileged users need it to restrict themselves.
     """
     _check(_libc.prctl(_NO_NEW_PRIVILEGES, 1, 0, 0, 0))
 
 
 def can_restrict_writing() -> bool:
-    """Whether `restrict_files` works: on Linux 6.2 and newer, unless Landlock is turned off or a container forbids it."""
+    """Returns whether `restrict_files` works. It needs Linux 6.2, and Landlock must be enabled and permitted."""
     return _landlock_version() >= 3
 
 
 def can_restrict_signals() -> bool:
-    """Whether `restrict_files` also restricts signals, which needs Linux 6.12 or newer."""
+    """Returns whether `restrict_files` also restricts signals, which needs Linux 6.12 or newer."""
     return _landlock_version() >= 6
 
 
@@ -207,7 +212,8 @@ def _landlock_version() -> int:
 def restrict_files(writable: Collection[int], readable: Iterable[int]) -> None:
     """Restricts this process and its children to these open files and directory trees, with Landlock.
 
-    They can still list all directories, and change the permissions and times of all files. Needs no rights. Source: landlock(7).
+    They can still list all directories, and change the permissions and times of all files. Needs no privileges.
+    Source: landlock(7).
     """
     rights = struct.pack("=Q", _CHANGE_FILES | _CHANGE_DIRS | _READ_FILES)
     if can_restrict_signals():

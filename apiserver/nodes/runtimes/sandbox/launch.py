@@ -1,4 +1,7 @@
-"""Sets up a forked process for a container (namespaces, root file system, user, streams) and executes its command."""
+"""Sets up a forked process for a container (namespaces, root file system, user, streams) and executes its command.
+
+Upstream: the init step of runc's libcontainer.
+"""
 
 from __future__ import annotations
 
@@ -59,13 +62,13 @@ def decode_spec(data: bytes) -> ProcessSpec:
 
 
 class LaunchFds(NamedTuple):
-    """The descriptors of a new process. If it cannot start, `trouble` gets the error as JSON: [errno, message, file]."""
+    """The descriptors of a new process. A start error is written to `error_pipe` as JSON: [errno, message, file]."""
 
     spec: int
     stdin: int
     stdout: int
     stderr: int
-    trouble: int
+    error_pipe: int
 
 
 class Allowed(NamedTuple):
@@ -100,7 +103,7 @@ def run(streams: LaunchFds, namespaces: dict[int, int], allowed: Allowed | None 
         if spec.oom_score > 0:
             _raise_oom_score(spec.oom_score)
         _take_streams(streams)
-        if allowed is None:  # else the supervisor has forbidden to use keys
+        if allowed is None:  # Otherwise the supervisor has already blocked keyrings.
             leave_keyring()
         sys.meta_path.clear()  # from now on, a container may have replaced the files of Python's modules
         for kinds, descriptor in namespaces.items():
@@ -130,10 +133,10 @@ def run(streams: LaunchFds, namespaces: dict[int, int], allowed: Allowed | None 
         os.execve(_find(spec.command[0], spec.env.get("PATH", os.defpath)), spec.command, spec.env)
     except BaseException as error:
         if isinstance(error, OSError):
-            problem = [error.errno, error.strerror, os.fsdecode(error.filename or "")]
+            details = [error.errno, error.strerror, os.fsdecode(error.filename or "")]
         else:
-            problem = [errno.EINVAL, str(error), ""]
-        os.write(streams.trouble, json.dumps(problem).encode())
+            details = [errno.EINVAL, str(error), ""]
+        os.write(streams.error_pipe, json.dumps(details).encode())
     os._exit(128)
 
 
@@ -160,7 +163,7 @@ def close_others(*kept: int) -> None:
     """Closes inherited files, such as the terminal in which the cluster was started. The standard streams stay open."""
     for number in map(int, os.listdir("/dev/fd")):
         if number > 2 and number not in kept:
-            with contextlib.suppress(OSError):  # the list itself, which is closed already
+            with contextlib.suppress(OSError):  # The descriptor of the listing itself is already closed.
                 os.close(number)
 
 
@@ -184,7 +187,7 @@ def _take_streams(streams: LaunchFds) -> None:
     for number, descriptor in enumerate((streams.stdin, streams.stdout, streams.stderr)):
         os.dup2(descriptor, number)
     signal.set_wakeup_fd(-1)
-    for each in (signal.SIGCHLD, signal.SIGPIPE, signal.SIGXFSZ, signal.SIGINT):  # which Python has changed
+    for each in (signal.SIGCHLD, signal.SIGPIPE, signal.SIGXFSZ, signal.SIGINT):  # Python has changed these handlers.
         signal.signal(each, signal.SIG_DFL)
 
 
@@ -199,21 +202,21 @@ def _take_terminal() -> None:
 
 def send_terminal(through: int) -> int:
     """Opens a pseudo-terminal. Sends the master through a unix socket, and returns the slave."""
-    end, its_end = os.openpty()
+    master, slave = os.openpty()
     with socket.socket(fileno=os.dup(through)) as receiver:
-        socket.send_fds(receiver, [b"terminal"], [end])
-    os.close(end)
-    return its_end
+        socket.send_fds(receiver, [b"terminal"], [master])
+    os.close(master)
+    return slave
 
 
 def _change_user(user: int, group: int) -> None:
     """Maps the UID and GID that the process sees. All other files appear to belong to `nobody`."""
     outer_user, outer_group = os.getuid(), os.getgid()
     kernel.unshare(kernel.NEW_USERS)
-    for name, text in (
+    for name, value in (
         ("setgroups", "deny"),
         ("uid_map", f"{user} {outer_user} 1"),
         ("gid_map", f"{group} {outer_group} 1"),
     ):
         with open(f"/proc/self/{name}", "w") as file:
-            file.write(text)
+            file.write(value)

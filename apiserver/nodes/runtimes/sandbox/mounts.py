@@ -18,31 +18,31 @@ from apiserver.nodes.runtimes.sandbox import kernel
 from apiserver.nodes.runtimes.sandbox.safe_open import make_dir, open_beneath, path_of
 
 MEMORY_VOLUME = "memory-volume"
-"""The source of mounts that the node has made for volumes of pods. They are not the host's."""
+"""The mount source of the node's tmpfs volumes, which distinguishes them from the host's mounts."""
 
 
 def run_in_child(work: Callable[[], tuple[str, list[int]]]) -> tuple[str, list[int]]:
-    """Returns the text and the open files that `work` returns in a child process. Raises its OSError."""
-    ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    """Runs `work` in a child process, and returns its string and its descriptors. Raises its OSError."""
+    parent_socket, child_socket = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     child = os.fork()
     if child == 0:
         try:
-            text, files = work()
-            socket.send_fds(theirs, [json.dumps([text]).encode()], files)
+            result, files = work()
+            socket.send_fds(child_socket, [json.dumps([result]).encode()], files)
         except OSError as error:
-            theirs.send(json.dumps([error.errno, error.strerror]).encode())
+            child_socket.send(json.dumps([error.errno, error.strerror]).encode())
         finally:
             os._exit(0)
-    theirs.close()
-    with ours:
-        response, files, _, _ = socket.recv_fds(ours, 65536, 1)
+    child_socket.close()
+    with parent_socket:
+        response, files, _, _ = socket.recv_fds(parent_socket, 65536, 1)
     os.waitpid(child, 0)
-    text, *more = json.loads(response or b'[0, "a process of the node has ended"]')
+    result, *more = json.loads(response or b'[0, "a process of the node has exited"]')
     if more:
-        raise OSError(text, *more)
+        raise OSError(result, *more)
     for file in files:
         os.set_inheritable(file, False)
-    return text, files
+    return result, files
 
 
 def open_processes() -> str:
@@ -75,7 +75,7 @@ class MemoryVolumes:
         return self._namespace
 
     def mount(self, directory: str, options: str, sub_path: str) -> str:
-        """See `mount_memory`."""
+        """Calls `mount_memory` in the mount namespace of the volumes, which is created if necessary."""
         existing = self.namespace
 
         def work() -> tuple[str, list[int]]:
@@ -93,7 +93,7 @@ class MemoryVolumes:
 
 
 def mount_memory(directory: str, options: str, sub_path: str) -> str:
-    """Mounts a tmpfs, unless there is one. Returns `make_dir` of sub_path."""
+    """Mounts a tmpfs, unless there is one. Creates `sub_path` in it, and returns the resolved sub-path."""
     root = os.path.realpath(directory)
     if not os.path.ismount(root):
         kernel.mount(MEMORY_VOLUME, root, "tmpfs", options=options)
@@ -104,15 +104,15 @@ def bind(volume: str, sub_path: str, target: str) -> None:
     """Mounts a file or directory of a volume at a new path, where no container can replace it. It follows no symlinks."""
     with open_beneath(volume, sub_path) as source:
         is_dir = stat.S_ISDIR(os.fstat(source).st_mode)
-        with open_beneath("/", target, make="directory" if is_dir else "file") as place:
-            kernel.mount(path_of(source), path_of(place), flags=kernel.BIND | kernel.RECURSIVE)
+        with open_beneath("/", target, make="directory" if is_dir else "file") as mount_point:
+            kernel.mount(path_of(source), path_of(mount_point), flags=kernel.BIND | kernel.RECURSIVE)
 
 
 def protect_new_mounts(directory: str, workloads: Collection[int], others: Collection[int | None]) -> None:
     """Makes new host mounts read-only where they appear in read-only directories of containers.
 
     If the kernel rejects that because a file there is already open for writing, the container is killed. So is one
-    whose binary this user may execute but not read, because that keeps others out of its namespace. After a restart,
+    whose binary this user may execute but not read, because that keeps other processes out of its namespace. After a restart,
     these mounts are read-only for them.
 
     Args:
@@ -157,7 +157,7 @@ def protect_new_mounts(directory: str, workloads: Collection[int], others: Colle
 
 
 def _kill_beside(process: int, directory: str, processes: Collection[int]) -> None:
-    """Kills everything in the PID namespace of a process: with its first process, the kernel ends all others."""
+    """Kills all processes in the PID namespace of a process. The kernel kills any that remain along with PID 1."""
     with suppress(FileNotFoundError):
         namespace = os.stat(f"{directory}/{process}/ns/pid")
         for other in processes:

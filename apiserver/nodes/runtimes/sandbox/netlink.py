@@ -12,7 +12,7 @@ import struct
 
 _NEW_LINK = 16
 _NEW_ADDRESS = 20
-_OLD_ADDRESS = 21
+_DELETE_ADDRESS = 21
 _NEW_ROUTE = 24
 _CREATE_FLAGS = 0x1 | 0x4 | 0x400  # NLM_F_REQUEST, NLM_F_ACK, NLM_F_CREATE
 _UP = 1
@@ -27,7 +27,7 @@ _DESTINATION, _DEVICE, _GATEWAY = 1, 4, 5  # attributes of a route
 
 
 def create_bridge(name: str) -> None:
-    _change_link(0, _text(_NAME, name) + _attribute(_INFO, _text(_INFO_KIND, "bridge")))
+    _change_link(0, _string(_NAME, name) + _attribute(_INFO, _string(_INFO_KIND, "bridge")))
 
 
 def create_pair(name: str, bridge: str, namespace: int) -> None:
@@ -35,11 +35,11 @@ def create_pair(name: str, bridge: str, namespace: int) -> None:
 
     The bridge may send a frame back to its source (hairpin), so that a pod can reach itself through a Service.
     """
-    peer = _attribute(_PEER, _link(0) + _number(_NAMESPACE, namespace) + _text(_NAME, "eth0"))
-    info = _attribute(_INFO, _text(_INFO_KIND, "veth") + _attribute(_INFO_DATA, peer))
-    _change_link(0, _text(_NAME, name) + _number(_BRIDGE, socket.if_nametoindex(bridge)) + info, up=True)
+    peer = _attribute(_PEER, _link(0) + _number(_NAMESPACE, namespace) + _string(_NAME, "eth0"))
+    info = _attribute(_INFO, _string(_INFO_KIND, "veth") + _attribute(_INFO_DATA, peer))
+    _change_link(0, _string(_NAME, name) + _number(_BRIDGE, socket.if_nametoindex(bridge)) + info, up=True)
     hairpin = _attribute(_INFO_PORT_DATA, _attribute(_HAIRPIN, b"\1"))
-    _change_link(socket.if_nametoindex(name), _attribute(_INFO, _text(_INFO_PORT_KIND, "bridge") + hairpin))
+    _change_link(socket.if_nametoindex(name), _attribute(_INFO, _string(_INFO_PORT_KIND, "bridge") + hairpin))
 
 
 def set_up(name: str) -> None:
@@ -51,25 +51,27 @@ def add_address(name: str, address: str, prefix_length: int) -> None:
 
 
 def remove_address(name: str, address: str, prefix_length: int) -> None:
-    _change_address(_OLD_ADDRESS, name, address, prefix_length)
+    _change_address(_DELETE_ADDRESS, name, address, prefix_length)
 
 
 def _change_address(change: int, name: str, address: str, prefix_length: int) -> None:
     packed = socket.inet_aton(address)
-    head = struct.pack("=BBBBI", socket.AF_INET, prefix_length, 0, 0, socket.if_nametoindex(name))
-    _ask(change, head + _attribute(_ADDRESS, packed) + _attribute(_LOCAL_ADDRESS, packed))
+    header = struct.pack("=BBBBI", socket.AF_INET, prefix_length, 0, 0, socket.if_nametoindex(name))
+    _request(change, header + _attribute(_ADDRESS, packed) + _attribute(_LOCAL_ADDRESS, packed))
 
 
 def add_route(destination: str, prefix_length: int, *, gateway: str = "", device: str = "") -> None:
-    """Adds a route. prefix_length 0: the default route."""
-    head = struct.pack("=BBBBBBBBI", socket.AF_INET, prefix_length, 0, 0, 254, 3, 253 if device else 0, 1, 0)
+    """Adds a route. A `prefix_length` of 0 means the default route."""
+    header = struct.pack("=BBBBBBBBI", socket.AF_INET, prefix_length, 0, 0, 254, 3, 253 if device else 0, 1, 0)
     target = _attribute(_DESTINATION, socket.inet_aton(destination)) if prefix_length else b""
     interface = _number(_DEVICE, socket.if_nametoindex(device)) if device else b""
-    _ask(_NEW_ROUTE, head + target + interface + (_attribute(_GATEWAY, socket.inet_aton(gateway)) if gateway else b""))
+    _request(
+        _NEW_ROUTE, header + target + interface + (_attribute(_GATEWAY, socket.inet_aton(gateway)) if gateway else b"")
+    )
 
 
 def _change_link(index: int, attributes: bytes, *, up: bool = False) -> None:
-    _ask(_NEW_LINK, _link(index, _UP if up else 0) + attributes)
+    _request(_NEW_LINK, _link(index, _UP if up else 0) + attributes)
 
 
 def _link(index: int, flags: int = 0) -> bytes:
@@ -84,11 +86,11 @@ def _number(kind: int, value: int) -> bytes:
     return _attribute(kind, struct.pack("=I", value))
 
 
-def _text(kind: int, value: str) -> bytes:
+def _string(kind: int, value: str) -> bytes:
     return _attribute(kind, value.encode() + b"\0")
 
 
-def _ask(kind: int, body: bytes) -> None:
+def _request(kind: int, body: bytes) -> None:
     """Sends a request. Raises OSError if the kernel rejects it."""
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, 0) as kernel:
         kernel.send(struct.pack("=IHHII", 16 + len(body), kind, _CREATE_FLAGS, 1, 0) + body)

@@ -29,8 +29,8 @@ _ARGUMENTS = 16
 """The offset of the arguments in struct seccomp_data. Each has 8 bytes, the low word first."""
 _UNCHANGED = 0xFFFFFFFF
 """The ID -1, with which chown leaves the owner or group unchanged."""
-_KEEP_SPEED = 4
-"""Without this flag, Linux before 5.16 makes all processes with a filter slower."""
+_SPEC_ALLOW = 4
+"""SECCOMP_FILTER_FLAG_SPEC_ALLOW. Without it, Linux before 5.16 slows down all processes with a filter."""
 
 
 def ignore_unknown_owners() -> None:
@@ -40,7 +40,7 @@ def ignore_unknown_owners() -> None:
     if users == 1 and os.getuid() == 0:
         with suppress(OSError):
             table = find_syscall_table()
-            install([*_build_filter(table, os.getgid())], table, _KEEP_SPEED)
+            install([*_build_filter(table, os.getgid())], table, _SPEC_ALLOW)
 
 
 def _build_filter(table: SyscallTable, group: int) -> Iterator[Step]:

@@ -3,7 +3,7 @@
     /usr /etc /var …   overlays: the host's directories can be read; changes go to a tmpfs layer, discarded with the container
     /dev /run /proc    new mounts
     /sys               the host's, but read-only, like the kernel settings in /proc
-    private files      hidden: those that kvcluster has written, such as kubeconfigs
+    private files      hidden: the files that kvcluster has written, such as kubeconfigs
     volumes, files     mounted at their paths, whose missing directories are created in the layer
     /.machine          the host's files, read-only. Symlinks lead there from files and mounts that cannot be in an overlay
 
@@ -28,23 +28,23 @@ from apiserver.nodes.runtimes.sandbox.masked_paths import READ_ONLY_PATHS
 from apiserver.nodes.runtimes.sandbox.mounts import MEMORY_VOLUME
 from apiserver.nodes.runtimes.sandbox.safe_open import open_beneath, path_of
 
-_MACHINE, _LAYERS = "/.machine", "/.layers"
+_HOST_ROOT, _LAYERS = "/.machine", "/.layers"
 _NEW_DIR, _NEW_FILE = _LAYERS + "/new-directory", _LAYERS + "/new-file"
-"""Where volumes are mounted first, because no other workload can reach these paths."""
+"""The staging mount points for volumes, which no other workload can reach."""
 _NEW = ("dev", "proc", "run", "sys")
 _DEVICES = ("null", "zero", "full", "random", "urandom", "tty")
 _SYSTEM = (
     "/etc", "/home", "/opt", "/root", "/srv", "/tmp", "/usr", "/usr/local",
     "/var", "/var/cache", "/var/lib", "/var/log", "/var/tmp",
 )  # fmt: skip
-"""Mounts that are overlays, like those that contain the user's home directory.
+"""The host mounts that become overlays, as do those that contain the user's home directory.
 
-All others are symlinks, because an overlay would keep a file system in use when the host unmounts it.
+All other mounts become symlinks, because an overlay would keep a file system in use when the host unmounts it.
 """
 _DEPTH = 4
 """The depth from which a directory that contains mounts becomes a symlink."""
-_MANY = 200
-"""If a directory with mounts has this many entries, they all become symlinks, because each overlay takes 0.1 ms."""
+_MAX_ENTRIES = 200
+"""The entry count from which a directory with mounts gets only symlinks, because each overlay takes 0.1 ms."""
 
 
 class Volume(NamedTuple):
@@ -74,27 +74,29 @@ def change_root(
         _check_permission(volume.source)
     volumes = [
         Volume(
-            f"{_MACHINE}{os.path.realpath(v.source)}/{v.sub_path}".rstrip("/"), os.path.realpath(v.target), v.read_only
+            f"{_HOST_ROOT}{os.path.realpath(v.source)}/{v.sub_path}".rstrip("/"),
+            os.path.realpath(v.target),
+            v.read_only,
         )
         for v in volumes
     ]
     hiding = tuple(volume.target + "/" for volume in volumes)
-    files = {path: text for path, text in files.items() if not (os.path.realpath(path) + "/").startswith(hiding)}
-    texts = [Volume(f"{_LAYERS}/text{number}", os.path.realpath(path)) for number, path in enumerate(files)]
-    mounts = sorted([*texts, *volumes], key=lambda volume: volume.target)
+    files = {path: content for path, content in files.items() if not (os.path.realpath(path) + "/").startswith(hiding)}
+    file_volumes = [Volume(f"{_LAYERS}/text{number}", os.path.realpath(path)) for number, path in enumerate(files)]
+    mounts = sorted([*file_volumes, *volumes], key=lambda volume: volume.target)
     home = os.path.realpath(os.environ.get("HOME", "/"))
     hidden = [*dict.fromkeys(map(os.path.realpath, hidden))]
     _start_new_root()
-    for file, text in zip(texts, files.values(), strict=True):
+    for file, content in zip(file_volumes, files.values(), strict=True):
         with open(file.source, "w") as written:
-            written.write(text)
+            written.write(content)
     mounted = {
-        mount.path.removeprefix(_MACHINE)
+        mount.path.removeprefix(_HOST_ROOT)
         for mount in kernel.read_mounts()
-        if mount.path.startswith(_MACHINE + "/") and mount.source != MEMORY_VOLUME
+        if mount.path.startswith(_HOST_ROOT + "/") and mount.source != MEMORY_VOLUME
     }
     view = _View(mounted, home, mounts)
-    for name in os.listdir(_MACHINE):
+    for name in os.listdir(_HOST_ROOT):
         if name not in _NEW:
             view.show("/" + name)
     for path in hidden:
@@ -104,13 +106,13 @@ def change_root(
         _mount(volume)
     _protect_host(view)
     for path in hidden:
-        if os.path.lexists(_MACHINE + path):
-            _hide(path, _MACHINE + path)
-    kernel.make_tree_read_only(_MACHINE, kernel.NO_DEVICES)
+        if os.path.lexists(_HOST_ROOT + path):
+            _hide(path, _HOST_ROOT + path)
+    kernel.make_tree_read_only(_HOST_ROOT, kernel.NO_DEVICES)
     kernel.detach(_LAYERS)  # mounts of its contents stay
     os.rmdir(_LAYERS)
     if read_only:
-        for path in ("/", *view.overlays, *(file.target for file in texts)):
+        for path in ("/", *view.overlays, *(file.target for file in file_volumes)):
             kernel.make_read_only(path, 0)
 
 
@@ -122,17 +124,17 @@ def _check_permission(path: str) -> None:
 
 
 def _start_new_root() -> None:
-    """Creates an empty root directory. The host's files are at _MACHINE from now on.
+    """Creates an empty root directory. The host's files are at _HOST_ROOT from now on.
 
     One tmpfs contains everything that the container writes, so that it can be measured.
     """
     kernel.unshare(kernel.NEW_MOUNTS)
     kernel.mount("container", "/tmp", "tmpfs", options="mode=755")
-    for directory in ("/tmp/root", "/tmp/root" + _MACHINE, "/tmp/root" + _LAYERS, "/tmp/dev"):
+    for directory in ("/tmp/root", "/tmp/root" + _HOST_ROOT, "/tmp/root" + _LAYERS, "/tmp/dev"):
         os.mkdir(directory)
     kernel.mount("/tmp/root", "/tmp/root", flags=kernel.BIND)
-    kernel.change_root("/tmp/root", _MACHINE)
-    kernel.mount(_MACHINE + "/tmp", _LAYERS, flags=kernel.MOVE)
+    kernel.change_root("/tmp/root", _HOST_ROOT)
+    kernel.mount(_HOST_ROOT + "/tmp", _LAYERS, flags=kernel.MOVE)
     os.mkdir(_NEW_DIR)
     os.mknod(_NEW_FILE)
     _make_new_dirs()
@@ -151,31 +153,31 @@ def _make_new_dirs() -> None:
     kernel.mount("terminals", "/dev/pts", "devpts", options="newinstance,ptmxmode=0666,mode=620")
     os.symlink("pts/ptmx", "/dev/ptmx")
     for name in _DEVICES:
-        _mount(Volume(f"{_MACHINE}/dev/{name}", f"/dev/{name}"))
+        _mount(Volume(f"{_HOST_ROOT}/dev/{name}", f"/dev/{name}"))
     for name, target in (("fd", ""), ("stdin", "/0"), ("stdout", "/1"), ("stderr", "/2")):
         os.symlink("/proc/self/fd" + target, "/dev/" + name)
     for path in filter(os.path.exists, READ_ONLY_PATHS):
         _mount(Volume(path, path, read_only=True))
-    _mount(Volume(_MACHINE + "/sys", "/sys", read_only=True))
+    _mount(Volume(_HOST_ROOT + "/sys", "/sys", read_only=True))
 
 
 def _protect_host(view: _View) -> None:
-    """Makes _MACHINE read-only. Directories that are private to the container replace the host's there, too."""
+    """Makes _HOST_ROOT read-only. Directories that are private to the container replace the host's there, too."""
     # A mount on a socket would keep its file system in use when the host unmounts it.
     own, sockets = (*view.overlays, "/dev", "/proc", "/run"), {*view.hidden, *filter(view.is_used, _find_sockets())}
     for path in own:
         with suppress(FileNotFoundError):  # the host has just deleted it
-            kernel.mount(path, _MACHINE + path, flags=kernel.BIND)
+            kernel.mount(path, _HOST_ROOT + path, flags=kernel.BIND)
     below_own = tuple(path + "/" for path in own)
     for path in sockets:
         if not path.startswith(below_own):
             with suppress(FileNotFoundError, NotADirectoryError, PermissionError):  # workloads cannot reach it either
-                kernel.mount("/dev/null", _MACHINE + path, flags=kernel.BIND)
+                kernel.mount("/dev/null", _HOST_ROOT + path, flags=kernel.BIND)
 
 
 def _hide(path: str, shown: str) -> None:
     """Masks a private path with an empty file or directory. `shown` is where the container sees it."""
-    if os.path.realpath(shown) != shown:  # behind a symlink to _MACHINE, where it is hidden, too
+    if os.path.realpath(shown) != shown:  # behind a symlink to _HOST_ROOT, where it is hidden, too
         return
     with suppress(FileNotFoundError, NotADirectoryError, PermissionError):  # workloads cannot reach it either
         source = "/dev/null"
@@ -188,8 +190,8 @@ def _hide(path: str, shown: str) -> None:
 
 
 def _find_sockets() -> list[str]:
-    """The paths of the unix sockets at which host processes listen. Source of the format: proc_net(5)."""
-    with suppress(OSError), open(_MACHINE + "/proc/1/net/unix", errors="surrogateescape") as file:
+    """Returns the paths of the unix sockets on which host processes listen. Source of the format: proc_net(5)."""
+    with suppress(OSError), open(_HOST_ROOT + "/proc/1/net/unix", errors="surrogateescape") as file:
         return [line[line.index(" /") + 1 :].rstrip("\n") for line in file if " /" in line]
     return []
 
@@ -198,16 +200,16 @@ def _mount(volume: Volume) -> None:
     """Mounts a volume without following symlinks, because other containers may change its directories meanwhile."""
     with open_beneath("/", volume.source) as source:
         is_dir = stat.S_ISDIR(os.fstat(source).st_mode)
-        place = _NEW_DIR if is_dir else _NEW_FILE
-        kernel.mount(path_of(source), place, flags=kernel.BIND | kernel.RECURSIVE)
+        staging = _NEW_DIR if is_dir else _NEW_FILE
+        kernel.mount(path_of(source), staging, flags=kernel.BIND | kernel.RECURSIVE)
     if volume.read_only:
-        kernel.make_tree_read_only(place)
+        kernel.make_tree_read_only(staging)
     with open_beneath("/", volume.target, make="directory" if is_dir else "file") as target:
         if not volume.read_only and os.statvfs(path_of(target)).f_flag & os.ST_RDONLY:
             kernel.mount(
-                "", place, flags=kernel.PRIVATE | kernel.RECURSIVE
-            )  # to differ from what the host mounts there
-        kernel.mount(place, path_of(target), flags=kernel.MOVE)
+                "", staging, flags=kernel.PRIVATE | kernel.RECURSIVE
+            )  # This distinguishes it from what the host mounts there.
+        kernel.mount(staging, path_of(target), flags=kernel.MOVE)
 
 
 def _make_like(volume: Volume, path: str) -> None:
@@ -236,7 +238,7 @@ class _View:
         self._used = {path for path in mounted if path in _SYSTEM or (home + "/").startswith(path + "/")}
 
     def show(self, path: str, depth: int = 1) -> None:
-        source = _MACHINE + path
+        source = _HOST_ROOT + path
         if any(volume.target == path for volume in self._volumes):
             return
         contains_volumes = any(volume.target.startswith(path + "/") for volume in self._volumes)
@@ -269,35 +271,35 @@ class _View:
         return False
 
     def is_used(self, path: str) -> bool:
-        """Whether the file system of a file or directory stays mounted while the node runs."""
+        """Returns whether the file system of a path stays mounted while the node runs."""
         while path and path not in self._mounted:
             path = path.rpartition("/")[0]
         return not path or path in self._used
 
     def _show_contents(self, path: str, depth: int) -> None:
         os.mkdir(path)
-        os.chmod(path, os.stat(_MACHINE + path).st_mode & 0o7777)
+        os.chmod(path, os.stat(_HOST_ROOT + path).st_mode & 0o7777)
         try:
-            names = os.listdir(_MACHINE + path)
+            names = os.listdir(_HOST_ROOT + path)
         except PermissionError:
             return
         for name in names:
             with suppress(FileNotFoundError):  # the host has just deleted it
-                self.show(f"{path}/{name}", (depth if len(names) < _MANY else _DEPTH) + 1)
+                self.show(f"{path}/{name}", (depth if len(names) < _MAX_ENTRIES else _DEPTH) + 1)
 
     def _add_overlay(self, path: str) -> bool:
-        """Returns False if the mount fails: the kernel is old, or the file system cannot be an overlay's lower layer."""
+        """Mounts an overlay. Returns False if the kernel is too old, or the file system cannot be a lower layer."""
         directory = f"{_LAYERS}/{len(os.listdir(_LAYERS))}"
         for name in ("upper", "work"):
             os.makedirs(f"{directory}/{name}", exist_ok=True)
         for volume in self._volumes:  # this user may not write to the host's directories
-            if volume.target.startswith(path + "/") and not os.path.lexists(_MACHINE + volume.target):
+            if volume.target.startswith(path + "/") and not os.path.lexists(_HOST_ROOT + volume.target):
                 _make_like(volume, f"{directory}/upper{volume.target.removeprefix(path)}")
         if self._home.startswith(path + "/"):
             # The directories above the home directory may belong to other users, and the kernel would not copy them up.
             os.makedirs(f"{directory}/upper{os.path.dirname(self._home).removeprefix(path)}", exist_ok=True)
-        os.chmod(directory + "/upper", os.stat(_MACHINE + path).st_mode & 0o7777)
-        os.symlink(_MACHINE + path, directory + "/lower")  # the real path may contain mount option separators
+        os.chmod(directory + "/upper", os.stat(_HOST_ROOT + path).st_mode & 0o7777)
+        os.symlink(_HOST_ROOT + path, directory + "/lower")  # the real path may contain mount option separators
         options = f"lowerdir={directory}/lower,upperdir={directory}/upper,workdir={directory}/work,userxattr"
         os.mkdir(path)
         try:

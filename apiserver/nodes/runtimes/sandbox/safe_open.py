@@ -3,6 +3,8 @@
 Such a path must not be checked first and used later, because a container may replace a directory with a symlink in
 between. So `resolve_beneath` resolves symlinks once. Then `open_beneath` opens each path component relative to the
 previous one, without following symlinks, and the caller uses the descriptor.
+
+Upstream: pkg/volume/util/subpath.
 """
 
 from __future__ import annotations
@@ -38,7 +40,7 @@ def resolve_beneath(directory: str, path: str) -> str:
             found.append(name)
             try:
                 target = os.readlink("/".join([root, *found]))
-            except OSError:  # it is no symlink, or missing
+            except OSError:  # It is not a symlink, or is missing.
                 continue
             links += 1
             if links > _MAX_LINKS:
@@ -67,8 +69,8 @@ def open_beneath(
         for position, name in enumerate(names):
             if make:
                 _make(name, opened, is_file=make == "file" and position == len(names) - 1, mode=mode)
-            above, opened = opened, os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=opened)
-            os.close(above)
+            parent, opened = opened, os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=opened)
+            os.close(parent)
             if stat.S_ISLNK(os.fstat(opened).st_mode):
                 raise OSError(errno.ELOOP, "is a link, which is not followed here", path)
         yield opened
@@ -77,47 +79,47 @@ def open_beneath(
 
 
 def make_dir(volume: str, path: str) -> str:
-    """Resolves a path under a volume. If it is missing, creates a directory there for the same users.
+    """Resolves a path under a volume. If it is missing, creates a directory there with the volume's mode.
 
-    Raises OSError, PermissionError if it leads out of the volume.
+    Raises OSError, or PermissionError if the path escapes the volume.
     """
     found = resolve_beneath(volume, path)
     with open_beneath(volume, found, make="directory", mode=stat.S_IMODE(os.stat(volume).st_mode)):
         return found
 
 
-def _make(name: str, above: int, *, is_file: bool, mode: int | None) -> None:
+def _make(name: str, parent: int, *, is_file: bool, mode: int | None) -> None:
     """Creates a file or directory, unless there is one."""
     try:
-        os.stat(name, dir_fd=above, follow_symlinks=False)
+        os.stat(name, dir_fd=parent, follow_symlinks=False)
         return
     except FileNotFoundError:
         pass
     try:
         if is_file:
-            made = os.open(name, os.O_CREAT | os.O_EXCL | os.O_WRONLY | os.O_NOFOLLOW, 0o644, dir_fd=above)
+            descriptor = os.open(name, os.O_CREAT | os.O_EXCL | os.O_WRONLY | os.O_NOFOLLOW, 0o644, dir_fd=parent)
         else:
-            os.mkdir(name, dir_fd=above)
-            made = os.open(name, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=above)
+            os.mkdir(name, dir_fd=parent)
+            descriptor = os.open(name, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=parent)
     except FileExistsError:  # another workload was faster
         return
     if mode is not None:
-        os.fchmod(made, mode)
-    os.close(made)
+        os.fchmod(descriptor, mode)
+    os.close(descriptor)
 
 
 def path_of(descriptor: int) -> str:
-    """A path that leads to an open file, wherever it is by now."""
+    """Returns a path that refers to an open file, even if it was moved."""
     return f"/proc/self/fd/{descriptor}"
 
 
 def read_beneath(directory: str, path: str, limit_bytes: int) -> bytes:
-    """Reads a file below a directory, also by symlinks that stay in it.
+    """Reads a file under a directory, following only symlinks that stay inside it.
 
-    Raises OSError, and ValueError if it is too long or something else than a file.
+    Raises OSError, or ValueError if it is too large or not a regular file.
     """
     with open_beneath(directory, resolve_beneath(directory, path)) as found:
-        if not stat.S_ISREG(os.fstat(found).st_mode):  # a pipe or a device might never end
+        if not stat.S_ISREG(os.fstat(found).st_mode):  # A pipe or a device might never reach EOF.
             raise ValueError(f'"{path}" is not a file')
         with open(path_of(found), "rb") as file:
             content = file.read(limit_bytes + 1)

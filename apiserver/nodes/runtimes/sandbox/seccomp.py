@@ -33,7 +33,7 @@ class SyscallTable(NamedTuple):
         seccomp: The call that installs a filter.
         keys: add_key, request_key and keyctl.
         limits: Calls whose first argument is a PID.
-        groups: Calls that take a kind of ID first, and then the ID.
+        groups: Calls that take an ID type first, and then the ID.
         owners: The index of the argument with a file's new owner, by call number. The next argument is the new group.
     """
 
@@ -45,27 +45,30 @@ class SyscallTable(NamedTuple):
     owners: Mapping[int, int]
 
 
-_OTHERS = (277, (217, 218, 219), (261, 118, 119, 122, 274), {140: 0, 30: 1}, {54: 2, 55: 1})
-"""limits: prlimit64, sched_setparam, sched_setscheduler, sched_setaffinity, sched_setattr. groups: setpriority and ioprio_set,
-with the kind that means a process. The next one means a process group, and the one after it a user.
-owners: fchownat, fchown, and on x86 also chown and lchown."""
-_MACHINES = {
+_GENERIC = (277, (217, 218, 219), (261, 118, 119, 122, 274), {140: 0, 30: 1}, {54: 2, 55: 1})
+"""The generic system call numbers, in the order of SyscallTable's fields.
+
+`limits` are prlimit64, sched_setparam, sched_setscheduler, sched_setaffinity and sched_setattr. `groups` are
+setpriority and ioprio_set, each with its ID type for a process; the next two values mean a process group and a user.
+`owners` are fchownat and fchown, and on x86 also chown and lchown.
+"""
+_TABLES = {
     "x86_64": SyscallTable(
         0xC000003E, 317, (248, 249, 250), (302, 142, 144, 203, 314), {141: 0, 251: 1}, {260: 2, 93: 1, 92: 1, 94: 1}
     ),
-    "aarch64": SyscallTable(0xC00000B7, *_OTHERS),
-    "riscv64": SyscallTable(0xC00000F3, *_OTHERS),
+    "aarch64": SyscallTable(0xC00000B7, *_GENERIC),
+    "riscv64": SyscallTable(0xC00000F3, *_GENERIC),
 }
 LOAD = 0x20
 IF_EQUAL = 0x15
 _IF_GREATER = 0x25
 RETURN = 0x06
 ALLOW = 0x7FFF0000
-_ASK = 0x7FC00000
+_NOTIFY = 0x7FC00000
 _REJECT = 0x00050000 | errno.EPERM
 _UNKNOWN = 0x00050000 | errno.ENOSYS
 _MAX_NUMBER = 0x3FFFFFFF
-"""Larger numbers are calls of the x32 ABI."""
+"""The largest native system call number. Larger ones belong to the x32 ABI."""
 _SET_FILTER, _NEW_LISTENER = 1, 8
 _RECEIVE = 0xC0502100
 _SEND = 0xC0182101
@@ -83,7 +86,7 @@ def leave_keyring() -> None:
     try:
         kernel.call(table.keys[-1], _JOIN_SESSION_KEYRING, None)
     except OSError as error:
-        if error.errno == errno.ENOSYS:  # there are no keys
+        if error.errno == errno.ENOSYS:  # The kernel has no keyrings.
             return
         _install_rules([(IF_EQUAL, number, _REJECT) for number in table.keys], table, 0)
 
@@ -95,15 +98,15 @@ def forbid_changing_others() -> int:
     `handle_notifications`. Raises OSError.
     """
     table = find_syscall_table()
-    asked = [(IF_EQUAL, number, _ASK) for number in (*table.limits, *table.groups)]
-    return _install_rules([*((IF_EQUAL, number, _REJECT) for number in table.keys), *asked], table, _NEW_LISTENER)
+    notified = [(IF_EQUAL, number, _NOTIFY) for number in (*table.limits, *table.groups)]
+    return _install_rules([*((IF_EQUAL, number, _REJECT) for number in table.keys), *notified], table, _NEW_LISTENER)
 
 
 def find_syscall_table() -> SyscallTable:
     name = os.uname().machine
-    if name not in _MACHINES:
+    if name not in _TABLES:
         raise OSError(errno.ENOSYS, f"on {name}, pods cannot be kept from changing other processes")
-    return _MACHINES[name]
+    return _TABLES[name]
 
 
 def _install_rules(rules: Sequence[tuple[int, int, int]], table: SyscallTable, flags: int) -> int:
@@ -127,15 +130,15 @@ def install(steps: Sequence[Step], table: SyscallTable, flags: int) -> int:
 
 
 def handle_notifications(listener: int, is_own: Callable[[int], bool]) -> None:
-    """Handles seccomp notifications until this process exits. `is_own` tells whether the workload may change a PID."""
+    """Handles seccomp notifications until this process exits. `is_own` returns whether the workload may change a PID."""
     table = find_syscall_table()
     while True:
         request = bytearray(_REQUEST_BYTES)
-        with suppress(FileNotFoundError):  # the process that has called was killed
+        with suppress(FileNotFoundError):  # The calling process was killed.
             fcntl.ioctl(listener, _RECEIVE, request)
             id, _, _, number, _, _, *arguments = struct.unpack("=QIIiIQ6Q", request)
-            may = _may_call(table, number, [argument & 0xFFFFFFFF for argument in arguments], is_own)
-            response = struct.pack("=QqiI", id, 0, *((0, _RUN_CALL) if may else (-errno.EPERM, 0)))
+            is_allowed = _may_call(table, number, [argument & 0xFFFFFFFF for argument in arguments], is_own)
+            response = struct.pack("=QqiI", id, 0, *((0, _RUN_CALL) if is_allowed else (-errno.EPERM, 0)))
             fcntl.ioctl(listener, _SEND, response)
 
 

@@ -23,13 +23,13 @@ _HANDLED = {signal.SIGCHLD, signal.SIGTERM, KILL_ALL}
 
 
 def main() -> NoReturn:
-    """The entry point, which must run in its own session.
+    """Runs the supervisor, which must be in its own session.
 
-    Its arguments are the descriptors lifeline, spec and trouble (see LaunchFds), and an `Allowed` as JSON.
+    Its arguments are the descriptors `lifeline`, `spec` and `error_pipe` (see LaunchFds), and an `Allowed` as JSON.
     """
-    lifeline, spec, trouble = map(int, sys.argv[1:4])
+    lifeline, spec, error_pipe = map(int, sys.argv[1:4])
     allowed = Allowed(*json.loads(sys.argv[4]))
-    kept = lifeline, spec, trouble, *allowed.opened
+    kept = lifeline, spec, error_pipe, *allowed.opened
     close_others(*kept)
     for descriptor in kept:
         os.set_inheritable(descriptor, False)
@@ -38,20 +38,20 @@ def main() -> NoReturn:
         try:
             calls = forbid_changing_others()
         except OSError as error:  # for example, in a container whose manager intercepts system calls
-            problem = [error.errno, f"cannot keep it from changing other processes: {error.strerror}", ""]
-            os.write(trouble, json.dumps(problem).encode())
+            details = [error.errno, f"cannot keep it from changing other processes: {error.strerror}", ""]
+            os.write(error_pipe, json.dumps(details).encode())
             os._exit(128)
     signal.pthread_sigmask(signal.SIG_BLOCK, _HANDLED)
     process = os.fork()
     if process == 0:
         signal.pthread_sigmask(signal.SIG_UNBLOCK, _HANDLED)
-        run(LaunchFds(spec, 0, 1, 2, trouble), {}, allowed)
+        run(LaunchFds(spec, 0, 1, 2, error_pipe), {}, allowed)
     for descriptor in allowed.opened:
         os.close(descriptor)
     null = os.open(os.devnull, os.O_RDWR)
-    for number in (0, 1, 2):  # so that the workload's streams end with the workload
+    for number in (0, 1, 2):  # The workload's streams must close when it exits.
         os.dup2(null, number)
-    os.close(trouble)
+    os.close(error_pipe)
     threading.Thread(target=_watch, args=(lifeline,), daemon=True).start()
     if sys.platform == "linux":
         threading.Thread(target=handle_notifications, args=(calls, _is_own), daemon=True).start()
@@ -74,16 +74,16 @@ def _wait(process: int) -> int:
         elif number == KILL_ALL:
             os.kill(process, signal.SIGKILL)
         while True:
-            ended, status = os.waitpid(-1, os.WNOHANG)
-            if ended == process:
+            exited, status = os.waitpid(-1, os.WNOHANG)
+            if exited == process:
                 code = os.waitstatus_to_exitcode(status)
                 return code if code >= 0 else 128 - code
-            if ended == 0:
+            if exited == 0:
                 break
 
 
 def _kill_children(group: int) -> None:
-    """Kills all children, waits for one, and repeats this, because its own children are adopted by this process."""
+    """Kills and reaps children in a loop, because this process adopts the children of those that it kills."""
     while True:
         try:
             os.killpg(group, signal.SIGKILL)
@@ -98,7 +98,7 @@ def _kill_children(group: int) -> None:
 
 
 def _is_own(process: int) -> bool:
-    """Whether a process, or a thread, is a descendant of this one."""
+    """Returns whether a process or thread is a descendant of this one."""
     while process > 1:
         try:
             with open(f"/proc/{process}/stat") as file:

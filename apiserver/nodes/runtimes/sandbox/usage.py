@@ -1,4 +1,4 @@
-"""Measures the CPU time and memory of process trees from /proc."""
+"""Measures the CPU time and memory of process trees from /proc. Upstream, cAdvisor does this with cgroups."""
 
 from __future__ import annotations
 
@@ -24,9 +24,9 @@ def read_usage(workloads: Collection[int], directory: str = "/proc") -> dict[int
     """
     processes = _read_processes(directory)
     found = {workload: (0, 0) for workload in workloads if workload in processes}
-    for number, top in _find_descendants(processes, found):
-        time_ns, memory_bytes = found[top]
-        found[top] = time_ns + processes[number].time_ns, memory_bytes + processes[number].memory_bytes
+    for pid, ancestor in _find_descendants(processes, found):
+        time_ns, memory_bytes = found[ancestor]
+        found[ancestor] = time_ns + processes[pid].time_ns, memory_bytes + processes[pid].memory_bytes
     return found
 
 
@@ -38,8 +38,8 @@ def read_own_memory(workload: int, directory: str = "/proc", written_bytes: int 
     counts.
     """
     sizes_kb = {"Pss_Anon": 0, "Pss_Shmem": 0}
-    for number, _ in _find_descendants(_read_processes(directory), {workload}):
-        with suppress(OSError), open(f"{directory}/{number}/smaps_rollup") as file:
+    for pid, _ in _find_descendants(_read_processes(directory), {workload}):
+        with suppress(OSError), open(f"{directory}/{pid}/smaps_rollup") as file:
             for line in file:
                 name = line.partition(":")[0]
                 if name in sizes_kb:
@@ -48,9 +48,9 @@ def read_own_memory(workload: int, directory: str = "/proc", written_bytes: int 
 
 
 def read_written(workload: int, directory: str) -> int:
-    """Returns the bytes of the files that a container has written outside of its volumes: they are in memory.
+    """Returns the bytes in a container's writable layer, which is in memory.
 
-    0 for workloads that see the host's own files.
+    The result is 0 for workloads that see the host's own files.
     """
     root = f"{directory}/{workload}/root"
     with suppress(OSError):  # it has exited
@@ -62,12 +62,12 @@ def read_written(workload: int, directory: str) -> int:
 
 def _find_descendants(processes: Mapping[int, _Process], workloads: Collection[int]) -> Iterator[tuple[int, int]]:
     """Yields each process of the workloads, with the workload that it belongs to."""
-    for number in processes:
-        top = number
-        while top not in workloads and top in processes:
-            top = processes[top].parent
-        if top in workloads and top in processes:
-            yield number, top
+    for pid in processes:
+        ancestor = pid
+        while ancestor not in workloads and ancestor in processes:
+            ancestor = processes[ancestor].parent
+        if ancestor in workloads and ancestor in processes:
+            yield pid, ancestor
 
 
 def _read_processes(directory: str) -> dict[int, _Process]:
@@ -79,7 +79,7 @@ def _read_processes(directory: str) -> dict[int, _Process]:
             with open(f"{directory}/{name}/stat") as file:
                 fields = file.read().rpartition(")")[2].split()
         except OSError:
-            continue  # it has just ended
+            continue  # It has just exited.
         found[int(name)] = _Process(
             int(fields[1]), sum(map(int, fields[11:15])) * _TICK_NS, int(fields[21]) * _PAGE_BYTES
         )

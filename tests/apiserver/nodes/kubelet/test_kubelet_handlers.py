@@ -138,5 +138,5 @@ async def test_a_hook_can_be_a_pause_in_the_time_of_the_cluster():
     hooks = [asyncio.create_task(run_handler(paused, {"sleep": {"seconds": s}}, 60, is_hook=True)) for s in (30, 3600)]
     await asyncio.sleep(0)
     clock.advance(60)
-    failure = ActionFailure("", "the pause is longer than the time for the hook")
+    failure = ActionFailure("", "the sleep action exceeds the timeout of the hook")
     assert await asyncio.gather(*hooks) == [None, failure]

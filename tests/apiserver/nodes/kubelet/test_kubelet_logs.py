@@ -26,9 +26,9 @@ def path(tmp_path):
     return path
 
 
-async def read(path, *, piece_bytes: int = 1000, **options) -> bytes:
-    pieces = read_log(path, LogQuery(**options), LoopClock(), lambda: False, piece_bytes)
-    return b"".join([piece async for piece in pieces])
+async def read(path, *, chunk_bytes: int = 1000, **options) -> bytes:
+    chunks = read_log(path, LogQuery(**options), LoopClock(), lambda: False, chunk_bytes)
+    return b"".join([piece async for piece in chunks])
 
 
 @pytest.mark.parametrize(
@@ -49,7 +49,7 @@ async def test_options_select_lines(path, options, text):
 
 @pytest.mark.parametrize("size", [1, 7, 64])
 async def test_the_last_lines_are_found_by_reading_pieces_from_the_end(path, size):
-    assert await read(path, tail=3, piece_bytes=size) == b"two\nthree\n"
+    assert await read(path, tail=3, chunk_bytes=size) == b"two\nthree\n"
 
 
 async def test_a_follower_receives_new_lines_until_the_container_ends(path):

@@ -136,9 +136,9 @@ class BothNodes:
             for action in worker.tasks:
                 if not self._takes_time(action, pod):
                     yield pod["metadata"]["name"], action
-            for life in worker.machine.lives.values():
-                if life.is_running and ENDLESS not in _text(life.spec):
-                    yield pod["metadata"]["name"], life.name
+            for tracker in worker.machine.trackers.values():
+                if tracker.is_running and ENDLESS not in _text(tracker.spec):
+                    yield pod["metadata"]["name"], tracker.name
 
     def _takes_time(self, action: PodAction, pod: Object) -> bool:
         containers = {each["name"]: each for field in _CONTAINERS for each in pod["spec"].get(field) or ()}

@@ -1,4 +1,4 @@
-"""Simulates the container runtime for the state machine of one pod (PodMachine), in a time that tests advance."""
+"""Simulates the container runtime for the state machine of one pod (PodStateMachine), in a time that tests advance."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from typing import NamedTuple
 
 from apiserver.client import Object
 from apiserver.nodes.pods.actions import ActionFailure, PodAction
-from apiserver.nodes.pods.container_life import RESOURCES
-from apiserver.nodes.pods.pod_machine import PodMachine
+from apiserver.nodes.pods.container_tracker import RESOURCES
 from apiserver.nodes.pods.pod_report import HostInfo, build_status
+from apiserver.nodes.pods.state_machine import PodStateMachine
 from apiserver.nodes.runtimes import Container, Sandbox
 
 START_S = 1_700_000_000.0
@@ -47,7 +47,7 @@ class PodSimulation:
         self.killed: list[tuple[str, float]] = []
         self.is_removed = False
         self._later: list[tuple[float, Callable[[], None]]] = []
-        self.machine = PodMachine(pod, self.now_s)
+        self.machine = PodStateMachine(pod, self.now_s)
         self.settle()
 
     # ---- reading
@@ -121,7 +121,7 @@ class PodSimulation:
 
     def restart_kubelet(self) -> None:
         """Starts a new state machine from the pod's status and the containers. Call `settle` to run its first actions."""
-        self.machine = PodMachine({**self.machine.pod, "status": self.status}, self.now_s)
+        self.machine = PodStateMachine({**self.machine.pod, "status": self.status}, self.now_s)
         self.done = []
         self._show_containers()
 
@@ -148,7 +148,7 @@ class PodSimulation:
             id = f"{action.name}-{len(self.done)}"
             sandbox = self.sandboxes[-1]
             assert sandbox.is_ready
-            resources = self.machine.size.granted(self.machine.lives[action.name])
+            resources = self.machine.size.granted(self.machine.trackers[action.name])
             self.containers[id] = Container(
                 id, sandbox.id, action.name, action.attempt, "running", started_s=self.now_s,
                 annotations={RESOURCES: json.dumps(resources)},

@@ -12,7 +12,7 @@ from apiserver.nodes.kubelet.configs import ClusterDns, dns_config, hosts_file, 
 from apiserver.nodes.kubelet.images import pull_policy, pull_secrets
 from apiserver.nodes.pods import check_user, expand_sub_path
 from apiserver.nodes.pods.environment import build_environment, expand, service_variables
-from apiserver.nodes.pods.pod_fields import DownwardApiSource, field_text
+from apiserver.nodes.pods.pod_fields import DownwardApiSource, field_value
 from apiserver.nodes.runtimes import DnsConfig, PullSecret, RuntimeFailure, SecurityProfile
 
 POD: Object = {
@@ -105,7 +105,7 @@ def test_a_pod_can_have_another_hostname():
 
 
 def test_all_labels_can_be_written_to_a_file():
-    assert field_text(FACTS, "metadata.labels") == 'a="say \\"hi\\"\\n"\napp="shop"'
+    assert field_value(FACTS, "metadata.labels") == 'a="say \\"hi\\"\\n"\napp="shop"'
 
 
 def test_the_services_of_the_namespace_have_variables():

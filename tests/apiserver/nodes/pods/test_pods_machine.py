@@ -449,7 +449,7 @@ def test_the_limits_of_a_pod_apply_to_containers_without_limits():
     shared = {"limits": {"cpu": "2", "memory": "1Gi"}, "requests": {"cpu": "1", "memory": "1Gi"}}
     own = container("small", resources={"limits": {"cpu": "500m"}})
     sim = PodSimulation(pod(container("web"), own, resources=shared))
-    assert [limits_of(sim.machine.size.granted(life)) for life in sim.machine.lives.values()] == [
+    assert [limits_of(sim.machine.size.granted(tracker)) for tracker in sim.machine.trackers.values()] == [
         Limits(2000, 2000, 1 << 30, 1 << 30),
         Limits(500, 500, 1 << 30, 1 << 30),
     ]

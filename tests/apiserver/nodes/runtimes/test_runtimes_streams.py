@@ -13,7 +13,7 @@ import uvloop
 from apiserver.nodes.runtimes import PortMapping, RuntimeFailure
 from apiserver.nodes.runtimes.node_network import BareNode, HostPorts
 from apiserver.nodes.runtimes.process.container_log import ContainerLog
-from apiserver.nodes.runtimes.process.streams import Ends
+from apiserver.nodes.runtimes.process.streams import ParentStdio
 from apiserver.nodes.runtimes.sandbox.launch import send_terminal
 from tests.processes import run_process
 
@@ -21,7 +21,7 @@ from tests.processes import run_process
 @pytest.mark.parametrize("new_loop", [asyncio.new_event_loop, uvloop.new_event_loop])
 def test_workloads_can_use_a_terminal(new_loop):
     async def talk() -> None:
-        ends = Ends(terminal=True, stdin=True)
+        ends = ParentStdio(terminal=True, stdin=True)
         child = await ends.open()
         readers = ends.attach()
         terminal = send_terminal(child.stdin)
@@ -40,7 +40,7 @@ def test_workloads_can_use_a_terminal(new_loop):
 
 async def test_a_workload_that_is_killed_before_it_has_its_terminal_stops_nothing():
     """Such as a command of `kubectl exec -it`, when the container ends at this moment."""
-    ends = Ends(terminal=True, stdin=True)
+    ends = ParentStdio(terminal=True, stdin=True)
     await ends.open()
     with pytest.raises(ProcessLookupError):
         ends.take_terminal()
@@ -80,7 +80,7 @@ def test_workloads_do_not_inherit_the_terminal_of_the_cluster(node, tmp_path):
 
 
 async def test_writing_waits_for_the_reader_and_fails_when_it_has_ended():
-    ends = Ends(terminal=False, stdin=True)
+    ends = ParentStdio(terminal=False, stdin=True)
     child = await ends.open()
     writing = asyncio.create_task(ends.write(bytes(1_000_000)))
     await asyncio.sleep(0)

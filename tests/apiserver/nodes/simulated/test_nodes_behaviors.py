@@ -7,7 +7,7 @@ from math import inf
 import pytest
 
 from apiserver.nodes.pods import reject_image
-from apiserver.nodes.simulated.command_outcomes import find_end
+from apiserver.nodes.simulated.command_outcomes import predict_exit
 from apiserver.nodes.simulated.image_names import is_missing
 from tests.apiserver.nodes.simulated.conftest import container_status, create_pod
 
@@ -39,7 +39,7 @@ def script(text: str) -> list[str]:
     ],
 )
 def test_the_exit_of_common_commands_is_known(command, after_s, exit_code):
-    assert find_end("busybox", command)[:2] == (after_s, exit_code)
+    assert predict_exit("busybox", command)[:2] == (after_s, exit_code)
 
 
 @pytest.mark.parametrize(
@@ -56,12 +56,12 @@ def test_the_exit_of_common_commands_is_known(command, after_s, exit_code):
     ],
 )
 def test_the_exit_of_other_commands_is_unknown(command):
-    assert find_end("busybox", command) is None
+    assert predict_exit("busybox", command) is None
 
 
 def test_without_a_command_the_image_determines_the_behavior():
-    assert find_end("registry.k8s.io/pause:3.10", []).after_s == inf
-    assert find_end("docker.io/library/nginx:1.27@sha256:0", []).after_s == inf
+    assert predict_exit("registry.k8s.io/pause:3.10", []).after_s == inf
+    assert predict_exit("docker.io/library/nginx:1.27@sha256:0", []).after_s == inf
 
 
 @pytest.mark.parametrize(

@@ -7,12 +7,12 @@
 The order of events:
 
     volumes ─► sandbox ─► init containers, one after the other; sidecars among them keep running ─► the other containers
-            ─► end: preStop hooks and TERM to the containers; then to sidecars, the last one first ─► the sandbox stops
+            ─► stop: preStop hooks and TERM to the containers; then to sidecars, the last one first ─► the sandbox stops
 
 Decisions depend on the current state of the runtime, and not on earlier actions, so that a restarted kubelet can continue with
 its pods. For every action that `advance` returns, the caller must call `finish`, after `on_runtime_change` shows its effect.
 
-Source of the rules and messages: Kubernetes 1.36, pkg/kubelet/kuberuntime.
+Upstream: pkg/kubelet/kuberuntime. The rules and messages follow Kubernetes 1.36.
 """
 
 from __future__ import annotations
@@ -21,10 +21,10 @@ from collections.abc import Iterator, Sequence
 
 from apiserver.client import Object, is_finished
 from apiserver.nodes.pods.actions import RETRY_S, ActionFailure, Agenda, PodAction, PodEvent, Verb
-from apiserver.nodes.pods.container_life import ContainerLife, Role, WaitingState
+from apiserver.nodes.pods.container_tracker import ContainerTracker, Role, WaitingState
 from apiserver.nodes.pods.pod_size import PodSize, adopt_size
 from apiserver.nodes.pods.running_containers import RunningContainers
-from apiserver.nodes.reports import BackOff, duration_text, pod_text
+from apiserver.nodes.reports import BackOff, format_delay, format_pod
 from apiserver.nodes.runtimes import Container, Sandbox
 from apiserver.objects.meta import is_condition_true, parse_time
 from kvcluster.timing.clock import backoff_s
@@ -42,15 +42,15 @@ CONTAINER_FIELDS: tuple[tuple[str, Role], ...] = (
 )
 
 
-class PodMachine:
+class PodStateMachine:
     """The state of one pod.
 
     Attributes:
         pod: The pod from the API server. Its status shows what happened before this kubelet started.
-        lives: The state of each container, by name.
+        trackers: The state of each container, by name.
         due_s: The latest time at which to call `advance` again, or None to wait for a change.
         events: The pending events, which the caller sends and removes.
-        is_ending: Whether the pod is terminating, so that nothing more is started.
+        is_terminating: Whether the pod is terminating, so that nothing more is started.
         is_over: Whether all containers have exited for good.
         has_final_status: Whether an earlier kubelet has reported a terminal phase.
         is_rejected: Whether the kubelet rejected the pod at admission.
@@ -63,7 +63,7 @@ class PodMachine:
 
     def __init__(self, pod: Object, now_s: float) -> None:
         self.pod = pod
-        self.lives: dict[str, ContainerLife] = {}
+        self.trackers: dict[str, ContainerTracker] = {}
         self.sandboxes: Sequence[Sandbox] = ()
         self._agenda = Agenda(now_s)
         status = pod.get("status") or {}
@@ -72,12 +72,12 @@ class PodMachine:
         self.started_s = parse_time(status["startTime"]) if status.get("startTime") else now_s
         self.is_over = self.has_final_status = is_finished(pod)
         self.is_rejected = False
-        self.size = PodSize(pod, self.lives)
+        self.size = PodSize(pod, self.trackers)
         self.is_initialized = is_condition_true(pod, "Initialized")
         self.is_restarting = self.was_initialized = False
         self.has_volumes = False
-        self._end_by_s: float | None = now_s if self.is_over else None
-        self._is_gone = False
+        self._stop_deadline_s: float | None = now_s if self.is_over else None
+        self._is_removed = False
         self._busy: set[Verb] = set()
         self._old: list[PodAction] = []
         self._removed: set[PodAction] = set()
@@ -90,15 +90,15 @@ class PodMachine:
     # ------------------------------------------------------------------------------------------------ inputs
 
     def update(self, pod: Object) -> None:
-        """Called when the pod has changed in the API: it is being deleted, or has another image or a new ephemeral container."""
+        """Handles an update of the pod, such as a deletion, a new image or a new ephemeral container."""
         self.pod = pod
         self.size.update(pod)
         self._add_containers()
 
     def reject(self, rejection: ActionFailure) -> None:
-        """Called if the pod cannot run on this node."""
+        """Fails the pod because it cannot run on this node."""
         self.is_rejected = self.is_over = True
-        self._end_by_s = self._agenda.now_s
+        self._stop_deadline_s = self._agenda.now_s
         self.reason, self.message = rejection.reason, f"Pod was rejected: {rejection.message}"
         self._agenda.record("Warning", rejection.reason, rejection.message)
 
@@ -106,50 +106,50 @@ class PodMachine:
         """Cancels all backoffs. Called after a change that may have removed the cause of earlier failures."""
         self._not_before_s.clear()
         self._mount_failures = 0
-        for life in self.lives.values():
-            life.retry()
+        for tracker in self.trackers.values():
+            tracker.retry()
 
     def on_pod_delete(self) -> None:
-        """Called when the pod is no longer in the API, or no longer on this node."""
-        self._is_gone = True
+        """Handles the pod's removal from the API or from this node."""
+        self._is_removed = True
 
     def on_runtime_change(self, sandboxes: Sequence[Sandbox], containers: Sequence[Container], now_s: float) -> None:
-        """Called with the pod's sandboxes and containers in the runtime."""
+        """Handles a change of the pod's sandboxes and containers in the runtime."""
         self.sandboxes = sorted(sandboxes, key=lambda sandbox: sandbox.attempt)
-        by_name: dict[str, list[Container]] = {name: [] for name in self.lives}
+        by_name: dict[str, list[Container]] = {name: [] for name in self.trackers}
         for container in sorted(containers, key=lambda container: container.attempt):
             by_name.setdefault(container.name, []).append(container)
-        for name, life in self.lives.items():
-            life.on_runtime_change(by_name[name], now_s)
+        for name, tracker in self.trackers.items():
+            tracker.on_runtime_change(by_name[name], now_s)
         sandbox = self.sandbox
-        if sandbox is not None:  # init containers do not run again once another container has
-            self.is_initialized = self.is_initialized or any(_is_in(life, sandbox) for life in self.of_role("main"))
+        if sandbox is not None:  # Init containers do not run again once a main container has run.
+            self.is_initialized = self.is_initialized or any(
+                _is_in(tracker, sandbox) for tracker in self.of_role("main")
+            )
         old = [container for found in by_name.values() for container in found[:-2]]
         kept = {container.sandbox_id for container in containers if container not in old}
         self._old = [PodAction("remove_container", each.name, each.id, each.attempt) for each in old]
         self._old += [PodAction("remove_sandbox", id=each.id) for each in self.sandboxes[:-1] if each.id not in kept]
 
     def finish(self, action: PodAction, now_s: float, result: ActionFailure | str | None = None) -> None:
-        """Called when an action has completed or failed. `result` is an ActionFailure, the ID of a pulled image, or
-        None.
-        """
+        """Records the result of an action: an ActionFailure, the ID of a pulled image, or None."""
         failure, image = (result, "") if isinstance(result, ActionFailure) else (None, result or "")
-        life = self.lives.get(action.name)
-        if life is None:
+        tracker = self.trackers.get(action.name)
+        if tracker is None:
             self._finish_pod_action(action, failure, now_s)
         elif action.verb == "pull":
-            self._finish_pull(life, failure, image, now_s)
+            self._finish_pull(tracker, failure, image, now_s)
         elif action.verb == "start":
-            life.is_busy = False
+            tracker.is_busy = False
             if failure is not None:
-                self._fail(life, failure.reason or "RunContainerError", failure.message)
-                life.fail_to_start(failure.message, now_s)
-                life.not_before_s = now_s if life.has_ended else now_s + RETRY_S
-        elif action.verb == "stop" and failure is not None and life.ending is not None:
-            life.ending.step = "ready"
-            life.not_before_s = now_s + RETRY_S
-        elif life.current is not None and life.current.id == action.id:
-            self._running.finish(life, action, failure, now_s)
+                self._fail(tracker, failure.reason or "RunContainerError", failure.message)
+                tracker.fail_to_start(failure.message, now_s)
+                tracker.not_before_s = now_s if tracker.has_exited else now_s + RETRY_S
+        elif action.verb == "stop" and failure is not None and tracker.termination is not None:
+            tracker.termination.step = "ready"
+            tracker.not_before_s = now_s + RETRY_S
+        elif tracker.current is not None and tracker.current.id == action.id:
+            self._running.finish(tracker, action, failure, now_s)
 
     # ------------------------------------------------------------------------------------------------ outputs
 
@@ -157,13 +157,13 @@ class PodMachine:
         """Returns the actions to run now. Sets `due_s`."""
         self._agenda.begin(now_s)
         actions: list[PodAction] = []
-        self._check_end()
-        if self._end_by_s is None:
+        self._check_termination()
+        if self._stop_deadline_s is None:
             actions += self._run()
             self._agenda.events += self.size.follow()
-        if self._end_by_s is not None:
-            actions += self._stop_all(self._end_by_s)
-        actions += self._running.probe(self.lives.values(), is_ending=self.is_ending)
+        if self._stop_deadline_s is not None:
+            actions += self._stop_all(self._stop_deadline_s)
+        actions += self._running.probe(self.trackers.values(), is_terminating=self.is_terminating)
         actions += [action for action in self._old if action not in self._removed]
         self._removed = set(self._old)
         return actions
@@ -177,32 +177,36 @@ class PodMachine:
         return self._agenda.events
 
     @property
-    def is_ending(self) -> bool:
-        return self._end_by_s is not None
+    def is_terminating(self) -> bool:
+        return self._stop_deadline_s is not None
 
     @property
     def is_deleted(self) -> bool:
-        return self._is_gone or "deletionTimestamp" in self.pod["metadata"]
+        return self._is_removed or "deletionTimestamp" in self.pod["metadata"]
 
     @property
     def sandbox(self) -> Sandbox | None:
         """The newest sandbox, if it is ready for containers."""
         return self.sandboxes[-1] if self.sandboxes and self.sandboxes[-1].is_ready else None
 
-    def of_role(self, *roles: str) -> list[ContainerLife]:
-        return [life for life in self.lives.values() if life.role in roles]
+    def of_role(self, *roles: str) -> list[ContainerTracker]:
+        return [tracker for tracker in self.trackers.values() if tracker.role in roles]
 
     def path_of(self, container: str) -> str:
-        """The field of the pod that describes a container, for events, such as "spec.containers{web}"."""
+        """Returns the field path of a container for events, such as "spec.containers{web}"."""
         fields = {role: field for field, role in CONTAINER_FIELDS}
-        return f"spec.{fields.get(self.lives[container].role, 'initContainers')}{{{container}}}"
+        return f"spec.{fields.get(self.trackers[container].role, 'initContainers')}{{{container}}}"
 
     # ------------------------------------------------------------------------------------------------ starting
 
     def _run(self) -> Iterator[PodAction]:
         sandbox, main = self.sandbox, self.of_role("main")
-        if sandbox is None and any(life.has_ended for life in main) and not any(life.is_restarted for life in main):
-            self._end(self._agenda.now_s)
+        if (
+            sandbox is None
+            and any(tracker.has_exited for tracker in main)
+            and not any(tracker.is_restarted for tracker in main)
+        ):
+            self._terminate(self._agenda.now_s)
             return
         if not self.has_volumes:
             yield from self._once(PodAction("mount"))
@@ -210,23 +214,23 @@ class PodMachine:
             if self.has_volumes:
                 yield from self._run_sandbox()
             return
-        if self.is_restarting or any(life.restarts_all for life in self.lives.values()):
+        if self.is_restarting or any(tracker.restarts_all for tracker in self.trackers.values()):
             yield from self._stop_to_restart()
             if self.is_restarting:
                 return
-        for life in self.of_role("ephemeral"):
-            if life.current is None:
-                yield from self._start(life)
+        for tracker in self.of_role("ephemeral"):
+            if tracker.current is None:
+                yield from self._start(tracker)
         if not self.is_initialized:
             yield from self._initialize(sandbox)
         else:
-            for life in self.of_role("sidecar"):
-                yield from self._keep_running(life)
+            for tracker in self.of_role("sidecar"):
+                yield from self._keep_running(tracker)
         if self.is_initialized:
             yield from self._run_main()
 
     def _run_sandbox(self) -> Iterator[PodAction]:
-        """Creates the sandbox of a new pod, or a new one if the last one has ended, with all its containers."""
+        """Creates the sandbox of a new pod, or replaces a sandbox that has stopped, along with all its containers."""
         attempt = self.sandboxes[-1].attempt + 1 if self.sandboxes else 0
         for action in self._once(PodAction("run_sandbox", attempt=attempt)):
             if attempt:
@@ -237,107 +241,111 @@ class PodMachine:
             yield action
 
     def _stop_to_restart(self) -> Iterator[PodAction]:
-        """Ends all containers because of a restart rule. They run again then, beginning with the init containers."""
-        lives = self.of_role("init", "sidecar", "main")
-        alive = [life for life in lives if life.is_running or life.is_busy]
+        """Stops all containers because of a restart rule. They then restart, beginning with the init containers."""
+        trackers = self.of_role("init", "sidecar", "main")
+        alive = [tracker for tracker in trackers if tracker.is_running or tracker.is_busy]
         self.is_restarting = bool(alive)
-        for life in alive:
-            life.kill_by_s = self._agenda.now_s
-            yield from self._running.stop(life, self._agenda.now_s)
+        for tracker in alive:
+            tracker.kill_deadline_s = self._agenda.now_s
+            yield from self._running.stop(tracker, self._agenda.now_s)
         if not alive:
             self.is_initialized, self.was_initialized = False, True
             next_s = self._restarts.ready_s(self._agenda.now_s)
             self._restarts.next(self._agenda.now_s, next_s)
-            for life in lives:
-                life.restart(next_s)
+            for tracker in trackers:
+                tracker.restart(next_s)
 
     def _initialize(self, sandbox: Sandbox) -> Iterator[PodAction]:
-        """Runs the init containers in order: each waits for the end of the one before it, or for the start of a sidecar."""
-        for life in self.of_role("init", "sidecar"):
-            if life.role == "sidecar":
-                yield from self._keep_running(life)
-                if not life.is_started:
+        """Runs the init containers in order. Each waits until its predecessor has exited or, if a sidecar, started."""
+        for tracker in self.of_role("init", "sidecar"):
+            if tracker.role == "sidecar":
+                yield from self._keep_running(tracker)
+                if not tracker.is_started:
                     return
-            elif not (_is_in(life, sandbox) and life.has_succeeded):
-                if _is_in(life, sandbox) and life.has_ended and not life.is_restarted:
-                    self._end(self._agenda.now_s + self._running.grace_s)
-                elif not life.is_running:
-                    yield from self._start(life)
+            elif not (_is_in(tracker, sandbox) and tracker.has_succeeded):
+                if _is_in(tracker, sandbox) and tracker.has_exited and not tracker.is_restarted:
+                    self._terminate(self._agenda.now_s + self._running.grace_s)
+                elif not tracker.is_running:
+                    yield from self._start(tracker)
                 return
         self.is_initialized = True
 
     def _run_main(self) -> Iterator[PodAction]:
         main = self.of_role("main")
-        for life in main:
-            if life.is_running or life.is_restarted:
-                yield from self._keep_running(life)
-        if all(life.has_ended and not life.is_restarted and not life.is_busy for life in main):
-            self._end(self._agenda.now_s + self._running.grace_s)
+        for tracker in main:
+            if tracker.is_running or tracker.is_restarted:
+                yield from self._keep_running(tracker)
+        if all(tracker.has_exited and not tracker.is_restarted and not tracker.is_busy for tracker in main):
+            self._terminate(self._agenda.now_s + self._running.grace_s)
 
-    def _keep_running(self, life: ContainerLife) -> Iterator[PodAction]:
+    def _keep_running(self, tracker: ContainerTracker) -> Iterator[PodAction]:
         """Starts a container, or stops it so that it can be started again."""
-        if not life.is_running:
-            yield from self._start(life)
+        if not tracker.is_running:
+            yield from self._start(tracker)
             return
-        yield from self._running.keep(life)
+        yield from self._running.keep(tracker)
 
-    def _start(self, life: ContainerLife) -> Iterator[PodAction]:
-        """The next step towards a running container: waiting, pulling its image, or starting it."""
-        if life.is_busy or not self.has_volumes or self._is_in_back_off(life):
+    def _start(self, tracker: ContainerTracker) -> Iterator[PodAction]:
+        """Yields the next action towards a running container, a pull or a start, or nothing while it must wait."""
+        if tracker.is_busy or not self.has_volumes or self._is_in_back_off(tracker):
             return
-        life.is_busy = True
-        if not life.image:
-            yield PodAction("pull", life.name)
+        tracker.is_busy = True
+        if not tracker.image:
+            yield PodAction("pull", tracker.name)
             return
-        if life.has_ended and life.current is not None:
-            life.starts.next(life.current.finished_s, self._agenda.now_s)
-        yield PodAction("start", life.name, attempt=life.next_attempt, detail=life.image)
+        if tracker.has_exited and tracker.current is not None:
+            tracker.starts.next(tracker.current.finished_s, self._agenda.now_s)
+        yield PodAction("start", tracker.name, attempt=tracker.next_attempt, detail=tracker.image)
 
-    def _is_in_back_off(self, life: ContainerLife) -> bool:
-        ended = life.current
-        if ended is not None and not self._agenda.is_time(life.starts.ready_s(ended.finished_s)):
-            delay, pod = duration_text(life.starts.delay_s), pod_text(self.pod)
-            text = f"back-off {delay} restarting failed container={life.name} pod={pod}"
-            if life.wait("CrashLoopBackOff", text):
+    def _is_in_back_off(self, tracker: ContainerTracker) -> bool:
+        previous = tracker.current
+        if previous is not None and not self._agenda.is_time(tracker.starts.ready_s(previous.finished_s)):
+            delay, pod = format_delay(tracker.starts.delay_s), format_pod(self.pod)
+            description = f"back-off {delay} restarting failed container={tracker.name} pod={pod}"
+            if tracker.wait("CrashLoopBackOff", description):
                 self._agenda.record(
-                    "Warning", "BackOff", f"Back-off restarting failed container {life.name} in pod {pod}", life
+                    "Warning", "BackOff", f"Back-off restarting failed container {tracker.name} in pod {pod}", tracker
                 )
             return True
-        if self._agenda.is_time(life.not_before_s):
+        if self._agenda.is_time(tracker.not_before_s):
             return False
-        if life.pull_failure is not None and self._agenda.is_time(life.pull_failure[0] + SHOW_PULL_FAILURE_S):
-            reason, message = life.pull_failure[1]
-            text = f'Back-off pulling image "{life.spec.get("image", "")}"'
-            if life.wait("ImagePullBackOff", f"{text}: {reason}: {message}"):
-                self._agenda.record("Normal", "BackOff", text, life)
-                self._agenda.record("Warning", "Failed", "Error: ImagePullBackOff", life)
+        if tracker.pull_failure is not None and self._agenda.is_time(tracker.pull_failure[0] + SHOW_PULL_FAILURE_S):
+            reason, message = tracker.pull_failure[1]
+            description = f'Back-off pulling image "{tracker.spec.get("image", "")}"'
+            if tracker.wait("ImagePullBackOff", f"{description}: {reason}: {message}"):
+                self._agenda.record("Normal", "BackOff", description, tracker)
+                self._agenda.record("Warning", "Failed", "Error: ImagePullBackOff", tracker)
         return True
 
-    # ------------------------------------------------------------------------------------------------ ending
+    # ------------------------------------------------------------------------------------------------ termination
 
-    def _check_end(self) -> None:
+    def _check_termination(self) -> None:
         """Terminates a pod that is deleted or past its deadline. A second deletion can shorten the grace period."""
         if self.is_over:
             return
-        if self._is_gone:
-            self._end(self._agenda.now_s)
+        if self._is_removed:
+            self._terminate(self._agenda.now_s)
         elif self.is_deleted:
-            self._end(self._agenda.now_s + (self.pod["metadata"].get("deletionGracePeriodSeconds") or 0))
-        limit_s = self.pod["spec"].get("activeDeadlineSeconds")
-        if limit_s is not None and self._end_by_s is None and self._agenda.is_time(self.started_s + limit_s):
+            self._terminate(self._agenda.now_s + (self.pod["metadata"].get("deletionGracePeriodSeconds") or 0))
+        active_deadline_s = self.pod["spec"].get("activeDeadlineSeconds")
+        if (
+            active_deadline_s is not None
+            and self._stop_deadline_s is None
+            and self._agenda.is_time(self.started_s + active_deadline_s)
+        ):
             self.reason = "DeadlineExceeded"
             self.message = "Pod was active on the node longer than the specified deadline"
             self._agenda.record("Normal", self.reason, self.message)
-            self._end(self._agenda.now_s + self._running.grace_s)
+            self._terminate(self._agenda.now_s + self._running.grace_s)
 
-    def _end(self, by_s: float) -> None:
-        self._end_by_s = by_s if self._end_by_s is None else min(by_s, self._end_by_s)
+    def _terminate(self, deadline_s: float) -> None:
+        self._stop_deadline_s = deadline_s if self._stop_deadline_s is None else min(deadline_s, self._stop_deadline_s)
 
-    def _stop_all(self, by_s: float) -> Iterator[PodAction]:
-        alive = [life for life in self.lives.values() if life.is_running or life.is_busy]
-        for position, life in enumerate(alive):
+    def _stop_all(self, deadline_s: float) -> Iterator[PodAction]:
+        alive = [tracker for tracker in self.trackers.values() if tracker.is_running or tracker.is_busy]
+        for position, tracker in enumerate(alive):
             others = [other for other in alive if other.role != "sidecar"] + alive[position + 1 :]
-            yield from self._running.stop(life, by_s, is_its_turn=life.role != "sidecar" or not others)
+            yield from self._running.stop(tracker, deadline_s, is_its_turn=tracker.role != "sidecar" or not others)
         if alive or self._busy & {"mount", "run_sandbox"}:
             return
         for sandbox in self.sandboxes:
@@ -350,22 +358,22 @@ class PodMachine:
 
     # ------------------------------------------------------------------------------------------------ results
 
-    def _finish_pull(self, life: ContainerLife, failure: ActionFailure | None, image: str, now_s: float) -> None:
-        life.is_busy = False
-        life.image = image
-        life.pull_failure = None
-        if failure is None or self.is_ending:
+    def _finish_pull(self, tracker: ContainerTracker, failure: ActionFailure | None, image: str, now_s: float) -> None:
+        tracker.is_busy = False
+        tracker.image = image
+        tracker.pull_failure = None
+        if failure is None or self.is_terminating:
             return
-        self._fail(life, failure.reason or "ErrImagePull", failure.message, is_named=True)
-        life.not_before_s = now_s + RETRY_S
-        if life.waiting is not None and life.waiting.reason == "ErrImagePull":
-            life.pulls.next(now_s, now_s)
-            life.not_before_s = now_s + life.pulls.delay_s
-            life.pull_failure = now_s, life.waiting
+        self._fail(tracker, failure.reason or "ErrImagePull", failure.message, reports_reason=True)
+        tracker.not_before_s = now_s + RETRY_S
+        if tracker.waiting is not None and tracker.waiting.reason == "ErrImagePull":
+            tracker.pulls.next(now_s, now_s)
+            tracker.not_before_s = now_s + tracker.pulls.delay_s
+            tracker.pull_failure = now_s, tracker.waiting
 
-    def _fail(self, life: ContainerLife, reason: str, message: str, *, is_named: bool = False) -> None:
-        life.waiting = WaitingState(reason, message)
-        self._agenda.record("Warning", "Failed", f"Error: {reason if is_named else message}", life)
+    def _fail(self, tracker: ContainerTracker, reason: str, message: str, *, reports_reason: bool = False) -> None:
+        tracker.waiting = WaitingState(reason, message)
+        self._agenda.record("Warning", "Failed", f"Error: {reason if reports_reason else message}", tracker)
 
     def _finish_pod_action(self, action: PodAction, failure: ActionFailure | None, now_s: float) -> None:
         self._busy.discard(action.verb)
@@ -380,7 +388,7 @@ class PodMachine:
             self._not_before_s["mount"] = now_s + wait_s
         if action.verb == "run_sandbox":
             failure = ActionFailure("FailedCreatePodSandBox", f"Failed to create pod sandbox: {failure.message}")
-        if not self.is_ending:
+        if not self.is_terminating:
             self._agenda.record("Warning", failure.reason or "FailedSync", failure.message)
 
     # ------------------------------------------------------------------------------------------------ helpers
@@ -394,19 +402,19 @@ class PodMachine:
             known = {each["name"]: adopt_size(pod, each) for each in status.get(f"{field[:-1]}Statuses") or ()}
             for container in spec.get(field) or ():
                 name: str = container["name"]
-                if name in self.lives:
-                    self.lives[name].spec = container
+                if name in self.trackers:
+                    self.trackers[name].spec = container
                 else:
                     is_sidecar = role == "init" and container.get("restartPolicy") == "Always"
                     own_role: Role = "sidecar" if is_sidecar else role
-                    self.lives[name] = ContainerLife(container, own_role, policy, known.get(name))
+                    self.trackers[name] = ContainerTracker(container, own_role, policy, known.get(name))
 
     def _once(self, action: PodAction) -> Iterator[PodAction]:
-        """Yields an action for the whole pod, unless it is being run, or has just failed."""
+        """Yields a pod-level action, unless it is in progress or in backoff."""
         if action.verb not in self._busy and self._agenda.is_time(self._not_before_s.get(action.verb, 0.0)):
             self._busy.add(action.verb)
             yield action
 
 
-def _is_in(life: ContainerLife, sandbox: Sandbox) -> bool:
-    return life.current is not None and life.current.sandbox_id == sandbox.id
+def _is_in(tracker: ContainerTracker, sandbox: Sandbox) -> bool:
+    return tracker.current is not None and tracker.current.sandbox_id == sandbox.id

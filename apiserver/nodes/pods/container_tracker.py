@@ -1,7 +1,9 @@
-"""The state of one container in the state machine of its pod. Pure.
+"""The state of one container in the state machine of its pod. No I/O.
 
-Each restart creates a new container in the runtime, with the next `attempt`. `current` is the newest one, `before` the one that
-ended before it.
+Each restart creates a new container in the runtime, with the next `attempt`. `current` is the newest one, and `before`
+is its predecessor.
+
+Upstream: pkg/kubelet/kuberuntime/kuberuntime_container.go.
 """
 
 from __future__ import annotations
@@ -11,11 +13,11 @@ from collections.abc import Sequence
 from typing import Literal, NamedTuple
 
 from apiserver.client import Object
-from apiserver.nodes.pods.probing import PROBE_KINDS, Probing
+from apiserver.nodes.pods.probing import PROBE_KINDS, ProbeState
 from apiserver.nodes.reports import (
     RESTARTING_ALL,
     RESTARTING_ALL_CODE,
-    RESTARTING_ALL_TEXT,
+    RESTARTING_ALL_MESSAGE,
     BackOff,
 )
 from apiserver.nodes.runtimes import Container
@@ -24,11 +26,11 @@ from apiserver.objects.placement import RESTART_ALL, find_rule, should_restart
 
 Role = Literal["init", "sidecar", "main", "ephemeral"]
 IMAGE = "nodes.kvcluster/image"
-"""Annotation of a container in the runtime: the name of its image in the pod's spec."""
+"""The runtime container annotation that holds the image name from the pod's spec."""
 RESOURCES = "nodes.kvcluster/resources"
-"""Annotation of a container in the runtime: its resources, as JSON."""
+"""The runtime container annotation that holds the container's resources as JSON."""
 POD = "pod"
-"""The key of the pod's own resources (spec.resources) in those of a container, because they also limit the container."""
+"""The key under which a container's resources include the pod-level resources, which also limit it."""
 KILLED = 137
 
 
@@ -39,24 +41,24 @@ class WaitingState(NamedTuple):
     message: str = ""
 
 
-class Ending:
+class Termination:
     """The progress of a container's graceful termination.
 
     Attributes:
-        by_s: When its grace period ends.
+        deadline_s: When its grace period ends.
         step: "hook" while preStop runs, "ready" when SIGTERM can be sent, and "sent" after that.
-        sent_by_s: The end of the grace period in the last request to the runtime.
+        sent_deadline_s: The end of the grace period in the last request to the runtime.
     """
 
-    __slots__ = ("by_s", "sent_by_s", "step")
+    __slots__ = ("deadline_s", "sent_deadline_s", "step")
 
-    def __init__(self, by_s: float) -> None:
-        self.by_s = by_s
-        self.sent_by_s = 0.0
+    def __init__(self, deadline_s: float) -> None:
+        self.deadline_s = deadline_s
+        self.sent_deadline_s = 0.0
         self.step: Literal["hook", "ready", "sent"] = "ready"
 
 
-class ContainerLife:
+class ContainerTracker:
     """The state of one container of a pod.
 
     Attributes:
@@ -73,13 +75,31 @@ class ContainerLife:
         resources: The resources of the current container.
         resize_s: The earliest time of the next resize, or None during a resize.
         post_start: The state of the postStart hook.
-        ending: Set while the container is being stopped.
-        kill_by_s: Set if the container must stop although the pod continues.
+        termination: Set while the container is being stopped.
+        kill_deadline_s: Set if the container must stop although the pod continues.
     """
 
     __slots__ = (
-        "_adopted", "_forgotten", "before", "current", "ending", "image", "is_busy", "kill_by_s", "name", "not_before_s",
-        "post_start", "probes", "pull_failure", "pulls", "resize_s", "resources", "restart_policy", "role", "spec", "starts",
+        "_adopted",
+        "_discarded_attempt",
+        "before",
+        "current",
+        "image",
+        "is_busy",
+        "kill_deadline_s",
+        "name",
+        "not_before_s",
+        "post_start",
+        "probes",
+        "pull_failure",
+        "pulls",
+        "resize_s",
+        "resources",
+        "restart_policy",
+        "role",
+        "spec",
+        "starts",
+        "termination",
         "waiting",
     )  # fmt: skip
 
@@ -96,16 +116,16 @@ class ContainerLife:
         self.pulls = BackOff()
         self.pull_failure: tuple[float, WaitingState] | None = None
         self.post_start: Literal["", "due", "running"] = ""
-        self.ending: Ending | None = None
-        self.kill_by_s: float | None = None
-        self.probes: list[Probing] = []
+        self.termination: Termination | None = None
+        self.kill_deadline_s: float | None = None
+        self.probes: list[ProbeState] = []
         self._adopted = status or {}
-        self._forgotten = -1  # the last attempt before all containers were restarted
+        self._discarded_attempt = -1  # The last attempt before all containers were restarted.
         self.resources: Object = self._adopted.get("resources") or spec.get("resources") or {}
         self.resize_s: float | None = 0.0
         self.current = _container_of(self._adopted.get("state"), self._adopted)
         self.before = _container_of(self._adopted.get("lastState"), self._adopted)
-        if self.current is None and self.before is not None:  # it waited for a restart
+        if self.current is None and self.before is not None:  # It was waiting for a restart.
             self.current, self.before = self.before._replace(attempt=self._adopted["restartCount"]), None
 
     # ------------------------------------------------------------------------------------------------ properties
@@ -115,16 +135,16 @@ class ContainerLife:
         return self.current is not None and self.current.state == "running"
 
     @property
-    def has_ended(self) -> bool:
+    def has_exited(self) -> bool:
         return self.current is not None and self.current.state == "exited"
 
     @property
     def has_succeeded(self) -> bool:
-        return self.has_ended and self.current is not None and self.current.exit_code == 0
+        return self.has_exited and self.current is not None and self.current.exit_code == 0
 
     @property
     def is_restarted(self) -> bool:
-        """Whether its rules and the restart policy let it be started, for the first time or again."""
+        """Whether its restart rules and restart policy allow it to be started or restarted."""
         current = self.current
         if current is None or current.reason == RESTARTING_ALL:
             return True
@@ -146,8 +166,8 @@ class ContainerLife:
 
     @property
     def has_run(self) -> bool:
-        """Whether it runs or has ended before. Until its first postStart hook has returned, it is still being created."""
-        return self.before is not None or self.has_ended or (self.is_running and not self.post_start)
+        """Whether it is running or has run. Until its first postStart hook has returned, it is still being created."""
+        return self.before is not None or self.has_exited or (self.is_running and not self.post_start)
 
     @property
     def is_started(self) -> bool:
@@ -161,7 +181,7 @@ class ContainerLife:
         return self.is_started and self.result("readiness", default=True)
 
     def result(self, kind: str, *, default: bool) -> bool:
-        """The result of a probe; `default` if there is no such probe. A liveness probe counts as successful at first."""
+        """Returns the result of a probe, or `default` if there is no such probe. Liveness starts out successful."""
         for probe in self.probes:
             if probe.kind == kind:
                 return kind == "liveness" if probe.result is None else probe.result
@@ -171,7 +191,7 @@ class ContainerLife:
 
     def on_runtime_change(self, found: Sequence[Container], now_s: float) -> None:
         """Updates the state from the runtime's containers of this name, oldest first."""
-        found = [container for container in found if container.attempt > self._forgotten]
+        found = [container for container in found if container.attempt > self._discarded_attempt]
         known, newest = self.current, found[-1] if found else None
         if newest is None:
             if self.is_running:
@@ -180,14 +200,14 @@ class ContainerLife:
         is_new = known is None or newest.id != known.id
         if is_new:
             self._begin()
-            given = newest.annotations.get(RESOURCES)
-            self.resources = json.loads(given) if given else self.spec.get("resources") or {}
+            annotation = newest.annotations.get(RESOURCES)
+            self.resources = json.loads(annotation) if annotation else self.spec.get("resources") or {}
         if newest.state == "created":
             if known is not None and not is_new and known.state == "exited":
                 newest = known  # it could not be started
             elif not self.is_busy:
                 newest = _not_started(newest, "", now_s)
-        # A container from a status that an earlier kubelet has written has no sandbox id.
+        # A container that was restored from an earlier kubelet's status has no sandbox ID.
         was_running = not is_new and known is not None and known.state == "running" and known.sandbox_id != ""
         self.current = newest
         if len(found) > 1 and found[-2].state == "exited":
@@ -198,20 +218,20 @@ class ContainerLife:
             self.waiting = None
 
     def restart(self, next_s: float) -> None:
-        """Lets an ended container run again from this time on, whatever its policy, as all containers of the pod do."""
+        """Allows an exited container to restart from `next_s` on, whatever its policy, when all containers restart."""
         if self.current is None:
             return
-        self._forgotten, self.kill_by_s = self.current.attempt, None
+        self._discarded_attempt, self.kill_deadline_s = self.current.attempt, None
         self.current = Container(
-            "", "", self.name, self._forgotten, "exited", exit_code=RESTARTING_ALL_CODE, reason=RESTARTING_ALL,
-            message=RESTARTING_ALL_TEXT,
+            "", "", self.name, self._discarded_attempt, "exited", exit_code=RESTARTING_ALL_CODE, reason=RESTARTING_ALL,
+            message=RESTARTING_ALL_MESSAGE,
         )  # fmt: skip
-        self.waiting = WaitingState(RESTARTING_ALL, RESTARTING_ALL_TEXT)
+        self.waiting = WaitingState(RESTARTING_ALL, RESTARTING_ALL_MESSAGE)
         self.starts = BackOff()
         self.not_before_s = next_s
 
     def fail_to_start(self, message: str, now_s: float) -> None:
-        """Called if the runtime could not create or start the container. A container that was created counts as ended."""
+        """Records that the runtime could not create or start the container. A created container counts as exited."""
         self.image = ""
         if self.current is not None and self.current.state == "created":
             self.current = _not_started(self.current, message, now_s)
@@ -228,17 +248,18 @@ class ContainerLife:
         self.not_before_s, self.pull_failure = 0.0, None
 
     def set_probe_results(self, *, is_ready: bool) -> None:
-        """Sets the results of all probes instead of running them. The readiness probe gets `is_ready`; the others
-        succeed.
+        """Fixes the results of all probes instead of running them.
+
+        The readiness probe reports `is_ready`, and the others succeed.
         """
-        self.probes = [] if is_ready else [Probing.constant("readiness", False)]
+        self.probes = [] if is_ready else [ProbeState.constant("readiness", False)]
 
     def _begin(self) -> None:
         """Resets the state for a new container in the runtime."""
         if self.current is not None and self.current.state == "exited":
             self.before = self.current
         self.post_start = "due" if self.is_busy and "postStart" in (self.spec.get("lifecycle") or {}) else ""
-        self.ending = self.kill_by_s = None
+        self.termination = self.kill_deadline_s = None
         self.image = ""
         self.resize_s = 0.0
         self.probes = []
@@ -246,7 +267,7 @@ class ContainerLife:
     def _run(self, running: Container) -> None:
         self.waiting = None
         self.probes = [
-            Probing(kind, self.spec[f"{kind}Probe"], running.started_s)
+            ProbeState(kind, self.spec[f"{kind}Probe"], running.started_s)
             for kind in PROBE_KINDS
             if self.spec.get(f"{kind}Probe")
         ]
@@ -273,33 +294,33 @@ def _policy(spec: Object, role: Role, pod_policy: str) -> str:
     if role == "ephemeral":
         return "Never"
     policy = str(spec.get("restartPolicy") or pod_policy)
-    return "OnFailure" if role == "init" and policy == "Always" else policy  # it has to succeed once
+    return "OnFailure" if role == "init" and policy == "Always" else policy  # An init container must succeed only once.
 
 
 def _id_of(status: Object) -> str:
-    """The runtime's id: containerID is "RUNTIME://ID"."""
+    """Returns the runtime ID from a containerID of the form "RUNTIME://ID"."""
     return str(status.get("containerID") or "").partition("://")[2]
 
 
 def _container_of(state: Object | None, status: Object) -> Container | None:
     """Returns the container that `state` in a container status describes, or None if it has not run."""
-    running, ended = (state or {}).get("running"), (state or {}).get("terminated")
+    running, terminated = (state or {}).get("running"), (state or {}).get("terminated")
     attempt = status.get("restartCount") or 0
     if running:
         return Container(
             _id_of(status), "", status["name"], attempt, "running", started_s=parse_time(running["startedAt"])
         )
-    if not ended:
+    if not terminated:
         return None
     return Container(
-        _id_of(ended),
+        _id_of(terminated),
         "",
         status["name"],
         attempt,
         "exited",
-        started_s=parse_time(ended["startedAt"]) if ended.get("startedAt") else 0.0,
-        finished_s=parse_time(ended["finishedAt"]) if ended.get("finishedAt") else 0.0,
-        exit_code=ended.get("exitCode") or 0,
-        reason=ended.get("reason") or "",
-        message=ended.get("message") or "",
+        started_s=parse_time(terminated["startedAt"]) if terminated.get("startedAt") else 0.0,
+        finished_s=parse_time(terminated["finishedAt"]) if terminated.get("finishedAt") else 0.0,
+        exit_code=terminated.get("exitCode") or 0,
+        reason=terminated.get("reason") or "",
+        message=terminated.get("message") or "",
     )

@@ -17,7 +17,7 @@ def architecture() -> str:
 
 
 def read_resolver() -> DnsConfig:
-    """The settings in /etc/resolv.conf; empty if there is no such file."""
+    """Returns the settings in /etc/resolv.conf, which are empty if there is no such file."""
     path = Path("/etc/resolv.conf")
     found: dict[str, list[str]] = {"nameserver": [], "search": [], "options": []}
     lines = path.read_text().splitlines() if path.exists() else []

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from kvcluster import __version__ as __version__
 from kvcluster.lazy import lazy_getattr
 
-if TYPE_CHECKING:  # tells type checkers and editors what `__getattr__` returns
+if TYPE_CHECKING:  # Declares the lazily imported names for type checkers and editors.
     from apiserver.client import Client
     from apiserver.cluster import AsyncLocalCluster, ClusterSnapshot, LocalCluster, ObjectCommands
     from apiserver.cluster.handles import Device, Fault, Node, Pods, Requests, Rule

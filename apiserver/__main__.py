@@ -1,4 +1,4 @@
-"""`python -m apiserver` is the `apiserver` command."""
+"""The entry point of `python -m apiserver`, which runs the `apiserver` command."""
 
 from apiserver.cli import main
 

@@ -1,6 +1,7 @@
 """API server configuration: each field with its flag, for `apiserver up` and `apiserver serve`.
 
 Flags have the same names and meanings as in kube-apiserver. --tls, --insecure and --max-events exist only here.
+Upstream: cmd/kube-apiserver/app/options.
 """
 
 from typing import Annotated, Literal, NamedTuple
@@ -126,7 +127,14 @@ class AccessConfig(NamedTuple):
 
 
 class AuditConfig(NamedTuple):
-    """The settings of the audit log."""
+    """The settings of the audit log. Use it to record which user sent which request.
+
+    Example:
+
+        from apiserver import ApiServerConfig, AuditConfig
+
+        server = ApiServerConfig(audit=AuditConfig(log_path="audit.log", policy_file="policy.yaml"))
+    """
 
     log_path: Annotated[
         str,
@@ -147,7 +155,14 @@ class AuditConfig(NamedTuple):
 
 
 class KubeletConfig(NamedTuple):
-    """How the API server connects to real kubelets, for logs, exec and metrics."""
+    """The settings for the API server's connections to real kubelets, for logs, exec and metrics.
+
+    Example:
+
+        from apiserver import ApiServerConfig, KubeletConfig
+
+        server = ApiServerConfig(kubelets=KubeletConfig(address_types=("Hostname",), authority_file="ca.crt"))
+    """
 
     address_types: Annotated[
         tuple[str, ...],
@@ -174,23 +189,30 @@ class KubeletConfig(NamedTuple):
     key_file: Annotated[str, Flag("Private key file for --kubelet-client-certificate.", name="kubelet-client-key")] = ""
 
 
-def _parse_range(flag: str, text: str) -> tuple[int, int]:
-    first, dash, last = text.partition("-")
+def _parse_range(flag: str, value: str) -> tuple[int, int]:
+    first, dash, last = value.partition("-")
     if not (dash and first.isdigit() and last.isdigit() and 1 <= int(first) <= int(last) <= 65535):
-        raise ConfigError(f"--{flag} {text}: expected FIRST-LAST")
+        raise ConfigError(f"--{flag} {value}: expected FIRST-LAST")
     return int(first), int(last)
 
 
 PORT_RANGE = Form(_parse_range, lambda ports: f"{ports[0]}-{ports[1]}")
-"""The first and the last port, written like 30000-32767."""
+"""The flag format of a port range: the first and the last port, such as 30000-32767."""
 
 
 class ApiServerConfig(NamedTuple):
-    """The configuration of an API server."""
+    """The configuration of an API server. Use it for settings that `LocalCluster` has no argument for.
+
+    Example:
+
+        from apiserver import ApiServerConfig, LocalCluster
+
+        cluster = LocalCluster(server=ApiServerConfig(node_ports=(30000, 30100), event_ttl_s=600))
+    """
 
     host: Annotated[str, Flag("Address that the API server listens on.")] = "127.0.0.1"
     port: int = 0
-    """0 selects a free port. The flags of `up` and `serve` have other defaults."""
+    """The TCP port; 0 selects a free one. The flags of `up` and `serve` have other defaults."""
     compaction_interval_s: Annotated[
         float,
         Flag(
@@ -200,7 +222,7 @@ class ApiServerConfig(NamedTuple):
         ),
     ] = 300.0
     seed: int | None = None
-    """Makes UIDs and generated names reproducible. With None they are random."""
+    """A random seed that makes UIDs and generated names reproducible. With None they are random."""
     access: AccessConfig = AccessConfig()
     service_networks: Annotated[
         tuple[str, ...],
@@ -231,8 +253,9 @@ class ApiServerConfig(NamedTuple):
         ),
     ] = 200
     has_own_nodes: bool = False
-    """Whether this project runs the nodes. If so, metrics.k8s.io serves their kubelets' measurements, and objects that
-    have no effect on them cause warnings.
+    """Whether kvcluster runs the nodes.
+
+    If so, metrics.k8s.io serves their kubelets' metrics, and objects that have no effect on them cause warnings.
     """
     event_ttl_s: Annotated[
         int, Flag("How long events are kept, such as 1h0m0s.", DURATION, name="event-ttl", min=1)

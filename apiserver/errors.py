@@ -19,8 +19,12 @@ __all__ = [
 
 
 class Cause(NamedTuple):
-    """A field error, as in metav1.StatusCause. `reason` is FieldValueRequired, FieldValueInvalid,
-    FieldValueNotSupported, …
+    """A field error, as in metav1.StatusCause.
+
+    Attributes:
+        reason: The error type, such as FieldValueRequired, FieldValueInvalid or FieldValueNotSupported.
+        message: The human-readable description.
+        field: The path of the field.
     """
 
     reason: str
@@ -60,7 +64,7 @@ class StatusError(Exception):
         self.reason = reason
         self.message = message
         self.details = details
-        self.continue_token = ""  # if a continue token has expired: resumes the list at a newer revision
+        self.continue_token = ""  # set if a continue token has expired; it resumes the list at a newer revision
 
     def to_status(self) -> dict[str, Any]:
         """Converts the error to a Status object.
@@ -85,7 +89,7 @@ class StatusError(Exception):
 
 
 class PatchError(StatusError):
-    """A JSON Patch cannot be applied, because of this operation."""
+    """A JSON Patch cannot be applied. `operation` is the operation that failed."""
 
     def __init__(self, operation: dict[str, Any]) -> None:
         super().__init__(422, "Invalid", "the server rejected our request due to an error in our request", {})
@@ -93,7 +97,10 @@ class PatchError(StatusError):
 
 
 class ServerUnreachableError(Exception):
-    """The server did not respond: the connection was refused, reset or closed, or timed out. The request may have succeeded."""
+    """The server did not respond: the connection was refused, reset or closed, or it timed out.
+
+    The request may have succeeded.
+    """
 
 
 @contextmanager
@@ -106,8 +113,8 @@ def ignoring(*reasons: str) -> Iterator[None]:
             raise
 
 
-def _details(group: str, kind: str, name: str = "", **more: Any) -> dict[str, Any]:
-    details = {"name": name, "group": group, "kind": kind, **more}
+def _details(group: str, kind: str, name: str = "", **extra: Any) -> dict[str, Any]:
+    details = {"name": name, "group": group, "kind": kind, **extra}
     return {key: value for key, value in details.items() if value not in ("", None)}
 
 
@@ -127,7 +134,7 @@ def already_exists(group: str, plural: str, name: str) -> StatusError:
 
 
 def name_not_generated(group: str, plural: str, name: str) -> StatusError:
-    """409: all names that were generated from a generateName are taken."""
+    """Returns 409 AlreadyExists for a generateName whose generated names were all taken."""
     message = (
         f'{_qualified(group, plural)} "{name}" already exists, the server was not able to generate a unique name for the '
         "object"
@@ -154,18 +161,18 @@ MAX_CAUSES = 1000
 
 
 def _causes(causes: list[Cause]) -> list[dict[str, str]]:
-    return [{name: text for name, text in cause._asdict().items() if text} for cause in causes[:MAX_CAUSES]]
+    return [{name: value for name, value in cause._asdict().items() if value} for cause in causes[:MAX_CAUSES]]
 
 
 def invalid(group: str, kind: str, name: str, causes: list[Cause]) -> StatusError:
-    """422: the object fails validation. `kind` is the kind, such as "Pod", not the plural "pods"."""
+    """Returns 422 Invalid for an object that fails validation. `kind` is a kind such as "Pod", not a plural."""
     messages = list(dict.fromkeys(f"{cause.field}: {cause.message}" for cause in causes[:MAX_CAUSES]))  # deduplicated
     summary = messages[0] if len(messages) == 1 else f"[{', '.join(messages)}]"
     details = _details(group, kind, name, causes=_causes(causes))
     return StatusError(422, "Invalid", f'{_qualified(group, kind)} "{name}" is invalid: {summary}', details)
 
 
-# Each of these takes the message.
+# Constructors that take only the message.
 bad_request = partial(StatusError, 400, "BadRequest")
 not_acceptable = partial(StatusError, 406, "NotAcceptable")
 expired = partial(StatusError, 410, "Expired")  # the requested revision was compacted
@@ -179,7 +186,7 @@ def unauthorized() -> StatusError:
 
 
 def no_such_resource() -> StatusError:
-    """404: the server does not serve the resource. `not_found` is for objects that do not exist."""
+    """Returns 404 NotFound for a resource that is not served. `not_found` is for objects that do not exist."""
     return StatusError(404, "NotFound", "the server could not find the requested resource", {})
 
 
@@ -192,10 +199,10 @@ def unsupported_media_type(accepted: list[str]) -> StatusError:
     return StatusError(415, "UnsupportedMediaType", message)
 
 
-def too_large_resource_version(asked: int, current: int) -> StatusError:
-    """504: the server has not reached the requested revision yet."""
+def too_large_resource_version(requested: int, current: int) -> StatusError:
+    """Returns 504 Timeout for a revision that the server has not reached yet."""
     causes = [{"reason": "ResourceVersionTooLarge", "message": "Too large resource version"}]
-    message = f"Timeout: Too large resource version: {asked}, current: {current}"
+    message = f"Timeout: Too large resource version: {requested}, current: {current}"
     return StatusError(504, "Timeout", message, {"causes": causes, "retryAfterSeconds": 1})
 
 

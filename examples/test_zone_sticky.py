@@ -24,7 +24,7 @@ def zones(kube) -> None:
 
 
 def list_placements(kube) -> list[str]:
-    """The node of each pod that is not being deleted."""
+    """Returns the node of each pod that is not being deleted."""
     return [pod["spec"]["nodeName"] for pod in kube.list("pods") if "deletionTimestamp" not in pod["metadata"]]
 
 

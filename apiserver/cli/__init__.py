@@ -24,7 +24,7 @@ time.
 
 
 def main() -> None:
-    """Entry point of the console script."""
+    """Runs the command line. This is the entry point of the console script."""
     gc.set_threshold(COLLECT_AFTER)
     with fast_exit():
         from apiserver.cli.app import app

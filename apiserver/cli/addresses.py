@@ -31,7 +31,7 @@ class Addresses(NamedTuple):
         return json.dumps({**self._asdict(), "store_tls": tls})
 
 
-def parse_addresses(text: str) -> Addresses:
+def parse_addresses(line: str) -> Addresses:
     """Parses the output of `to_json`."""
-    fields = json.loads(text)
+    fields = json.loads(line)
     return Addresses(**{**fields, "store_tls": TlsConfig(**(fields["store_tls"] or {}))})

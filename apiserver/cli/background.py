@@ -14,7 +14,7 @@ from kvcluster.errors import KvClusterError
 from kvcluster.terminal import say
 
 STOP_S = 30.0
-"""A multi-process cluster needs several seconds to shut down."""
+"""The shutdown timeout. A multi-process cluster needs several seconds."""
 
 
 def open_dir(state_dir: Path | None) -> StateDir:

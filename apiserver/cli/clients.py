@@ -38,7 +38,7 @@ def run_client(
 
 
 class LostLeadershipError(Exception):
-    """Another process is the leader now. This one exits, as kube-controller-manager does, and can be restarted."""
+    """Another process has become the leader. This process exits, as kube-controller-manager does."""
 
 
 async def lead(client: Client, name: str, elect: bool, run: Callable[[], Awaitable[None]]) -> None:

@@ -18,13 +18,13 @@ from kvcluster.cluster import ClusterError, is_alive
 from kvcluster.process.private_dir import is_locked
 
 KUBECONFIG = Path(".kvcluster/kubeconfig")
-"""Where `apiserver up` writes the kubeconfig. If another cluster uses it, this one gets kubeconfig-2, and so on."""
+"""The default kubeconfig path of `apiserver up`. If it is in use, the next cluster gets kubeconfig-2, and so on."""
 
 
-def find_kubeconfig(named: Path | None = None) -> Path:
-    """Returns `named`, or else the kubeconfig of the local running cluster. Raises ClusterError if there is none."""
-    if named is not None:
-        return named
+def find_kubeconfig(explicit: Path | None = None) -> Path:
+    """Returns `explicit`, or else the kubeconfig of the local running cluster. Raises ClusterError if there is none."""
+    if explicit is not None:
+        return explicit
     if any(is_alive(process.pid, process.started) for process in open_dir(None).members()):
         return Path(find_addresses(None).kubeconfig)
     found = [path for path in sorted(KUBECONFIG.parent.glob(f"{KUBECONFIG.name}*")) if is_locked(path)]

@@ -33,10 +33,10 @@ def _read_authority(files: SigningFiles) -> Callable[[], tuple[bytes, bytes]] | 
     if files.certificate is None or files.key is None:
         raise UsageError("--cluster-signing-cert-file and --cluster-signing-key-file go together")
     try:
-        read = read_file(files.certificate), read_file(files.key)
+        contents = read_file(files.certificate), read_file(files.key)
     except OSError as cause:
         raise UsageError(f"cannot read {cause.filename}: {cause.strerror}") from cause
-    return lambda: read
+    return lambda: contents
 
 
 def _read_account_key(file: Path | None) -> Callable[[Any, str], str] | None:
@@ -58,13 +58,13 @@ def run_controllers(
         signing, sign_account_token = _read_authority(files), _read_account_key(files.account_key)
         root_ca = load_kubeconfig(kubeconfig).authority.decode("ascii", "replace")
         try:
-            others = simulated_cloud() if check_cloud(cloud, 1, "simulated") else {}
+            cloud_controllers = simulated_cloud() if check_cloud(cloud, 1, "simulated") else {}
         except ValueError as cause:
             raise UsageError(f"--cloud: {cause}") from cause
         try:
             manager = ControllerManager(
                 client, names=split_list(names), root_ca=root_ca, signing=signing, sign_account_token=sign_account_token,
-                others=others,
+                others=cloud_controllers,
             )  # fmt: skip
         except ValueError as cause:
             raise UsageError(f"--controllers: {cause}") from cause

@@ -54,16 +54,16 @@ def run_detached(state_dir: Path | None, arguments: Sequence[str], *, as_json: b
             addresses = parse_addresses(line)
             async with connect(addresses.kubeconfig) as client:
                 await show_overview(client, addresses)
-            where = "" if state_dir is None else f" --state-dir {state_dir}"
-            lost = "" if keeps_data else "; the data is in memory only"
-            say(f"  apiserver down{where}   # stops it{lost}")
+            state_dir_flag = "" if state_dir is None else f" --state-dir {state_dir}"
+            data_warning = "" if keeps_data else "; the data is in memory only"
+            say(f"  apiserver down{state_dir_flag}   # stops it{data_warning}")
         return 0
 
     return run_command(command, *KNOWN_ERRORS, prog="apiserver", stop_s=STOP_S)
 
 
 def _spawn(directory: StateDir, arguments: Sequence[str]) -> tuple[subprocess.Popen[str], Path]:
-    """Returns the process, whose standard output is a pipe, and its log."""
+    """Starts `apiserver up`. Returns the process, whose stdout is a pipe, and the path of its log."""
     log = directory.path / "apiserver.log"
     command = ["apiserver", "up", f"--kubeconfig={directory.path / 'kubeconfig'}", *arguments, "--json"]
     with log.open("wb") as out:

@@ -15,7 +15,7 @@ from kvcluster.terminal import clean
 
 def to_text(manifests: Sequence[Manifest], findings: Sequence[Finding]) -> str:
     lines = [f"{problem}: {manifest}\n{indent(why, '    ')}" for problem, manifest, why, _ in findings]
-    return "\n".join([*lines, conclude(manifests, findings)])
+    return "\n".join([*lines, summarize(manifests, findings)])
 
 
 def to_json(manifests: Sequence[Manifest], findings: Sequence[Finding]) -> str:
@@ -37,17 +37,17 @@ def to_junit(manifests: Sequence[Manifest], findings: Sequence[Finding]) -> str:
         _ = found[manifest.file, manifest.name]
     for finding in findings:
         found[finding.manifest.file, finding.manifest.name].append(finding)
-    failed = sum(any(each.is_mistake for each in of_case) for of_case in found.values())
+    failed = sum(any(each.is_mistake for each in case_findings) for case_findings in found.values())
     suite = ElementTree.Element(
         "testsuite", name="apiserver try", tests=str(len(found)), failures=str(failed), errors="0"
     )
-    for (file, name), of_case in found.items():
+    for (file, name), case_findings in found.items():
         case = ElementTree.SubElement(suite, "testcase", classname=clean(file), name=clean(name or file))
-        mistakes = [each for each in of_case if each.is_mistake]
-        if mistakes:
-            message = clean("; ".join(each.why for each in mistakes))
-            ElementTree.SubElement(case, "failure", type=mistakes[0].problem, message=message).text = message
-        for each in of_case:
+        errors = [each for each in case_findings if each.is_mistake]
+        if errors:
+            message = clean("; ".join(each.why for each in errors))
+            ElementTree.SubElement(case, "failure", type=errors[0].problem, message=message).text = message
+        for each in case_findings:
             if not each.is_mistake:
                 ElementTree.SubElement(case, "system-out").text = clean(f"{each.problem}: {each.why}")
     ElementTree.indent(suite)
@@ -61,17 +61,17 @@ FORMATS: Mapping[str, Callable[[Sequence[Manifest], Sequence[Finding]], str]] = 
 }
 
 
-def conclude(manifests: Sequence[Manifest], findings: Sequence[Finding]) -> str:
-    count, mistakes = len(manifests), sum(finding.is_mistake for finding in findings)
+def summarize(manifests: Sequence[Manifest], findings: Sequence[Finding]) -> str:
+    count, errors = len(manifests), sum(finding.is_mistake for finding in findings)
     objects = f"{count} object{'s' * (count != 1)}"
-    if mistakes:
-        return f"{objects}, {mistakes} problem{'s' * (mistakes != 1)}"
+    if errors:
+        return f"{objects}, {errors} problem{'s' * (errors != 1)}"
     return f"{objects}: all are accepted" + (", and some wait for other controllers" if findings else " and ready")
 
 
 def to_markdown(title: str, manifests: Sequence[Manifest], findings: Sequence[Finding]) -> str:
-    """A heading, and a table with a row for each problem."""
-    lines = [f"### {'❌' if findings else '✅'} {_code(title)}", "", conclude(manifests, findings), ""]
+    """Returns a Markdown heading, and a table with a row for each finding."""
+    lines = [f"### {'❌' if findings else '✅'} {_code(title)}", "", summarize(manifests, findings), ""]
     if findings:
         lines += ["| Problem | Object | File | Why |", "|---|---|---|---|"]
     for problem, manifest, why, _ in findings:

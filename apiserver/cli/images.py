@@ -50,10 +50,15 @@ def _print_names(add: Callable[[], list[str]]) -> None:
 
 def _parse_port(text: str) -> tuple[int, int]:
     """Parses HOST_PORT:CONTAINER_PORT."""
-    outer, _, inner = text.partition(":")
-    if not (outer.isdigit() and inner.isdigit() and 0 < int(outer) < 65536 and 0 < int(inner) < 65536):
+    host_port, _, container_port = text.partition(":")
+    if not (
+        host_port.isdigit()
+        and container_port.isdigit()
+        and 0 < int(host_port) < 65536
+        and 0 < int(container_port) < 65536
+    ):
         raise typer.BadParameter(f'"{text}"; expected for example 8080:80')
-    return int(outer), int(inner)
+    return int(host_port), int(container_port)
 
 
 @app.command(context_settings={"allow_interspersed_args": False})  # flags after the image belong to the command
@@ -75,8 +80,8 @@ def run(
 
     ports = dict(map(_parse_port, port))
 
-    def write(text: bytes) -> None:
-        sys.stdout.buffer.write(text)
+    def write(output: bytes) -> None:
+        sys.stdout.buffer.write(output)
         sys.stdout.flush()
 
     async def start() -> int:

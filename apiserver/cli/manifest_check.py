@@ -16,9 +16,9 @@ from kvcluster.terminal import log_to_terminal, say
 from kvcluster.timing.virtual_clock import VirtualClock
 
 SERVER = ApiServerConfig(disabled_admission=("IgnoredObjects",))
-"""Suppresses warnings about features that only this cluster lacks, such as an Ingress controller."""
-MISTAKES, NOT_RUN = 1, 2
-"""Exit codes."""
+"""Server settings that suppress warnings about features that only this cluster lacks, such as an Ingress controller."""
+INVALID, NOT_RUN = 1, 2
+"""The exit codes for manifests with errors, and for a check that could not run."""
 
 
 def run_try(
@@ -29,7 +29,7 @@ def run_try(
     output: str,
     summary: Path | None,
 ) -> int:
-    """Runs `apiserver try`. Returns the exit code: 0, MISTAKES or NOT_RUN.
+    """Runs `apiserver try`. Returns the exit code: 0, INVALID or NOT_RUN.
 
     Args:
         devices: The devices of each node.
@@ -56,10 +56,10 @@ def run_try(
         if summary is not None:
             with summary.open("a") as file:
                 file.write(to_markdown(" ".join(map(str, sources)), manifests, findings))
-        return MISTAKES if any(finding.is_mistake for finding in findings) else 0
+        return INVALID if any(finding.is_mistake for finding in findings) else 0
 
     try:
-        # outside the event loop, so that Ctrl-C interrupts reading stdin
+        # Read outside the event loop, so that Ctrl-C interrupts a read from stdin.
         manifests, unreadable = read_manifests(sources)
         return run_command(
             command, *KNOWN_ERRORS, ManifestError, prog="apiserver", new_event_loop=clock.new_event_loop,
@@ -67,6 +67,6 @@ def run_try(
         )  # fmt: skip
     except ManifestError as error:
         return fail(str(error), NOT_RUN)
-    except Exception:  # a bug
+    except Exception:  # unexpected, so print the traceback
         traceback.print_exc()
         return NOT_RUN

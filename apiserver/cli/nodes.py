@@ -22,8 +22,8 @@ from kvcluster.terminal import say
 
 LOOPBACK = "127.0.0.1"
 REGISTER_S = 10.0
-"""How long the lock for choosing node names is held at most. Without a limit, nodes whose API server is gone would
-block other processes on the host, including those of other clusters.
+"""The maximum time to hold the lock for choosing node names. Without a limit, nodes whose API server is unreachable
+would block other processes on the host, including those of other clusters.
 """
 _NO_METRICS = (
     "kubectl top and HPAs do not see these nodes: the API server has no metrics.k8s.io. "
@@ -45,7 +45,7 @@ def run_nodes(
     for flag, value in (("--rules", rules), ("--devices", devices)):
         if value and runtime != "simulated":
             return fail(f"{flag}: only for simulated nodes, not for --runtime {runtime}", 2)
-    if host and (problem := _find_problem(host) if runtime != "simulated" else "simulated nodes have no address"):
+    if host and (problem := _find_listen_error(host) if runtime != "simulated" else "simulated nodes have no address"):
         return fail(f"--host {host}: {problem}", 2)
 
     async def start(client: Client) -> None:
@@ -55,7 +55,11 @@ def run_nodes(
         except ValueError as cause:
             raise UsageError(str(cause)) from cause
         with ExitStack() as name_lock:
-            first = await _choose(client, count, name_lock, are_real=not is_simulated) if number is None else number
+            first = (
+                await _choose_first_node(client, count, name_lock, are_real=not is_simulated)
+                if number is None
+                else number
+            )
             say(f"running node-{first}" + (f" to node-{first + count - 1}" if count > 1 else ""), flush=True)
             if not await _has_metrics(client):
                 say(_NO_METRICS, flush=True)
@@ -83,7 +87,7 @@ def run_nodes(
     return run_client(kubeconfig, log_level, "kubelet/kvcluster", start)
 
 
-def _find_problem(host: str) -> str:
+def _find_listen_error(host: str) -> str:
     """Returns why kubelets cannot listen on this address; "" if they can."""
     try:
         if ip_address(host).is_unspecified:
@@ -103,7 +107,7 @@ async def _has_metrics(client: Client) -> bool:
     return False
 
 
-async def _choose(client: Client, count: int, name_lock: ExitStack, *, are_real: bool) -> int:
+async def _choose_first_node(client: Client, count: int, name_lock: ExitStack, *, are_real: bool) -> int:
     """Returns the number of the first free node. A lock serializes processes that start concurrently."""
     await find_free_nodes(client, count, are_real=are_real)  # waits for the server before taking the lock
     await lock_names(tempfile.gettempdir(), name_lock)

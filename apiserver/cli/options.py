@@ -75,7 +75,7 @@ class UpOptions(NamedTuple):
         Path | None,
         Flag(
             "Restore this etcd snapshot, which may be from a real cluster. Without --nodes, neither scheduler nor controllers "
-            "run, so that nothing changes while you look around.",
+            "run, so that nothing changes while you inspect it.",
             metavar="FILE",
         ),
     ] = None
@@ -107,7 +107,7 @@ class UpOptions(NamedTuple):
     cloud: Annotated[
         Cloud,
         Flag(
-            "Cloud provider for Services of type LoadBalancer on simulated nodes: simulated, or none. Real nodes use"
+            "Cloud provider for Services of type LoadBalancer on simulated nodes: simulated, or none. Real nodes use "
             "the local cloud provider."
         ),
     ] = "simulated"

@@ -35,7 +35,7 @@ def draw_bar(used: int, capacity: int, width: int = 20) -> str:
 
 async def _members_table(store_urls: list[str], tls: TlsConfig) -> Table:
     table = new_table("Members of the store", "NAME", "ID", "ROLE", "REVISION", "ENDPOINT")
-    table.columns[-1].no_wrap, table.columns[-1].overflow = False, "fold"  # paths may be long
+    table.columns[-1].no_wrap, table.columns[-1].overflow = False, "fold"  # wrap long socket paths
     for url in store_urls:
         client = await kvcluster.connect([url], tls=tls)
         try:
@@ -43,9 +43,9 @@ async def _members_table(store_urls: list[str], tls: TlsConfig) -> Table:
             names = {member.id: member.name for member in await client.members()}
         finally:
             await client.close()
-        shown = url.replace(f"unix://{Path.cwd()}/", "unix://")
+        endpoint = url.replace(f"unix://{Path.cwd()}/", "unix://")
         role = "leader" if status.leader == status.member_id else "follower"
-        table.add_row(names.get(status.member_id, ""), f"{status.member_id:x}", role, str(status.revision), shown)
+        table.add_row(names.get(status.member_id, ""), f"{status.member_id:x}", role, str(status.revision), endpoint)
     return table
 
 
@@ -53,9 +53,9 @@ def _nodes_table(nodes: list[dict[str, Any]], pods: list[dict[str, Any]]) -> Tab
     table = new_table("Nodes", "NAME", "STATUS", "CPU", "MEMORY", "PODS")
     for node in nodes:
         name, capacity = node["metadata"]["name"], node["status"]["capacity"]
-        held = sum(pod["spec"].get("nodeName") == name for pod in pods)
+        pod_count = sum(pod["spec"].get("nodeName") == name for pod in pods)
         ready = "Ready" if is_ready(node) else "NotReady"
-        table.add_row(name, ready, str(capacity["cpu"]), str(capacity["memory"]), str(held))
+        table.add_row(name, ready, str(capacity["cpu"]), str(capacity["memory"]), str(pod_count))
     return table
 
 
@@ -63,8 +63,8 @@ def _pods_table(pods: list[dict[str, Any]]) -> Table:
     table = new_table("Pods", "NAMESPACE", "NAME", "STATUS", "IP", "NODE")
     for pod in pods:
         metadata, address = pod["metadata"], (pod.get("status") or {}).get("podIP", "")
-        where = pod["spec"].get("nodeName", "")
-        table.add_row(metadata["namespace"], metadata["name"], pod_status(pod), address, where)
+        node_name = pod["spec"].get("nodeName", "")
+        table.add_row(metadata["namespace"], metadata["name"], pod_status(pod), address, node_name)
     return table
 
 
@@ -72,7 +72,7 @@ def _is_real(node: dict[str, Any]) -> bool:
     return not node["status"]["nodeInfo"]["containerRuntimeVersion"].startswith("simulated:")
 
 
-def _clients_line() -> str:
+def _client_tools_hint() -> str:
     """Returns a hint on how to get kubectl and etcdctl in another terminal; "" if they are on the PATH."""
     directory = Path(sys.executable).parent
     if sys.prefix != sys.base_prefix and (directory / "kubectl").exists():
@@ -97,8 +97,8 @@ async def show_overview(client: Client, addresses: Addresses) -> None:
         )
     say(f"To see the cluster, open {addresses.dashboard_url}")
     console.print("To use it from another terminal:")
-    # Meant for copying, so printed without wrapping or colors.
-    say(f"{_clients_line()}  export KUBECONFIG={addresses.kubeconfig}")
+    # These lines are meant for copying, so they are printed without wrapping or colors.
+    say(f"{_client_tools_hint()}  export KUBECONFIG={addresses.kubeconfig}")
     say("  kubectl get pods -o wide")
     files = f" --cacert {tls.ca_file} --cert {tls.cert_file} --key {tls.key_file}" if tls.cert_file else ""
     if addresses.test_url:

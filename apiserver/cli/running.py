@@ -41,9 +41,9 @@ def run_command(
     return running.run_command(run, *errors, stop_s=stop_s, prog="apiserver", new_event_loop=new_event_loop)
 
 
-def fail(text: str, code: int) -> int:
+def fail(message: str, code: int) -> int:
     """Prints one line to stderr. Returns the exit code."""
-    return running.fail(text, code, "apiserver")
+    return running.fail(message, code, "apiserver")
 
 
 async def lock_names(directory: str | Path, name_lock: ExitStack) -> None:

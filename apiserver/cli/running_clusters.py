@@ -18,14 +18,14 @@ from kvcluster.cluster import ClusterError
 from kvcluster.process.gc_tuning import GcTuner
 from kvcluster.terminal import say
 
-DONE = {"kill": "killed", "pause": "paused", "start": "started"}
+PAST_TENSE = {"kill": "killed", "pause": "paused", "start": "started"}
 
 
 def run_dashboard(kubeconfig: Path | None, namespace: str | None) -> int:
     """Serves the dashboard until Ctrl-C."""
 
     async def command(client: Client) -> int:
-        await client.raw("/version")  # fail here, not in the browser
+        await client.raw("/version")  # fail early if the server is unreachable
         GcTuner().start()  # the dashboard loads whole clusters
         async with DashboardServer(client, namespace) as dashboard:
             say(dashboard.url, flush=True)
@@ -53,15 +53,15 @@ def run_history(kubeconfig: Path | None, reference: str, namespace: str) -> int:
     """Prints the change history of an object such as "deployment/web"."""
 
     async def command(client: Client) -> int:
-        resource, name, where = await ObjectCommands(client).reference(reference, namespace)
-        say(await ask_history(client, resource.name, name, where))
+        resource, name, object_namespace = await ObjectCommands(client).reference(reference, namespace)
+        say(await ask_history(client, resource.name, name, object_namespace))
         return 0
 
     return run_on_cluster(kubeconfig, command)
 
 
 def run_change(verb: str, names: list[str], kubeconfig: Path | None) -> int:
-    """Kills, pauses or starts each component in turn (see apiserver/cluster/control.py). `verb` is a key of DONE."""
+    """Kills, pauses or starts each component in turn (see cluster/control.py). `verb` is a key of PAST_TENSE."""
 
     async def command(client: Client) -> int:
         for name in names:
@@ -71,7 +71,7 @@ def run_change(verb: str, names: list[str], kubeconfig: Path | None) -> int:
                 if error.code != 404:
                     raise
                 raise ClusterError("`apiserver up` has not started this cluster") from None
-            say(f"{DONE[verb]} {name}")
+            say(f"{PAST_TENSE[verb]} {name}")
         return 0
 
     return run_on_cluster(kubeconfig, command)

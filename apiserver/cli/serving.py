@@ -22,7 +22,7 @@ from kvcluster.terminal import say
 
 
 def _check_files(tls: TlsConfig) -> None:
-    """Raises UsageError for a missing file, which would otherwise go unnoticed with an http URL."""
+    """Raises UsageError if a TLS file is missing, which would otherwise go unnoticed with an http:// URL."""
     flags = ("--etcd-cafile", "--etcd-certfile", "--etcd-keyfile")
     for flag, file in zip(flags, (tls.ca_file, tls.cert_file, tls.key_file), strict=True):
         if file and not Path(file).is_file():

@@ -22,7 +22,7 @@ def _read(path: Path, kind: str) -> list[dict[str, Any]]:
         documents = [each for each in yaml.load_all(read_file(path), loader) if each]
         objects = [{"kind": kind, **item} for each in documents for item in each.get("items", [each])]
         if not all(isinstance(each["metadata"], dict) for each in objects):
-            raise TypeError("metadata is no map")
+            raise TypeError("metadata is not a mapping")
         return objects
     except (OSError, UnicodeDecodeError, yaml.YAMLError) as cause:
         raise UsageError(f"{path}: {cause.strerror if isinstance(cause, OSError) else cause}") from cause
@@ -30,7 +30,7 @@ def _read(path: Path, kind: str) -> list[dict[str, Any]]:
         raise UsageError(f"{path}: this is not a file of Kubernetes objects") from None
 
 
-def _check(nodes: list[dict[str, Any]], pods: list[dict[str, Any]]) -> None:
+def _validate(nodes: list[dict[str, Any]], pods: list[dict[str, Any]]) -> None:
     """Raises UsageError for the first object that the scheduler cannot parse."""
     for obj, parse in [*((node, NodeInfo) for node in nodes), *((pod, PodInfo) for pod in pods)]:
         try:
@@ -70,19 +70,19 @@ def _print_nodes(console: Console, nodes: list[NodeInfo]) -> None:
 def run_simulation(
     node_files: list[Path], pod_files: list[Path], config: SchedulerConfig, *, again: bool, with_scores: bool
 ) -> int:
-    """Returns the exit code: 1 if a pod is unschedulable. Raises UsageError.
+    """Prints the placements. Returns the exit code: 1 if a pod is unschedulable. Raises UsageError.
 
     If `pod_files` is empty, the pods are read from `node_files`.
     """
-    beside_nodes = [obj for path in node_files for obj in _read(path, "Node")]
-    beside_pods = [obj for path in pod_files for obj in _read(path, "Pod")] if pod_files else beside_nodes
-    nodes = [obj for obj in beside_nodes if obj["kind"] == "Node"]
-    pods = [obj for obj in beside_pods if obj["kind"] == "Pod"]
+    node_file_objects = [obj for path in node_files for obj in _read(path, "Node")]
+    pod_file_objects = [obj for path in pod_files for obj in _read(path, "Pod")] if pod_files else node_file_objects
+    nodes = [obj for obj in node_file_objects if obj["kind"] == "Node"]
+    pods = [obj for obj in pod_file_objects if obj["kind"] == "Pod"]
     if not nodes:
         raise UsageError(f"there is no node in {', '.join(map(str, node_files))}")
-    read = beside_nodes if beside_pods is beside_nodes else [*beside_nodes, *beside_pods]
-    others = [obj for obj in read if obj["kind"] not in ("Node", "Pod")]
-    _check(nodes, pods)
+    objects = node_file_objects if pod_file_objects is node_file_objects else [*node_file_objects, *pod_file_objects]
+    others = [obj for obj in objects if obj["kind"] not in ("Node", "Pod")]
+    _validate(nodes, pods)
     try:
         simulation = Simulation(nodes, pods, config, others=others, again=again)
     except PluginError as cause:

@@ -40,7 +40,7 @@ from kvcluster.process.listening import BACKLOG
 
 SHUTDOWN_S = 0.2
 MAX_SNAPSHOTS = 100
-"""Beyond this number, the oldest snapshot is deleted."""
+"""The number of snapshots that are retained. The oldest is evicted first."""
 READ_ONLY = (["filter"], ["count"])
 """The read-only methods, which GET may call."""
 TYPES = {str: "a string", int: "a whole number", float: "a number", bool: "true or false"}
@@ -65,16 +65,16 @@ def _methods(target: object) -> dict[str, ApiMethod]:
     return {name: ApiMethod(getattr(target, name), getattr(target, name)) for name in names}
 
 
-def _fits(value: object, hint: Any) -> bool:
+def _matches_hint(value: object, hint: Any) -> bool:
     """Whether a JSON value matches a type hint."""
-    kind = get_origin(hint) or hint
-    if kind in (Union, UnionType):
-        return any(_fits(value, each) for each in get_args(hint))
-    if kind is Any or not isinstance(kind, type):
-        return True  # the method checks it
+    expected_type = get_origin(hint) or hint
+    if expected_type in (Union, UnionType):
+        return any(_matches_hint(value, each) for each in get_args(hint))
+    if expected_type is Any or not isinstance(expected_type, type):
+        return True  # the method validates the value
     if isinstance(value, bool | int | str):
-        return kind is type(value) or (kind is float and type(value) is int)
-    return isinstance(value, kind)
+        return expected_type is type(value) or (expected_type is float and type(value) is int)
+    return isinstance(value, expected_type)
 
 
 def call_method(method: ApiMethod, arguments: dict[str, Any]) -> Any:
@@ -82,11 +82,11 @@ def call_method(method: ApiMethod, arguments: dict[str, Any]) -> Any:
     hints = list_arguments(method.signature)
     known = {
         name: str if get_origin(hint) is Literal else hint for name, hint in hints.items()
-    }  # methods check the value
+    }  # each method validates its Literal values
     for name, value in arguments.items():
         if name not in known:
             raise ValueError(f"there is no argument {name!r}; there are: {', '.join(known) or 'none'}")
-        if not _fits(value, known[name]):
+        if not _matches_hint(value, known[name]):
             raise ValueError(f"{name} {value!r}: expected {TYPES.get(known[name], known[name])}")
     positional: Sequence[Any] = ()
     for name, parameter in inspect.signature(method.signature).parameters.items():
@@ -117,7 +117,7 @@ class MethodServer:
         except StatusError as error:
             status, result = error.code, {"error": error.message}
         except Exception as error:
-            status = next((code for kind, code in STATUSES.items() if isinstance(error, kind)), 500)
+            status = next((code for error_type, code in STATUSES.items() if isinstance(error, error_type)), 500)
             result = {"error": str(error.args[0] if isinstance(error, KeyError) else error) or type(error).__name__}
             if status == 500:
                 log.exception("%s", request.path.rpartition("/")[2])
@@ -149,9 +149,9 @@ class MethodServer:
         return self._encode(await result if inspect.isawaitable(result) else result)
 
     async def _restore(self, restoring: Awaitable[None]) -> None:
-        """Continues after the client disconnects, because a half-restored cluster has no scheduler."""
+        """Completes a restore even if the client disconnects, because a half-restored cluster has no scheduler."""
         await restoring
-        self._rules.clear()  # restoring ends all rules
+        self._rules.clear()  # a restore cancels all rules
 
     def _find(self, path: Sequence[str], arguments: dict[str, Any]) -> ApiMethod:
         """Returns the method at this path, and pops the pod selection arguments.
@@ -166,8 +166,8 @@ class MethodServer:
             case ["nodes", node, device, name]:
                 methods = _methods(self._cluster.fleet.node(node).device(device))
             case ["pods", name]:
-                choice = {key: arguments.pop(key) for key in list_arguments(Fleet.pods) if key in arguments}
-                methods = _methods(call_method(ApiMethod(Fleet.pods, self._cluster.fleet.pods), choice))
+                selection = {key: arguments.pop(key) for key in list_arguments(Fleet.pods) if key in arguments}
+                methods = _methods(call_method(ApiMethod(Fleet.pods, self._cluster.fleet.pods), selection))
             case ["requests", name]:
                 methods = _methods(self._cluster.fault_injector.requests)
             case _:

@@ -44,11 +44,11 @@ def _draw_members(members: list[dict[str, Any]]) -> Table:
 
 
 def _draw_nodes(nodes: Objects, pods: Objects, max_rows: int) -> Group:
-    """CPU and MEMORY show the requests of each node's pods as a share of its allocatable resources."""
-    held: defaultdict[str, Objects] = defaultdict(list)
+    """Renders the node table. CPU and MEMORY show the pods' requests as a share of the node's allocatable resources."""
+    pods_by_node: defaultdict[str, Objects] = defaultdict(list)
     for pod in pods:
         if not is_finished(pod):
-            held[pod["spec"].get("nodeName", "")].append(pod)
+            pods_by_node[pod["spec"].get("nodeName", "")].append(pod)
     table = new_table(
         f"Nodes: {sum(map(is_ready, nodes))} of {len(nodes)} are Ready", "NAME", "STATUS", "CPU", "MEMORY", "PODS"
     )
@@ -60,7 +60,7 @@ def _draw_nodes(nodes: Objects, pods: Objects, max_rows: int) -> Group:
     for node in sorted(nodes, key=order)[:max_rows]:
         name = node["metadata"]["name"]
         requested: Counter[str] = Counter()
-        for pod in held[name]:
+        for pod in pods_by_node[name]:
             requested.update(pod_requests(pod["spec"]))
         allocatable = count_resources((node.get("status") or {}).get("allocatable"))
         bars = [
@@ -69,8 +69,8 @@ def _draw_nodes(nodes: Objects, pods: Objects, max_rows: int) -> Group:
         status = Text("Ready", "green") if is_ready(node) else Text("NotReady", "bold red")
         if node["spec"].get("unschedulable"):
             status.append(",SchedulingDisabled", "yellow")
-        table.add_row(name, status, *bars, str(len(held[name])))
-    return _with_rest(table, len(nodes))
+        table.add_row(name, status, *bars, str(len(pods_by_node[name])))
+    return _with_omitted_count(table, len(nodes))
 
 
 def _draw_pods(pods: Objects, max_rows: int) -> Group:
@@ -80,15 +80,15 @@ def _draw_pods(pods: Objects, max_rows: int) -> Group:
     counts = Counter(map(pod_status, pods))
     title = ", ".join(f"{count} {status}" for status, count in counts.most_common()) or "none"
     devices = {key_of(pod): _draw_devices(pod) for pod in pods}
-    more = ["DEVICES"] if any(devices.values()) else []
-    table = new_table(f"Pods: {title}", "NAMESPACE", "NAME", "READY", "STATUS", "RESTARTS", "NODE", *more)
+    extra_columns = ["DEVICES"] if any(devices.values()) else []
+    table = new_table(f"Pods: {title}", "NAMESPACE", "NAME", "READY", "STATUS", "RESTARTS", "NODE", *extra_columns)
     table.columns[1].no_wrap, table.columns[1].overflow = False, "ellipsis"  # if the terminal is narrow
     for pod in sorted(pods, key=order, reverse=True)[:max_rows]:
         name, ready, status, restarts, _, _, node, *_ = TABLE.row(pod, time.time())
         style = STYLES[rate_pod(pod)]
         cells = [pod["metadata"]["namespace"], name, ready, Text(status, style), restarts.partition(" ")[0], node]
-        table.add_row(*cells, *([devices[key_of(pod)]] if more else []))
-    return _with_rest(table, len(pods))
+        table.add_row(*cells, *([devices[key_of(pod)]] if extra_columns else []))
+    return _with_omitted_count(table, len(pods))
 
 
 def _draw_devices(pod: Object) -> Text:
@@ -103,14 +103,14 @@ def _draw_devices(pod: Object) -> Text:
     return Text(" ").join(names)
 
 
-def _with_rest(table: Table, count: int) -> Group:
-    rest = count - table.row_count
-    return Group(table, Text(f" … and {rest} more", "dim")) if rest else Group(table)
+def _with_omitted_count(table: Table, count: int) -> Group:
+    omitted = count - table.row_count
+    return Group(table, Text(f" … and {omitted} more", "dim")) if omitted else Group(table)
 
 
-def _draw_unready(known: dict[str, Objects]) -> list[Text]:
-    """A line for each object that is not ready."""
-    unready = [each for each in ReadinessExplainer(known).find_unready() if not each.obstacle.is_working]
+def _draw_unready(objects_by_kind: dict[str, Objects]) -> list[Text]:
+    """Renders a line for each object that is not ready."""
+    unready = [each for each in ReadinessExplainer(objects_by_kind).find_unready() if not each.obstacle.is_working]
     lines = [Text(clean(str(each)), "red", no_wrap=True, overflow="ellipsis") for each in unready[:MAX_UNREADY]]
     return (
         [*lines, Text(f" … and {len(unready) - MAX_UNREADY} more: `apiserver why`", "dim")]
@@ -119,19 +119,19 @@ def _draw_unready(known: dict[str, Objects]) -> list[Text]:
     )
 
 
-def _draw(store: Object, known: dict[str, Objects], height: int) -> Group:
+def _draw(store: Object, objects_by_kind: dict[str, Objects], height: int) -> Group:
     """Renders one screen.
 
     Args:
         store: The response of /kvcluster/members.
-        known: The objects that the user may read, by kind.
+        objects_by_kind: The objects that the user may read.
         height: The terminal's height in lines.
     """
-    nodes = known.get("Node")
-    pods = known["Pod"]
+    nodes = objects_by_kind.get("Node")
+    pods = objects_by_kind["Pod"]
     members = store.get("members", [])
     alarms = [Text(clean(line), "bold red", no_wrap=True, overflow="ellipsis") for line in store.get("alarms", ())]
-    unready = alarms + _draw_unready(known)
+    unready = alarms + _draw_unready(objects_by_kind)
     tables: list[Any] = [*unready, *([_draw_members(members)] if members else [])]
     free = height - (len(members) + FRAME_LINES if members else 0) - FRAME_LINES - len(unready)
     if nodes is not None:

@@ -58,11 +58,14 @@ from kvcluster.timing.virtual_clock import VirtualClock
 
 API_PORT = 6443
 KUBELET_AGENT = "kubelet/kvcluster"
-"""In Kubernetes, kubelets create the mirror pods of the control plane."""
+"""The user agent that creates the control plane's mirror pods. In Kubernetes, kubelets create them."""
 MAX_NAMES = 20
-"""How many unreadable objects of a snapshot are listed for each reason."""
+"""The maximum number of a snapshot's unreadable objects that are listed for each reason."""
 PROCESSES_STOP_S = 30.0
-"""Unresponsive processes are killed after 6 s, but a busy host may need longer. A second Ctrl-C exits at once."""
+"""The shutdown timeout of a multi-process cluster.
+
+Unresponsive processes are killed after 6 s, but a busy host may need longer. A second Ctrl-C exits at once.
+"""
 
 
 def _is_free(host: str, port: int) -> bool:
@@ -76,7 +79,7 @@ def _is_free(host: str, port: int) -> bool:
 
 
 def _choose_port(options: UpOptions) -> int:
-    """The requested port; else API_PORT if that is free and the output is not JSON; else 0 (any free port)."""
+    """Returns the requested port; else API_PORT if it is free and the output is not JSON; else 0 (any free port)."""
     if options.port is not None:
         return options.port
     return API_PORT if not options.json and _is_free(options.server.host, API_PORT) else 0
@@ -142,7 +145,7 @@ async def _show_snapshot(store_urls: Sequence[str], tls: TlsConfig, *, is_idle: 
         )
 
 
-async def _finish(what: str, waiting: Awaitable[object]) -> None:
+async def _wait_ready(what: str, waiting: Awaitable[object]) -> None:
     """Waits until the nodes or devices are ready. Raises ProcessFailed if they do not become ready."""
     try:
         await waiting
@@ -150,7 +153,7 @@ async def _finish(what: str, waiting: Awaitable[object]) -> None:
         raise ProcessFailed(f"not all {what} are ready, and for {STALL_S:.0f} s there was no progress") from None
 
 
-async def _failure(cluster: AsyncLocalCluster | SupervisedCluster) -> None:
+async def _raise_on_failure(cluster: AsyncLocalCluster | SupervisedCluster) -> None:
     """Waits until a component fails, and raises its error."""
     if isinstance(cluster, SupervisedCluster):
         raise ProcessFailed(await cluster.wait_failed())
@@ -180,8 +183,8 @@ async def _bring_up(
         try:
             client = cluster.client()
             # Wait for the nodes first, so that pods are spread over all of them.
-            await _finish("nodes", wait_nodes(client, options.node_count, options.controllers))
-            await _finish("devices", wait_devices(client, options.node_count, DeviceSource(options.devices)))
+            await _wait_ready("nodes", wait_nodes(client, options.node_count, options.controllers))
+            await _wait_ready("devices", wait_devices(client, options.node_count, DeviceSource(options.devices)))
             if options.from_snapshot is not None:
                 await _show_snapshot(cluster.store_urls, cluster.store_tls, is_idle=options.is_idle)
             if options.has_system_pods:
@@ -215,7 +218,7 @@ async def _bring_up(
 
                     await show_overview(client, addresses)
                     say("Ctrl-C stops the cluster.", flush=True)
-                await _failure(cluster)
+                await _raise_on_failure(cluster)
         finally:
             for path in (kubeconfig, options.ready_file):
                 if path is not None:
@@ -266,9 +269,9 @@ def run_up(options: UpOptions, log_level: str) -> int:
         if options.ready_file is not None:
             _remove_stale_ready_file(options.ready_file)
         with PrivateDir() as private, ExitStack() as name_lock:
-            wanted = options.kubeconfig or (Path(private) / "kubeconfig" if options.json else KUBECONFIG)
-            kubeconfig = wanted.absolute()
-            if wanted == KUBECONFIG:
+            requested = options.kubeconfig or (Path(private) / "kubeconfig" if options.json else KUBECONFIG)
+            kubeconfig = requested.absolute()
+            if requested == KUBECONFIG:
                 os.makedirs(kubeconfig.parent, exist_ok=True)
                 await lock_names(kubeconfig.parent, name_lock)
                 kubeconfig = free_kubeconfig(kubeconfig)
@@ -278,8 +281,8 @@ def run_up(options: UpOptions, log_level: str) -> int:
 
     if options.ends_with_stdin:
         exit_with_stdin()
-    known = (*KNOWN_ERRORS, ManifestError, ProcessFailed, PluginError, ValueError)
+    expected_errors = (*KNOWN_ERRORS, ManifestError, ProcessFailed, PluginError, ValueError)
     return run_command(
-        command, log_level, *known, stop_s=PROCESSES_STOP_S if options.has_processes else STOP_S,
+        command, log_level, *expected_errors, stop_s=PROCESSES_STOP_S if options.has_processes else STOP_S,
         new_event_loop=None if clock is None else clock.new_event_loop,
     )  # fmt: skip

@@ -37,7 +37,7 @@ RESOURCES = {
 WIDTHS = (28, 10, 36, 0)
 """The column widths of actor, verb, object and detail."""
 MAX_PAST = 20
-"""How many lines of recent history are printed first."""
+"""The number of lines of recent history that are printed first."""
 STYLES = {"scheduler": "magenta", "controller": "blue", "kubelet": "green"}
 
 
@@ -55,7 +55,7 @@ class Filter(NamedTuple):
     actor: str
 
 
-class _Wanted:
+class _ObjectSelector:
     """Selects the objects of a resource, or one object with its dependents.
 
     Dependents are, for example, a Deployment's ReplicaSets and their pods, or the pods on a node.
@@ -64,92 +64,90 @@ class _Wanted:
     def __init__(self, kind: str, name: str) -> None:
         self._kind, self._name = kind, name
         self._uids: set[str] = set()
-        self.is_known = not name
+        self.has_existed = not name
         """Whether the object exists, or has existed."""
 
-    def has(self, change: ObjectChange) -> bool:
-        """Must be called for every change, because it tracks owners, which are deleted before their dependents."""
+    def matches(self, change: ObjectChange) -> bool:
+        """Whether a change is selected. Call it for every change: it tracks owners, which are deleted first."""
         if not self._name:
             return self._kind in ("", change.kind)
         metadata = change.object["metadata"]
         owners = {owner["uid"] for owner in metadata.get("ownerReferences") or ()}
         node = (change.object.get("spec") or {}).get("nodeName")
         is_named = (change.kind, metadata["name"]) == (self._kind, self._name)
-        self.is_known = self.is_known or is_named
+        self.has_existed = self.has_existed or is_named
         if is_named or (self._kind, node) == ("Node", self._name) or not self._uids.isdisjoint(owners):
             self._uids.add(metadata["uid"])
             return True
         return False
 
 
-class _Lines:
+class _LineRenderer:
     """Renders changes as lines, and skips the uninteresting ones."""
 
-    def __init__(self, wanted: _Wanted, actor: str) -> None:
-        self._wanted = wanted
+    def __init__(self, selector: _ObjectSelector, actor: str) -> None:
+        self._selector = selector
         self._actor = actor.lower()
 
     def draw(self, changes: Iterable[ObjectChange]) -> Iterator[Text]:
         for change in changes:
-            if self._wanted.has(change):
+            if self._selector.matches(change):
                 activity = describe_change(change)
                 if activity and self._actor in activity.who.lower():
                     yield _draw(activity, change.time_s)
 
 
 def _draw(activity: Activity, time_s: float) -> Text:
-    parts = [to_line(part) for part in (activity.who, *activity[1:])]
-    style = next((style for part, style in STYLES.items() if part in activity.actor), "")
-    actor, *others = (part.ljust(width) for part, width in zip(parts, WIDTHS, strict=True))
-    return Text.assemble(
-        (format_local_time(time_s)[11:19], "dim"), "  ", (actor, style), " ", " ".join(others).rstrip()
-    )
+    columns = [to_line(column) for column in (activity.who, *activity[1:])]
+    style = next((style for component, style in STYLES.items() if component in activity.actor), "")
+    actor, *rest = (column.ljust(width) for column, width in zip(columns, WIDTHS, strict=True))
+    return Text.assemble((format_local_time(time_s)[11:19], "dim"), "  ", (actor, style), " ", " ".join(rest).rstrip())
 
 
-async def _choose(client: Client, chosen: Filter) -> tuple[dict[str, str], str | None, _Wanted]:
+async def _resolve_filter(client: Client, change_filter: Filter) -> tuple[dict[str, str], str | None, _ObjectSelector]:
     """Returns the resources by kind, their namespace, and the selection. Raises ValueError for an unknown resource."""
     resources = dict(RESOURCES)
-    namespace = chosen.namespace
-    wanted = _Wanted("", "")
-    if chosen.object:
-        resource, _, name = chosen.object.partition("/")
+    namespace = change_filter.namespace
+    selector = _ObjectSelector("", "")
+    if change_filter.object:
+        resource, _, name = change_filter.object.partition("/")
         served = (await discover(client)).find(resource)
         if served is None:
             raise ValueError(f'the server has no resource "{resource}"')
         resources = {**(resources if name else {}), served.kind: str(served.name)}
         namespace = (namespace or ("default" if name else None)) if served.namespaced else None
-        wanted = _Wanted(served.kind, name)
+        selector = _ObjectSelector(served.kind, name)
     if namespace:
         resources.pop("Node", None)
-    return resources, namespace, wanted
+    return resources, namespace, selector
 
 
-async def _follow(client: Client, chosen: Filter) -> AsyncIterator[Text]:
+async def _follow(client: Client, change_filter: Filter) -> AsyncIterator[Text]:
     """Yields the recent history, and then a line for each new change."""
-    resources, namespace, wanted = await _choose(client, chosen)
-    lines = _Lines(wanted, chosen.actor)
+    resources, namespace, selector = await _resolve_filter(client, change_filter)
+    lines = _LineRenderer(selector, change_filter.actor)
     async with Changes(client, resources, namespace) as changes:
         if changes.rejected:
             say(f"not shown, because you may not read them: {', '.join(changes.rejected)}", file=sys.stderr)
         for kind, objects in changes.present.items():
             for obj in objects:
-                wanted.has(ObjectChange(kind, None, obj, 0))
+                selector.matches(ObjectChange(kind, None, obj, 0))
         for line in deque(lines.draw(changes.past), MAX_PAST):
             yield line
-        if not wanted.is_known:
-            say(f"{chosen.object} does not exist yet", file=sys.stderr)
+        if not selector.has_existed:
+            say(f"{change_filter.object} does not exist yet", file=sys.stderr)
         say("Ctrl-C stops it.", file=sys.stderr, flush=True)
         async for batch in changes:
             for line in lines.draw(batch):
                 yield line
 
 
-def run_watch(kubeconfig: Path | None, chosen: Filter) -> int:
-    """Prints until Ctrl-C. Returns the exit code."""
+def run_watch(kubeconfig: Path | None, change_filter: Filter) -> int:
+    """Prints changes until Ctrl-C. Returns the exit code."""
 
     async def command(client: Client) -> int:
         console = new_console(highlight=False)
-        async for line in _follow(client, chosen):
+        async for line in _follow(client, change_filter):
             console.print(line, soft_wrap=True)
         return 0
 

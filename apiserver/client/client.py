@@ -27,7 +27,7 @@ Objects = list[dict[str, Any]]
 Named = ResourceLike | str
 PatchType = Literal["json", "merge", "strategic", "apply"]
 PropagationPolicy = Literal["", "Background", "Foreground", "Orphan"]
-"""What happens to the dependents of a deleted object. "" is the default of its resource."""
+"""The deletion policy for an object's dependents. "" selects the default of its resource."""
 HttpMethod = Literal["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"]
 
 PATCH_MEDIA_TYPES = {
@@ -53,7 +53,7 @@ class Client:
     Use it to read, write and watch objects as plain dicts. A resource is named "pods" in the core group and
     "apps/v1/deployments" in any other group, including that of a CRD.
 
-    Every method raises `StatusError` if the server rejects the request (`reason` says why), `ServerUnreachableError` if
+    Every method raises `StatusError` if the server rejects the request (see its `reason`), `ServerUnreachableError` if
     there is no response, and `ValueError` for an invalid argument.
 
     Args:
@@ -202,7 +202,7 @@ class Client:
                     raise
                 items, token, limit = [], "", 0
                 continue
-            items.extend(_typed(page))
+            items.extend(_items_with_type_meta(page))
             metadata = page.get("metadata") or {}
             token = metadata.get("continue") or ""
             if not token:
@@ -230,7 +230,7 @@ class Client:
                 ADDED.
             label_selector: As for `kubectl get --selector`.
             field_selector: As for `kubectl get --field-selector`.
-            bookmarks: Asks for periodic BOOKMARK events with the latest resourceVersion.
+            bookmarks: Requests periodic BOOKMARK events with the latest resourceVersion.
             timeout_s: Seconds after which the server closes the watch. With 0, the server chooses.
             metadata_only: Requests PartialObjectMetadata instead of whole objects.
             initial_events: Requests a streaming list: the existing objects (not older than `resource_version`) as
@@ -610,7 +610,7 @@ class Client:
         finally:
             await stream.close()
 
-    # ------------------------------------------------------------------------------------------------ the wire
+    # ----------------------------------------------------------------------------------------------- transport
 
     async def _stream(self, path: str, query: Pairs, headers: Pairs = ()) -> LineStream:
         """Opens a GET whose response is read line by line. Raises StatusError if the status is not 200."""
@@ -635,8 +635,8 @@ class Client:
                 break
             await self._clock.sleep(retry_after_s)
         if self.on_warning is not None:
-            for text in _WARNING.findall(response.headers.get("Warning", "")):
-                self.on_warning(re.sub(r"\\(.)", r"\1", text))
+            for warning in _WARNING.findall(response.headers.get("Warning", "")):
+                self.on_warning(re.sub(r"\\(.)", r"\1", warning))
         decoded = decode_body(response.body)
         if response.status >= 300:
             raise build_status_error(response.status, decoded, response.body)
@@ -663,7 +663,7 @@ def _delete_options(
     return {"apiVersion": "v1", "kind": "DeleteOptions", **options} if options else None
 
 
-def _typed(page: Object) -> Objects:
+def _items_with_type_meta(page: Object) -> Objects:
     items: Objects = page.get("items") or []
     kind = page.get("kind", "")
     if kind == "PartialObjectMetadataList":

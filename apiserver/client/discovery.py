@@ -33,7 +33,13 @@ class ServedResource(NamedTuple):
 
 
 class Discovery(NamedTuple):
-    """The result of discovery: resources in the server's order, and "group/version: reason" for each failure."""
+    """The result of discovery: resources in the server's order, and "group/version: reason" for each failure.
+
+    Example:
+
+        discovery = await discover(client)
+        assert discovery.find("deploy").kind == "Deployment"
+    """
 
     resources: list[ServedResource]
     failed: list[str]
@@ -41,7 +47,7 @@ class Discovery(NamedTuple):
     kinds: frozenset[tuple[str, str]] = frozenset()
 
     def find_kind(self, group: str, kind: str) -> ServedResource | None:
-        """The resource of this kind, in any version."""
+        """Returns the resource of this kind, in any version, or None."""
         return next((each for each in self.resources if each.name.group == group and each.kind == kind), None)
 
     def serves(self, api_version: str, kind: str) -> bool:
@@ -49,7 +55,7 @@ class Discovery(NamedTuple):
         return (api_version, kind) in self.kinds
 
     def find(self, text: str) -> ServedResource | None:
-        """The first resource with this name, in any form that kubectl accepts, such as "deploy" or "deployments.apps"."""
+        """Returns the first resource with this name, in any form that kubectl accepts: "deploy", "deployments.apps"."""
         name, _, group = text.lower().partition(".")
         for resource in self.resources:
             if (name == resource.name.plural or name in resource.aliases) and group in ("", resource.name.group):
@@ -65,7 +71,7 @@ async def discover(client: Client) -> Discovery:
         if core.get("kind") == "APIGroupDiscoveryList":
             return _read_aggregated([*core["items"], *apis["items"]])
         apis = await client.raw("/apis")
-    return await _read_each(client, apis)
+    return await _read_unaggregated(client, apis)
 
 
 def _read_aggregated(groups: Iterable[Object]) -> Discovery:
@@ -74,12 +80,12 @@ def _read_aggregated(groups: Iterable[Object]) -> Discovery:
     for group in groups:
         name = (group.get("metadata") or {}).get("name") or ""
         for version in group.get("versions") or ():
-            text = version["version"]
+            version_name = version["version"]
             if version.get("freshness") == "Stale":
-                failed.append(f"{name}/{text}: stale GroupVersion discovery: {name}/{text}")
+                failed.append(f"{name}/{version_name}: stale GroupVersion discovery: {name}/{version_name}")
             for entry in version.get("resources") or ():
                 served = ServedResource(
-                    ResourceName(name, text, entry["resource"]),
+                    ResourceName(name, version_name, entry["resource"]),
                     (entry.get("responseKind") or {}).get("kind") or "",
                     entry.get("scope") == "Namespaced",
                     frozenset(entry.get("verbs") or ()),
@@ -89,16 +95,16 @@ def _read_aggregated(groups: Iterable[Object]) -> Discovery:
     return _discovery(found, failed)
 
 
-async def _read_each(client: Client, apis: Object) -> Discovery:
+async def _read_unaggregated(client: Client, apis: Object) -> Discovery:
     found: list[ServedResource] = []
     failed: list[str] = []
-    wanted = [("", "v1")]
+    group_versions = [("", "v1")]
     for group in apis.get("groups") or ():
         preferred = (group.get("preferredVersion") or {}).get("version", "")
         versions = [version["version"] for version in group.get("versions") or ()]
         versions.sort(key=lambda version: version != preferred)  # the preferred one first
-        wanted += [(group["name"], version) for version in versions]
-    for group_name, version in wanted:
+        group_versions += [(group["name"], version) for version in versions]
+    for group_name, version in group_versions:
         path = f"/apis/{group_name}/{version}" if group_name else f"/api/{version}"
         try:
             document = await client.raw(path)

@@ -2,7 +2,7 @@
 
 `EventRecorder.event` never blocks or fails. It queues up to MAX_QUEUED events and drops further ones with a warning. A
 duplicate (the same message about the same object) increments the `count` of the queued Event, or of the stored one
-while the recorder remembers it. Similar events are aggregated, and a spam filter limits the events per object. While
+while it is in the recorder's cache. Similar events are aggregated, and a spam filter limits the events per object. While
 the server is unreachable, writes are retried every RETRY_S. Upstream: client-go tools/record.
 """
 
@@ -31,7 +31,7 @@ RETRY_S = 10.0
 
 @dataclass(slots=True)
 class _Queued:
-    """An event that is not written yet: how often it happened, and when, in seconds since the epoch."""
+    """An Event that is not written yet, with its count and its first and last times in seconds since the epoch."""
 
     event: Object
     first_s: float
@@ -40,7 +40,7 @@ class _Queued:
 
 
 class EventRecorder:
-    """Writes Events in the background.
+    """Writes Events in the background. Use it to report what a controller does, for `kubectl describe`.
 
     Args:
         client: Sends the requests.
@@ -49,6 +49,12 @@ class EventRecorder:
         instance: The reporting instance. If set, Events have the newer form, with `eventTime` and `series` instead of
             `count`, two timestamps and `source`. Upstream's scheduler writes the newer form, and its controllers the
             older one.
+
+    Example:
+
+        recorder = EventRecorder(client, component="backup-controller")
+        recorder.event(await client.get("nodes", "node-0"), "Normal", "BackedUp", "The backup has completed.")
+        await recorder.flushed()
     """
 
     def __init__(self, client: Client, *, component: str, clock: TimerClock | None = None, instance: str = "") -> None:
@@ -59,7 +65,7 @@ class EventRecorder:
         self._queue: OrderedDict[Key, _Queued] = OrderedDict()
         self._aggregator = EventAggregator()
         self._spam = SpamFilter()
-        self._known: OrderedDict[Key, tuple[str, int]] = OrderedDict()  # name and count
+        self._cache: OrderedDict[Key, tuple[str, int]] = OrderedDict()  # the name and count of each written Event
         self._writer: asyncio.Task[None] | None = None
         self._sequence = 0
         self._dropping = False
@@ -86,14 +92,14 @@ class EventRecorder:
             return
         self._dropping = self._dropping and len(self._queue) > MAX_QUEUED // 2
         metadata, now_s = obj["metadata"], self._clock.monotonic_s()
-        about = (obj.get("kind", ""), metadata.get("namespace", ""), metadata["name"], metadata.get("uid", ""))
-        known_by = message = message[:MAX_MESSAGE]
+        involved = (obj.get("kind", ""), metadata.get("namespace", ""), metadata["name"], metadata.get("uid", ""))
+        dedup_key = message = message[:MAX_MESSAGE]
         if not self._instance:
-            known_by, message = self._aggregator.combine((*about, type, reason), message, now_s)
+            dedup_key, message = self._aggregator.combine((*involved, type, reason), message, now_s)
             message = message[:MAX_MESSAGE]
-        if not self._spam.try_take(about, now_s):
+        if not self._spam.try_take(involved, now_s):
             return
-        key = (*about, field_path, type, reason, known_by)
+        key = (*involved, field_path, type, reason, dedup_key)
         queued = self._queue.get(key)
         if queued is not None:
             queued.event["message"] = message
@@ -106,7 +112,7 @@ class EventRecorder:
             self._writer = asyncio.get_running_loop().create_task(self._write(), name=f"events of {self._component}")
 
     async def flushed(self) -> None:
-        """Returns when all queued events have been written or given up."""
+        """Waits until all queued events have been written or dropped."""
         while self._writer is not None:
             await asyncio.wait([self._writer])
 
@@ -117,10 +123,13 @@ class EventRecorder:
             self._writer.cancel()
             await asyncio.wait([self._writer])
 
-    def _new_name(self, about: str) -> str:
-        """As in client-go: the object's name and a hexadecimal time, here with a sequence for the nanoseconds."""
+    def _new_name(self, involved: str) -> str:
+        """Returns an Event name as client-go does: the object's name and the time in hexadecimal.
+
+        A sequence number supplies the nanoseconds.
+        """
         self._sequence += 1
-        prefix = about[:220].rstrip("-.")  # "-." and ".." are not allowed
+        prefix = involved[:220].rstrip("-.")  # "-." and ".." are not allowed
         return f"{prefix}.{int(self._clock.now_s() * 1e6) * 1000 + self._sequence % 1000:x}"
 
     def _build(self, obj: Object, type: str, reason: str, message: str, action: str, field_path: str) -> Object:
@@ -138,13 +147,13 @@ class EventRecorder:
             "reportingInstance": self._instance,
         }
 
-    def _times(self, count: int, last_s: float) -> Object:
-        """The fields that change when the event happens again."""
+    def _recurrence_fields(self, count: int, last_s: float) -> Object:
+        """Returns the fields that change when the event recurs."""
         if not self._instance:
             return {"count": count, "lastTimestamp": format_time(last_s)}
         return {"series": {"count": count, "lastObservedTime": format_micro_time(last_s)}} if count > 1 else {}
 
-    def _first(self, first_s: float) -> Object:
+    def _first_occurrence_fields(self, first_s: float) -> Object:
         if self._instance:
             return {"eventTime": format_micro_time(first_s)}
         return {"firstTimestamp": format_time(first_s), "source": {"component": self._component}}
@@ -161,10 +170,10 @@ class EventRecorder:
         taken: dict[Key, tuple[Key, _Queued]] = {}
         while self._queue and len(taken) < MAX_CONCURRENT_WRITES:
             key = next(iter(self._queue))
-            about = key[:4]
-            if about in taken:
+            involved = key[:4]
+            if involved in taken:
                 break
-            taken[about] = key, self._queue.pop(key)
+            taken[involved] = key, self._queue.pop(key)
         return list(taken.values())
 
     async def _try_write(self, key: Key, queued: _Queued) -> None:
@@ -179,7 +188,7 @@ class EventRecorder:
                 continue
             except StatusError as error:
                 if error.reason == "AlreadyExists" and not may_be_written:
-                    # While a virtual clock stands still, another recorder generates the same names.
+                    # While a virtual clock is stopped, two recorders generate the same names.
                     event["metadata"]["name"] = self._new_name(event["involvedObject"]["name"])
                     continue
                 # For example, a namespace that is being deleted accepts no events.
@@ -189,26 +198,29 @@ class EventRecorder:
             return
 
     async def _write_one(self, key: Key, queued: _Queued) -> None:
-        event, known = queued.event, self._known.get(key)
-        if known is not None:
-            name, count = known[0], known[1] + queued.count
-            patch = {**self._times(count, queued.last_s), "message": event["message"]}
+        event, cached = queued.event, self._cache.get(key)
+        if cached is not None:
+            name, count = cached[0], cached[1] + queued.count
+            patch = {**self._recurrence_fields(count, queued.last_s), "message": event["message"]}
             try:
                 await self._client.patch("events", name, patch, event["metadata"]["namespace"], patch_type="strategic")
             except StatusError as error:
                 if error.reason != "NotFound":
                     raise
             else:
-                remember(self._known, key, (name, count))
+                lru_put(self._cache, key, (name, count))
                 return
         await self._client.create(
-            "events", event | self._first(queued.first_s) | self._times(queued.count, queued.last_s)
+            "events",
+            event
+            | self._first_occurrence_fields(queued.first_s)
+            | self._recurrence_fields(queued.count, queued.last_s),
         )
-        remember(self._known, key, (event["metadata"]["name"], queued.count))
+        lru_put(self._cache, key, (event["metadata"]["name"], queued.count))
 
 
 def reference_to(obj: Object) -> Object:
-    """The ObjectReference of an object."""
+    """Returns the ObjectReference of an object."""
     metadata = obj["metadata"]
     reference = {
         "apiVersion": obj.get("apiVersion", ""),
@@ -221,15 +233,15 @@ def reference_to(obj: Object) -> Object:
     return {name: value for name, value in reference.items() if value or name in ("kind", "name", "uid")}
 
 
-# Limits ----------------------------------------------------------------------------------------------------------------
+# Aggregation and rate limiting -----------------------------------------------------------------------------------------
 
 PREFIX = "(combined from similar events): "
 SIMILAR = 10
 SIMILAR_S = 600.0
 BURST = 25
 REFILL_S = 300.0
-MAX_KNOWN = 4096
-"""Number of objects whose events are counted."""
+MAX_CACHED = 4096
+"""The capacity of each LRU cache."""
 
 Key = tuple[str, ...]
 V = TypeVar("V")
@@ -243,14 +255,15 @@ class EventAggregator:
     """
 
     def __init__(self) -> None:
-        self._known: OrderedDict[Key, tuple[set[str], float]] = OrderedDict()  # messages, and the time of the last one
+        # the distinct messages, and the time of the last one
+        self._cache: OrderedDict[Key, tuple[set[str], float]] = OrderedDict()
 
     def combine(self, key: Key, message: str, now_s: float) -> tuple[str, str]:
-        """Returns what identifies the Event, and its message. key: object, type and reason."""
-        messages, last_s = self._known.get(key, (set(), now_s))
+        """Returns the Event's deduplication key and its message. `key` is the object, type and reason."""
+        messages, last_s = self._cache.get(key, (set(), now_s))
         if now_s - last_s > SIMILAR_S:
             messages = set()
-        remember(self._known, key, (messages, now_s))
+        lru_put(self._cache, key, (messages, now_s))
         if len(messages) < SIMILAR - 1 or message in messages:
             messages.add(message)
             return message, message
@@ -261,19 +274,19 @@ class SpamFilter:
     """A token bucket for each object: BURST events, and then one every REFILL_S."""
 
     def __init__(self) -> None:
-        self._known: OrderedDict[Key, tuple[float, float]] = OrderedDict()
+        self._cache: OrderedDict[Key, tuple[float, float]] = OrderedDict()
 
     def try_take(self, key: Key, now_s: float) -> bool:
-        tokens, then_s = self._known.get(key, (float(BURST), now_s))
+        tokens, then_s = self._cache.get(key, (float(BURST), now_s))
         tokens = min(tokens + (now_s - then_s) / REFILL_S, float(BURST))
         allowed = tokens >= 1.0
-        remember(self._known, key, (tokens - 1.0 if allowed else tokens, now_s))
+        lru_put(self._cache, key, (tokens - 1.0 if allowed else tokens, now_s))
         return allowed
 
 
-def remember(known: OrderedDict[Key, V], key: Key, value: V) -> None:
-    """Sets an entry and makes it the newest one. Above MAX_KNOWN, the oldest one is dropped."""
-    known[key] = value
-    known.move_to_end(key)
-    if len(known) > MAX_KNOWN:
-        known.popitem(last=False)
+def lru_put(cached: OrderedDict[Key, V], key: Key, value: V) -> None:
+    """Sets an entry of an LRU cache. Above MAX_CACHED entries, the least recently set one is evicted."""
+    cached[key] = value
+    cached.move_to_end(key)
+    if len(cached) > MAX_CACHED:
+        cached.popitem(last=False)

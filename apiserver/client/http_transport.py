@@ -20,7 +20,7 @@ from kvcluster.security.trust import build_client_context
 
 USER_AGENT = "kvcluster-apiserver/0.1"
 REQUEST_TIMEOUT_S = 70.0
-"""A little more than the server's own 60 s, so that its 504 arrives first."""
+"""Slightly longer than the server's own 60 s timeout, so that its 504 arrives first."""
 CONNECT_TIMEOUT_S = 10.0
 WATCH_GRACE_S = 30.0
 
@@ -47,6 +47,11 @@ class HttpTransport:
 
     Raises:
         ValueError: The URL is invalid.
+
+    Example:
+
+        async with Client(HttpTransport(cluster.url)) as remote:
+            version = await remote.raw("/version")
     """
 
     def __init__(
@@ -59,11 +64,11 @@ class HttpTransport:
         request_timeout_s: float = REQUEST_TIMEOUT_S,
         watch_grace_s: float = WATCH_GRACE_S,
     ) -> None:
-        parts = urlsplit(url)
-        if parts.scheme not in ("http", "https") or not parts.netloc:
+        parsed = urlsplit(url)
+        if parsed.scheme not in ("http", "https") or not parsed.netloc:
             raise ValueError(f"{url!r} is not the URL of a server: it starts with http:// or https:// and names a host")
         self._base = url.rstrip("/")
-        if ssl_context is None and parts.scheme == "https":
+        if ssl_context is None and parsed.scheme == "https":
             ssl_context = build_client_context()
         self._ssl: ssl.SSLContext | bool = ssl_context or True
         self._headers = {"User-Agent": user_agent, "Accept": "application/json"}
@@ -149,7 +154,7 @@ class HttpTransport:
 class _HttpStream:
     """A response that is read line by line.
 
-    aiohttp's own readline rejects lines over 128 KiB, and an object may have 1.5 MiB.
+    aiohttp's own readline rejects lines over 128 KiB, and an object can be as large as 1.5 MiB.
     """
 
     def __init__(self, response: aiohttp.ClientResponse) -> None:

@@ -39,17 +39,25 @@ def index_by_namespace(obj: Object) -> Iterable[str]:
 
 
 def index_by_owner(obj: Object) -> Iterable[str]:
-    """The uids of all owners."""
+    """Returns the UIDs of all owners."""
     return [reference["uid"] for reference in obj["metadata"].get("ownerReferences") or ()]
 
 
 class Indexer:
-    """An informer's cache: objects by key, with indexes."""
+    """An informer's cache: objects by key, with indexes. Use `Informer.store` to add and query custom indexes.
+
+    Example:
+
+        store = Indexer()
+        store.add_index("node", lambda pod: [pod["spec"]["nodeName"]])
+        store.set("default/web-0", {"metadata": {"name": "web-0"}, "spec": {"nodeName": "node-0"}})
+        assert len(store.by_index("node", "node-0")) == 1
+    """
 
     def __init__(self) -> None:
         self._objects: dict[str, Object] = {}
         self._functions: dict[str, IndexFunction] = {NAMESPACE_INDEX: index_by_namespace, OWNER_INDEX: index_by_owner}
-        # name of index -> value -> keys, the inner dict being an ordered set
+        # Maps index name -> value -> keys. The inner dict serves as an ordered set.
         self._indices: dict[str, dict[str, dict[str, None]]] = {name: {} for name in self._functions}
 
     def __len__(self) -> int:
@@ -67,7 +75,7 @@ class Indexer:
         return list(self._objects.values())
 
     def by_index(self, index: str, value: str) -> Objects:
-        """Raises KeyError for an unknown index."""
+        """Returns the objects that have this value in an index. Raises KeyError for an unknown index."""
         return [self._objects[key] for key in self._indices[index].get(value, ())]
 
     def add_index(self, name: str, function: IndexFunction) -> None:
@@ -127,6 +135,15 @@ class Informer:
         clock: Times the backoff after errors. Defaults to the system clock.
         random: Returns a number in [0, 1), for jitter.
         **selection: `namespace`, `label_selector`, `field_selector` and `metadata_only`, as for `Client.watch`.
+
+    Example:
+
+        nodes = Informer(client, "nodes")
+        nodes.add_handler(on_change=lambda node: print(node["metadata"]["name"]))
+        task = asyncio.create_task(nodes.run())
+        await nodes.synced()
+        assert nodes.get("node-0") is not None
+        task.cancel()
     """
 
     def __init__(
@@ -143,7 +160,7 @@ class Informer:
         self._on_update: Handlers = []
         self._on_delete: Handlers = []
         self._synced = asyncio.Event()
-        receiver = weakref.proxy(self)  # so that there is no reference cycle (see kvcluster/process/gc_tuning.py)
+        receiver = weakref.proxy(self)  # avoids a reference cycle (see kvcluster/process/gc_tuning.py)
         self._reflector = Reflector(client, resource, receiver, clock or LoopClock(), random, **selection)
 
     # ------------------------------------------------------------------------------------------------ reading
@@ -210,7 +227,7 @@ class Informer:
         await self._reflector.run()
 
     def replace(self, items: Objects, resource_version: str) -> None:
-        """Called by the reflector with all existing objects."""
+        """Replaces the cache with a full list from the reflector, and notifies the handlers of the differences."""
         fresh = {key_of(obj): obj for obj in items}
         for obj in self.store.objects():
             key = key_of(obj)
@@ -221,7 +238,7 @@ class Informer:
         self._synced.set()
 
     def apply(self, event_type: str, obj: Object) -> None:
-        """Called by the reflector with one change."""
+        """Applies one watch event from the reflector to the cache, and notifies the handlers."""
         key = key_of(obj)
         if event_type == "DELETED":
             self._removed(key, obj)
@@ -231,7 +248,7 @@ class Informer:
     def _changed(self, key: str, obj: Object) -> None:
         old = self.store.find(key)
         if old is not None and old["metadata"].get("uid") != obj["metadata"].get("uid"):
-            # Deleted and created again while no watch was open: two objects, not one that changed.
+            # The object was deleted and recreated while no watch was open, so report a delete and an add.
             self._removed(key, None)
             old = None
         if old is None:
@@ -263,6 +280,13 @@ class InformerFactory:
     Args:
         client: Sends the list and watch requests.
         clock: Times the backoff after errors. Defaults to the system clock.
+
+    Example:
+
+        async with InformerFactory(client) as informers:
+            pods = informers.informer("pods", label_selector="app=web")
+            await informers.synced()
+            print(pods.list("default"))
     """
 
     def __init__(self, client: Client, clock: TimerClock | None = None) -> None:
@@ -271,7 +295,7 @@ class InformerFactory:
         self._random = Random(0).random
         self._informers: dict[tuple[Any, ...], Informer] = {}
         self._tasks: dict[tuple[Any, ...], asyncio.Task[None]] = {}
-        self._users = 0
+        self._ref_count = 0
 
     def informer(self, resource: Named, **selection: Unpack[ListOptions]) -> Informer:
         """Returns the shared informer for a resource and selection, and creates it if necessary.
@@ -282,8 +306,8 @@ class InformerFactory:
                 With `metadata_only`, an existing informer of whole objects is reused.
         """
         metadata_only = selection.pop("metadata_only", False)
-        chosen = tuple(sorted((name, value) for name, value in selection.items() if value))
-        key = (resource_name(resource), chosen, False)
+        options = tuple(sorted((name, value) for name, value in selection.items() if value))
+        key = (resource_name(resource), options, False)
         if metadata_only and key not in self._informers:
             key = (*key[:2], True)
         found = self._informers.get(key)
@@ -291,12 +315,12 @@ class InformerFactory:
             selection["metadata_only"] = key[2]
             found = Informer(self._client, resource, self._clock, self._random, **selection)
             self._informers[key] = found
-            if self._users:
+            if self._ref_count:
                 self._start(key, found)
         return found
 
     def __iter__(self) -> Iterator[Informer]:
-        """The informers requested so far."""
+        """Iterates over the informers requested so far."""
         return iter(list(self._informers.values()))
 
     def drop(self, informer: Informer) -> None:
@@ -310,7 +334,7 @@ class InformerFactory:
 
     def start(self) -> None:
         """Runs all informers; later ones start at once. Each `start` needs a `stop`."""
-        self._users += 1
+        self._ref_count += 1
         for key, informer in self._informers.items():
             if key not in self._tasks:
                 self._start(key, informer)
@@ -321,9 +345,9 @@ class InformerFactory:
             await informer.synced()
 
     async def stop(self) -> None:
-        """Stops the watches, once every `start` has had its `stop`."""
-        self._users -= 1
-        if self._users > 0:
+        """Stops the watches when the last `start` has been matched by a `stop`."""
+        self._ref_count -= 1
+        if self._ref_count > 0:
             return
         tasks = list(self._tasks.values())
         self._tasks.clear()

@@ -14,7 +14,7 @@ from kvcluster.process.user_files import read_file
 
 NAMES = ("kustomization.yaml", "kustomization.yml", "Kustomization")
 _LOGGED = re.compile(r'err="(.*)"$')
-"""kubectl prints some errors as log lines."""
+"""Extracts the message from an error that kubectl prints as a log line."""
 
 
 class KustomizeError(Exception):
@@ -26,22 +26,22 @@ def is_kustomization(directory: Path) -> bool:
 
 
 def build_kustomization(directory: Path) -> bytes:
-    """The manifests, as `kubectl kustomize` prints them. Raises KustomizeError."""
+    """Returns the manifests that `kubectl kustomize` prints. Raises KustomizeError."""
     kubectl = shutil.which("kubectl") or shutil.which("kubectl", path=str(Path(sys.executable).parent))
     if kubectl is None:
         raise KustomizeError(
             "the directory has a kustomization, and needs kubectl: https://kubernetes.io/docs/tasks/tools/"
         )
-    done = subprocess.run([kubectl, "kustomize", str(directory)], capture_output=True, stdin=subprocess.DEVNULL)
-    if done.returncode:
-        text = done.stderr.decode("utf-8", "replace").strip()
-        logged = _LOGGED.search(text)
-        raise KustomizeError(logged[1] if logged else text.removeprefix("error: "))
-    return done.stdout
+    result = subprocess.run([kubectl, "kustomize", str(directory)], capture_output=True, stdin=subprocess.DEVNULL)
+    if result.returncode:
+        stderr_output = result.stderr.decode("utf-8", "replace").strip()
+        logged = _LOGGED.search(stderr_output)
+        raise KustomizeError(logged[1] if logged else stderr_output.removeprefix("error: "))
+    return result.stdout
 
 
 def find_included_directories(directory: Path) -> Iterator[Path]:
-    """The directories that a kustomization includes, such as the base of an overlay."""
+    """Yields the directories that a kustomization includes, such as the base of an overlay."""
     for name in NAMES:
         try:
             documents = load_documents(read_file(directory / name))

@@ -36,6 +36,13 @@ class LeaderElector:
         name: The name of the Lease in the namespace kube-system.
         identity: This candidate's identity, unique among the candidates.
         clock: Times renewals and expiry. Defaults to the system clock.
+
+    Example:
+
+        async def lead() -> None:
+            print("leading")  # run the controller here
+
+        await LeaderElector(client, "backup-controller", "replica-1").run(lead)
     """
 
     def __init__(self, client: Client, name: str, identity: str, *, clock: TimerClock | None = None) -> None:
@@ -43,13 +50,12 @@ class LeaderElector:
         self._name = name
         self._identity = identity
         self._clock: TimerClock = clock if clock is not None else LoopClock()
-        self._seen: tuple[str, str] | None = None
-        self._seen_at_s = 0.0
+        self._observed_record: tuple[str, str] | None = None
+        self._observed_at_s = 0.0
         self.is_leader = False
 
     async def run(self, lead: Callable[[], Awaitable[None]]) -> None:
-        """Waits for leadership, then runs `lead` while renewing the lease. Returns when the lease is lost or `lead`
-        exits.
+        """Waits for leadership, then runs `lead` while renewing the lease, until the lease is lost or `lead` exits.
 
         Args:
             lead: The leader's work. It is cancelled before another candidate can take over. If it exits by itself, the
@@ -79,24 +85,24 @@ class LeaderElector:
         expired = asyncio.Event()
         deadline = [self._clock.call_later(RENEW_DEADLINE_S, expired.set)]
 
-        async def keep() -> None:
+        async def renew_periodically() -> None:
             while True:
                 await self._clock.sleep(RETRY_PERIOD_S)
                 if await self._try_acquire():
                     deadline[0].cancel()
                     deadline[0] = self._clock.call_later(RENEW_DEADLINE_S, expired.set)
 
-        keeping = asyncio.ensure_future(keep())
+        renewing = asyncio.ensure_future(renew_periodically())
         try:
             await expired.wait()
             log.warning("%s is no longer the leader of %s: the lease was not renewed", self._identity, self._name)
         finally:
             deadline[0].cancel()
-            keeping.cancel()
-            await asyncio.gather(keeping, return_exceptions=True)
+            renewing.cancel()
+            await asyncio.gather(renewing, return_exceptions=True)
 
     async def _try_acquire(self) -> bool:
-        """Tries once to take or renew the lease. Returns False for any failure."""
+        """Tries once to acquire or renew the lease. Returns False on any failure."""
         try:
             return await self._acquire()
         except (StatusError, ServerUnreachableError) as error:
@@ -104,23 +110,26 @@ class LeaderElector:
             return False
 
     async def _acquire(self) -> bool:
-        """Takes or renews the lease. Returns False if another candidate holds it. Raises StatusError, ServerUnreachableError."""
+        """Acquires or renews the lease. Returns False if another candidate holds it.
+
+        Raises StatusError or ServerUnreachableError.
+        """
         now = format_micro_time(self._clock.now_s())
         try:
             lease = await self._client.get(LEASES, self._name, NAMESPACE)
         except StatusError as error:
             if error.reason != "NotFound":
                 raise
-            await self._client.create(LEASES, self._fresh(now))
+            await self._client.create(LEASES, self._new_lease(now))
             return True
         spec = lease.setdefault("spec", {})
         holder = spec.get("holderIdentity") or ""
         record = (holder, str(spec.get("renewTime")))
-        if record != self._seen:
-            self._seen = record
-            self._seen_at_s = self._clock.monotonic_s()
+        if record != self._observed_record:
+            self._observed_record = record
+            self._observed_at_s = self._clock.monotonic_s()
         duration_s = spec.get("leaseDurationSeconds") or LEASE_DURATION_S
-        if holder and holder != self._identity and self._clock.monotonic_s() - self._seen_at_s < duration_s:
+        if holder and holder != self._identity and self._clock.monotonic_s() - self._observed_at_s < duration_s:
             return False
         if holder != self._identity:
             spec["acquireTime"] = now
@@ -138,7 +147,7 @@ class LeaderElector:
         except (StatusError, ServerUnreachableError) as error:
             log.debug("lease %s was not released: %s", self._name, error)
 
-    def _fresh(self, now: str) -> Object:
+    def _new_lease(self, now: str) -> Object:
         return {
             "apiVersion": "coordination.k8s.io/v1",
             "kind": "Lease",

@@ -15,10 +15,10 @@ from kvcluster.process.user_files import read_file
 MANIFEST_SUFFIXES = (".yaml", ".yml", ".json")
 STDIN = Path("-")
 Manifests = str | Path | Mapping[str, Any] | Model | Iterable[str | Path | Mapping[str, Any] | Model]
-"""A file, a directory, "-" for standard input, a YAML or JSON string (recognized by a line break or "{"), an object, or several.
+"""A source of manifests: a file, a directory, "-" for standard input, a string, an object, or an iterable of these.
 
-An object is a dict, or a model of the client kubernetes, kubernetes_asyncio, lightkube, kr8s or pykube.
-An empty or blank string contains no objects.
+A string is YAML or JSON if it has a line break or starts with "{". An empty or blank string contains no objects. An
+object is a dict, or a model of the client kubernetes, kubernetes_asyncio, lightkube, kr8s or pykube.
 """
 
 
@@ -58,10 +58,12 @@ def _read(source: Manifests) -> Iterator[Object | ManifestError]:
         for file in _files(path) if is_plain else [path]:
             yield from read_manifest(file)
     elif isinstance(source, Mapping) or is_model(source) or not isinstance(source, Iterable):
-        yield from _check([_convert(source)], "the manifest")
+        yield from _validate([_convert(source)], "the manifest")
     else:
         for number, each in enumerate(source, 1):
-            yield from _read(each) if isinstance(each, str | Path) else _check([_convert(each)], "the manifest", number)
+            yield from (
+                _read(each) if isinstance(each, str | Path) else _validate([_convert(each)], "the manifest", number)
+            )
 
 
 def _convert(value: Any) -> Any:
@@ -85,44 +87,47 @@ def read_manifest(path: Path) -> Iterator[Object | ManifestError]:
     try:
         if path == STDIN:
             with open(0, "rb", closefd=False) as file:
-                text = file.read()
+                content = file.read()
         else:
-            text = build_kustomization(path) if path.is_dir() else read_file(path)
+            content = build_kustomization(path) if path.is_dir() else read_file(path)
     except OSError as cause:
         raise ManifestError(f"{path}: {cause.strerror}") from cause
     except KustomizeError as cause:
         raise ManifestError(f"{path}: {cause}") from cause
-    if path == STDIN and not text.strip():
+    if path == STDIN and not content.strip():
         raise ManifestError("standard input: there are no manifests")
-    return _parse(text, "standard input" if path == STDIN else str(path))
+    return _parse(content, "standard input" if path == STDIN else str(path))
 
 
-def _parse(text: bytes, where: str) -> Iterator[Object | ManifestError]:
+def _parse(content: bytes, origin: str) -> Iterator[Object | ManifestError]:
     try:
-        documents = load_documents(text)
+        documents = load_documents(content)
     except ValueError as cause:
-        yield ManifestError(f"{where}: not YAML: {cause}")
+        yield ManifestError(f"{origin}: not YAML: {cause}")
         return
-    yield from _check(documents, where)
+    yield from _validate(documents, origin)
 
 
-def _check(documents: Iterable[Any], where: str, first: int = 1) -> Iterator[Object | ManifestError]:
-    """Items of typed lists, such as ConfigMapList, may omit apiVersion and kind.
+def _validate(documents: Iterable[Any], origin: str, first: int = 1) -> Iterator[Object | ManifestError]:
+    """Yields each document's objects, with Lists flattened, or an error if the document is invalid.
 
-    Source of the rule: Kubernetes apimachinery, unstructured/helpers.go (decodeToList).
+    Items of typed lists, such as ConfigMapList, may omit apiVersion and kind. Upstream: decodeToList in apimachinery,
+    unstructured/helpers.go.
     """
     for number, document in enumerate(documents, first):
-        place = f"{where}, document {number}"
+        location = f"{origin}, document {number}"
         if document is None:
             continue
         if not isinstance(document, Mapping):
-            yield ManifestError(f"{place}: expected an object, got {type(document).__name__}")
+            yield ManifestError(f"{location}: expected an object, got {type(document).__name__}")
         elif document.get("kind") == "List" or isinstance(document.get("items"), list):
             kind = str(document.get("kind", "")).removesuffix("List")
-            missing = {"apiVersion": document.get("apiVersion"), "kind": kind}
+            type_meta = {"apiVersion": document.get("apiVersion"), "kind": kind}
             items = document.get("items") or ()
-            yield from _check([{**missing, **each} if isinstance(each, Mapping) else each for each in items], place)
+            yield from _validate(
+                [{**type_meta, **each} if isinstance(each, Mapping) else each for each in items], location
+            )
         elif not document.get("kind") or not document.get("apiVersion"):
-            yield ManifestError(f"{place}: needs apiVersion and kind")
+            yield ManifestError(f"{location}: needs apiVersion and kind")
         else:
             yield dict(document)

@@ -45,7 +45,7 @@ def as_object(value: Object | Model) -> Object:
         return value
     obj: Object = to_plain(value)
     if is_model(value) and hasattr(value, "attribute_map") and isinstance(items := getattr(value, "items", None), list):
-        obj["items"] = [as_object(item) for item in items]  # the items of a response do not name their kind
+        obj["items"] = [as_object(item) for item in items]  # the items of a list response omit their kind
     return obj if obj.get("apiVersion") and obj.get("kind") else _type_of(value) | obj
 
 
@@ -64,14 +64,14 @@ def to_plain(value: Any) -> Any:
 
 
 def encode_model(value: object) -> Any:
-    """The `default` of a JSON encoder. Raises TypeError for a value that is not a model."""
+    """Encodes a model, as the `default` hook of a JSON encoder. Raises TypeError for any other value."""
     if not is_model(value):
         raise TypeError(f"{type(value).__name__} is not JSON serializable")
     return to_plain(value)
 
 
 def _type_of(model: object) -> Object:
-    """The apiVersion and kind that follow from the class of a model; {} if they do not."""
+    """Returns the apiVersion and kind inferred from a model's class, or {}."""
     cls: Any = type(model)
     if hasattr(cls, "_api_info"):
         return {"apiVersion": cls._api_info.resource.api_version, "kind": cls._api_info.resource.kind}

@@ -12,7 +12,7 @@ def is_mirror(pod: Object) -> bool:
 
 
 def key_of(obj: Object) -> str:
-    """The object's key: "namespace/name", or "name" without a namespace."""
+    """Returns the object's key: "namespace/name", or "name" without a namespace."""
     metadata = obj["metadata"]
     namespace = metadata.get("namespace")
     return f"{namespace}/{metadata['name']}" if namespace else str(metadata["name"])
@@ -25,7 +25,7 @@ def split_key(key: str) -> tuple[str, str]:
 
 
 def controller_of(obj: Object) -> Object | None:
-    """The owner reference with controller: true, not a copy; or None."""
+    """Returns the owner reference with `controller: true` (not a copy), or None."""
     for reference in obj["metadata"].get("ownerReferences") or ():
         if reference.get("controller"):
             return reference

@@ -4,13 +4,13 @@
        ▼                                                                                        │
     LISTING ──ok──► receiver.replace ──► WATCHING(from RV) ──event──► receiver.apply, RV := event's
       │ ▲                                  │ ▲
-     error                             end, break; with BACKOFF only if the watch was rejected, or short and without an event
+     error                             closed or failed; BACKOFF only if the watch was rejected, or short and without events
       ▼ │                                  ▼ │
      BACKOFF                              WATCHING
 
 LISTING opens a watch that sends the existing objects first (sendInitialEvents) and then continues. If the server cannot do this,
-or the watch ends too early, the objects are listed in pages. The receiver gets nothing before the list is complete. Bookmarks
-advance RV (the resourceVersion) without an event, so that a quiet watch can resume after a compaction. A watch that ends is
+or the watch closes too early, the objects are listed in pages. The receiver gets nothing before the list is complete. Bookmarks
+advance RV (the resourceVersion) without an event, so that an idle watch can resume after a compaction. A closed watch is
 resumed at RV without a new list; nothing is lost or seen twice.
 
 `run` stops only when cancelled. Upstream: client-go tools/cache/reflector.go (backoff 0.8 s · 2ⁿ up to 30 s; a very
@@ -50,12 +50,12 @@ class ObjectReceiver(Protocol):
         ...
 
     def apply(self, event_type: str, obj: Object) -> None:
-        """One change: ADDED, MODIFIED or DELETED."""
+        """Receives one watch event: ADDED, MODIFIED or DELETED."""
         ...
 
 
 class ListOptions(TypedDict, total=False):
-    """Which objects of a resource to list and watch. metadata_only: as PartialObjectMetadata."""
+    """Selects the objects to list and watch. `metadata_only` requests PartialObjectMetadata instead of whole objects."""
 
     namespace: str | None
     label_selector: str
@@ -83,9 +83,28 @@ class ReflectorBackoff:
 
 
 class Reflector:
-    """Passes the objects of a resource to a receiver. `resource_version` is the last one that the receiver has seen.
+    """Lists and watches a resource, and passes its objects and changes to a receiver.
 
-    `random` returns a number in [0, 1), for jitter.
+    Use it to feed a cache of your own; otherwise use an `Informer`. `resource_version` is the last version that the
+    receiver has seen.
+
+    Args:
+        client: Sends the list and watch requests.
+        resource: Such as "pods" or "apps/v1/deployments".
+        receiver: Gets each full list and each watch event.
+        clock: Times the backoff after errors.
+        random: Returns a number in [0, 1), for jitter.
+        **selection: `namespace`, `label_selector`, `field_selector` and `metadata_only`, as for `Client.watch`.
+
+    Example:
+
+        class Printer:
+            def replace(self, items, resource_version): print(len(items), "pods")
+            def apply(self, event_type, obj): print(event_type, key_of(obj))
+
+        task = asyncio.create_task(Reflector(client, "pods", Printer(), LoopClock(), random.random).run())
+        ...
+        task.cancel()
     """
 
     def __init__(
@@ -110,7 +129,7 @@ class Reflector:
         """Lists and watches until cancelled."""
         while True:
             try:
-                await self._watch_on(await self._list())
+                await self._watch_forever(await self._list())
             except StatusError as error:
                 if error.code in (404, 410):
                     # 404: the resource does not exist (yet), for example because its CustomResourceDefinition was deleted.
@@ -124,29 +143,32 @@ class Reflector:
             except ServerUnreachableError as error:
                 log.warning("%s: %s", self._resource, error)
             except Exception:
-                # For example a malformed event: a new list may be valid.
+                # For example, an event was malformed. A relist may succeed.
                 log.exception("%s: listing again", self._resource)
             await self._backoff.wait()
 
     async def _list(self) -> WatchStream | None:
-        """Tries a streaming list, and returns its watch. Falls back to pages, unless the server is busy or unreachable."""
+        """Tries a streaming list, and returns its watch.
+
+        Falls back to a paginated list, unless the server is throttling or unreachable.
+        """
         try:
             stream = await self._open("", initial_events=True)
             if await self._read_initial(stream):
                 return stream
-            reason = "it ended too early"
+            reason = "it closed too early"
         except StatusError as error:
             if error.code == TOO_MANY_REQUESTS:
                 raise
             reason = error.message
-        log.info("%s: no list by watch (%s): listing in pages", self._resource, reason)
+        log.info("%s: streaming list failed (%s): falling back to a paginated list", self._resource, reason)
         items, version = await self._client.list_all(self._resource, **self._selection)
         self.resource_version = version
         self._receiver.replace(items, version)
         return None
 
     async def _read_initial(self, stream: WatchStream) -> bool:
-        """Passes the existing objects to the receiver. If the stream ends before they are complete: closes it, returns False."""
+        """Passes the initial objects to the receiver. Closes the stream and returns False if it stops early."""
         items: dict[str, Object] = {}
         is_complete = False
         try:
@@ -163,7 +185,7 @@ class Reflector:
                 else:
                     items[key_of(obj)] = obj
         except ServerUnreachableError as error:
-            log.info("%s: list by watch: %s", self._resource, error)
+            log.info("%s: streaming list: %s", self._resource, error)
         finally:
             if not is_complete:
                 await stream.close()
@@ -178,7 +200,7 @@ class Reflector:
             **self._selection,
         )
 
-    async def _watch_on(self, stream: WatchStream | None) -> None:
+    async def _watch_forever(self, stream: WatchStream | None) -> None:
         """Keeps resuming the watch, starting with `stream`. Raises StatusError if a relist is needed."""
         while True:
             opened_s = self._clock.monotonic_s()
@@ -200,7 +222,7 @@ class Reflector:
                 await self._backoff.wait()
 
     async def _consume(self, stream: WatchStream) -> int:
-        """Passes events to the receiver until the stream ends or breaks. Returns their number, including bookmarks."""
+        """Passes events to the receiver until the stream closes or fails. Returns their count, with bookmarks."""
         count = 0
         try:
             async for event_type, obj in stream:

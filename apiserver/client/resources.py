@@ -6,7 +6,7 @@ A resource is given as an object with `group`, `version` and `plural` (such as `
     "apps/v1/deployments"        any other group, built-in or custom
 
 Paths are computed without a list of known resources, so custom resources work too. With a namespace the path is namespaced;
-whether the resource is, only the server knows.
+the server checks that the resource is namespaced too.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _RELATIVE = (".", "..")
 
 
 class ResourceLike(Protocol):
-    """The names that identify a resource."""
+    """Any object with the group, version and plural name of a resource."""
 
     @property
     def group(self) -> str: ...
@@ -34,7 +34,13 @@ class ResourceLike(Protocol):
 
 
 class ResourceName(NamedTuple):
-    """The names that identify a resource. group: "" is the core group."""
+    """The group, version and plural name of a resource (upstream: GroupVersionResource). The core group is "".
+
+    Example:
+
+        deployments = ResourceName("apps", "v1", "deployments")
+        assert deployments == resource_name("apps/v1/deployments")
+    """
 
     group: str
     version: str
@@ -54,10 +60,10 @@ def resource_name(resource: ResourceLike | str) -> ResourceName:
 
 
 @lru_cache(maxsize=1024)
-def _parse(text: str) -> ResourceName:
-    segments = text.split("/")
+def _parse(resource: str) -> ResourceName:
+    segments = resource.split("/")
     if not all(segments) or len(segments) > 3:
-        raise ValueError(f'{text!r} is not a resource: write "pods" or "apps/v1/deployments"')
+        raise ValueError(f'{resource!r} is not a resource: write "pods" or "apps/v1/deployments"')
     if len(segments) == 3:
         return ResourceName(segments[0], segments[1], segments[2])
     if len(segments) == 2:
@@ -73,7 +79,7 @@ def _escape(name: str) -> str:
 def path_of(
     resource: ResourceLike | str, namespace: str | None = None, name: str | None = None, subresource: str = ""
 ) -> str:
-    """The URL path of a collection, an object or a subresource, percent-encoded.
+    """Returns the URL path of a collection, an object or a subresource, percent-encoded.
 
     Raises ValueError for an empty name, which would address the whole collection; and StatusError NotFound for "." and "..":
     no object has these names, and HTTP clients would resolve them to another path.

@@ -17,7 +17,7 @@ class WatchEvent(NamedTuple):
 
     Attributes:
         type: ADDED, MODIFIED, DELETED or BOOKMARK.
-        object: The object that changed. That of a bookmark has only metadata.
+        object: The object that changed. For a bookmark, it has only metadata.
     """
 
     type: Literal["ADDED", "MODIFIED", "DELETED", "BOOKMARK"]
@@ -29,6 +29,13 @@ class WatchStream:
 
     A later loop continues where an earlier one stopped. `async with await client.watch(…) as stream` closes the watch
     when the block exits. `close` may be called at any time.
+
+    Example:
+
+        async with await client.watch("nodes") as stream:
+            async for event_type, node in stream:
+                print(event_type, node["metadata"]["name"])
+                break
     """
 
     def __init__(self, stream: LineStream) -> None:
@@ -53,14 +60,14 @@ class WatchStream:
                 continue
             try:
                 event = orjson.loads(line)
-                kind, obj = event["type"], event["object"]
+                event_type, obj = event["type"], event["object"]
             except (orjson.JSONDecodeError, KeyError, TypeError) as error:
                 raise StatusError(
                     500, "InternalError", f"unable to decode an event from the watch stream: {error}"
                 ) from error
-            if kind == "ERROR":
+            if event_type == "ERROR":
                 raise build_status_error(int(obj.get("code") or 500), obj, b"")
-            yield WatchEvent(kind, obj)
+            yield WatchEvent(event_type, obj)
 
     async def close(self) -> None:
         """Closes the watch."""
@@ -110,5 +117,5 @@ def build_status_error(code: int, status: Any, body: bytes) -> StatusError:
             status.get("message") or "",
             status.get("details"),
         )
-    text = body[:512].decode("utf-8", "replace").strip() or f"the server responded with {code}"
-    return StatusError(code, _REASONS.get(code, "Unknown"), text)
+    message = body[:512].decode("utf-8", "replace").strip() or f"the server responded with {code}"
+    return StatusError(code, _REASONS.get(code, "Unknown"), message)

@@ -2,6 +2,8 @@
 
 Every wait (backoff, delayed work, heartbeats) goes through a `TimerClock`. A running cluster passes a `LoopClock`. A
 test passes a virtual clock, so that an hour of heartbeats takes no time. Neither is thread-safe.
+
+Upstream: k8s.io/utils/clock.
 """
 
 from __future__ import annotations
@@ -14,7 +16,7 @@ from kvcluster.timing.clock import Clock, SystemClock
 
 
 class TimerHandle(Protocol):
-    """A pending call. It may be cancelled twice, or after it ran."""
+    """The handle of a scheduled callback. `cancel` is idempotent, and may be called after the callback has run."""
 
     def cancel(self) -> None:
         """Cancels the call, unless it has already run."""
@@ -25,7 +27,7 @@ class TimerClock(Clock, Protocol):
 
     @property
     def routine(self) -> TimerClock:
-        """The same clock, for timers that nobody waits for, such as heartbeats, schedules and distant events."""
+        """The same clock, for background timers that no caller waits for: heartbeats, schedules and distant events."""
         ...
 
     def call_later(self, delay_s: float, callback: Callable[..., object], *args: Any) -> TimerHandle:
@@ -38,7 +40,14 @@ class TimerClock(Clock, Protocol):
 
 
 class LoopClock(SystemClock):
-    """The system's clock and the timers of the running event loop."""
+    """The system clock, with the timers of the running event loop. It is the default `TimerClock`.
+
+    Example:
+
+        clock = LoopClock()
+        timer = clock.call_later(30, print, "timed out")
+        timer.cancel()
+    """
 
     __slots__ = ()
 

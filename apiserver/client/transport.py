@@ -4,6 +4,8 @@ http_transport.py implements it over HTTP; `ApiServer.in_process_transport()` ca
 server do not import each other, so this module describes responses by protocols.
 
 A transport does not interpret responses: a 404 is returned like any other. Without a response it raises ServerUnreachableError.
+
+Upstream: Go's http.RoundTripper, as client-go uses it.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """A rate-limited work queue. A key is queued at most once, and processed by at most one worker at a time.
 
-    add ──► waiting ──get──► processing ──done──► gone
+    add ──► waiting ──get──► processing ──done──► removed
               ▲                  │ add while processing
               └──────done────────┘ (once, however often it was added)
 
@@ -27,7 +27,10 @@ Key = TypeVar("Key", bound=Hashable)
 BASE_DELAY_S = 0.005
 MAX_DELAY_S = 1000.0
 OUTAGE_DELAY_S = 60.0
-"""Upstream, a long outage loses the leader lease, and the restart resets every backoff."""
+"""The maximum backoff after a server error.
+
+Upstream needs no such limit: a long outage loses the leader lease, and the restart resets every backoff.
+"""
 
 
 class QueueClosedError(Exception):
@@ -44,6 +47,16 @@ class WorkQueue(Generic[Key]):
         clock: Times the delays.
         base_delay_s: The backoff after a key's first failure, in seconds. It doubles with each failure.
         max_delay_s: The maximum backoff, in seconds.
+
+    Example:
+
+        queue = WorkQueue(LoopClock())
+        queue.add("default/web")
+        key = await queue.get()
+        try:
+            ...  # reconcile the object
+        finally:
+            queue.done(key)
     """
 
     def __init__(
@@ -77,7 +90,7 @@ class WorkQueue(Generic[Key]):
         Args:
             key: The key to add.
             delay_s: The delay in seconds.
-            is_routine: Marks a background timer that nobody waits for (see `TimerClock.routine`).
+            is_routine: Whether this is a background timer that no caller waits for (see `TimerClock.routine`).
         """
         if self._closed:
             return
@@ -94,12 +107,12 @@ class WorkQueue(Generic[Key]):
         self._delayed[key] = (due_s, clock.call_later(delay_s, self._due, key))
 
     def add_rate_limited(self, key: Key) -> None:
-        """Adds the key after its backoff, which grows with each call; for keys whose reconcile raised."""
+        """Adds the key after its backoff, which grows with each call. Call it when a reconcile fails."""
         failures = self._failures[key] = self._failures.get(key, 0) + 1
         self.add_after(key, backoff_s(failures, self._base_delay_s, self._max_delay_s))
 
     def forget(self, key: Key) -> None:
-        """Resets the key's backoff; for keys whose reconcile succeeded."""
+        """Resets the key's backoff. Call it when a reconcile succeeds."""
         self._failures.pop(key, None)
 
     def failures(self, key: Key) -> int:
@@ -159,27 +172,27 @@ class WorkQueue(Generic[Key]):
         """
         started = 0
 
-        def start_idle_one() -> None:
+        def ensure_idle_worker() -> None:
             nonlocal started
             if started < workers and not self._getters:
                 started += 1
-                group.create_task(self._work(handle, report, start_idle_one))
+                group.create_task(self._work(handle, report, ensure_idle_worker))
 
         async with asyncio.TaskGroup() as group:
-            start_idle_one()
+            ensure_idle_worker()
 
     async def _work(
         self,
         handle: Callable[[Key], Awaitable[None]],
         report: Callable[[Key, Exception], None],
-        is_busy: Callable[[], None],
+        on_busy: Callable[[], None],
     ) -> None:
         while True:
             try:
                 key = await self.get()
             except QueueClosedError:
                 return
-            is_busy()
+            on_busy()
             try:
                 await handle(key)
             except Exception as error:

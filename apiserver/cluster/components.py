@@ -43,7 +43,7 @@ async def keep_running(name: str, run: Callable[[], Awaitable[None]], clock: Tim
 
 
 class Component(Protocol):
-    """The scheduler, the controllers or the nodes."""
+    """A supervised component: the scheduler, the controller manager or the nodes."""
 
     async def run(self) -> None: ...
 
@@ -62,12 +62,10 @@ class Components:
         self._builders: Mapping[str, Callable[[], Component]] = {}
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self.running: defaultdict[str, asyncio.Event] = defaultdict(asyncio.Event)
-        """Set while a component is not paused. The transport of its client waits for it."""
+        """An event for each component, set while it is not paused. The component's client transport waits for it."""
 
     def start(self, builders: Mapping[str, Callable[[], Component]]) -> None:
-        """Builds all components before it runs any, so that an invalid setting starts none. `builders` is keyed by
-        name.
-        """
+        """Builds and runs the components, by name. All are built first, so that an invalid setting starts none."""
         self._builders = builders
         for name, component in {name: build() for name, build in builders.items()}.items():
             self._run(name, component)
@@ -84,7 +82,7 @@ class Components:
         self._tasks.pop(name).cancel()
 
     def pause_one(self, name: str) -> None:
-        """Pauses "scheduler" or "controllers" until `start_one`: no events, no requests. Raises ValueError."""
+        """Suspends the events and requests of "scheduler" or "controllers" until `start_one`. Raises ValueError."""
         if name not in self._tasks or name == "nodes":
             raise ValueError(f"{name} is not running")
         self.running[name].clear()
@@ -100,14 +98,14 @@ class Components:
 
     def _run(self, name: str, component: Component) -> None:
         self.running[name].set()
-        self._tasks[name] = asyncio.create_task(self._keep(name, component), name=name)
+        self._tasks[name] = asyncio.create_task(self._supervise(name, component), name=name)
 
-    async def _keep(self, name: str, first: Component) -> None:
+    async def _supervise(self, name: str, first: Component) -> None:
         """Runs a component, and builds a new instance after each failure."""
-        made = [first]
+        prebuilt = [first]
 
         async def run() -> None:
-            await (made.pop() if made else self._builders[name]()).run()
+            await (prebuilt.pop() if prebuilt else self._builders[name]()).run()
 
         try:
             await keep_running(name, run, self._clock)

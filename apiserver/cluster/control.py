@@ -10,7 +10,7 @@
 `kill` acts like a crash, and `pause` like SIGSTOP. Both last until `start`. With access control, only cluster
 administrators have access. Queries about past writes are served by the API server itself (records.py).
 
-Each kind of cluster has its own Control. In a multi-process cluster, requests are forwarded over Unix sockets:
+Each type of cluster has its own Control. In a multi-process cluster, requests are forwarded over Unix sockets:
 
     API server ──▶ supervisor process ──▶ node process
 """
@@ -95,7 +95,7 @@ class Control(ABC):
 
     @abstractmethod
     async def members(self) -> Sequence[MemberStatus]:
-        """The members of the store."""
+        """Returns the status of the store's members."""
 
     async def advance(self, seconds: float) -> None:
         """Advances the cluster's clock. Raises ValueError if it is the real clock."""
@@ -169,9 +169,9 @@ class LocalControl(Control):
 class NodeControl(Control):
     """Controls the nodes. `nodes` is None if there are none.
 
-    A killed or paused simulated node goes silent: its pods keep their status until it restarts. Killing a device evicts
-    its pods; pausing a device keeps new pods from getting it. Killing a real node also kills its pods' processes;
-    pausing it stops only the kubelet.
+    A killed or paused simulated node stops sending heartbeats: its pods keep their status until it restarts. Killing a
+    device evicts its pods; pausing a device prevents its allocation to new pods. Killing a real node also kills its
+    pods' processes; pausing it stops only the kubelet.
     """
 
     def __init__(self, nodes: Fleet | RealNodes | None) -> None:

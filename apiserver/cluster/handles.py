@@ -15,7 +15,7 @@ from kvcluster.process.loop_thread import Handle, blocking
 class Fault(Handle):
     """A fault that is injected into the API server, as returned by `kube.fail`, `kube.delay`, `kube.hang` and others.
 
-    Use it to limit the fault to a `with` block, and to check that the code under test really ran into it. Without a
+    Use it to limit the fault to a `with` block, and to check that the code under test really hit it. Without a
     block, the fault lasts until `end` is called.
 
     Example:
@@ -34,7 +34,7 @@ class Fault(Handle):
 
     @property
     def is_over(self) -> bool:
-        """Whether the fault has ended."""
+        """Whether the fault has expired or was removed with `end`."""
         return self._inner.is_over
 
     wait = blocking(FaultRule.wait)
@@ -57,7 +57,7 @@ class Rule(Handle):
 
     @property
     def is_over(self) -> bool:
-        """Whether the rule has ended."""
+        """Whether the rule is no longer active."""
         return self._inner.is_over
 
     end = blocking(PodRule.end)

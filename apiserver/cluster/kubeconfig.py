@@ -15,7 +15,7 @@ NAME = "kvcluster"
 
 
 def build_kubeconfig(url: str, credentials: Credentials = Credentials()) -> dict[str, Any]:
-    """A kubeconfig with one cluster, one user and one context, all of the same name."""
+    """Returns a kubeconfig with one cluster, one user and one context, all of the same name."""
     cluster: dict[str, Any] = {"server": url}
     if url.startswith("http://"):
         cluster["insecure-skip-tls-verify"] = True  # @kubernetes/client-node rejects http:// without it
@@ -72,12 +72,12 @@ def _may_replace(content: bytes) -> bool:
     if not content.strip():
         return True
     try:
-        known = yaml.safe_load(content)
+        config = yaml.safe_load(content)
     except yaml.YAMLError:
         return False
-    if not isinstance(known, dict) or known.get("current-context") != NAME:
+    if not isinstance(config, dict) or config.get("current-context") != NAME:
         return False
-    sections = [known.get(section) for section in ("clusters", "users", "contexts")]
+    sections = [config.get(section) for section in ("clusters", "users", "contexts")]
     return all(isinstance(entries, list) and len(entries) == 1 for entries in sections)  # nothing was merged into it
 
 

@@ -31,9 +31,9 @@ from apiserver.diagnosis.readiness import name_of
 from apiserver.errors import StatusError
 
 WAIT_S = 600.0
-"""The default of a Deployment's progressDeadlineSeconds."""
+"""How long objects get to become ready: the default of a Deployment's progressDeadlineSeconds."""
 STEP_S = 30.0
-FIRST = (
+APPLY_ORDER = (
     ("Namespace", "CustomResourceDefinition"),
     ("ResourceQuota", "LimitRange", "PriorityClass"),
     ("ValidatingAdmissionPolicy", "MutatingAdmissionPolicy"),
@@ -60,11 +60,11 @@ class Manifest(NamedTuple):
 
     @property
     def name(self) -> str:
-        """Such as "deployment/web", or "deployment/web -n shop"; "" if it cannot be read."""
+        """The object's display name, such as "deployment/web" or "deployment/web -n shop"; "" if it is unreadable."""
         return name_of(self.object) if self.object else ""
 
     def __str__(self) -> str:
-        """Such as "deployment/web (deploy/shop.yaml)"."""
+        """Returns the name and the file, such as "deployment/web (deploy/shop.yaml)"."""
         return f"{self.name} ({self.file})" if self.object else self.file
 
 
@@ -85,10 +85,10 @@ class Finding(NamedTuple):
 
 
 def read_manifests(sources: Iterable[Path]) -> tuple[list[Manifest], list[Finding]]:
-    """Reads files, directories (recursively) and "-" for stdin. Returns the manifests, and findings for unreadable
-    ones.
+    """Reads files, directories (recursively) and "-" for stdin.
 
-    Raises ManifestError if a source itself is unreadable or contains no manifests.
+    Returns the manifests, and a finding for each unreadable one. Raises ManifestError if a source itself is unreadable
+    or contains no manifests.
     """
     manifests: list[Manifest] = []
     findings: list[Finding] = []
@@ -137,8 +137,8 @@ def _find_files(source: Path) -> list[Path]:
         directories[:] = [name for name in directories if not name.startswith(".")]
         paths = (directory / name for name in names if not name.startswith("."))
         files += [path for path in paths if path.suffix in MANIFEST_SUFFIXES and path.is_file()]
-    parts = {part for directory in built for part in find_included_directories(directory)}
-    return sorted(files + [directory for directory in built if directory.resolve() not in parts])
+    included = {each for directory in built for each in find_included_directories(directory)}
+    return sorted(files + [directory for directory in built if directory.resolve() not in included])
 
 
 async def check_manifests(cluster: AsyncLocalCluster, manifests: Sequence[Manifest]) -> list[Finding]:
@@ -151,23 +151,23 @@ async def check_manifests(cluster: AsyncLocalCluster, manifests: Sequence[Manife
     unready = await find_unready(cluster.client(), manifests_of)
     found = {each.object["metadata"]["uid"]: str(each.obstacle) for each in unready}
     return findings + [
-        _judge(manifest, found[uid], manifests) for uid, manifest in manifests_of.items() if uid in found
+        _unready_finding(manifest, found[uid], manifests) for uid, manifest in manifests_of.items() if uid in found
     ]
 
 
-def _judge(manifest: Manifest, why: str, manifests: Sequence[Manifest]) -> Finding:
+def _unready_finding(manifest: Manifest, why: str, manifests: Sequence[Manifest]) -> Finding:
     """Returns the finding for an object that is not ready."""
     missing = _MISSING.search(why)
-    is_file = missing is not None and missing["kind"] != "service"
+    is_mountable = missing is not None and missing["kind"] != "service"
     names = [missing["name"]] if missing else [*_strings(manifest.object["spec"]["selector"])] if NO_POD in why else []
-    for maker in manifests:
-        if any(_can_make(maker.object, name, is_file=is_file) for name in names):
-            return Finding("warning", manifest, f"{why}; {maker} may create it", is_mistake=False)
+    for creator in manifests:
+        if any(_may_create(creator.object, name, is_mountable=is_mountable) for name in names):
+            return Finding("warning", manifest, f"{why}; {creator} may create it", is_mistake=False)
     return Finding("not ready", manifest, why)
 
 
-def _can_make(obj: Object, name: str, *, is_file: bool) -> bool:
-    """Whether `obj` may cause a controller to create an object called `name`, a Secret or ConfigMap if `is_file`.
+def _may_create(obj: Object, name: str, *, is_mountable: bool) -> bool:
+    """Whether `obj` may cause a controller to create an object called `name`, a Secret or ConfigMap if `is_mountable`.
 
     This holds for a custom resource whose name is a prefix of `name`, as with database operators. For Secrets and
     ConfigMaps, it also holds for a secret or certificate custom resource that mentions the name; for an object with
@@ -177,8 +177,8 @@ def _can_make(obj: Object, name: str, *, is_file: bool) -> bool:
     annotations = metadata.get("annotations") or {}
     if "." in group and not group.endswith(".k8s.io"):
         is_own = f"{name}-".startswith(f"{metadata.get('name')}-")
-        return is_own or (is_file and bool(_FOR_SECRETS.search(obj["kind"])) and name in _strings(obj.get("spec")))
-    if not is_file:
+        return is_own or (is_mountable and bool(_FOR_SECRETS.search(obj["kind"])) and name in _strings(obj.get("spec")))
+    if not is_mountable:
         return False
     if any(key.startswith(CERT_MANAGER) for key in annotations):
         return name in _strings((obj.get("spec") or {}).get("tls"))
@@ -195,7 +195,7 @@ def _strings(value: Any) -> Iterator[str]:
 
 
 def _commands(value: Any) -> Iterator[str]:
-    """The words of all `command` and `args` in a value."""
+    """Yields the strings of every `command` and `args` in a value."""
     if isinstance(value, dict):
         for field, each in value.items():
             yield from _strings(each) if field in ("command", "args") else _commands(each)
@@ -207,7 +207,7 @@ def _commands(value: Any) -> Iterator[str]:
 async def _apply(
     cluster: AsyncLocalCluster, manifests: Sequence[Manifest]
 ) -> tuple[list[tuple[Manifest, Object]], list[Finding]]:
-    """Returns the stored objects with their manifests, and the server's rejections and warnings."""
+    """Applies the manifests. Returns them with their stored objects, and the server's rejections and warnings."""
     client = cluster.client(user_agent="kubectl/kvcluster")
     commands = ObjectCommands(client, manager="kubectl")
     applied: list[tuple[Manifest, Object]] = []
@@ -216,16 +216,16 @@ async def _apply(
     async def apply(number: int) -> None:
         manifest, found = manifests[number], findings.setdefault(number, [])
         found.clear()
-        client.on_warning = lambda text: found.append(Finding("warning", manifest, text))
+        client.on_warning = lambda message: found.append(Finding("warning", manifest, message))
         try:
             applied.extend((manifest, obj) for obj in await commands.apply(manifest.object))
         except (StatusError, ManifestError, TimeoutError) as error:
             found.append(Finding("rejected", manifest, str(error)))
 
-    ranks = {kind: rank for rank, kinds in enumerate(FIRST) for kind in kinds}
-    for rank in range(len(FIRST) + 1):
+    ranks = {kind: rank for rank, kinds in enumerate(APPLY_ORDER) for kind in kinds}
+    for rank in range(len(APPLY_ORDER) + 1):
         for number, manifest in enumerate(manifests):
-            if ranks.get(manifest.object["kind"], len(FIRST)) == rank:
+            if ranks.get(manifest.object["kind"], len(APPLY_ORDER)) == rank:
                 await apply(number)
         await cluster.clock.settle()  # lets policies take effect and quota usage be computed
     for number in range(len(manifests)):

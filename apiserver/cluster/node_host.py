@@ -52,15 +52,15 @@ async def open_node_host(runtime: str, clock: Clock = SystemClock()) -> AsyncIte
         finally:
             await network.close()
     elif socket:
-        outside = BareNode()
-        outside.limits = (
+        bare_node = BareNode()
+        bare_node.limits = (
             "Pods have the network of their container runtime: there are no Services and no names of the cluster."
         )
-        await outside.start()
+        await bare_node.start()
         try:
-            yield NodeHost(outside, lambda name, address: opened(CriRuntime(socket, name, address=address)))
+            yield NodeHost(bare_node, lambda name, address: opened(CriRuntime(socket, name, address=address)))
         finally:
-            await outside.close()
+            await bare_node.close()
     else:
         with lock_dir() as directory, PrivateDir() as sockets:
             node = await open_namespace(runs_images=True)
@@ -94,7 +94,7 @@ async def opened(runtime: CriRuntime) -> AsyncIterator[Runtime]:
             removals = [runtime.remove_sandbox(sandbox.id) for sandbox in await runtime.list_sandboxes()]
             for failure in filter(None, await asyncio.gather(*removals, return_exceptions=True)):
                 raise failure
-        except RuntimeFailure as error:  # other nodes continue
+        except RuntimeFailure as error:  # the other nodes keep running
             log.warning("pods of a stopped node cannot be removed: %s", error)
         finally:
             await runtime.close()
@@ -120,22 +120,25 @@ async def run_container(
             host.network.node_address() as address,
             host.open_runtime(NAME, address) as runtime,
         ):
-            mappings = [PortMapping(inner, outer, host_ip="127.0.0.1") for outer, inner in ports.items()]
+            mappings = [
+                PortMapping(container_port, host_port, host_ip="127.0.0.1")
+                for host_port, container_port in ports.items()
+            ]
             found = await runtime.pull_image(image)
             sandbox = await runtime.run_sandbox(SandboxConfig(NAME, "default", uuid4().hex, NAME, logs, ports=mappings))
             config = ContainerConfig(NAME, found, "log", args=command)
             container = await runtime.create_container(sandbox.id, config)
             exited = asyncio.create_task(_wait_exited(runtime, container))
             await runtime.start_container(container)
-            async for text in read_log(
+            async for output in read_log(
                 Path(logs) / "log", LogQuery(follow=True), LoopClock(), lambda: not exited.done()
             ):
-                write(text)
+                write(output)
             return await exited
 
 
 async def _wait_exited(runtime: Runtime, container_id: str) -> int:
-    """Returns the exit code of a container."""
+    """Waits until a container exits, and returns its exit code."""
     changed = asyncio.Event()
     runtime.on_change = lambda _: changed.set()
     while True:

@@ -36,12 +36,12 @@ from kvcluster.terminal import clean
 
 WAIT_S = 30.0
 Until = str | Callable[[Object], object]
-DERIVED = ("managedFields", "uid", "resourceVersion", "generation", "creationTimestamp")
+SERVER_SET_METADATA = ("managedFields", "uid", "resourceVersion", "generation", "creationTimestamp")
 """Server-set metadata. `dump` omits it, so that its output can be applied again."""
 PREREQUISITES = (
     "CustomResourceDefinition", "Namespace", "PriorityClass", "RuntimeClass", "ServiceAccount", "ServiceCIDR",
 )  # fmt: skip
-"""Kinds that must exist before the objects that name them can be created. `dump` puts them first."""
+"""Kinds that must exist before the objects that refer to them can be created. `dump` puts them first."""
 
 
 class Reference(NamedTuple):
@@ -61,6 +61,12 @@ class ObjectCommands:
     Args:
         client: The client that sends the requests.
         manager: The field manager for `apply`.
+
+    Example:
+
+        commands = ObjectCommands(client, manager="setup")
+        await commands.apply({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop"}})
+        await commands.wait("namespace/shop", "Active")
     """
 
     def __init__(self, client: Client, manager: str = "kvcluster") -> None:
@@ -153,9 +159,9 @@ class ObjectCommands:
         Raises:
             ValueError: The reference is malformed, or the resource is unknown.
         """
-        resource, name, where = await self.reference(reference, namespace)
+        resource, name, scope = await self.reference(reference, namespace)
         with ignoring("NotFound"):
-            return await self._client.get(resource.name, name, where)
+            return await self._client.get(resource.name, name, scope)
         return None
 
     async def list(self, resource: str, *, namespace: str | None = None, label_selector: str = "") -> list[Object]:
@@ -190,10 +196,10 @@ class ObjectCommands:
             ValueError: The reference is malformed, or the resource is unknown.
         """
         target = await self.reference(reference, namespace)
-        resource, name, where = target
+        resource, name, scope = target
         with ignoring("NotFound"):
-            result = await self._client.delete(resource.name, name, where, propagation_policy="Background")
-            if is_deleting(result):  # otherwise it is gone already
+            result = await self._client.delete(resource.name, name, scope, propagation_policy="Background")
+            if is_deleting(result):  # otherwise it is already deleted
                 await self._watch_until(reference, target, result, "deleted", timeout_s)
 
     async def wait(
@@ -232,7 +238,7 @@ class ObjectCommands:
         self, reference: str, target: Reference, first: Object | None, until: Until, timeout_s: float
     ) -> Object:
         """Runs the watch for `wait` and `delete`. `first` is the object's state before the watch."""
-        (resource, name, where), last = target, first
+        (resource, name, scope), last = target, first
 
         def is_done(found: Collection[Object]) -> bool:
             nonlocal last
@@ -243,11 +249,11 @@ class ObjectCommands:
 
         try:
             async with asyncio.timeout(timeout_s):
-                await wait_for(self._client, resource.name, is_done, where, field_selector=f"metadata.name={name}")
+                await wait_for(self._client, resource.name, is_done, scope, field_selector=f"metadata.name={name}")
         except TimeoutError:
-            wanted = until if isinstance(until, str) else _name_of(until)
+            expected = until if isinstance(until, str) else _name_of(until)
             why = await self._explain(resource.kind, last, until) or _describe(last)
-            raise TimeoutError(clean(f"{reference} is not {wanted} after {timeout_s:g} s: {why}")) from None
+            raise TimeoutError(clean(f"{reference} is not {expected} after {timeout_s:g} s: {why}")) from None
         return last or {}
 
     async def why(self, reference: str = "", *, namespace: str | None = None) -> str:
@@ -268,13 +274,11 @@ class ObjectCommands:
             unready = await find_unready(self._client, namespace=namespace)
             lines = [str(each) for each in unready if not each.obstacle.is_working]
             return "\n".join(await find_alarms(self._client) + lines)
-        resource, name, where = await self.reference(reference, namespace or "default")
-        return str(await explain(self._client, resource.kind, await self._client.get(resource.name, name, where)) or "")
+        resource, name, scope = await self.reference(reference, namespace or "default")
+        return str(await explain(self._client, resource.kind, await self._client.get(resource.name, name, scope)) or "")
 
     async def _explain(self, kind: str, obj: Object | None, until: Until) -> str:
-        """Returns why an object is not ready; "" if the caller waits for something else, or the server does not
-        respond.
-        """
+        """Returns why an object is not ready; "" if the caller awaits another state, or the server is unreachable."""
         if obj is None or (until == "deleted" and not is_deleting(obj)) or (isinstance(until, str) and "=" in until):
             return ""
         with suppress(StatusError, ServerUnreachableError):
@@ -296,18 +300,19 @@ class ObjectCommands:
             ValueError: A resource is unknown.
         """
         if resources:
-            chosen = [await self._resource(name) for name in resources]
+            selected = [await self._resource(name) for name in resources]
         else:
             self._discovery = await discover(self._client)
-            chosen = [
+            selected = [
                 found for found in self._discovery.resources
                 if {"list", "create"} <= found.verbs and found.name.plural not in ("nodes", "events", "leases")
             ]  # fmt: skip
         objects = []
-        for found in sorted(chosen, key=lambda each: each.kind not in PREREQUISITES):
+        for found in sorted(selected, key=lambda each: each.kind not in PREREQUISITES):
             items, _ = await self._client.list_all(found.name, namespace if found.namespaced else None)
             objects += [
-                {"apiVersion": found.api_version, "kind": found.kind, **_without_derived(item)} for item in items
+                {"apiVersion": found.api_version, "kind": found.kind, **_without_server_set_metadata(item)}
+                for item in items
             ]
         return b"---\n".join(map(encode_yaml, objects)).decode()
 
@@ -321,8 +326,8 @@ def _name_of(function: Callable[..., object]) -> str:
     return f"as wanted by `{linecache.getline(code.co_filename, code.co_firstlineno).strip()}`"
 
 
-def _without_derived(obj: Object) -> Object:
-    metadata = {name: value for name, value in obj["metadata"].items() if name not in DERIVED}
+def _without_server_set_metadata(obj: Object) -> Object:
+    metadata = {name: value for name, value in obj["metadata"].items() if name not in SERVER_SET_METADATA}
     return {**obj, "metadata": metadata}
 
 
@@ -340,9 +345,7 @@ def _matches(kind: str, obj: Object | None, until: Until) -> bool:
     if condition is not None:
         return condition["status"].lower() == (value if equals else "true") and not explain_staleness(obj, condition)
     phase = status_of(obj).get("phase")
-    is_current = kind == "Pod" or not explain_staleness(
-        obj
-    )  # the phase of a pod does not depend on changes of its spec
+    is_current = kind == "Pod" or not explain_staleness(obj)  # a pod's phase does not depend on spec changes
     return isinstance(phase, str) and phase.lower() == until.lower() and is_current
 
 
@@ -353,10 +356,10 @@ def _describe(obj: Object | None) -> str:
     status = status_of(obj)
     if not status:
         return "it has no status"
-    parts = [f"phase {status['phase']}"] if "phase" in status else []
+    details = [f"phase {status['phase']}"] if "phase" in status else []
     for condition in list_conditions(obj):
         cause = f"{condition.get('reason', '')}: {condition.get('message', '')}"
         stale = explain_staleness(obj, condition)
-        parts.append(f"{condition['type']}={condition['status']} ({cause})" + (f", but {stale}" if stale else ""))
+        details.append(f"{condition['type']}={condition['status']} ({cause})" + (f", but {stale}" if stale else ""))
     fields = ", ".join(f"{name}={value}" for name, value in status.items() if not isinstance(value, dict | list))
-    return "; ".join(parts) or f"it has no conditions and no phase; its status: {fields or ', '.join(status)}"
+    return "; ".join(details) or f"it has no conditions and no phase; its status: {fields or ', '.join(status)}"

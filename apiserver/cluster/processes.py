@@ -7,7 +7,7 @@ after GRACE_S with SIGKILL. They also exit if the supervisor is killed (process/
 nodes (components.py) and store members are restarted if they exit. `wait_failed` returns if the API server exits,
 another process exits repeatedly, or the store's data is lost.
 
-The control API (control.py) can kill, pause and start processes and nodes. Whatever it has killed is not restarted
+The control API (control.py) can kill, pause and start processes and nodes. A process that it kills is not restarted
 automatically.
 """
 
@@ -44,9 +44,7 @@ from kvcluster.process.tasks import cancel_tasks
 
 GRACE_S = 1.5
 READY_S = 120.0
-"""Startup timeout for the API server and the store. An exit is detected at once, so only a hung process takes this
-long.
-"""
+"""The startup timeout of the API server and the store. An exit is detected at once, so only a hang reaches it."""
 POLL_S = 0.05
 MEMBER_CHECK_S = 0.5
 """Interval of the liveness checks of the store's members."""
@@ -73,7 +71,7 @@ class Child:
         if self.process.returncode is not None:
             return
         self.process.send_signal(signal.SIGTERM)
-        self.process.send_signal(signal.SIGCONT)  # if it is paused
+        self.process.send_signal(signal.SIGCONT)  # in case it is paused
         try:
             await asyncio.wait_for(self.process.wait(), GRACE_S)
         except TimeoutError:
@@ -100,14 +98,14 @@ async def _clear_old_alarm(store: ProcessCluster) -> None:
 
 async def _log_alarms(store: ProcessCluster) -> None:
     """Logs alarms and full disks, because the logs of the members are in a temporary directory."""
-    known: list[str] = []
+    logged: list[str] = []
     while True:
         await asyncio.sleep(ALARMS_S)
         rows = await store.status()
         found = describe_disks(rows) + describe_alarms(rows)
-        if found != known and any(row.id for row in rows):  # if no member responds, the alarms are unknown
+        if found != logged and any(row.id for row in rows):  # if no member responds, the alarms are unknown
             log.warning("%s", "; ".join(found) or "the store has no alarm any more")
-            known = found
+            logged = found
 
 
 class SupervisedCluster:
@@ -141,7 +139,7 @@ class SupervisedCluster:
         snapshot: Path | None = None,
     ) -> None:
         self._nodes = nodes
-        DeviceSource(devices)  # validates them
+        DeviceSource(devices)  # raises if the devices are invalid
         self._devices = devices
         self._runtime = check_runtime(runtime)
         self._port = port
@@ -161,7 +159,7 @@ class SupervisedCluster:
         self._store_access: StoreAccess | None = None
         self._store: ProcessCluster | None = None
         self._children: list[Child] = []
-        self._wanted: dict[str, asyncio.Event] = {}
+        self._should_run: dict[str, asyncio.Event] = {}
         """An event for each supervised process, by name. It is set unless the control API has killed the process."""
         self._killed_members: set[str] = set()
         self._control = AsyncExitStack()
@@ -215,11 +213,11 @@ class SupervisedCluster:
             if self._scheduler_args is not None:
                 self._supervise("scheduler", *self._scheduler_args)
             if self._controllers:
-                chosen = f"--controllers={self._controllers}", f"--cloud={self._cloud}"
-                self._supervise("controllers", *chosen, *self._signing_args())
+                flags = f"--controllers={self._controllers}", f"--cloud={self._cloud}"
+                self._supervise("controllers", *flags, *self._signing_args())
             if self._nodes:
                 nodes = ["--first", "0", "--count", str(self._nodes), "--runtime", self._runtime]
-                nodes += ["--host="]  # the API server uses their unix sockets
+                nodes += ["--host="]  # no TCP address: the API server uses the kubelets' Unix sockets
                 nodes += [f"--devices={each}" for each in self._devices]
                 self._supervise("nodes", *nodes, f"--control-socket={self._socket('nodes')}")
         except BaseException:
@@ -227,7 +225,7 @@ class SupervisedCluster:
             raise
 
     async def _start_store(self) -> list[str]:
-        """Returns the unix sockets of the store's members, as URLs."""
+        """Starts the store. Returns the Unix sockets of its members, as URLs."""
         access = self._store_access = self._open_store_access()
         tls = access.server_tls
         sockets = [f"unix://{path}" for path in access.sockets]
@@ -255,29 +253,29 @@ class SupervisedCluster:
         """Restarts store members that have exited. Raises ClusterError if the data is lost."""
         while (
             self._member_count == 1 and not self._data_dir
-        ):  # it is never restarted, even if it exits after this check
+        ):  # such a member is never restarted, even if it exits after this check
             await asyncio.sleep(MEMBER_CHECK_S)
             if not store.is_running("m0"):
                 raise ClusterError("the only member of the store has exited, and its data was in memory")
         while True:
             await asyncio.sleep(MEMBER_CHECK_S)
             for name, is_new in (await store.start_exited(besides=self._killed_members)).items():
-                how = "replaced by a new member, because its data was in memory" if is_new else "started again"
-                log.warning("member %s of the store had exited, and was %s", name, how)
+                action = "replaced by a new member, because its data was in memory" if is_new else "started again"
+                log.warning("member %s of the store had exited, and was %s", name, action)
 
     def _supervise(self, name: str, *arguments: str) -> None:
         """Keeps `apiserver NAME` running."""
 
-        wanted = self._wanted[name] = asyncio.Event()
-        wanted.set()
+        should_run = self._should_run[name] = asyncio.Event()
+        should_run.set()
 
         async def run() -> None:
-            while await wanted.wait():
+            while await should_run.wait():
                 child = await self._spawn(name, name, "--kubeconfig", str(self.kubeconfig_path), *arguments)
                 try:
                     await self._wait_exited(child)
                 except ProcessFailed:
-                    if wanted.is_set():
+                    if should_run.is_set():
                         raise
                 finally:
                     if child.process.returncode is not None:
@@ -286,7 +284,7 @@ class SupervisedCluster:
         self._supervised.append(asyncio.create_task(keep_running(name, run, LoopClock()), name=name))
 
     async def _wait_exited(self, child: Child) -> None:
-        """Raises ProcessFailed when the process exits."""
+        """Waits until the process exits, and then raises ProcessFailed."""
         code = await child.process.wait()
         raise ProcessFailed(f"{child.name} exited with code {code}:\n{child.tail()}")
 
@@ -325,7 +323,7 @@ class SupervisedCluster:
             "--cluster-signing-key-file": key,
             "--service-account-private-key-file": directory / "sa.key",
         }
-        return [part for flag, file in files.items() if file.exists() for part in (flag, str(file))]
+        return [argument for flag, file in files.items() if file.exists() for argument in (flag, str(file))]
 
     @property
     def kubeconfig_path(self) -> Path:
@@ -333,7 +331,7 @@ class SupervisedCluster:
         return Path(self._directory.name) / "kubeconfig"
 
     async def _responds(self) -> bool:
-        """Raises ProcessFailed for a TLS error, which no retry would fix."""
+        """Whether the API server responds. Raises ProcessFailed for a TLS error, which no retry would fix."""
         transport = HttpTransport.from_kubeconfig(load_kubeconfig(self.kubeconfig_path))
         try:
             await Client(transport).raw("/version")
@@ -358,7 +356,7 @@ class SupervisedCluster:
         return Path(self._directory.name) / f"{name}.sock"
 
     def _child(self, name: str) -> Child:
-        """Raises LookupError if it is not running."""
+        """Returns the child process with this name. Raises LookupError if it is not running."""
         for child in self._children:
             if child.name == name:
                 return child
@@ -376,15 +374,15 @@ class SupervisedCluster:
 
         Raises ValueError if the store would lose its data: in-memory members need a quorum, even to restart.
         """
-        if name in self._wanted:
+        if name in self._should_run:
             child = self._child(name)
-            self._wanted[name].clear()
+            self._should_run[name].clear()
             child.process.kill()
             await child.process.wait()
             return
         names = [member.name for member in self.store.members]
-        left = sum(self.store.is_running(each) for each in names if each != name)
-        if not self._data_dir and left <= len(names) // 2:
+        remaining = sum(self.store.is_running(each) for each in names if each != name)
+        if not self._data_dir and remaining <= len(names) // 2:
             raise ValueError(
                 f"without {name} the data of the store, which is in memory, would be lost; pause {name} instead"
             )
@@ -393,7 +391,7 @@ class SupervisedCluster:
 
     async def pause(self, name: str) -> None:
         """Pauses a process with SIGSTOP until `start_again`. Raises LookupError if it is not running."""
-        if name not in self._wanted:
+        if name not in self._should_run:
             await self.store.faults.pause(name)
             return
         child = self._child(name)
@@ -406,16 +404,16 @@ class SupervisedCluster:
         if paused:
             paused[0].is_paused = False
             paused[0].process.send_signal(signal.SIGCONT)
-        elif name not in self._wanted:
+        elif name not in self._should_run:
             if any(row.name == name and row.state == "paused" for row in await self.store.status()):
                 await self.store.faults.resume(name)
             else:
                 await self.store.start_member(name)
                 self._killed_members.discard(name)
-        elif self._wanted[name].is_set():
+        elif self._should_run[name].is_set():
             raise ValueError(f"{name} is running")
         else:
-            self._wanted[name].set()
+            self._should_run[name].set()
 
     async def wait_failed(self) -> str:
         """Waits until a process has failed permanently, and returns a message for the user."""

@@ -38,35 +38,41 @@ class Records:
         self._begin = (await self._store.get(b"\0")).revision
 
     async def history(self, reference: str = "", namespace: str = "default") -> History:
-        """Returns the history of an object such as "pods/web-0"; with "", of all but Events and Leases. Raises
-        ValueError.
+        """Returns the history of an object such as "pods/web-0"; with "", of all objects but Events and Leases.
+
+        Raises ValueError for an unknown resource.
         """
-        registry, only = self._registry, b""
+        registry, storage_key = self._registry, b""
         if reference:
             commands = ObjectCommands(self._connect())
-            resource, name, where = await commands.reference(reference, namespace)
+            resource, name, scope = await commands.reference(reference, namespace)
             served = registry.catalog.find(*resource.name)
             assert served is not None
-            only = "/".join(filter(None, (served.storage_prefix, where, name))).encode()
+            storage_key = "/".join(filter(None, (served.storage_prefix, scope, name))).encode()
         return build_history(
-            await read_events(self._store, self._begin, only), registry.writers, registry.catalog, only
+            await read_events(self._store, self._begin, storage_key), registry.writers, registry.catalog, storage_key
         )
 
     def authors(self, after: int) -> dict[str, Any]:
         writers = self._registry.writers
         writes = {
-            str(revision): {"time": time_s, "user": by.user, "user_agent": by.user_agent, "manager": by.manager}
-            for revision, (time_s, by) in writers.after(after)
+            str(revision): {
+                "time": time_s,
+                "user": writer.user,
+                "user_agent": writer.user_agent,
+                "manager": writer.manager,
+            }
+            for revision, (time_s, writer) in writers.after(after)
         }
         return {"first": writers.first, "writes": writes}
 
-    def before(self, others: Extension) -> Extension:
-        """Returns an extension that handles these two endpoints, and delegates other requests to `others`."""
+    def before(self, fallback: Extension) -> Extension:
+        """Returns an extension that handles these two endpoints, and delegates other requests to `fallback`."""
 
         async def handle(request: Request, serve: Serve) -> Response | None:
             endpoint, query = request.path.removeprefix(PREFIX), request.query
             if endpoint not in ("history", "authors"):
-                return await others(request, serve)
+                return await fallback(request, serve)
             if request.method != "GET":
                 raise method_not_allowed()
             result: dict[str, Any]

@@ -17,10 +17,10 @@ from kvcluster.configuration.config import TlsFiles
 from kvcluster.process.private_dir import PrivateDir
 
 MEMBER_PORTS = (0, 20_000, 30_000)
-"""Added to the first member's port: 2379, 22379, 32379, as in etcd's Procfile."""
+"""The offsets from the first member's port, which give 2379, 22379 and 32379, as in etcd's Procfile."""
 HOST = "127.0.0.1"
 MAX_SOCKET_PATH_BYTES = 100
-"""Linux allows 107 bytes, macOS 103."""
+"""The maximum length of a Unix socket path. Linux allows 107 bytes, macOS 103."""
 
 
 class StoreAccess:
@@ -49,7 +49,7 @@ class StoreAccess:
 
     @property
     def ports(self) -> Sequence[int]:
-        """One port per member; 0: any free port."""
+        """The TCP port of each member; 0 means any free port."""
         if self._port is None:
             return ()
         return [self._port + offset if self._port else 0 for offset in MEMBER_PORTS[: self._member_count]]
@@ -64,7 +64,7 @@ class StoreAccess:
         return paths
 
     def _private_dir(self) -> Path:
-        """A temporary directory that only this user can open; `close` removes it."""
+        """Returns a temporary directory that only this user can open; `close` removes it."""
         if self._private is None:
             self._private = PrivateDir()
         return Path(self._private.name)

@@ -25,19 +25,19 @@ from kvcluster.process.loop_thread import AsyncFacade, LoopThread, SyncFacade, b
 from kvcluster.process.private_dir import PrivateDir
 from kvcluster.timing.virtual_clock import Time, VirtualClock, build_clock
 
-IN_A_POD = ("KUBERNETES_SERVICE_HOST", "KUBERNETES_SERVICE_PORT")
-"""If these variables are set, clients assume that they run in a pod, and use the cluster of that pod."""
+IN_CLUSTER_VARIABLES = ("KUBERNETES_SERVICE_HOST", "KUBERNETES_SERVICE_PORT")
+"""The in-cluster variables. If they are set, clients assume that they run in a pod, and use that pod's cluster."""
 
 READ_AT_IMPORT = [
     f"{package}.config{module}"
     for package in ("kubernetes", "kubernetes.aio", "kubernetes_asyncio")
     for module in ("", ".kube_config")
 ]
-"""These modules read KUBECONFIG at import time, and would otherwise keep using the user's own cluster."""
+"""Client modules that read KUBECONFIG at import time, and would otherwise keep using the user's own cluster."""
 
 
 @contextmanager
-def _changed(names: MutableMapping[str, Any], name: str, value: str | None) -> Iterator[None]:
+def _override(names: MutableMapping[str, Any], name: str, value: str | None) -> Iterator[None]:
     """Sets a key inside the block; None removes it."""
     before = names.pop(name, None)
     if value is not None:
@@ -116,9 +116,7 @@ class LocalCluster(SyncFacade[AsyncLocalCluster]):
 
     @property
     def kubeconfig_path(self) -> Path:
-        """The path of an administrator's kubeconfig, for kubectl and client libraries. It exists while the cluster
-        runs.
-        """
+        """The path of an administrator's kubeconfig, for kubectl and client libraries. It exists until `stop`."""
         self._check_started()
         if self._directory is None:
             self._directory = PrivateDir()
@@ -137,11 +135,11 @@ class LocalCluster(SyncFacade[AsyncLocalCluster]):
         """
         path = str(self.kubeconfig_path)
         with ExitStack() as changes:
-            for name in IN_A_POD:
-                changes.enter_context(_changed(os.environ, name, None))
-            changes.enter_context(_changed(os.environ, "KUBECONFIG", path))
+            for name in IN_CLUSTER_VARIABLES:
+                changes.enter_context(_override(os.environ, name, None))
+            changes.enter_context(_override(os.environ, "KUBECONFIG", path))
             for module in filter(None, map(sys.modules.get, READ_AT_IMPORT)):
-                changes.enter_context(_changed(vars(module), "KUBE_CONFIG_DEFAULT_LOCATION", path))
+                changes.enter_context(_override(vars(module), "KUBE_CONFIG_DEFAULT_LOCATION", path))
             yield self.kubeconfig_path
 
     def client(self, *, user_agent: str = "") -> Client:
@@ -229,4 +227,9 @@ class AwaitableLocalCluster(AsyncFacade, LocalCluster):
     """A view of a `LocalCluster` whose methods are coroutines, as returned by `kube.aio`.
 
     Use it when the code under test runs in the test's own event loop, which a blocking call would stall.
+
+    Example:
+
+        async with LocalCluster(nodes=1) as kube:
+            await kube.aio.wait("node/node-0", "Ready")
     """

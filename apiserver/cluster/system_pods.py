@@ -27,7 +27,7 @@ log = logging.getLogger(__name__)
 NAMESPACE = "kube-system"
 CHECK_S = 5.0
 """The interval at which the pods are reconciled with the components."""
-OWN = "kvcluster"
+MIRROR_VALUE = "kvcluster"
 """The value of the annotation MIRROR that distinguishes these pods from those of kubelets."""
 HEALTHY_ROLES = ("leader", "follower", "learner")
 DNS = "kube-dns"
@@ -69,13 +69,13 @@ async def keep_system_pods(client: Client) -> AsyncIterator[None]:
         except (StatusError, ServerUnreachableError, OSError) as error:
             log.info("the pods of the control plane are not up to date: %s", error)
 
-    async def keep() -> None:
+    async def update_periodically() -> None:
         while True:
             await asyncio.sleep(CHECK_S)
             await update()
 
     await update()
-    task = asyncio.create_task(keep())
+    task = asyncio.create_task(update_periodically())
     try:
         yield
     finally:
@@ -85,19 +85,21 @@ async def keep_system_pods(client: Client) -> AsyncIterator[None]:
 async def update_system_pods(client: Client) -> None:
     """Reconciles the mirror pods with the cluster's components once. Raises StatusError."""
     stored, _ = await client.list_all("pods", NAMESPACE)
-    known = {
-        pod["metadata"]["name"]: pod for pod in stored if (pod["metadata"].get("annotations") or {}).get(MIRROR) == OWN
+    existing = {
+        pod["metadata"]["name"]: pod
+        for pod in stored
+        if (pod["metadata"].get("annotations") or {}).get(MIRROR) == MIRROR_VALUE
     }
-    node = await _find_node(client, {pod["spec"]["nodeName"] for pod in known.values()})
+    node = await _find_node(client, {pod["spec"]["nodeName"] for pod in existing.values()})
     if node is None:
         return  # the garbage collector deletes the pods with their node
-    wanted = await find_system_pods(client, node["metadata"]["name"])
-    for name, old in known.items():
-        if is_deleting(old) or name not in [each.name for each in wanted]:
+    desired = await find_system_pods(client, node["metadata"]["name"])
+    for name, old in existing.items():
+        if is_deleting(old) or name not in [each.name for each in desired]:
             with ignoring("NotFound"):
                 await client.delete("pods", name, NAMESPACE, grace_period_s=0)
-    for each in wanted:
-        pod = known.get(each.name)
+    for each in desired:
+        pod = existing.get(each.name)
         if pod is None or is_deleting(pod):
             pod = await client.create("pods", _build(each, node))
         before = pod.get("status") or {}
@@ -108,25 +110,25 @@ async def update_system_pods(client: Client) -> None:
 
 
 async def _find_node(client: Client, present: set[str]) -> Object | None:
-    """Returns one of the `present` nodes if it still exists. Only otherwise lists all nodes, and picks the first."""
+    """Returns one of the `present` nodes if it still exists. Otherwise lists all nodes, and returns the first."""
     for name in present:
         with ignoring("NotFound"):
             return await client.get("nodes", name)
     nodes, _ = await client.list_all("nodes")
-    # a kubelet deletes mirror pods that it has not created
+    # Skip external nodes, because a kubelet deletes mirror pods that it has not created.
     nodes = [node for node in nodes if not is_external_node(node)]
     return min(nodes, key=lambda each: (len(each["metadata"]["name"]), each["metadata"]["name"]), default=None)
 
 
 def _build(each: SystemPod, node: Object) -> Object:
     owner = {"apiVersion": "v1", "kind": "Node", "name": node["metadata"]["name"], "uid": node["metadata"]["uid"]}
-    container = {"name": each.component, "image": OWN, "resources": {"requests": {"cpu": "0", "memory": "0"}}}
+    container = {"name": each.component, "image": MIRROR_VALUE, "resources": {"requests": {"cpu": "0", "memory": "0"}}}
     return {
         "metadata": {
             "name": each.name,
             "namespace": NAMESPACE,
             "labels": each.labels,
-            "annotations": {MIRROR: OWN},
+            "annotations": {MIRROR: MIRROR_VALUE},
             "ownerReferences": [{**owner, "controller": True}],
         },
         "spec": {
@@ -140,26 +142,26 @@ def _build(each: SystemPod, node: Object) -> Object:
 
 
 def _build_status(each: SystemPod, pod: Object, node: Object) -> Object:
-    began = pod["metadata"]["creationTimestamp"]
+    created = pod["metadata"]["creationTimestamp"]
     stopped = {"waiting": {"reason": "Stopped", "message": "`apiserver start` starts it again"}}
     container = {
         "name": each.component,
-        "image": OWN,
+        "image": MIRROR_VALUE,
         "imageID": "",
         "ready": each.is_ready,
         "started": each.is_ready,
         "restartCount": 0,
-        "state": {"running": {"startedAt": began}} if each.is_ready else stopped,
+        "state": {"running": {"startedAt": created}} if each.is_ready else stopped,
     }
     unready = () if each.is_ready else (each.component,)
     addresses = [each["address"] for each in node["status"].get("addresses") or () if each["type"] == "InternalIP"]
-    places = {"hostIP": addresses[0], "podIP": addresses[0], "podIPs": [{"ip": addresses[0]}]} if addresses else {}
+    ip_fields = {"hostIP": addresses[0], "podIP": addresses[0], "podIPs": [{"ip": addresses[0]}]} if addresses else {}
     now = format_time(time.time())
     conditions = build_pod_conditions(pod, "Running", now, has_sandbox=True, uninitialized=(), unready=unready)
     return {
         "phase": "Running",
-        "startTime": began,
+        "startTime": created,
         "conditions": conditions,
         "containerStatuses": [container],
-        **places,
+        **ip_fields,
     }

@@ -33,7 +33,7 @@ log = logging.getLogger(__name__)
 STALL_S = 60.0
 """How long to wait without progress before giving up. In total, thousands of nodes may take minutes."""
 SETTLED_S = 3.0
-"""The wait gives up after this long without a starting pod. An unscheduled pod may be waiting for a volume."""
+"""How long `wait_workloads` continues while no pod is starting. An unscheduled pod may be waiting for a volume."""
 
 
 async def wait_for(
@@ -49,9 +49,9 @@ async def wait_for(
     It has no timeout of its own: use asyncio.timeout. Raises StatusError from the server.
     """
     async with aclosing(follow(client, resource, namespace, field_selector=field_selector)) as changes:
-        async for known in changes:
-            if done(known.values()):
-                return [known[key] for key in sorted(known)]
+        async for by_key in changes:
+            if done(by_key.values()):
+                return [by_key[key] for key in sorted(by_key)]
     raise AssertionError("unreachable")
 
 
@@ -60,20 +60,20 @@ async def follow(
 ) -> AsyncGenerator[Mapping[tuple[str, str], Object]]:
     """Yields the objects, keyed by namespace and name, now and after each change. It always yields the same mapping.
 
-    It relists if the watch breaks or expires. Raises StatusError from the server.
+    It relists if the watch fails or expires. Raises StatusError from the server.
     """
     while True:
         items, version = await client.list_all(resource, namespace, field_selector=field_selector)
-        known = {_key(item): item for item in items}
-        yield known
+        by_key = {_key(item): item for item in items}
+        yield by_key
         stream = await client.watch(resource, namespace, resource_version=version, field_selector=field_selector)
         try:
             async for event in stream:
                 if event.type == "DELETED":
-                    known.pop(_key(event.object), None)
+                    by_key.pop(_key(event.object), None)
                 elif event.type != "BOOKMARK":
-                    known[_key(event.object)] = event.object
-                yield known
+                    by_key[_key(event.object)] = event.object
+                yield by_key
         except ServerUnreachableError as error:
             log.info("%s: %s: listing again", resource, error)
         except StatusError as error:
@@ -98,7 +98,7 @@ async def stall_timeout(
     async with asyncio.timeout(None) as limit:
         highest, timer = 0, clock.call_later(stall_s, limit.reschedule, 0.0)
 
-        def note(number: int) -> None:
+        def report_progress(number: int) -> None:
             nonlocal highest, timer
             if number > highest:
                 highest = number
@@ -106,7 +106,7 @@ async def stall_timeout(
                 timer = clock.call_later(stall_s, limit.reschedule, 0.0)
 
         try:
-            yield note
+            yield report_progress
         finally:
             timer.cancel()
 
@@ -127,17 +127,17 @@ async def wait_nodes(
 
     untaints = "node-lifecycle-controller" in choose_controllers(controllers)
 
-    left = [f"node-{index}" for index in range(count)]
+    pending = [f"node-{index}" for index in range(count)]
 
     def is_usable(node: Object | None) -> bool:
         return node is not None and is_ready(node) and not (untaints and node["spec"].get("taints"))
 
-    async with stall_timeout(stall_s, clock) as note, aclosing(follow(client, "nodes")) as changes:
-        async for known in changes:
-            while left and is_usable(known.get(("", left[-1]))):
-                left.pop()
-            note(len(known) + count - len(left))
-            if not left:
+    async with stall_timeout(stall_s, clock) as report_progress, aclosing(follow(client, "nodes")) as changes:
+        async for by_key in changes:
+            while pending and is_usable(by_key.get(("", pending[-1]))):
+                pending.pop()
+            report_progress(len(by_key) + count - len(pending))
+            if not pending:
                 return
 
 
@@ -150,7 +150,7 @@ async def wait_devices(client: Client, count: int, devices: DeviceSource) -> Non
     pools = {(spec["driver"], spec["pool"]["name"]) for spec in specs}
 
     def are_published(slices: Collection[Object]) -> bool:
-        note(len(slices))
+        report_progress(len(slices))
         if len(slices) < len(specs):
             return False
         found = [(each["spec"]["driver"], each["spec"]["pool"]) for each in slices]
@@ -162,7 +162,7 @@ async def wait_devices(client: Client, count: int, devices: DeviceSource) -> Non
         return pools <= complete
 
     if pools:
-        async with stall_timeout() as note:
+        async with stall_timeout() as report_progress:
             await wait_for(client, "resource.k8s.io/v1/resourceslices", are_published)
 
 
@@ -171,23 +171,23 @@ async def wait_workloads(client: Client, applied: Iterable[Object]) -> list[Unre
 
     Returns the applied objects that are not ready. Running Jobs are excluded, because they may take hours.
     """
-    wanted: defaultdict[str, set[str]] = defaultdict(set)
+    uids_by_kind: defaultdict[str, set[str]] = defaultdict(set)
     for obj in applied:
-        wanted[obj["kind"]].add(obj["metadata"]["uid"])
+        uids_by_kind[obj["kind"]].add(obj["metadata"]["uid"])
 
     async def until_ready() -> None:
         ready: Counter[str] = Counter()
 
         def are_ready(kind: str, objects: Iterable[Object]) -> bool:
-            waited = [each for each in objects if each["metadata"]["uid"] in wanted[kind]]
+            waited = [each for each in objects if each["metadata"]["uid"] in uids_by_kind[kind]]
             ready[kind] = sum(map(_count_ready, waited))
-            note(ready.total())
+            report_progress(ready.total())
             return not any(find_state(kind, each) for each in waited)
 
         with suppress(TimeoutError):
-            async with stall_timeout() as note:
+            async with stall_timeout() as report_progress:
                 for kind in (*SCALED, "Pod"):
-                    if wanted[kind]:
+                    if uids_by_kind[kind]:
                         await wait_for(client, RESOURCES[kind], partial(are_ready, kind))
 
     async def until_settled() -> None:
@@ -205,8 +205,8 @@ async def wait_workloads(client: Client, applied: Iterable[Object]) -> list[Unre
         each.cancel()
     await asyncio.wait(waiting)
     for each in done:
-        each.result()  # raises its error
-    unready = await find_unready(client, set().union(*wanted.values()))
+        each.result()  # propagates its exception
+    unready = await find_unready(client, set().union(*uids_by_kind.values()))
     # A cloud provider may need minutes for a load balancer, or there may be no provider.
     return [each for each in unready if not each.obstacle.is_working and each.obstacle.state != NO_BALANCER]
 

@@ -44,11 +44,14 @@ async def find_actions(client: Client, key: str) -> list[DashboardAction]:
     kind, _, rest = key.partition("/")
     if kind not in WATCHED:
         is_component = kind in COMPONENTS and kind not in STOPPABLE
-        return [] if is_component else await _find_faults(client, key)
+        return [] if is_component else await _find_fault_actions(client, key)
     namespace, name = split_key(rest)
     with ignoring("NotFound"):
         obj = await client.get(WATCHED[kind], name, namespace or None)
-        return [*(await _find_faults(client, name) if kind == "Node" else ()), *_find_changes(client, kind, obj)]
+        return [
+            *(await _find_fault_actions(client, name) if kind == "Node" else ()),
+            *_find_object_actions(client, kind, obj),
+        ]
     return []
 
 
@@ -59,7 +62,7 @@ async def _advance(client: Client, seconds: int) -> None:
         raise bad_request(decode_json(response.body).obj["message"])
 
 
-async def _find_faults(client: Client, name: str) -> list[DashboardAction]:
+async def _find_fault_actions(client: Client, name: str) -> list[DashboardAction]:
     """Returns the fault injection actions for a component, if the cluster has a control API."""
     if not (await ask_server(client, "/kvcluster/members")).get("canChange"):
         return []
@@ -71,14 +74,14 @@ async def _find_faults(client: Client, name: str) -> list[DashboardAction]:
     ]
 
 
-def _find_changes(client: Client, kind: str, obj: Object) -> Iterator[DashboardAction]:
+def _find_object_actions(client: Client, kind: str, obj: Object) -> Iterator[DashboardAction]:
     metadata, resource = obj["metadata"], WATCHED[kind]
-    name, namespace, shown = metadata["name"], metadata.get("namespace"), name_of(obj, kind)
+    name, namespace, display_name = metadata["name"], metadata.get("namespace"), name_of(obj, kind)
     patch = partial(client.patch, resource, name, namespace=namespace)
     if kind in ("Deployment", "StatefulSet", "ReplicaSet"):
         for label, replicas in (("One more", obj["spec"]["replicas"] + 1), ("One less", obj["spec"]["replicas"] - 1)):
             if replicas >= 0:
-                command = f"kubectl scale {shown} --replicas {replicas}"
+                command = f"kubectl scale {display_name} --replicas {replicas}"
                 yield DashboardAction(label, command, partial(patch, {"spec": {"replicas": replicas}}))
     if kind == "Node":
         verb, value = ("uncordon", None) if obj["spec"].get("unschedulable") else ("cordon", True)
@@ -86,5 +89,5 @@ def _find_changes(client: Client, kind: str, obj: Object) -> Iterator[DashboardA
             verb.capitalize(), f"kubectl {verb} {name}", partial(patch, {"spec": {"unschedulable": value}})
         )
     yield DashboardAction(
-        "Delete", f"kubectl delete {shown}", partial(client.delete, resource, name, namespace), is_last=True
+        "Delete", f"kubectl delete {display_name}", partial(client.delete, resource, name, namespace), is_last=True
     )

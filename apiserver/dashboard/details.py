@@ -27,7 +27,7 @@ from apiserver.objects.meta import encode_yaml, format_local_time, parse_time
 from apiserver.objects.placement import is_endpoint_ready
 
 HIDDEN = ("Name", "Age", "Node Selector", "Selector", "Readiness Gates", "Nominated Node")
-"""Columns that add no information here."""
+"""The `kubectl get` columns that the detail view omits, because they add no information."""
 EMPTY = ("", "<none>", "<unset>", "<unknown>")
 
 
@@ -36,14 +36,14 @@ async def describe(client: Client, key: str) -> dict[str, Any]:
     kind, _, rest = key.partition("/")
     if kind not in WATCHED:
         title, text = COMPONENTS.get(kind, (key, "It is a member of the store."))
-        shown = {"title": f"{title} of {rest}" if rest else title, "text": text, "facts": [], "sections": {}}
+        details = {"title": f"{title} of {rest}" if rest else title, "text": text, "facts": [], "sections": {}}
     else:
-        shown = await _describe_object(client, kind, rest)
+        details = await _describe_object(client, kind, rest)
     actions = [
         {"label": each.label, "command": each.command, "isLast": each.is_last}
         for each in await find_actions(client, key)
     ]
-    return {**shown, "actions": actions}
+    return {**details, "actions": actions}
 
 
 async def _describe_object(client: Client, kind: str, key: str) -> dict[str, Any]:
@@ -54,11 +54,11 @@ async def _describe_object(client: Client, kind: str, key: str) -> dict[str, Any
         obj = await client.get(WATCHED[kind], name, namespace or None)
     if obj is None:
         return {"title": title, "text": "It no longer exists.", "facts": [], "sections": {}}
-    obstacle, events, history, more, pods = await asyncio.gather(
+    obstacle, events, history, extra_facts, pods = await asyncio.gather(
         explain(client, kind, obj),
         _read_events(client, kind, obj),
         ask_history(client, resource_name(WATCHED[kind]), name, namespace or None),
-        _read_more(client, kind, obj),
+        _read_extra_facts(client, kind, obj),
         _read_pods(client, name) if kind == "Node" else asyncio.sleep(0, []),
     )
     columns = {name: cell for name, cell in read_columns(kind, obj, time.time()).items() if name not in HIDDEN}
@@ -71,7 +71,7 @@ async def _describe_object(client: Client, kind: str, key: str) -> dict[str, Any
     return {
         "title": title,
         "text": "" if obstacle is None else f"Not ready: {obstacle}",
-        "facts": facts + more,
+        "facts": facts + extra_facts,
         "sections": {
             "Events": events,
             **({"Pods": pods} if pods else {}),
@@ -83,8 +83,8 @@ async def _describe_object(client: Client, kind: str, key: str) -> dict[str, Any
     }
 
 
-async def _read_more(client: Client, kind: str, obj: Object) -> list[list[str]]:
-    """The devices of a pod, and the pods of a Service."""
+async def _read_extra_facts(client: Client, kind: str, obj: Object) -> list[list[str]]:
+    """Returns the extra facts for a kind: the devices of a pod, or the pods of a Service."""
     if kind == "Pod":
         devices = find_devices(obj)
         return [["Devices", ", ".join(devices)]] if devices else []
@@ -110,7 +110,7 @@ async def _read_pods(client: Client, node: str) -> list[list[Any]]:
 
 async def _read_events(client: Client, kind: str, obj: Object) -> list[list[str]]:
     metadata = obj["metadata"]
-    uid = metadata["name"] if kind == "Node" else metadata["uid"]  # kubelets use the name
+    uid = metadata["name"] if kind == "Node" else metadata["uid"]  # kubelets put the node's name in this field
     events, _ = await client.list_all("events", metadata.get("namespace"), field_selector=f"involvedObject.uid={uid}")
     return [
         [

@@ -35,7 +35,7 @@ HEARTBEAT_S = 1.0
 RESPONSE_TIMEOUT_S = 2.0
 """After this time without a response, the API server counts as unresponsive."""
 IDLE_FACTOR = 10
-"""Diagnosing unready objects may take at most 1/IDLE_FACTOR of the time."""
+"""A rate limit: diagnosing unready objects may take at most 1/IDLE_FACTOR of the time."""
 MAX_UNREADY = 20
 
 Message = dict[str, Any]
@@ -57,24 +57,24 @@ async def stream_events(client: Client, namespace: str | None = None) -> AsyncGe
         yield {**first, "changes": _apply_changes(model, changes.past)}
         batches = aiter(changes)
         batch = asyncio.ensure_future(anext(batches))
-        next_beat_s = next_look_s = 0.0
+        next_heartbeat_s = next_diagnosis_s = 0.0
         has_changed = True
         try:
             while True:
                 message: Message = {}
-                await asyncio.wait({batch}, timeout=max(next_beat_s - time.monotonic(), 0.0))
+                await asyncio.wait({batch}, timeout=max(next_heartbeat_s - time.monotonic(), 0.0))
                 if batch.done():
                     message["changes"] = _apply_changes(model, batch.result())
                     batch = asyncio.ensure_future(anext(batches))
                     has_changed = True
-                began_s = time.monotonic()
-                if began_s >= next_beat_s:
+                started_s = time.monotonic()
+                if started_s >= next_heartbeat_s:
                     message |= await _poll_store(client)
-                    next_beat_s = time.monotonic() + HEARTBEAT_S
-                if has_changed and began_s >= next_look_s:
+                    next_heartbeat_s = time.monotonic() + HEARTBEAT_S
+                if has_changed and started_s >= next_diagnosis_s:
                     message["unready"] = _find_unready(model)
                     has_changed = False
-                    next_look_s = began_s + max(HEARTBEAT_S, IDLE_FACTOR * (time.monotonic() - began_s))
+                    next_diagnosis_s = started_s + max(HEARTBEAT_S, IDLE_FACTOR * (time.monotonic() - started_s))
                 if message not in ({}, {"changes": []}):
                     yield message
         finally:

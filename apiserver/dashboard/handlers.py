@@ -53,7 +53,7 @@ class DashboardHandler:
                     return await _stream(request, self._read_log(key))
                 case "GET", ["details"]:
                     return _json_response(await describe(self._client, key))
-                case "POST", ["act"] if request.content_type == "application/json":  # against CSRF
+                case "POST", ["act"] if request.content_type == "application/json":  # prevents CSRF
                     body = decode_json(await request.read()).obj
                     return _json_response(await act(self._client, str(body.get("key")), str(body.get("label"))))
                 case "GET", []:
@@ -82,7 +82,7 @@ class DashboardHandler:
 
 
 async def _stream(request: web.BaseRequest, lines: AsyncGenerator[bytes, None]) -> web.StreamResponse:
-    """Streams lines until they end or the client disconnects. An error before the first line becomes the response."""
+    """Streams lines until the last one or a client disconnect. An error before the first line becomes the response."""
     response = web.StreamResponse(headers={**HEADERS, "Content-Type": "text/plain; charset=utf-8"})
     async with aclosing(lines):
         first = await anext(lines, None)

@@ -53,9 +53,7 @@ class DashboardServer:
         await self.stop()
 
     def _connect(self) -> asyncio.BaseProtocol:
-        """Returns the protocol for a new connection. Imports aiohttp lazily, as that takes longer than a cluster's
-        start.
-        """
+        """Returns the protocol for a new connection. aiohttp is imported lazily: it loads slower than a cluster starts."""
         if self._web is None:
             from aiohttp import web
 

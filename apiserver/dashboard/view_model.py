@@ -91,7 +91,7 @@ class ViewModel:
             self.objects[kind][key] = obj
 
     def _draw(self, kind: str, obj: Object) -> Item | None:
-        """Returns None for an object that the dashboard does not show."""
+        """Returns the view model item of an object, or None if the dashboard does not show it."""
         if kind == "Node":
             return _draw_node(obj)
         if kind == "Pod":
@@ -101,7 +101,7 @@ class ViewModel:
         return _draw_workload(kind, obj) if kind in WORKLOADS and controller_of(obj) is None else None
 
     def _draw_pod(self, pod: Object) -> Item:
-        """`workload` is the key of the pod's top-level owner, and `version` identifies its pod template."""
+        """Returns a pod's item. `workload` is the key of its top-level owner; `version` identifies its pod template."""
         metadata, spec, owner = pod["metadata"], pod["spec"], controller_of(pod)
         version = (metadata.get("labels") or {}).get(HASH, "")
         if owner is not None and owner["kind"] == "ReplicaSet":
@@ -109,8 +109,8 @@ class ViewModel:
             if replica_set is not None:
                 version = _revision_of(replica_set)
                 owner = controller_of(replica_set) or owner
-        summary, is_over = summarize_pod(pod), is_finished(pod)
-        requests = {} if is_over else pod_requests(spec)
+        summary, has_finished = summarize_pod(pod), is_finished(pod)
+        requests = {} if has_finished else pod_requests(spec)
         return {
             "name": metadata["name"],
             "namespace": metadata["namespace"],
@@ -123,11 +123,15 @@ class ViewModel:
             "mark": rate_pod(pod),
             "cpu": requests.get("cpu", 0),
             "memory": requests.get("memory", 0),
-            "devices": [] if is_over else find_devices(pod),
+            "devices": [] if has_finished else find_devices(pod),
         }
 
     def _draw_service(self, service: Object) -> Item:
-        """`count` gives the ready and total endpoints. `pods` has the keys of the ready pods, if there are few."""
+        """Returns a Service's item.
+
+        `count` gives the ready and total endpoints. `pods` has the keys of the ready pods, unless there are more than
+        MAX_LISTED.
+        """
         endpoints = [
             endpoint
             for slice in self._slices[key_of(service)].values()
@@ -144,7 +148,7 @@ class ViewModel:
 
 
 def _draw_node(node: Object) -> Item:
-    """`cpu` and `memory` are the allocatable resources, in millicores and bytes."""
+    """Returns a node's item. `cpu` and `memory` are the allocatable resources, in millicores and bytes."""
     allocatable = count_resources((node.get("status") or {}).get("allocatable"))
     return {
         "name": node["metadata"]["name"],
@@ -156,7 +160,7 @@ def _draw_node(node: Object) -> Item:
 
 
 def _draw_workload(kind: str, obj: Object) -> Item:
-    """`count` is the column READY or COMPLETIONS, and `version` identifies the current pod template."""
+    """Returns a workload's item. `count` is the column READY or COMPLETIONS; `version` identifies its pod template."""
     columns = read_columns(kind, obj)
     ready = columns.get("Ready", columns.get("Completions", columns.get("Schedule")))
     return {

@@ -24,7 +24,7 @@ from apiserver.objects.placement import is_endpoint_ready
 
 NODE_CONTROLLER = "Node controller"
 SERVER_FIELDS = ("apiVersion", "kind", "metadata", "status")
-"""All other fields are the desired state: usually spec, but data in a ConfigMap."""
+"""The fields that are not desired state. All other fields are: usually `spec`, but `data` in a ConfigMap."""
 
 
 class Activity(NamedTuple):
@@ -58,13 +58,13 @@ def describe_change(change: ObjectChange) -> Activity | None:
         return Activity(author or _author_of(kind, new, "spec"), "creates", name, detail)
     if "deletionTimestamp" in new["metadata"] and "deletionTimestamp" not in old["metadata"]:
         return Activity(author, "terminates", name)
-    found = _FINDERS.get(kind, _find_nothing)(old, new)
+    found = _DESCRIBERS.get(kind, _describe_nothing)(old, new)
     if found is None and kind != "EndpointSlice":
         found = _describe_fields(kind, old, new)
     return None if found is None else found._replace(actor=author or found.actor, object=found.object or name)
 
 
-def _find_nothing(old: Object, new: Object) -> Activity | None:
+def _describe_nothing(old: Object, new: Object) -> Activity | None:
     return None
 
 
@@ -88,11 +88,13 @@ def _describe_pod(old: Object, new: Object) -> Activity | None:
 
 def _exit_code(pod: Object) -> str:
     containers = pod["status"].get("containerStatuses") or ()
-    ends = ((container.get("state") or {}).get("terminated") or {} for container in containers)
-    return next((f", exit code {end['exitCode']}" for end in ends if end.get("exitCode")), "")
+    terminations = ((container.get("state") or {}).get("terminated") or {} for container in containers)
+    return next(
+        (f", exit code {terminated['exitCode']}" for terminated in terminations if terminated.get("exitCode")), ""
+    )
 
 
-def _describe_backends(old: Object, new: Object) -> Activity | None:
+def _describe_endpoints(old: Object, new: Object) -> Activity | None:
     """Describes a change in the number of a Service's ready endpoints."""
     counts = [sum(map(is_endpoint_ready, slice.get("endpoints") or ())) for slice in (old, new)]
     service = (new["metadata"].get("labels") or {}).get(SERVICE_NAME)
@@ -102,24 +104,24 @@ def _describe_backends(old: Object, new: Object) -> Activity | None:
     return Activity("EndpointSlice controller", "routes", name, f"to {_count(counts[1], 'pod')}")
 
 
-def _describe_balancer(old: Object, new: Object) -> Activity | None:
-    """The addresses of a Service of type LoadBalancer."""
-    were, are = (
+def _describe_load_balancer(old: Object, new: Object) -> Activity | None:
+    """Describes a change in the addresses of a Service of type LoadBalancer."""
+    before, after = (
         [each.get("ip") or each.get("hostname") or "" for each in find_field(obj, "status.loadBalancer.ingress") or ()]
         for obj in (old, new)
     )
-    if were == are:
+    if before == after:
         return None
-    author = _author_of("Service", new, "status.loadBalancer") if are else ""
-    return Activity(author, "opens" if are else "closes", "", f"at {', '.join(are or were)}")
+    author = _author_of("Service", new, "status.loadBalancer") if after else ""
+    return Activity(author, "opens" if after else "closes", "", f"at {', '.join(after or before)}")
 
 
 def _describe_resource_claim(old: Object, new: Object) -> Activity | None:
-    were, are = _devices(old), _devices(new)
-    if were == are:
+    before, after = _devices(old), _devices(new)
+    if before == after:
         return None
-    author = _author_of("ResourceClaim", new, "status.allocation") if are else ""
-    return Activity(author, "allocates" if are else "frees", "", ", ".join(are or were))
+    author = _author_of("ResourceClaim", new, "status.allocation") if after else ""
+    return Activity(author, "allocates" if after else "frees", "", ", ".join(after or before))
 
 
 def _describe_node(old: Object, new: Object) -> Activity | None:
@@ -130,14 +132,14 @@ def _describe_node(old: Object, new: Object) -> Activity | None:
     return Activity(NODE_CONTROLLER, "reports", "", "not Ready")
 
 
-_FINDERS = {
+_DESCRIBERS = {
     "Pod": _describe_pod,
-    "EndpointSlice": _describe_backends,
-    "Service": _describe_balancer,
+    "EndpointSlice": _describe_endpoints,
+    "Service": _describe_load_balancer,
     "ResourceClaim": _describe_resource_claim,
     "Node": _describe_node,
 }
-"""Kind-specific descriptions. The activity's `object` is "" if it is the changed object itself."""
+"""The functions that describe changes of specific kinds. They leave `object` empty for the changed object itself."""
 
 
 def _describe_fields(kind: str, old: Object, new: Object) -> Activity | None:
@@ -154,8 +156,8 @@ def _describe_fields(kind: str, old: Object, new: Object) -> Activity | None:
     return None
 
 
-def _count(number: int, what: str) -> str:
-    return f"{number} {what}" + "s" * (number != 1)
+def _count(number: int, noun: str) -> str:
+    return f"{number} {noun}" + "s" * (number != 1)
 
 
 def _devices(claim: Object) -> list[str]:

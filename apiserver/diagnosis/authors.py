@@ -23,7 +23,7 @@ from apiserver.client import Object, controller_of
 API_SERVER, ETCD_CLIENT = "kube-apiserver", "etcd client"
 CONTROLLERS = "kube-controller-manager"
 UNNAMED = "unnamed client"
-"""A client that sends no User-Agent."""
+"""The display name of a client that sends no User-Agent."""
 CONTROLLER_NAMES = {
     "node-lifecycle-controller": "Node controller",
     "ttl-after-finished-controller": "TTL controller",
@@ -68,8 +68,8 @@ def _name_controller(user_agent: str) -> str:
     if not name.endswith("-controller"):
         return ""
     kinds = {resource.kind.lower(): resource.kind for resource in catalog.resources()}
-    first, *others = name.split("-")
-    return CONTROLLER_NAMES.get(name) or " ".join([kinds.get(first, first.capitalize()), *others])
+    first, *rest = name.split("-")
+    return CONTROLLER_NAMES.get(name) or " ".join([kinds.get(first, first.capitalize()), *rest])
 
 
 def _guess_controller(kind: str, obj: Object) -> str:
@@ -102,16 +102,18 @@ def select_fields(value: Any, fields: Mapping[str, Any]) -> Any:
     if not any(step != "." for step in fields):
         return value
     if isinstance(value, dict):
-        return {step[2:]: select_fields(value[step[2:]], below) for step, below in fields.items() if step[2:] in value}
+        return {
+            step[2:]: select_fields(value[step[2:]], children) for step, children in fields.items() if step[2:] in value
+        }
     return list(_select_items(value, fields)) if isinstance(value, list) else value
 
 
 def _select_items(items: list[Any], fields: Mapping[str, Any]) -> Iterator[Any]:
-    for step, below in fields.items():
+    for step, children in fields.items():
         if step.startswith("v:"):
             yield json.loads(step[2:])
         elif step.startswith("k:"):
             keys = json.loads(step[2:])
             for item in items:
                 if isinstance(item, dict) and keys.items() <= item.items():
-                    yield {**keys, **select_fields(item, below)}
+                    yield {**keys, **select_fields(item, children)}

@@ -25,10 +25,13 @@ from apiserver.diagnosis.authors import API_SERVER, ETCD_CLIENT, find_author, na
 from apiserver.errors import ServerUnreachableError, StatusError, ignoring
 from apiserver.objects.meta import parse_time
 
-GATHER_S = 0.05
+BATCH_S = 0.05
 QUIET_S = 0.1
-"""After the newest change of an object that exists, only deletions can follow. They arrive together with it."""
-LIMIT_S = 10.0
+"""How long to wait for more replayed events after the newest change of an existing object.
+
+Only deletions can follow that change, and they arrive together with it.
+"""
+REPLAY_TIMEOUT_S = 10.0
 """The timeout for a server that does not replay its cached events."""
 _OLDEST = re.compile(r"too old resource version: \d+ \((\d+)\)")
 
@@ -53,7 +56,7 @@ class ObjectChange(NamedTuple):
 
     @property
     def object(self) -> Object:
-        """The newest version."""
+        """The newest version of the object."""
         found = self.new or self.old
         assert found is not None
         return found
@@ -76,10 +79,10 @@ class Changes:
         self._resources = resources
         self._namespace = namespace
         self._informers = InformerFactory(client)
-        self._waiting: list[ObjectChange] = []
-        self._happened = asyncio.Event()
-        self._told = 0  # the revision up to which the authors are known
-        self._tells_authors = True
+        self._buffer: list[ObjectChange] = []
+        self._has_changes = asyncio.Event()
+        self._authors_revision = 0  # the revision up to which the authors are known
+        self._has_authors_endpoint = True
         self.rejected: dict[str, StatusError] = {}
         self.present: dict[str, Objects] = {}
         self.past: list[ObjectChange] = []
@@ -89,13 +92,13 @@ class Changes:
         self.rejected = await find_rejected(self._client, self._resources, self._namespace)
         if len(self.rejected) == len(self._resources):
             raise next(iter(self.rejected.values()))
-        places = {
+        targets = {
             kind: (name, _namespace_of(kind, self._namespace))
             for kind, name in self._resources.items()
             if kind not in self.rejected
         }
         informers = {
-            kind: self._informers.informer(name, namespace=namespace) for kind, (name, namespace) in places.items()
+            kind: self._informers.informer(name, namespace=namespace) for kind, (name, namespace) in targets.items()
         }
         self._informers.start()
         try:
@@ -105,11 +108,11 @@ class Changes:
             for kind, informer in informers.items():
                 receive = partial(self._receive, kind)
                 informer.add_handler(on_add=partial(receive, None), on_update=receive, on_delete=receive)
-            self._waiting.clear()  # drops the initial adds
+            self._buffer.clear()  # drops the initial adds
             pasts = await asyncio.gather(
                 *(
-                    _read_past(self._client, kind, *place, self.present[kind], revisions[kind])
-                    for kind, place in places.items()
+                    _read_past(self._client, kind, *target, self.present[kind], revisions[kind])
+                    for kind, target in targets.items()
                     if kind != "Event"  # Events carry their own timestamps
                 )
             )
@@ -125,17 +128,17 @@ class Changes:
     async def __aiter__(self) -> AsyncIterator[list[ObjectChange]]:
         """Yields each new batch of changes."""
         while True:
-            await self._happened.wait()
-            await asyncio.sleep(GATHER_S)
-            self._happened.clear()
-            changes, self._waiting = self._waiting, []
+            await self._has_changes.wait()
+            await asyncio.sleep(BATCH_S)
+            self._has_changes.clear()
+            changes, self._buffer = self._buffer, []
             yield await self._name_authors(changes, now_s=time.time())
 
     async def _name_authors(self, changes: list[ObjectChange], now_s: float = 0.0) -> list[ObjectChange]:
         """Sorts the changes, and adds authors and times. `now_s` is 0 for past changes."""
         changes.sort(key=lambda change: change.revision)
-        first, writes = await self._ask_authors() if changes and self._tells_authors else (0, {})
-        self._told = max(self._told, changes[-1].revision if changes else 0)
+        first, writes = await self._query_authors() if changes and self._has_authors_endpoint else (0, {})
+        self._authors_revision = max(self._authors_revision, changes[-1].revision if changes else 0)
         found: list[ObjectChange] = []
         last_s = 0.0
         for change in changes:
@@ -147,23 +150,23 @@ class Changes:
             found.append(change._replace(author=author, time_s=last_s))
         return found
 
-    async def _ask_authors(self) -> tuple[int, dict[str, Any]]:
+    async def _query_authors(self) -> tuple[int, dict[str, Any]]:
         """Returns the first revision with a known author, and the authors by revision.
 
         Only our server reports authors, and only to administrators.
         """
         try:
-            response = await self._client.raw("/kvcluster/authors", query={"after": str(self._told)})
+            response = await self._client.raw("/kvcluster/authors", query={"after": str(self._authors_revision)})
         except (StatusError, ServerUnreachableError) as error:
-            self._tells_authors = not isinstance(error, StatusError) or error.code not in (403, 404, 405)
+            self._has_authors_endpoint = not isinstance(error, StatusError) or error.code not in (403, 404, 405)
             return 0, {}
         return response["first"], response["writes"]
 
     def _receive(self, kind: str, old: Object | None, new: Object | None = None) -> None:
         found = new or old
         assert found is not None
-        self._waiting.append(ObjectChange(kind, old, new, _revision_of(found)))
-        self._happened.set()
+        self._buffer.append(ObjectChange(kind, old, new, _revision_of(found)))
+        self._has_changes.set()
 
 
 async def ask_server(client: Client, path: str, **query: str) -> Object:
@@ -208,25 +211,25 @@ async def _read_past(
     """
     newest = max(map(_revision_of, present), default=0)
     past: list[ObjectChange] = []
-    known: dict[str, Object] = {}
+    latest: dict[str, Object] = {}
     async for event_type, obj in _read_recent(client, resource, namespace, newest):
         revision, key = _revision_of(obj), key_of(obj)
         if revision > until:
             break
-        old = known.pop(key, None)
+        old = latest.pop(key, None)
         if event_type == "DELETED":
             past.append(ObjectChange(kind, obj, None, revision))
             continue
         if old is not None or event_type == "ADDED":
             past.append(ObjectChange(kind, old, obj, revision))
-        known[key] = obj
+        latest[key] = obj
     return past
 
 
 async def _read_recent(
     client: Client, resource: str, namespace: str | None, newest: int
 ) -> AsyncIterator[tuple[str, Object]]:
-    """The events that the server still has, up to the revision `newest` and the deletions that follow it."""
+    """Yields the events in the server's watch cache, up to the revision `newest`, and the deletions that follow it."""
     after = "1"
     while True:
         seen = 0
@@ -234,7 +237,7 @@ async def _read_recent(
         try:
             events = aiter(stream)
             while True:
-                async with asyncio.timeout(QUIET_S if seen >= newest or newest <= int(after) else LIMIT_S):
+                async with asyncio.timeout(QUIET_S if seen >= newest or newest <= int(after) else REPLAY_TIMEOUT_S):
                     event = await anext(events)
                 seen = _revision_of(event.object)
                 yield event
@@ -250,7 +253,7 @@ async def _read_recent(
 
 
 def _time_of(obj: Object) -> float:
-    """The time of the object's last change, according to its own fields."""
+    """Returns the time of the object's last change, according to its own fields."""
     metadata = obj["metadata"]
     times = find_author(obj, "").get("time"), metadata.get("deletionTimestamp"), metadata.get("creationTimestamp")
     return parse_time(next(filter(None, times), "1970-01-01T00:00:00Z"))

@@ -1,7 +1,9 @@
 """Reads the conditions of any object as `kubectl wait` does.
 
 The status of a custom resource may have any shape, so a field of an unexpected type counts as absent. A status is stale if it
-describes an older generation of its object. Source of the rules: kubectl, pkg/cmd/wait/condition.go.
+describes an older generation of its object.
+
+Upstream: kubectl, pkg/cmd/wait/condition.go.
 """
 
 from __future__ import annotations
@@ -10,13 +12,13 @@ from apiserver.client import Object
 
 
 def status_of(obj: Object) -> Object:
-    """The status of an object; {} if it has none."""
+    """Returns the status of an object; {} if it has none."""
     status = obj.get("status")
     return status if isinstance(status, dict) else {}
 
 
 def list_conditions(obj: Object) -> list[Object]:
-    """The conditions that have a type and a status."""
+    """Returns the conditions that have a type and a status."""
     conditions = status_of(obj).get("conditions")
     return [
         each
@@ -26,12 +28,12 @@ def list_conditions(obj: Object) -> list[Object]:
 
 
 def match_condition(obj: Object, name: str) -> Object | None:
-    """The first condition of this type, in upper or lower case."""
+    """Returns the first condition of this type, compared case-insensitively, or None."""
     return next((each for each in list_conditions(obj) if each["type"].lower() == name.lower()), None)
 
 
 def explain_staleness(obj: Object, condition: Object | None = None) -> str:
-    """Says that the status, or one of its conditions, is stale; "" if it is current or names no generation.
+    """Returns a message if the status or a condition is stale; "" if it is current or has no observedGeneration.
 
     The `observedGeneration` of a condition has priority over that of the status.
     """

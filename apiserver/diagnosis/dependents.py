@@ -22,7 +22,7 @@ def _explain_node(_: KnownObjects, __: Explain, node: Object) -> Obstacle | None
 
 
 def _explain_pvc(known: KnownObjects, _: Explain, pvc: Object) -> Obstacle | None:
-    """Without an Event, the PVC is only waiting for its first consumer."""
+    """Explains an unbound PVC by its last Event. Without an Event, the PVC is only waiting for its first consumer."""
     state, why = find_state("PersistentVolumeClaim", pvc), known.last_event(pvc)
     return Obstacle(state, why, pvc) if state and why else None
 
@@ -54,8 +54,8 @@ def _explain_service(known: KnownObjects, explain: Explain, service: Object) -> 
             target = port.get("targetPort")
             if isinstance(target, str) and target not in names:
                 return Obstacle(f"its port {port['port']} leads nowhere", f'no pod has a port "{target}"', service)
-        if not any(map(is_ready, pods)) and (below := explain("Pod", pods[-1])):
-            return below._replace(state=f"0 of {len(pods)} pods are ready")
+        if not any(map(is_ready, pods)) and (cause := explain("Pod", pods[-1])):
+            return cause._replace(state=f"0 of {len(pods)} pods are ready")
     if spec.get("type") == "LoadBalancer" and not (service["status"].get("loadBalancer") or {}).get("ingress"):
         return Obstacle(NO_BALANCER, known.last_event(service), service)
     return None
@@ -70,10 +70,10 @@ def _explain_ingress(known: KnownObjects, explain: Explain, ingress: Object) -> 
     spec, namespace = ingress["spec"], ingress["metadata"]["namespace"]
     paths = [path for rule in spec.get("rules") or () for path in (rule.get("http") or {}).get("paths") or ()]
     for backend in (spec.get("defaultBackend") or {}, *(path["backend"] for path in paths)):
-        wanted = backend.get("service")
-        if not wanted or "Service" not in known:
+        backend_service = backend.get("service")
+        if not backend_service or "Service" not in known:
             continue
-        name, port = wanted["name"], wanted.get("port") or {}
+        name, port = backend_service["name"], backend_service.get("port") or {}
         service = known.find("Service", namespace, name)
         if service is None:
             return Obstacle("a backend is missing", f'service "{name}" not found', ingress)
@@ -81,8 +81,8 @@ def _explain_ingress(known: KnownObjects, explain: Explain, ingress: Object) -> 
         value = port.get("name") or port.get("number")
         if ports and value not in ports:
             return Obstacle("a backend is missing", f'service "{name}" has no port {value}', ingress)
-        if below := explain("Service", service):
-            return below._replace(state=f"service/{name}: {below.state}")
+        if cause := explain("Service", service):
+            return cause._replace(state=f"service/{name}: {cause.state}")
     return None
 
 
@@ -92,8 +92,8 @@ def _explain_hpa(known: KnownObjects, explain: Explain, hpa: Object) -> Obstacle
     found = known.find(kind, hpa["metadata"]["namespace"], name)
     if found is None and kind in known:
         return Obstacle("its target is missing", f'{kind.lower()} "{name}" not found', hpa)
-    if found is not None and (below := explain(kind, found)):
-        return below._replace(state=f"{kind.lower()}/{name}: {below.state}")
+    if found is not None and (cause := explain(kind, found)):
+        return cause._replace(state=f"{kind.lower()}/{name}: {cause.state}")
     if not (hpa.get("status") or {}).get("conditions"):
         return Obstacle(NOT_SEEN, "", hpa)
     able, active = find_condition(hpa, "AbleToScale") or {}, find_condition(hpa, "ScalingActive") or {}

@@ -37,24 +37,24 @@ def differences(old: Any, new: Any, path: str = "") -> Iterator[str]:
     if old == new:
         return
     if _is_condition(old) or _is_condition(new):
-        if _show(old) != _show(new):
-            yield f"{path}: {old['status'] if old else '(none)'} → {_show(new)}"
+        if _format_value(old) != _format_value(new):
+            yield f"{path}: {old['status'] if old else '(none)'} → {_format_value(new)}"
         return
     if _is_state(old) or _is_state(new):
-        was, now = _show(old or None), _show(new or None)
+        was, now = _format_value(old or None), _format_value(new or None)
         if was != now:
             yield f"{path}: {was} → {now}"
         return
-    if _is(dict, old, new):
+    if _both_are(dict, old, new):
         old, new = old or {}, new or {}
         for field in {**old, **new}:
             if field not in BOOKKEEPING:
                 yield from differences(old.get(field), new.get(field), _join(path, field))
         return
-    if _is(list, old, new):
+    if _both_are(list, old, new):
         yield from _compare_lists(old or [], new or [], path)
     else:
-        yield f"{path}: {_show(old)} → {_show(new)}"
+        yield f"{path}: {_format_value(old)} → {_format_value(new)}"
 
 
 def _compare_lists(old: list[Any], new: list[Any], path: str) -> Iterator[str]:
@@ -63,7 +63,7 @@ def _compare_lists(old: list[Any], new: list[Any], path: str) -> Iterator[str]:
     if key is None:
         removed, added = _without(old, new), _without(new, old)
         if not removed and not added:
-            yield f"{path}: {_show(old)} → {_show(new)}"
+            yield f"{path}: {_format_value(old)} → {_format_value(new)}"
     else:
         before, after = ({_read_key(item, key): item for item in items} for items in (old, new))
         removed, added = (
@@ -75,23 +75,23 @@ def _compare_lists(old: list[Any], new: list[Any], path: str) -> Iterator[str]:
                 continue
             one = before.get(name)
             other = after.get(name)
-            at = f"{path}[{name}]"
+            item_path = f"{path}[{name}]"
             if (one and other) or _is_condition(one or other):
-                yield from differences(one, other, at)
+                yield from differences(one, other, item_path)
             else:
-                yield f"{at}: {_show(one)} → {_show(other)}"
+                yield f"{item_path}: {_format_value(one)} → {_format_value(other)}"
     for sign, items in (("-", removed), ("+", added)):
         if items:
-            yield f"{path}: {sign} {_truncate(', '.join(map(_write, items)))}"
+            yield f"{path}: {sign} {_truncate(', '.join(map(_serialize, items)))}"
 
 
 def _without(items: list[Any], others: Iterable[Any]) -> list[Any]:
     """Returns the multiset difference of `items` and `others`."""
-    left = list(items)
+    remaining = list(items)
     for other in others:
-        if other in left:
-            left.remove(other)
-    return left
+        if other in remaining:
+            remaining.remove(other)
+    return remaining
 
 
 def is_removal(line: str) -> bool:
@@ -99,7 +99,7 @@ def is_removal(line: str) -> bool:
     return line.endswith("→ (none)") or line.partition(": ")[2].startswith("- ")
 
 
-def _is(type: type, old: Any, new: Any) -> bool:
+def _both_are(type: type, old: Any, new: Any) -> bool:
     """Whether both values are of this type or None."""
     return all(value is None or isinstance(value, type) for value in (old, new))
 
@@ -133,29 +133,29 @@ def _is_state(value: Any) -> bool:
     return (
         isinstance(value, dict)
         and len(value) == 1
-        and all(name in STATES and isinstance(more, dict) for name, more in value.items())
+        and all(name in STATES and isinstance(details, dict) for name, details in value.items())
     )
 
 
-def _show(value: Any) -> str:
+def _format_value(value: Any) -> str:
     if value is None:
         return "(none)"
     if _is_state(value):
-        ((state, more),) = value.items()
-        code = f"exit code {more['exitCode']}" if "exitCode" in more else ""
-        why = ": ".join(filter(None, (code, more.get("reason"), more.get("message"))))
+        ((state, details),) = value.items()
+        code = f"exit code {details['exitCode']}" if "exitCode" in details else ""
+        why = ": ".join(filter(None, (code, details.get("reason"), details.get("message"))))
         return _truncate(f"{state} ({why})" if why else state)
     if _is_condition(value):
         why = ": ".join(filter(None, (value.get("reason"), value.get("message"))))
         return to_line(f"{value['status']} ({why})" if why else str(value["status"]))
-    return _truncate(_write(value))
+    return _truncate(_serialize(value))
 
 
-def _write(value: Any) -> str:
-    if isinstance(value, dict) and "key" in value and set(value) <= TAINT:  # as `kubectl taint` writes it
+def _serialize(value: Any) -> str:
+    if isinstance(value, dict) and "key" in value and set(value) <= TAINT:  # in the format of `kubectl taint`
         return f"{value['key']}{'=' * ('value' in value)}{value.get('value', '')}:{value.get('effect', '')}"
     return value if isinstance(value, str) and value else json.dumps(value, ensure_ascii=False)
 
 
-def _truncate(text: str) -> str:
-    return to_line(text if len(text) <= MAX_VALUE_CHARS else f"{text[:MAX_VALUE_CHARS]}…")
+def _truncate(line: str) -> str:
+    return to_line(line if len(line) <= MAX_VALUE_CHARS else f"{line[:MAX_VALUE_CHARS]}…")

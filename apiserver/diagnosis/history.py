@@ -33,14 +33,14 @@ from kvcluster.client import Client, Event
 from kvcluster.errors import CompactedError
 
 FREQUENT = ("events", "leases")
-"""Resources that a history of all objects leaves out, because they change constantly."""
+"""Resources that a history of all objects omits, because they change constantly."""
 MIN_LINES = 5
 """The minimum number of lines that `History.about` shows for an object, if it has that many."""
 UNREADABLE = '{"metadata": {}}'
 """The placeholder for an object that another server has encrypted."""
 TIME_WIDTH = len("17:04:05.120")
 DELETION = "metadata.deletionTimestamp"
-HIDDEN = "secrets"
+REDACTED = "secrets"
 """The resource whose values are redacted."""
 
 
@@ -74,13 +74,19 @@ class HistoryEntry(NamedTuple):
 
 
 class History(list[HistoryEntry]):
-    """A list of changes, oldest first, as returned by `kube.history`. `str` groups them by object."""
+    """A list of changes, oldest first, as returned by `kube.history`. `str` groups them by object.
+
+    Example:
+
+        history = await cluster.history("nodes/node-0")
+        authors = {change.by for change in history}
+    """
 
     def __str__(self) -> str:
         return "\n".join(line for lines in self._by_object().values() for line in lines) or "nothing has changed"
 
     def _by_object(self) -> dict[str, list[str]]:
-        """The lines for each object, in the order of their first changes."""
+        """Returns the lines for each object. Objects are ordered by their first change."""
         by_object: dict[str, list[HistoryEntry]] = {}
         for change in self:
             by_object.setdefault(change.object, []).append(change)
@@ -98,17 +104,17 @@ class History(list[HistoryEntry]):
             The summary.
         """
         blocks = self._by_object()
-        places = {name: place for name in blocks if (place := _find_name(name, text)) >= 0}
-        named = sorted(places, key=places.__getitem__)
-        order = [*named, *(name for name in reversed(blocks) if name not in places)]
+        positions = {name: position for name in blocks if (position := _find_name(name, text)) >= 0}
+        named = sorted(positions, key=positions.__getitem__)
+        order = [*named, *(name for name in reversed(blocks) if name not in positions)]
         lines: list[str] = []
         for number, name in enumerate(order):
-            left = max_lines - len(lines) - 1
-            if left < MIN_LINES:
+            remaining = max_lines - len(lines) - 1
+            if remaining < MIN_LINES:
                 lines.append(f"… and {len(order) - number} more objects; kube.history() has all changes")
                 break
             sharing = (len(named) if number < len(named) else len(order)) - number
-            allowed = max(left // sharing, MIN_LINES)
+            allowed = max(remaining // sharing, MIN_LINES)
             block = blocks[name]
             lines += block if len(block) <= allowed else [name, "  …", *block[2 - allowed :]]
         return "\n".join(lines) or "nothing has changed"
@@ -135,8 +141,8 @@ async def read_events(store: Client, after: int, only: bytes = b"") -> list[Even
             await watcher.request_progress()
             async for batch in watcher:
                 events += batch.events
-                # A remote store responds to a progress request only when it is retried, so the newest event also ends
-                # the wait.
+                # A remote store responds to a progress request only when it is retried, so the newest event also
+                # completes the read.
                 if (batch.events[-1].kv.mod_revision if batch.events else batch.revision) >= newest:
                     return events
         except CompactedError as error:
@@ -151,7 +157,7 @@ def build_history(events: Iterable[Event], writers: Writers, catalog: Catalog, o
     resources = {resource.stored.storage_prefix: resource.stored for resource in catalog.resources()}
     history = History()
     for event in events:
-        resource, namespace, name = _read_key(event.kv.key, resources)
+        resource, namespace, name = _parse_key(event.kv.key, resources)
         if resource is None or (event.kv.key != only if only else resource.plural in FREQUENT):
             continue
         before, now = event.prev_kv, None if event.is_delete else event.kv
@@ -165,7 +171,7 @@ def build_history(events: Iterable[Event], writers: Writers, catalog: Catalog, o
             lines = list(differences(old, new))
             if not lines or (lines[0].startswith(DELETION) and "deletionTimestamp" in old["metadata"]):
                 continue  # only BOOKKEEPING has changed, or the deadline of a pending deletion
-            if resource.plural == HIDDEN:
+            if resource.plural == REDACTED:
                 lines = [f"{line.partition(': ')[0]}: changed" for line in lines]
         action = "deleted" if now is None else "created" if now.version == 1 else "changed"
         obj = new or old
@@ -188,16 +194,16 @@ def _read_author(kind: str, obj: Object, lines: Sequence[str]) -> tuple[str, str
     """Returns the author, subresource and time of the change that produced this version. `lines` is its diff."""
     if any(line.startswith("spec.nodeName: (none)") for line in lines):
         scheduled = find_condition(obj, "PodScheduled") or {}
-        return "kube-scheduler", "binding", _read_time(scheduled.get("lastTransitionTime"))[11:]
+        return "kube-scheduler", "binding", _format_time(scheduled.get("lastTransitionTime"))[11:]
     written = [line.partition(":")[0] for line in lines if not is_removal(line)]
     if lines and not written:
         return "", "", ""
     author = find_author(obj, written[0] if written else "")
     by = name_author(author["manager"], kind, obj) if author.get("manager") else ""
-    return by, author.get("subresource", ""), _read_time(author.get("time"))[11:]
+    return by, author.get("subresource", ""), _format_time(author.get("time"))[11:]
 
 
-def _read_time(text: str | None) -> str:
+def _format_time(text: str | None) -> str:
     """Formats a timestamp in local time, such as "2026-01-02 17:04:05"; "" if there is none."""
     return format_local_time(parse_time(text))[:19] if text else ""
 
@@ -207,8 +213,8 @@ async def ask_history(client: ApiClient, resource: ResourceName, name: str, name
 
     Raises StatusError NotFound if the object has no history and does not exist.
     """
-    asked = {"object": f"{resource.plural}/{name}", "namespace": namespace or "default"}
-    response = await ask_server(client, "/kvcluster/history", **asked)
+    query = {"object": f"{resource.plural}/{name}", "namespace": namespace or "default"}
+    response = await ask_server(client, "/kvcluster/history", **query)
     found = History(HistoryEntry(**change) for change in response.get("changes", ()))
     return found or build_last_changes(await client.get(resource, name, namespace), resource.plural)
 
@@ -220,26 +226,26 @@ def build_last_changes(obj: Object, plural: str) -> History:
     history = History()
 
     def order(entry: Mapping[str, Any]) -> tuple[str, bool]:
-        """Within one second, writers of the spec sort first."""
+        """Returns the sort key. Within one second, writers of the spec sort first."""
         return entry.get("time", ""), "f:spec" not in (entry.get("fieldsV1") or {})
 
     for entry in sorted(metadata.get("managedFields") or (), key=order):
         lines = differences({}, select_fields(obj, entry.get("fieldsV1") or {}))
         shown = [
-            re.sub(r": (\(none\) →|\+) ", ": ", line, count=1) if plural != HIDDEN else line.partition(": ")[0]
+            re.sub(r": (\(none\) →|\+) ", ": ", line, count=1) if plural != REDACTED else line.partition(": ")[0]
             for line in lines
         ]
         action = "applied" if entry.get("operation") == "Apply" else "written"
-        time = _read_time(entry.get("time"))
+        time = _format_time(entry.get("time"))
         history.append(HistoryEntry(name, action, shown, entry.get("manager", ""), entry.get("subresource", ""), time))
     return history
 
 
-def _read_key(key: bytes, resources: Mapping[str, Resource]) -> tuple[Resource | None, str, str]:
-    """(resource, namespace, name) of "/registry/RESOURCE/…" or "/registry/GROUP/RESOURCE/…"."""
-    parts = key.decode(errors="replace").split("/")
+def _parse_key(key: bytes, resources: Mapping[str, Resource]) -> tuple[Resource | None, str, str]:
+    """Parses "/registry/RESOURCE/…" or "/registry/GROUP/RESOURCE/…" into (resource, namespace, name)."""
+    segments = key.decode(errors="replace").split("/")
     for length in (3, 4):
-        resource = resources.get("/".join(parts[:length]))
+        resource = resources.get("/".join(segments[:length]))
         if resource is not None:
-            return resource, "/".join(parts[length:-1]), parts[-1]
+            return resource, "/".join(segments[length:-1]), segments[-1]
     return None, "", ""

@@ -65,14 +65,14 @@ class KnownObjects:
         return kind in self._objects
 
     def __iter__(self) -> Iterator[tuple[str, Object]]:
-        """All objects except events, with their kinds, in the order of RESOURCES."""
+        """Iterates over all objects except Events, with their kinds, in the order of RESOURCES."""
         return ((kind, obj) for kind in RESOURCES if kind != "Event" for obj in self.of_kind(kind))
 
     def of_kind(self, kind: str) -> Collection[Object]:
         return self._objects.get(kind, ())
 
     def children(self, owner: Object) -> list[tuple[str, Object]]:
-        """The objects that this one controls, with their kinds."""
+        """Returns the objects whose controller is `owner`, with their kinds."""
         return self._children.get(owner["metadata"]["uid"], [])
 
     def warnings(self, obj: Object) -> dict[str, str]:
@@ -83,11 +83,11 @@ class KnownObjects:
         return self._named.get((kind, namespace, name))
 
     def last_event(self, obj: Object) -> str:
-        """The message of its last warning; "" if there is none."""
+        """Returns the message of an object's last warning Event; "" if there is none."""
         return next(reversed(self.warnings(obj).values()), "")
 
     def select_pods(self, namespace: str, selector: LabelSelector) -> list[Object]:
-        """The pods that match and are not finished."""
+        """Returns the pods in a namespace that match a selector and are not finished."""
         exact = [
             (key, *values) for key, operator, values in selector.requirements if operator == "In" and len(values) == 1
         ]

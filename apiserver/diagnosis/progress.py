@@ -35,12 +35,12 @@ class Unready(NamedTuple):
     obstacle: Obstacle
 
     def __str__(self) -> str:
-        """One line, such as "deployment/web: 0 of 1 pods are ready: 0/1 nodes are available: 1 Insufficient cpu."."""
+        """Returns one line, such as "deployment/web: 0 of 1 pods are ready: 0/1 nodes are available: …"."""
         return f"{name_of(self.object, self.kind)}: {self.obstacle}"
 
 
 class ReadinessExplainer:
-    """Explains why objects are not ready. `objects` is keyed by kind as in RESOURCES; missing kinds are not judged."""
+    """Explains why objects are not ready. `objects` is keyed by kind as in RESOURCES; missing kinds are skipped."""
 
     def __init__(self, objects: Mapping[str, Collection[Object]]) -> None:
         self._known = KnownObjects(objects)
@@ -67,7 +67,7 @@ class ReadinessExplainer:
         finalizers = obj["metadata"].get("finalizers")
         if is_deleting(obj) and finalizers:
             return Obstacle("it is being deleted", f"finalizers remain: {', '.join(finalizers)}", obj)
-        if not _is_known(kind, obj):
+        if not _is_builtin_kind(kind, obj):
             return _explain_by_convention(obj)
         if kind == "Pod":
             return self._explain_pod(obj)
@@ -79,9 +79,9 @@ class ReadinessExplainer:
         state, metadata = find_state(kind, obj), obj["metadata"]
         if not state:
             return None
-        below = [found for each in self._known.children(obj) if (found := self.explain(*each)) and found.why]
-        if below:
-            return below[-1]._replace(state=state)
+        cause = [found for each in self._known.children(obj) if (found := self.explain(*each)) and found.why]
+        if cause:
+            return cause[-1]._replace(state=state)
         why = self._known.last_event(obj)
         observed = (obj.get("status") or {}).get("observedGeneration", 0)
         if not why and kind != "Job" and observed < metadata.get("generation", 0):
@@ -93,26 +93,26 @@ class ReadinessExplainer:
         if not state:
             return None
         node = self._known.find("Node", "", pod["spec"].get("nodeName", ""))
-        if node is not None and not is_finished(pod) and (below := self.explain("Node", node)):
-            return below._replace(state=state, why=f"node/{node['metadata']['name']} is {below}")
+        if node is not None and not is_finished(pod) and (cause := self.explain("Node", node)):
+            return cause._replace(state=state, why=f"node/{node['metadata']['name']} is {cause}")
         why = explain_pod(pod, self._known.warnings(pod))
         for volume in pod["spec"].get("volumes") or ():
             name = (volume.get("persistentVolumeClaim") or {}).get("claimName", "")
             claim = self._known.find("PersistentVolumeClaim", namespace, name)
-            if claim is not None and (below := self.explain("PersistentVolumeClaim", claim)):
-                return below._replace(state=state, why=f"{why} persistentvolumeclaim/{name} is {below}")
+            if claim is not None and (cause := self.explain("PersistentVolumeClaim", claim)):
+                return cause._replace(state=state, why=f"{why} persistentvolumeclaim/{name} is {cause}")
         return Obstacle(state, why, pod)
 
 
-def _is_known(kind: str, obj: Object) -> bool:
-    """Whether the object is of a kind in RESOURCES, and not of a custom kind with the same name, such as Knative's Service."""
+def _is_builtin_kind(kind: str, obj: Object) -> bool:
+    """Whether the object's kind is in RESOURCES, and not a custom kind of the same name, such as Knative's Service."""
     if kind not in RESOURCES:
         return False
     return "apiVersion" not in obj or split_api_version(obj["apiVersion"])[0] == resource_name(RESOURCES[kind]).group
 
 
 def _explain_by_convention(obj: Object) -> Obstacle | None:
-    """Judges any object by its conditions Ready and Available, and by the generation that its status describes."""
+    """Evaluates any object by its Ready and Available conditions, and by its observedGeneration."""
     conditions = [found for name in ("Ready", "Available") if (found := match_condition(obj, name))]
     for condition in conditions or [{}]:
         if stale := explain_staleness(obj, condition):
@@ -144,7 +144,7 @@ async def load_explainer(client: Client, namespace: str | None = None) -> Readin
 async def find_unready(
     client: Client, uids: Collection[str] | None = None, namespace: str | None = None
 ) -> list[Unready]:
-    """Like ReadinessExplainer.find_unready, but also reports the devices that a pod could not get."""
+    """Returns the unready objects, like ReadinessExplainer.find_unready, plus the devices that pods could not get."""
     found = (await load_explainer(client, namespace)).find_unready(uids)
     return [each._replace(obstacle=await _add_devices(client, each.obstacle)) for each in found]
 
@@ -152,9 +152,9 @@ async def find_unready(
 async def explain(client: Client, kind: str, obj: Object) -> Obstacle | None:
     """Returns what blocks one object; None if it is ready, or if nothing is known about it."""
     if kind == "Node" or kind not in EXPLAIN:
-        alone = ReadinessExplainer({}).explain(kind, obj)
-        if alone is None or kind == "Node":
-            return alone  # other objects would change nothing, and there may be very many
+        obstacle_without_listing = ReadinessExplainer({}).explain(kind, obj)
+        if obstacle_without_listing is None or kind == "Node":
+            return obstacle_without_listing  # skips listing the other objects, which cannot change the result
     obstacle = (await load_explainer(client, obj["metadata"].get("namespace"))).explain(kind, obj)
     return obstacle and await _add_devices(client, obstacle)
 

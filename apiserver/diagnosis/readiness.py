@@ -1,6 +1,7 @@
-"""Judges the readiness of a single object from its own fields, and explains stuck pods.
+"""Evaluates the readiness of a single object from its own fields, and explains stuck pods.
 
 These are pure functions. progress.py also follows an object's dependencies.
+Upstream: `kubectl rollout status` (kubectl, pkg/polymorphichelpers/rollout_status.go).
 """
 
 from __future__ import annotations
@@ -42,13 +43,13 @@ class Obstacle(NamedTuple):
 
     @property
     def is_working(self) -> bool:
-        """Whether nothing is wrong so far: a Job is running, which may take hours, or an HPA has just been created."""
+        """Whether this is normal progress: a Job is running, which may take hours, or an HPA has just been created."""
         return self.state in (NOT_COMPLETE, NOT_SEEN) and not self.why
 
     def __str__(self) -> str:
-        """One line."""
-        text = self.why if self.state in self.why else ": ".join(filter(None, (self.state, self.why)))
-        return " ".join(text.split())
+        """Returns the state and the cause on one line."""
+        line = self.why if self.state in self.why else ": ".join(filter(None, (self.state, self.why)))
+        return " ".join(line.split())
 
 
 def name_of(obj: Object, kind: str = "") -> str:
@@ -76,8 +77,8 @@ def find_state(kind: str, obj: Object) -> str:
         return "" if spec.get("suspend") or is_condition_true(obj, "Complete") else NOT_COMPLETE
     if kind not in SCALED:
         return ""
-    is_seen = "observedGeneration" in status or "generation" not in obj["metadata"]
-    return _count_pods(kind, spec, status) or (explain_staleness(obj) if is_seen else "it has no status yet")
+    is_observed = "observedGeneration" in status or "generation" not in obj["metadata"]
+    return _count_pods(kind, spec, status) or (explain_staleness(obj) if is_observed else "it has no status yet")
 
 
 def rate_pod(pod: Object) -> str:
@@ -90,22 +91,22 @@ def rate_pod(pod: Object) -> str:
 
 
 def _count_pods(kind: str, spec: Object, status: Object) -> str:
-    wanted = status.get("desiredNumberScheduled", 0) if kind == "DaemonSet" else spec.get("replicas", 1)
+    desired = status.get("desiredNumberScheduled", 0) if kind == "DaemonSet" else spec.get("replicas", 1)
     ready = status.get("readyReplicas", status.get("numberReady", 0))
-    if ready < wanted:
-        return f"{ready} of {wanted} pods are ready"
-    return "" if _is_rolled_out(kind, spec, status, wanted) else "its rollout is not finished"
+    if ready < desired:
+        return f"{ready} of {desired} pods are ready"
+    return "" if _is_rolled_out(kind, spec, status, desired) else "its rollout is not finished"
 
 
-def _is_rolled_out(kind: str, spec: Object, status: Object, wanted: int) -> bool:
+def _is_rolled_out(kind: str, spec: Object, status: Object, desired: int) -> bool:
     """Whether all pods that the controller replaces by itself have the current template, as for `kubectl rollout status`."""
     updated = status.get("updatedNumberScheduled" if kind == "DaemonSet" else "updatedReplicas", 0)
     if kind == "Deployment":
-        return bool(spec.get("paused") or wanted <= updated == status.get("replicas", 0))
+        return bool(spec.get("paused") or desired <= updated == status.get("replicas", 0))
     strategy = spec.get("updateStrategy") or {}
     if strategy.get("type") != "RollingUpdate":
         return True
-    return bool(updated >= wanted - (strategy.get("rollingUpdate") or {}).get("partition", 0))
+    return bool(updated >= desired - (strategy.get("rollingUpdate") or {}).get("partition", 0))
 
 
 def explain_pod(pod: Object, warnings: dict[str, str]) -> str:
@@ -120,24 +121,26 @@ def explain_pod(pod: Object, warnings: dict[str, str]) -> str:
         waiting = (container.get("state") or {}).get("waiting") or {}
         if waiting.get("reason", "") not in STARTING:
             probe = warnings.get("Unhealthy", "")
-            ended_by = probe if probe.startswith(("Liveness", "Startup")) else ""
-            parts = (
+            probe_failure = probe if probe.startswith(("Liveness", "Startup")) else ""
+            details = (
                 ": ".join(filter(None, (waiting["reason"], waiting.get("message")))),
                 *_terminations(container),
-                ended_by,
+                probe_failure,
             )
-            return "; ".join(filter(None, parts))
+            return "; ".join(filter(None, details))
     if status.get("phase") == "Failed":
-        ends = (end for container in status.get("containerStatuses", ()) for end in _terminations(container))
-        return str(status.get("message") or next(ends, last))
+        terminations = (
+            termination for container in status.get("containerStatuses", ()) for termination in _terminations(container)
+        )
+        return str(status.get("message") or next(terminations, last))
     return str(last or status.get("message") or (find_condition(pod, "Ready") or {}).get("message", ""))
 
 
 def _terminations(container: Object) -> Iterator[str]:
     """Yields how the container terminated, such as "exit code 137 (OOMKilled)", unless it succeeded."""
     for state in (container.get("state") or {}, container.get("lastState") or {}):
-        ended = state.get("terminated") or {}
-        if ended.get("exitCode"):
-            reason = ended.get("reason", "Error")
-            yield f"exit code {ended['exitCode']}" + ("" if reason == "Error" else f" ({reason})")
+        terminated = state.get("terminated") or {}
+        if terminated.get("exitCode"):
+            reason = terminated.get("reason", "Error")
+            yield f"exit code {terminated['exitCode']}" + ("" if reason == "Error" else f" ({reason})")
             return

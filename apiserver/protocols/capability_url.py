@@ -12,11 +12,14 @@ from apiserver.protocols.forwarding import is_pod
 from kvcluster.process.listening import is_loopback
 
 HOST = "127.0.0.1"
-"""Where the server listens."""
+"""The loopback address that servers with a capability URL listen on."""
 
 
 class CapabilityUrl:
-    """http://127.0.0.1:PORT/SECRET, with a new secret at each start. `source` tells users where to find the URL."""
+    """A URL of the form http://127.0.0.1:PORT/SECRET, with a new secret for each instance.
+
+    `source` describes where users can find the URL, for the error message.
+    """
 
     def __init__(self, source: str) -> None:
         self._secret = secrets.token_urlsafe(16)
@@ -29,10 +32,10 @@ class CapabilityUrl:
         """Authenticates a request, and returns the path segments after the secret.
 
         `host` is from the request's Host header, and `client` is the peer's IP address. Raises Forbidden if the secret
-        is wrong, if the client is a pod, or if the host is not loopback (DNS rebinding).
+        is invalid, if the client is a pod, or if the host is not loopback (DNS rebinding).
         """
         _, secret, *segments = path.split("/")
-        is_ours = secrets.compare_digest(secret.encode(), self._secret.encode())
-        if not is_ours or is_pod(client or "") or not is_loopback(host or ""):
+        is_valid = secrets.compare_digest(secret.encode(), self._secret.encode())
+        if not is_valid or is_pod(client or "") or not is_loopback(host or ""):
             raise StatusError(403, "Forbidden", f"use the address {self._source}", {})
         return segments

@@ -21,22 +21,22 @@ POD_CLIENTS = IPv4Network("127.244.0.0/16")
 """The host's loopback addresses that belong to pods. The API server trusts these clients less."""
 
 NewSocket = Callable[..., socket.socket]
-"""Makes a non-blocking socket; argument: its type, by default socket.SOCK_STREAM."""
+"""Creates a non-blocking socket of the given type, by default socket.SOCK_STREAM."""
 Connect = Callable[[str, int], Awaitable[tuple[asyncio.StreamReader, asyncio.StreamWriter]]]
-"""Makes a TCP connection to an address and port. Raises OSError."""
+"""Opens a TCP connection to an address and port. Raises OSError."""
 ConnectDatagrams = Callable[[str, int], socket.socket]
-"""Makes a UDP socket that is connected to an address and port. Raises OSError."""
+"""Creates a UDP socket that is connected to an address and port. Raises OSError."""
 
 
 def new_local_socket(kind: int = socket.SOCK_STREAM) -> socket.socket:
     """Returns a non-blocking IPv4 socket in the host's network."""
-    made = socket.socket(type=kind)
-    made.setblocking(False)
-    return made
+    sock = socket.socket(type=kind)
+    sock.setblocking(False)
+    return sock
 
 
 def open_port(host: str, port: int, protocol: str = "TCP", new_socket: NewSocket = new_local_socket) -> socket.socket:
-    """Returns a socket that listens, or for "UDP" receives datagrams. It does not block. Raises OSError."""
+    """Returns a non-blocking socket that listens for TCP connections, or is bound for UDP. Raises OSError."""
     is_tcp = protocol == "TCP"
     opened = new_socket(socket.SOCK_STREAM if is_tcp else socket.SOCK_DGRAM)
     try:
@@ -52,31 +52,31 @@ def open_port(host: str, port: int, protocol: str = "TCP", new_socket: NewSocket
 
 
 async def connect_socket(
-    made: socket.socket, host: str, port: int
+    sock: socket.socket, host: str, port: int
 ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     """Connects a non-blocking TCP socket; closes it if that fails. Raises OSError."""
     try:
-        await asyncio.get_running_loop().sock_connect(made, (host, port))
-        return await asyncio.open_connection(sock=made)
+        await asyncio.get_running_loop().sock_connect(sock, (host, port))
+        return await asyncio.open_connection(sock=sock)
     except BaseException:
-        made.close()
+        sock.close()
         raise
 
 
 def is_pod(address: str) -> bool:
-    """Whether this address of a client is in POD_CLIENTS. "": the client has none."""
-    address = address.removeprefix("::ffff:")  # as dual-stack servers see it
+    """Whether a client's address is in POD_CLIENTS. The address is "" if the client has none."""
+    address = address.removeprefix("::ffff:")  # an IPv4-mapped address, on a dual-stack server
     return address.startswith("127.") and IPv4Address(address) in POD_CLIENTS
 
 
 async def connect_for_pod(host: str, port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     """Connects from the host on behalf of a pod. A local server sees an address in POD_CLIENTS. Raises OSError."""
-    made = new_local_socket()
-    made.bind((str(POD_CLIENTS[1]), 0))
+    sock = new_local_socket()
+    sock.bind((str(POD_CLIENTS[1]), 0))
     try:
-        return await connect_socket(made, host, port)
+        return await connect_socket(sock, host, port)
     except OSError as error:
-        if error.errno != errno.EINVAL:  # it is not a local address
+        if error.errno != errno.EINVAL:  # EINVAL: the destination is not a local address
             raise
     return await asyncio.open_connection(host, port)
 
@@ -84,9 +84,12 @@ async def connect_for_pod(host: str, port: int) -> tuple[asyncio.StreamReader, a
 async def forward(
     opened: socket.socket, host: str, port: int, connect: Connect, connect_datagrams: ConnectDatagrams | None = None
 ) -> asyncio.Server | asyncio.BaseTransport:
-    """Forwards the clients of a TCP or UDP socket, such as that of `open_port`, to an address and port. Runs until it is closed.
+    """Forwards the clients of a TCP or UDP socket to an address and port, until the result is closed.
 
-    connect: called for each TCP client, whose connection is closed if it fails. connect_datagrams: called for each UDP client.
+    Args:
+        opened: A bound socket, such as that of `open_port`.
+        connect: Called for each TCP client. If it fails, the client's connection is closed.
+        connect_datagrams: Called for each UDP client.
     """
     if opened.type == socket.SOCK_DGRAM and connect_datagrams is not None:
         protocol = _DatagramRelay(partial(connect_datagrams, host, port))
@@ -113,7 +116,7 @@ class _DatagramRelay(asyncio.DatagramProtocol):
     def datagram_received(self, data: bytes, client: tuple[str, int]) -> None:
         with contextlib.suppress(OSError):
             target = self._clients.pop(client, None) or self._open(client)
-            self._clients[client] = target  # moved to the end of the order
+            self._clients[client] = target  # now the most recently used
             target.send(data)
 
     def _open(self, client: tuple[str, int]) -> socket.socket:

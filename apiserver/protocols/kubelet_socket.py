@@ -20,19 +20,21 @@ from kvcluster.process.private_dir import PrivateDir
 SOCKET_ANNOTATION = "nodes.kvcluster/kubelet-socket"
 HOST_ANNOTATION = "nodes.kvcluster/kubelet-host"
 SOCKET_NAME = "kubelet.sock"
-"""The API server connects only to sockets of this name, so that a modified Node cannot redirect it to another process.
-"""
+"""The only socket name that the API server connects to, so that a modified Node cannot redirect it elsewhere."""
 
 PROBE_S = 1.0
 
 
 def socket_annotations(path: str) -> dict[str, str]:
-    """The annotations of a Node whose kubelet listens on this socket. "": the API server has to use the address in its status."""
+    """Returns the annotations of a Node whose kubelet listens on this socket.
+
+    With an empty path, the API server uses the address in the Node's status.
+    """
     return {SOCKET_ANNOTATION: path, HOST_ANNOTATION: socket.gethostname()}
 
 
 def has_kubelet(node: Object) -> bool:
-    """Whether a kubelet runs the node, as far as this host can tell: True for one that has exited on another host."""
+    """Whether a kubelet runs the node. A kubelet on another host is not probed, and counts even if it has exited."""
     annotations = node["metadata"].get("annotations") or {}
     if annotations.get(HOST_ANNOTATION) != socket.gethostname():
         return bool(((node.get("status") or {}).get("nodeInfo") or {}).get("kubeletVersion"))
@@ -41,8 +43,8 @@ def has_kubelet(node: Object) -> bool:
             probe_local(path)
         else:
             status = node["status"]
-            where = status["addresses"][0]["address"], status["daemonEndpoints"]["kubeletEndpoint"]["Port"]
-            socket.create_connection(where, PROBE_S).close()
+            address = status["addresses"][0]["address"], status["daemonEndpoints"]["kubeletEndpoint"]["Port"]
+            socket.create_connection(address, PROBE_S).close()
     except (OSError, LookupError):
         return False
     return True
@@ -52,7 +54,7 @@ class ConnectionServer(Protocol):
     """Serves the connections of a socket."""
 
     def connect(self) -> asyncio.BaseProtocol:
-        """The protocol object of a new connection."""
+        """Returns the asyncio protocol for a new connection."""
         ...
 
     async def stop(self) -> None: ...
@@ -68,7 +70,7 @@ class KubeletSocket:
         self._directory: PrivateDir | None = None
 
     async def open(self, build: Callable[[], ConnectionServer]) -> Path:
-        """Closes all connections, and returns the socket's path. build: creates the server for new connections."""
+        """Closes all connections, and returns the socket's path. `build` creates the server for new connections."""
         await self.disconnect()
         self._build = build
         if self._directory is None:

@@ -1,4 +1,7 @@
-"""Container CPU and memory usage in the kubelet's Summary API (/stats/summary): the fields that `kubectl top` uses."""
+"""Container CPU and memory usage in the kubelet's Summary API (/stats/summary): the fields for `kubectl top`.
+
+Upstream: k8s.io/kubelet, pkg/apis/stats/v1alpha1.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,7 @@ class ContainerUsage(NamedTuple):
 
 
 PodUsage = Mapping[tuple[str, str], Mapping[str, ContainerUsage]]
-"""(namespace, name) of a pod → name of a container → its usage."""
+"""The usage of containers, by the pod's (namespace, name) and then by container name."""
 
 
 def encode_summary(usage: PodUsage) -> dict[str, Any]:
@@ -37,7 +40,7 @@ def encode_summary(usage: PodUsage) -> dict[str, Any]:
 
 
 def decode_summary(summary: Mapping[str, Any]) -> PodUsage:
-    """Containers that were not measured yet are left out."""
+    """Parses a Summary API response. Containers without measurements are omitted."""
     usage = {}
     for pod in summary["pods"]:
         found = {}

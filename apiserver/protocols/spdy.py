@@ -12,6 +12,8 @@
 
 HTTP/2 has replaced SPDY, but Kubernetes still uses it for exec and port forwarding. Its components do not use flow control,
 so WINDOW_UPDATE frames are ignored. Source: SPDY protocol, draft 3.1.
+
+Upstream: moby/spdystream, and apimachinery, pkg/util/httpstream/spdy.
 """
 
 from __future__ import annotations
@@ -31,7 +33,7 @@ FIN = 1
 MAX_FRAME_BYTES = 1024 * 1024
 MAX_HEADER_BYTES = 16 * 1024
 MAX_HEADERS = 64
-"""Further headers of a stream are ignored. A few compressed bytes can contain thousands of empty ones."""
+"""The number of headers of a stream that are parsed. A few compressed bytes can contain thousands of empty ones."""
 
 _NAMES = """options head post put delete trace accept accept-charset accept-encoding accept-language accept-ranges age allow
 authorization cache-control connection content-base content-encoding content-language content-length content-location content-md5
@@ -40,7 +42,7 @@ if-unmodified-since last-modified location max-forwards pragma proxy-authenticat
 server te trailer transfer-encoding upgrade user-agent vary via warning www-authenticate method get status 200_OK version HTTP/1.1
 url public set-cookie keep-alive origin"""
 _CODES = "100 101 201 202 205 206 300 302 303 304 305 306 307 402 405 406 407 408 409 410 411 412 413 414 415 416 417 502 504 505"
-_TEXTS = (
+_PHRASES = (
     "203 Non-Authoritative Information", "204 No Content", "301 Moved Permanently", "400 Bad Request", "401 Unauthorized",
     "403 Forbidden", "404 Not Found", "500 Internal Server Error", "501 Not Implemented", "503 Service Unavailable",
     "Jan Feb Mar Apr May Jun Jul Aug Sept Oct Nov Dec 00:00:00 Mon, Tue, Wed, Thu, Fri, Sat, Sun, GMT",
@@ -49,17 +51,17 @@ _TEXTS = (
 )  # fmt: skip
 DICTIONARY = (
     b"".join(struct.pack(">I", len(name)) + name.replace("_", " ").encode() for name in _NAMES.split())
-    + (_CODES.replace(" ", "") + "".join(_TEXTS)).encode()
+    + (_CODES.replace(" ", "") + "".join(_PHRASES)).encode()
 )
-"""The dictionary for the compression of headers, which the protocol defines (section 2.6.10.1)."""
+"""The zlib dictionary for header compression, which the protocol defines (section 2.6.10.1)."""
 
 
 class SpdyError(Exception):
-    """The peer does not speak SPDY/3.1."""
+    """The peer has violated the SPDY/3.1 protocol."""
 
 
 class Opened(NamedTuple):
-    """The client has opened a stream. is_last: it will send no data."""
+    """The client has opened a stream. `is_last` is the FIN flag: it will send no data."""
 
     stream: int
     headers: Mapping[str, str]
@@ -67,7 +69,7 @@ class Opened(NamedTuple):
 
 
 class Received(NamedTuple):
-    """Data has arrived. is_last: the peer will send no more on this stream."""
+    """Data has arrived. `is_last` is the FIN flag: the peer will send no more on this stream."""
 
     stream: int
     data: bytes
@@ -94,7 +96,9 @@ class SpdyConnection:
         self._next_stream = 1
 
     def receive(self, data: bytes) -> Iterator[Event]:
-        """Yields the events in the data; incomplete frames are kept. Raises SpdyError for invalid and too long frames."""
+        """Yields the events in the data, and buffers incomplete frames. Raises SpdyError for an invalid or oversized
+        frame.
+        """
         self._input += data
         while len(self._input) >= 8:
             first, second = struct.unpack_from(">II", self._input)
@@ -115,55 +119,55 @@ class SpdyConnection:
         if first >> 16 & 0x7FFF != VERSION:
             raise SpdyError("another version of SPDY")
         type = first & 0xFFFF
-        least = 10 if type == SYN_STREAM else 4
-        if type in (SYN_STREAM, SYN_REPLY, RST_STREAM, PING, HEADERS) and len(content) < least:
+        min_length = 10 if type == SYN_STREAM else 4
+        if type in (SYN_STREAM, SYN_REPLY, RST_STREAM, PING, HEADERS) and len(content) < min_length:
             raise SpdyError("a frame that is too short")
         if type == PING:
             self._send_control(PING, content)
         elif type == RST_STREAM:
-            yield Reset(_number(content))
+            yield Reset(_read_uint31(content))
         elif type == SYN_STREAM:
-            yield Opened(_number(content), self._read_headers(content[10:]), is_last)
+            yield Opened(_read_uint31(content), self._read_headers(content[10:]), is_last)
         elif type in (SYN_REPLY, HEADERS):
             self._read_headers(content[4:])  # ignored, but later headers cannot be decompressed without them
 
     def _read_headers(self, block: bytes) -> dict[str, str]:
         try:
-            text = self._inflate.decompress(block, MAX_HEADER_BYTES)
+            plain = self._inflate.decompress(block, MAX_HEADER_BYTES)
         except zlib.error as error:
             raise SpdyError(f"headers: {error}") from error
         if self._inflate.unconsumed_tail:
             raise SpdyError(f"headers of more than {MAX_HEADER_BYTES} bytes")
         strings: list[str] = []
-        at = 4
-        while at + 4 <= len(text) and len(strings) < 2 * MAX_HEADERS:
-            end = at + 4 + _number(text[at : at + 4])
-            strings.append(text[at + 4 : end].decode("utf-8", "replace"))
-            at = end
+        offset = 4
+        while offset + 4 <= len(plain) and len(strings) < 2 * MAX_HEADERS:
+            end = offset + 4 + _read_uint31(plain[offset : offset + 4])
+            strings.append(plain[offset + 4 : end].decode("utf-8", "replace"))
+            offset = end
         return {name.lower(): value for name, value in zip(strings[::2], strings[1::2], strict=False)}
 
     # ---- sending ----
 
     def open(self, headers: Mapping[str, str]) -> int:
-        """Opens a stream to the server and returns its number. Names of headers are in lower case."""
+        """Opens a stream to the server and returns its ID. Header names must be lowercase."""
         stream, self._next_stream = self._next_stream, self._next_stream + 2
         self._send_control(SYN_STREAM, struct.pack(">IIH", stream, 0, 0) + self._write_headers(headers))
         return stream
 
     def accept(self, stream: int) -> None:
-        """Confirms a stream that the client has opened."""
+        """Accepts a stream that the client has opened, with a SYN_REPLY."""
         self._send_control(SYN_REPLY, struct.pack(">I", stream) + self._write_headers({}))
 
     def _write_headers(self, headers: Mapping[str, str]) -> bytes:
-        strings = [text.encode() for pair in headers.items() for text in pair]
-        block = struct.pack(">I", len(headers)) + b"".join(struct.pack(">I", len(text)) + text for text in strings)
+        strings = [each.encode() for pair in headers.items() for each in pair]
+        block = struct.pack(">I", len(headers)) + b"".join(struct.pack(">I", len(each)) + each for each in strings)
         return self._deflate.compress(block) + self._deflate.flush(zlib.Z_SYNC_FLUSH)
 
     def send(self, stream: int, data: bytes, *, is_last: bool = False) -> None:
         self._output.append(struct.pack(">II", stream, is_last << 24 | len(data)) + data)
 
     def take_output(self) -> bytes:
-        """Returns the bytes to send to the peer, once."""
+        """Returns the buffered bytes to send to the peer, and clears the buffer."""
         output, self._output = b"".join(self._output), []
         return output
 
@@ -171,5 +175,5 @@ class SpdyConnection:
         self._output.append(struct.pack(">II", 1 << 31 | VERSION << 16 | type, len(content)) + content)
 
 
-def _number(data: bytes) -> int:
+def _read_uint31(data: bytes) -> int:
     return int.from_bytes(data[:4], "big") & 0x7FFFFFFF

@@ -1,4 +1,7 @@
-"""Upgrades the connection of an HTTP request to another protocol (RFC 9110 7.8)."""
+"""Upgrades the connection of an HTTP request to another protocol (RFC 9110 7.8).
+
+Upstream: apimachinery, pkg/util/httpstream and pkg/util/proxy/upgradeaware.go.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,7 @@ LINGER_S = 5.0
 
 
 class UpgradedConnection(NamedTuple):
-    """An upgraded connection. response: the request handler must return it when it is done."""
+    """An upgraded connection. The request handler must return `response` when it is done."""
 
     reader: asyncio.StreamReader
     writer: asyncio.StreamWriter
@@ -55,15 +58,15 @@ class _Upgraded(asyncio.StreamReaderProtocol):
     handler when the server stops.
     """
 
-    def __init__(self, reader: asyncio.StreamReader, before: asyncio.BaseProtocol) -> None:
+    def __init__(self, reader: asyncio.StreamReader, previous: asyncio.BaseProtocol) -> None:
         super().__init__(reader)
-        self._before = before
+        self._previous = previous
         self._handler = asyncio.current_task()
 
     def connection_lost(self, error: Exception | None) -> None:
-        super().connection_lost(None)  # an error would hide the data that has arrived
+        super().connection_lost(None)  # passing the error would discard buffered data
         assert self._handler is not None
-        self._handler.add_done_callback(lambda _: self._before.connection_lost(error))
+        self._handler.add_done_callback(lambda _: self._previous.connection_lost(error))
 
 
 async def upgrade(request: web.BaseRequest, headers: Mapping[str, str]) -> UpgradedConnection:
@@ -73,7 +76,7 @@ async def upgrade(request: web.BaseRequest, headers: Mapping[str, str]) -> Upgra
     await response.prepare(request)
     transport = request.transport
     if transport is None:
-        raise ConnectionResetError("the client has hung up")
+        raise ConnectionResetError("the client has disconnected")
     reader = asyncio.StreamReader(BUFFER_BYTES)
     protocol = _Upgraded(reader, request.protocol)
     transport.set_protocol(protocol)
@@ -118,17 +121,17 @@ async def join(
 
 async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     """Copies until the reader's side disconnects. If the writer's side has disconnected, the rest is discarded."""
-    is_read = True
+    is_writable = True
     while data := await reader.read(BUFFER_BYTES):
-        if is_read:
+        if is_writable:
             try:
                 await _write(writer, data)
             except OSError:
-                is_read = False
+                is_writable = False
 
 
 async def _write(writer: asyncio.StreamWriter, data: bytes) -> None:
-    if writer.is_closing():  # event loops differ in what `write` does then
+    if writer.is_closing():  # event loops differ in how they handle a write after close
         raise ConnectionResetError("the connection is closed")
     writer.write(data)
     await writer.drain()
@@ -140,27 +143,33 @@ SPDY_HEADER = "X-Stream-Protocol-Version"
 SOCKET_HEADER = "Sec-WebSocket-Protocol"
 
 
-def choose_protocol(request: web.BaseRequest, known: Sequence[str]) -> str | None:
-    """Negotiates the subprotocol of an upgraded connection; None if the client offers only unknown ones.
+def choose_protocol(request: web.BaseRequest, supported: Sequence[str]) -> str | None:
+    """Negotiates the subprotocol of an upgraded connection; None if the client offers only unsupported ones.
 
-    known: the server's protocols, the preferred one first. That one is chosen if the client offers it, and otherwise
-    the client's first known one. A client that offers none gets "", if the server knows that.
+    `supported` lists the server's protocols, the preferred one first. That one is chosen if the client offers it, and
+    otherwise the client's first supported one. A client that offers none gets "", if that is supported.
 
     Upstream: apimachinery/pkg/util/httpstream/wsstream.
     """
     header = SPDY_HEADER if request.headers.get("Upgrade", "").lower() == "spdy/3.1" else SOCKET_HEADER
-    texts = [text.strip() for value in request.headers.getall(header, []) for text in value.split(",")]
-    offered = [text for text in texts if text] or [""]
-    return known[0] if known[0] in offered else next((protocol for protocol in offered if protocol in known), None)
+    names = [name.strip() for value in request.headers.getall(header, []) for name in value.split(",")]
+    offered = [name for name in names if name] or [""]
+    return (
+        supported[0]
+        if supported[0] in offered
+        else next((protocol for protocol in offered if protocol in supported), None)
+    )
 
 
-def reject_protocol(request: web.BaseRequest, known: Sequence[str]) -> web.Response:
-    """The response to a client that offers only unknown protocols."""
+def reject_protocol(request: web.BaseRequest, supported: Sequence[str]) -> web.Response:
+    """Returns the 403 response for a client that offers only unsupported protocols."""
     offered = ", ".join(value for name in (SOCKET_HEADER, SPDY_HEADER) for value in request.headers.getall(name, []))
-    text = f"the server does not speak the requested protocols: {offered}; it knows {', '.join(filter(None, known))}"
-    return web.Response(status=403, text=text)
+    message = (
+        f"the server does not speak the requested protocols: {offered}; it knows {', '.join(filter(None, supported))}"
+    )
+    return web.Response(status=403, text=message)
 
 
 async def upgrade_to_spdy(request: web.BaseRequest, protocol: str) -> UpgradedConnection:
-    """Upgrades to SPDY, like `upgrade`. protocol: the negotiated subprotocol."""
+    """Upgrades to SPDY with the negotiated subprotocol, like `upgrade`."""
     return await upgrade(request, {"Connection": "Upgrade", "Upgrade": "SPDY/3.1", SPDY_HEADER: protocol})

@@ -1,6 +1,8 @@
 """The server side of a WebSocket (RFC 6455).
 
 Unlike with aiohttp's WebSocket, everything that a client has sent can still be read after it has disconnected.
+
+Upstream: apimachinery, pkg/util/httpstream/wsstream.
 """
 
 from __future__ import annotations
@@ -20,7 +22,7 @@ from wsproto.utilities import generate_accept_token
 from apiserver.protocols.upgrading import LINGER_S, SOCKET_HEADER, UpgradedConnection, upgrade
 
 MAX_MESSAGE_BYTES = 32 * 1024 * 1024
-"""A client that sends a longer message is disconnected. Source of the limit: Kubernetes."""
+"""The maximum message size, as in Kubernetes. A client that sends a longer message is disconnected."""
 
 
 class WebSocket:
@@ -31,7 +33,7 @@ class WebSocket:
         self._frames = Frames(ConnectionType.SERVER)
         self._partial = bytearray()
         self._messages: deque[bytes] = deque()
-        self._is_over = False
+        self._is_closed = False
 
     @property
     def response(self) -> web.StreamResponse:
@@ -39,35 +41,35 @@ class WebSocket:
         return self._connection.response
 
     async def read(self) -> bytes | None:
-        """The next message, a text message as UTF-8; None once the client has disconnected."""
+        """Returns the next message, with a text message encoded as UTF-8; None once the client has disconnected."""
         while not self._messages:
-            if self._is_over or not (data := await self._connection.read()):
+            if self._is_closed or not (data := await self._connection.read()):
                 return None
             self._frames.receive_data(data)
             for event in self._frames.events():
                 if isinstance(event, Message):
-                    self._add(event)
+                    self._add_fragment(event)
                 elif isinstance(event, Ping) and self._frames.state is ConnectionState.OPEN:
                     with suppress(OSError):  # the client has disconnected, but earlier messages are unread
                         await self._connection.write(self._frames.send(event.response()))
                 elif isinstance(event, CloseConnection):
-                    self._end(event)
-                if self._is_over:
+                    self._close_with(event)
+                if self._is_closed:
                     break
         return self._messages.popleft()
 
-    def _add(self, event: Message[Any]) -> None:
-        """A long message arrives in several events."""
+    def _add_fragment(self, event: Message[Any]) -> None:
+        """Buffers a message fragment, and queues the message once it is complete."""
         self._partial += event.data.encode() if isinstance(event.data, str) else event.data
         if len(self._partial) > MAX_MESSAGE_BYTES:
-            self._end(CloseConnection(CloseReason.MESSAGE_TOO_BIG))
+            self._close_with(CloseConnection(CloseReason.MESSAGE_TOO_BIG))
         elif event.message_finished:
             self._messages.append(bytes(self._partial))
             self._partial.clear()
 
-    def _end(self, reason: CloseConnection) -> None:
+    def _close_with(self, reason: CloseConnection) -> None:
         """Closes the connection, after a Close frame if none was sent yet."""
-        self._is_over = True
+        self._is_closed = True
         writer = self._connection.writer
         if self._frames.state in (ConnectionState.OPEN, ConnectionState.REMOTE_CLOSING) and not writer.is_closing():
             writer.write(self._frames.send(reason))
@@ -76,7 +78,7 @@ class WebSocket:
     async def write(self, data: bytes, *, is_text: bool = False) -> None:
         """Sends a message with backpressure. Raises ConnectionError if the client has disconnected."""
         if self._frames.state is not ConnectionState.OPEN:
-            raise ConnectionResetError("the client has hung up")
+            raise ConnectionResetError("the client has disconnected")
         await self._connection.write(self._frames.send(_message(data, is_text)))
 
     def write_now(self, data: bytes, *, is_text: bool = False) -> None:
@@ -112,7 +114,10 @@ def _message(data: bytes, is_text: bool) -> Message[Any]:
 
 
 async def upgrade_to_socket(request: web.BaseRequest, protocol: str) -> WebSocket:
-    """Upgrades to a WebSocket. protocol: from choose_protocol. Raises HTTPBadRequest if the request is not a handshake."""
+    """Upgrades to a WebSocket with the subprotocol from `choose_protocol`.
+
+    Raises HTTPBadRequest if the request is not a valid handshake.
+    """
     key = request.headers.get("Sec-WebSocket-Key", "")
     if not key or request.headers.get("Sec-WebSocket-Version") != "13":
         raise web.HTTPBadRequest(text="a WebSocket needs a key and version 13", headers={"Sec-WebSocket-Version": "13"})

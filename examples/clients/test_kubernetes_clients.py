@@ -74,7 +74,7 @@ async def test_lightkube_asyncio(kube):
 
 
 async def test_blocking_clients_in_coroutines(kube):
-    """They work there as well, because the cluster has its own thread."""
+    """Blocking clients also work in a coroutine, because the cluster has its own thread."""
     test_kubernetes(kube)
     kube.reset()
     test_lightkube(kube)

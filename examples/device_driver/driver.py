@@ -1,9 +1,10 @@
-"""A device driver for Kubernetes, for GPUs that do not exist. It runs on one node:
+"""A Dynamic Resource Allocation (DRA) driver for fake GPUs. It runs on one node:
 
     python driver.py node-0                                  of `apiserver up --runtime process` or `--runtime cri`
     python driver.py NODE /var/lib/kubelet /var/run/cdi      of another cluster, as root
 
-The kubelet finds the driver by its socket, and has it prepare the claims of pods. docs/devices.md explains each step.
+The kubelet finds the driver by its socket, and calls it to prepare the pods' ResourceClaims.
+docs/devices.md explains each step.
 
 The protobuf messages come from kvcluster.pb, which is internal. Generate your own from the kubelet's .proto files.
 """
@@ -20,20 +21,26 @@ import grpc
 from kubernetes import client, config
 from kubernetes.client.exceptions import ApiException
 
-from kvcluster import pb  # Kubernetes' messages for drivers
+from kvcluster import pb  # the kubelet's protobuf messages for DRA drivers
 
 DRIVER, KIND = "gpu.example.com", "example.com/gpu"
 
 
 class Driver:
-    """kubelet: its directory. cdi: the directory for descriptions of devices. gpus: their number."""
+    """The driver's gRPC services.
+
+    Args:
+        kubelet: The kubelet's root directory.
+        cdi: The directory for Container Device Interface (CDI) specs.
+        gpus: The number of GPUs to publish.
+    """
 
     def __init__(self, api: client.ResourceV1Api, node: str, kubelet: Path, cdi: Path, gpus: int = 4) -> None:
         self._api, self._node, self._cdi, self._gpus = api, node, cdi, gpus
         self._socket = kubelet / "plugins_registry" / f"{DRIVER}.sock"
 
     def start(self) -> grpc.Server:
-        """The driver works until the server is stopped."""
+        """Starts and returns the gRPC server. The driver runs until that server is stopped."""
         self._socket.unlink(missing_ok=True)
         server = grpc.server(ThreadPoolExecutor(4))
         add_service(server, "pluginregistration.Registration", {
@@ -52,7 +59,7 @@ class Driver:
         return pb.DriverInfo(type="DRAPlugin", name=DRIVER, supported_versions=["v1.DRAPlugin"])
 
     def publish(self, status: pb.DriverRegistered) -> pb.DevicesEmpty:
-        """Tells the scheduler which devices the node has."""
+        """Publishes the node's devices in a ResourceSlice, for the scheduler."""
         if not status.plugin_registered:
             print("the kubelet rejects this driver:", status.error, file=sys.stderr)
             return pb.DevicesEmpty()
@@ -60,7 +67,7 @@ class Driver:
         pool = {"name": self._node, "generation": 1, "resourceSliceCount": 1}
         spec = {"driver": DRIVER, "nodeName": self._node, "pool": pool, "devices": devices}
         uid = client.CoreV1Api().read_node(self._node).metadata.uid
-        owner = {"apiVersion": "v1", "kind": "Node", "name": self._node, "uid": uid}  # the slice is deleted with it
+        owner = {"apiVersion": "v1", "kind": "Node", "name": self._node, "uid": uid}  # deletes the slice with the node
         metadata = {"name": f"{self._node}-{DRIVER}", "ownerReferences": [owner]}
         try:
             self._api.create_resource_slice({"metadata": metadata, "spec": spec})
@@ -73,15 +80,15 @@ class Driver:
         return pb.PreparedClaims(claims={claim.uid: self.prepare_claim(claim) for claim in request.claims})
 
     def prepare_claim(self, claim: pb.ClaimReference) -> pb.PreparedClaim:
-        """Describes what containers get for the devices that the scheduler has chosen. May be called again."""
+        """Writes the CDI spec for the devices that the scheduler has allocated. Idempotent."""
         found = self._api.read_namespaced_resource_claim(claim.name, claim.namespace)
         if found.metadata.uid != claim.uid:
             return pb.PreparedClaim(error=f"{claim.name} is another claim now")
-        described, prepared = [], []
+        cdi_devices, prepared = [], []
         for result in found.status.allocation.devices.results:
             if result.driver == DRIVER:
                 name, variable = f"{claim.uid}-{result.device}", result.device.upper().replace("-", "_")
-                described.append({"name": name, "containerEdits": {"env": [f"{variable}=ready"]}})
+                cdi_devices.append({"name": name, "containerEdits": {"env": [f"{variable}=ready"]}})
                 prepared.append(
                     pb.PreparedDevice(
                         request_names=[result.request],
@@ -90,7 +97,7 @@ class Driver:
                         cdi_device_ids=[f"{KIND}={name}"],
                     )
                 )
-        spec = {"cdiVersion": "0.6.0", "kind": KIND, "devices": described}
+        spec = {"cdiVersion": "0.6.0", "kind": KIND, "devices": cdi_devices}
         self._file(claim).write_text(json.dumps(spec))
         return pb.PreparedClaim(devices=prepared)
 
@@ -104,14 +111,14 @@ class Driver:
 
 
 def add_service(server: grpc.Server, name: str, methods: dict[str, tuple[Callable, type]]) -> None:
-    """methods: by name, the function and the type of its request."""
+    """Registers a gRPC service. `methods` maps each method name to its handler and its request type."""
     handlers = {
         method: grpc.unary_unary_rpc_method_handler(
             lambda request, context, handler=handler: handler(request),
-            kind.FromString,
+            request_type.FromString,
             lambda message: message.SerializeToString(),
         )
-        for method, (handler, kind) in methods.items()
+        for method, (handler, request_type) in methods.items()
     }
     server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler(name, handlers)])
 

@@ -14,7 +14,7 @@ GPUS_PER_JOB = 4
 
 
 class GpuQueue:
-    """Call `step` every few seconds."""
+    """Admits training jobs as GPUs become free. Call `step` every few seconds."""
 
     def __init__(self, api: client.ApiClient) -> None:
         self._jobs = client.BatchV1Api(api)
@@ -32,7 +32,7 @@ class GpuQueue:
                 self._jobs.patch_namespaced_job(job.metadata.name, "default", {"spec": {"suspend": is_suspended}})
 
     def count_slots(self) -> int:
-        """How many jobs fit. All GPUs of a job are on one node, so three GPUs that are left on a node are of no use."""
+        """Returns how many jobs fit. A job needs all its GPUs on one node, so three spare GPUs on a node are unusable."""
         healthy: Counter[str] = Counter()
         for pool in self._devices.list_resource_slice().items:
             healthy[pool.spec.node_name] += sum(not device.taints for device in pool.spec.devices)

@@ -14,14 +14,14 @@ pytestmark = pytest.mark.kube(nodes=8, devices="h100", time="manual")
 
 @pytest.fixture
 def queue(kube) -> GpuQueue:
-    """The queue, with 20 jobs that want 80 GPUs. There are 64."""
+    """Returns the queue, with 20 jobs that request 80 GPUs in total. The cluster has 64."""
     for _ in range(20):
         kube.apply(TRAINING)
     return GpuQueue(config.new_client_from_config(str(kube.kubeconfig_path)))
 
 
 def run(kube, queue: GpuQueue) -> list[str]:
-    """Lets the queue work for a minute. Returns the phases of all pods."""
+    """Runs the queue for a minute of the cluster's clock. Returns the phases of all pods."""
     for _ in range(4):
         queue.step()
         kube.advance(seconds=15)

@@ -1,4 +1,4 @@
-"""Runs containers as Kubernetes Jobs, also when the API server is busy or a watch expires.
+"""Runs containers as Kubernetes Jobs, even if the API server is busy or a watch expires.
 
 start(batch, "report", "example.com/report:1")
 succeeded = wait(batch, "report")
@@ -34,16 +34,20 @@ def start(batch: client.BatchV1Api, name: str, image: str, namespace: str = "def
 
 def wait(batch: client.BatchV1Api, name: str, namespace: str = "default") -> bool:
     """Waits until a Job has finished. Returns True if it succeeded, False if it failed."""
-    only = f"metadata.name={name}"
+    selector = f"metadata.name={name}"
     while True:
-        jobs = batch.list_namespaced_job(namespace, field_selector=only)
+        jobs = batch.list_namespaced_job(namespace, field_selector=selector)
         for job in jobs.items:
             if (result := _result(job)) is not None:
                 return result
         version = jobs.metadata.resource_version
         try:
             events = watch.Watch().stream(
-                batch.list_namespaced_job, namespace, field_selector=only, resource_version=version, timeout_seconds=60
+                batch.list_namespaced_job,
+                namespace,
+                field_selector=selector,
+                resource_version=version,
+                timeout_seconds=60,
             )
             for event in events:
                 if (result := _result(event["object"])) is not None:

@@ -61,7 +61,7 @@ def test_a_job_continues_on_another_node(kube, batch):
     [pod] = kube.list("pods")
     lost = kube.node(pod["spec"]["nodeName"])
     lost.fail()
-    lost.remove()  # cloud providers delete the node of a machine that no longer exists
+    lost.remove()  # a cloud provider deletes the Node of an instance that no longer exists
     running.end()
     assert wait(batch, "report")
     assert {pod["spec"]["nodeName"] for pod in kube.list("pods")} == {"node-0", "node-1"} - {lost.name}

@@ -11,7 +11,7 @@ from kubernetes.client.exceptions import ApiException
 
 
 class Candidate:
-    """Call `lead` every few seconds. now_s: the clock, so that tests can use the time of their cluster."""
+    """A candidate for leadership. Call `lead` every few seconds. Tests pass their cluster's clock as `now_s`."""
 
     def __init__(
         self, api: client.CoordinationV1Api, name: str, duration_s: int = 15, now_s: Callable[[], float] = time.time

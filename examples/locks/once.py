@@ -8,7 +8,7 @@ import aetcd
 
 
 class LostLock(Exception):
-    """The lock expired before the task was done, so another worker may have it."""
+    """The lock expired before the task was done, so another worker may hold it."""
 
 
 async def run_once(etcd: aetcd.Client, task: str, do: Callable[[], Awaitable[bytes]], ttl_s: int = 10) -> bytes:
@@ -21,10 +21,10 @@ async def run_once(etcd: aetcd.Client, task: str, do: Callable[[], Awaitable[byt
             return found.value
         result = await do()
         transactions = etcd.transactions
-        still_ours, _ = await etcd.transaction(
+        still_held, _ = await etcd.transaction(
             compare=[transactions.value(lock.key) == lock.uuid], success=[transactions.put(key, result)], failure=[]
         )
-        if not still_ours:
+        if not still_held:
             raise LostLock(task)
         return result
     finally:

@@ -16,7 +16,7 @@ pytestmark = pytest.mark.etcd(members=3, time="manual", request_timeout_s=0.5)
 
 @pytest.fixture
 async def workers(etcd) -> AsyncIterator[list[aetcd.Client]]:
-    """Three clients, each connected to another member."""
+    """Yields three clients, each connected to a different member."""
     clients = [aetcd.Client(urlsplit(url).hostname, urlsplit(url).port) for url in etcd.urls]
     yield clients
     for client in clients:

@@ -52,7 +52,7 @@ def make_image() -> bool:
 
 
 def load_shop(directories: Mapping[str, Path]) -> list[dict]:
-    """The objects of shop.yaml. directories: host directories to mount into all containers, by their mount path."""
+    """Returns the objects of shop.yaml. `directories` maps mount paths to host directories, for all containers."""
     objects = load_manifests(HERE / "shop.yaml")
     for obj in objects:
         if obj["kind"] in ("Deployment", "StatefulSet"):
@@ -68,9 +68,9 @@ def load_shop(directories: Mapping[str, Path]) -> list[dict]:
 
 def is_rolled_out(obj: dict) -> bool:
     """Whether all pods of a Deployment or StatefulSet are ready and have its latest version."""
-    wanted, status = obj["spec"]["replicas"], obj["status"]
+    desired, status = obj["spec"]["replicas"], obj["status"]
     counts = {status.get(field, 0) for field in ("replicas", "updatedReplicas", "readyReplicas", "availableReplicas")}
-    return counts == {wanted} and status["observedGeneration"] == obj["metadata"]["generation"]
+    return counts == {desired} and status["observedGeneration"] == obj["metadata"]["generation"]
 
 
 def has_recovered(node: str, pods: Collection[dict]) -> bool:
@@ -79,7 +79,7 @@ def has_recovered(node: str, pods: Collection[dict]) -> bool:
 
 
 async def visit(session: aiohttp.ClientSession, url: str, method: str = "GET") -> str:
-    """Returns the page. Raises aiohttp.ClientError."""
+    """Returns the response body. Raises aiohttp.ClientError."""
     async with session.request(method, url, raise_for_status=True) as response:
         return await response.text()
 
@@ -94,7 +94,7 @@ async def wait_page(session: aiohttp.ClientSession, url: str) -> str:
 
 @asynccontextmanager
 async def visitors(session: aiohttp.ClientSession, url: str):
-    """VISITORS tasks that request the page all the time. Yields how often they saw "version 1", "version 2" or an error."""
+    """Runs VISITORS tasks that keep requesting the URL. Yields the counts of "version 1", "version 2" and errors."""
     seen: Counter[str] = Counter()
 
     async def keep_visiting() -> None:
@@ -114,7 +114,7 @@ async def visitors(session: aiohttp.ClientSession, url: str):
         await asyncio.gather(*tasks, return_exceptions=True)
 
 
-async def play(session: aiohttp.ClientSession, runtime: str, directories: Mapping[str, Path]) -> None:
+async def run_demo(session: aiohttp.ClientSession, runtime: str, directories: Mapping[str, Path]) -> None:
     async with AsyncLocalCluster(nodes=3, runtime=runtime) as cluster:
         kube = cluster.objects
         print(f"The cluster has three nodes. Watch what happens there: {await cluster.dashboard()}")
@@ -144,7 +144,7 @@ async def play(session: aiohttp.ClientSession, runtime: str, directories: Mappin
         node = orders["spec"]["nodeName"]
         print(f"Killing {node}, which stores the orders …")
         await cluster.real_nodes.kill(node)
-        # This taint tells Kubernetes that the machine is lost, so that its pods start on other nodes at once.
+        # This taint declares the node out of service, so that its pods are replaced on other nodes at once.
         taint = {"key": "node.kubernetes.io/out-of-service", "value": "nodeshutdown", "effect": "NoExecute"}
         await cluster.client().patch("nodes", node, {"spec": {"taints": [taint]}})
         async with asyncio.timeout(60):
@@ -156,7 +156,7 @@ async def play(session: aiohttp.ClientSession, runtime: str, directories: Mappin
 
 
 async def find_url(service: dict) -> str:
-    """The URL of the load balancer. It uses the Service's node port if this user may not listen on port 80."""
+    """Returns the load balancer's URL. It has the Service's node port if this user may not listen on port 80."""
     address, port = service["status"]["loadBalancer"]["ingress"][0]["ip"], service["spec"]["ports"][0]
     try:
         _, connection = await asyncio.open_connection(address, port["port"])
@@ -172,7 +172,7 @@ async def main(runtime: str, directories: Mapping[str, Path]) -> None:
     if network.limits:
         raise SystemExit(f"The demo cannot run here. {network.limits}")
     async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(force_close=True)) as session:
-        await play(session, runtime, directories)
+        await run_demo(session, runtime, directories)
 
 
 if __name__ == "__main__":

@@ -3,7 +3,7 @@
 import { Component, html } from './lib/html.js'
 import { problemOf } from './picture.js'
 
-const LEGEND = { ready: 'ready', waiting: 'waiting', problem: 'failing' } // by the mark of a pod; others are done or terminating
+const LEGEND = { ready: 'ready', waiting: 'waiting', problem: 'failing' } // by a pod's `mark`; other pods are done or terminating
 const { format } = new Intl.NumberFormat('en')
 const count = (number, what) => `${format(number)} ${what}${number === 1 ? '' : 's'}`
 
@@ -13,7 +13,7 @@ class Square extends Component {
     return Object.keys(next).some((name) => next[name] !== this.props[name])
   }
 
-  // full: the number of pods that fills a square.
+  // `full` is the number of pods that fills a square.
   render({ id, name, problem, isDim, full, pods, ready, waiting, failing }) {
     const notes = [problem, count(pods, 'pod'), waiting && `${waiting} waiting`, failing && `${failing} failing`].filter(Boolean).join(', ')
     const [first, second, third, top] = [failing, failing + waiting, failing + waiting + ready, pods].map((each) => `${Math.round((100 * each) / full)}%`)

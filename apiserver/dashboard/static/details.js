@@ -8,8 +8,8 @@ const MAX_LOG_CHARS = 200_000
 const Cell = ({ cell }) => html`<td>${cell.key ? html`<button data-key=${cell.key}>${cell.text}</button>` : cell}</td>`
 const Rows = ({ rows }) => (rows.length ? html`<table><tbody>${rows.map((row) => html`<tr>${row.map((cell) => html`<${Cell} cell=${cell} />`)}</tr>`)}</tbody></table>` : html`<p>There are none.</p>`)
 
-// id: the key of the object or component. object: its view model; the details are reloaded when it changes.
-// onOpen: handles a click on another object.
+// Renders the details of the object or component with the key `id`. They are reloaded when its view model, `object`, changes.
+// `onOpen` handles a click on another object.
 export class Details extends Component {
   state = { facts: [], sections: {}, actions: [], section: 'Events', log: '', message: '' }
 

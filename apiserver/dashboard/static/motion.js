@@ -9,8 +9,8 @@ const GLOW_MS = 900
 const still = matchMedia('(prefers-reduced-motion: reduce)')
 let moving = 0
 
-// The elements of a component or object in the diagram, and among the workloads and Services. "proxy/*" is on all nodes. If a node is
-// drawn without its components, the node stands in for them.
+// Returns the DOM elements of a component or object, in the diagram and among the workloads and Services.
+// "proxy/*" is on all nodes. If a node is drawn without its components, the node stands in for them.
 function find(key) {
   const named = key.endsWith('*') ? `[data-key^="${key.slice(0, -1)}"]` : `[data-key="${CSS.escape(key)}"]`
   const places = [...document.querySelectorAll(`.picture ${named}, .chips ${named}`)].slice(0, MAX_TARGETS)
@@ -22,7 +22,7 @@ function find(key) {
 const glow = (place, delay) => place.animate(
   { boxShadow: ['0 0 0 0 var(--accent)', '0 0 0 0.25rem var(--accent)', '0 0 0 0.25rem var(--accent)', '0 0 0 0 transparent'] }, { duration: GLOW_MS, delay })
 
-// Where a dot begins or ends: at the center of a component; at the API server, where the other component's line meets it.
+// Returns an endpoint of a dot's path: a component's center or, for the API server, where the other component's line meets it.
 function pointOf(place, other) {
   const [{ left, top, bottom, width, height }, end] = [place, other].map((each) => each.getBoundingClientRect())
   return place.matches('.server') ? [end.left + end.width / 2, end.top < top ? top : bottom] : [left + width / 2, top + height / 2]
@@ -37,7 +37,7 @@ function fly(layer, from, to, delay) {
   dot.animate(frames, { duration: LEG_MS, delay, easing: 'ease-in-out' }).finished.finally(() => dot.remove())
 }
 
-// slow: how many times slower than usual.
+// Animates a change. `slow` is the slowdown factor.
 export function travel({ path, key }, slow = 1) {
   const layer = document.querySelector('.picture')
   if (!layer || moving >= MAX_MOVING) return

@@ -5,7 +5,7 @@ import { Crowd } from './crowd.js'
 
 const STOPPED = { kill: 'killed', pause: 'paused' }
 const HEALTHY = ['leader', 'follower', 'learner']
-const MAX_NAMED_PODS = 8 // of each node; if there are more, or many nodes, pods are squares without names
+const MAX_NAMED_PODS = 8 // per node; if there are more, or many nodes, pods are squares without names
 const MANY_NODES = 9
 const CROWD = { nodes: 100, pods: 1000 } // if there are more of either, crowd.js draws them
 const MAX_WAITING = 100
@@ -19,12 +19,12 @@ export function hue(text) {
   return (sum >>> 7) % 360
 }
 
-// The state of a node; nothing if it is Ready. stopped: how it was stopped, if it was: "kill" or "pause".
+// Returns a node's state, or nothing if it is Ready. `stopped` is "kill" or "pause" if it was stopped.
 export const problemOf = ({ state }, stopped) => [state.replace(/^Ready,?/, ''), STOPPED[stopped]].filter(Boolean).join(', ')
 
 const isOld = (pod, workload) => Boolean(pod.version && workload?.version && pod.version !== workload.version)
 
-// The suffix of a pod's name after its workload's name.
+// Returns the suffix of a pod's name after its workload's name.
 const endOf = (name, workload) => (workload && name.startsWith(`${workload.name}-`) ? name.split('-').at(-1) : '')
 
 function Pod({ id, pod, workload, isNamed, isDim }) {
@@ -79,7 +79,7 @@ function Store({ members = [] }) {
   </div>`
 }
 
-// change: the change that is currently shown.
+// Renders the diagram. `change` is the change that is currently shown.
 function ControlPlane({ store: { members, stopped = {} }, change }) {
   return html`<section class="plane" aria-label="control plane">
     <${Part} part="client" title="You" />

@@ -7,7 +7,7 @@ async function send(path, options) {
   throw Object.assign(new Error(message), { status: response.status })
 }
 
-// Returns the decoded response. Throws an Error with the server's message and `status`. body: makes it a POST.
+// Returns the decoded response. Throws an Error with the server's message and `status`. With a `body`, it sends a POST.
 export async function request(path, body) {
   const options = body && { method: 'POST', headers: { 'Content-Type': 'application/json' }, body: JSON.stringify(body) }
   return (await send(path, options)).json()

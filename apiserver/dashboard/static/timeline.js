@@ -1,6 +1,6 @@
 // The timeline: the changes from the server's event stream (apiserver/dashboard/events.py), and the playback position.
 //
-// Changes are kept in a list. `position` says how many of them are shown: the diagram follows the newest, is paused,
+// Changes are kept in a list. `position` is the number that are shown: the diagram follows the newest, is paused,
 // or steps through them, forwards and backwards.
 
 import { readLines } from './server.js'
@@ -11,15 +11,15 @@ const SILENCE_MS = 5000 // the server sends a heartbeat every second
 const SLOW_MS = 1100
 const HURRY = 30 // if more changes than this wait to be shown, "slow" goes faster
 const FEW_NODES = 6
-const QUIET = 100 // changes in a minute
+const QUIET = 100 // with fewer changes per minute, a small cluster starts in "slow"
 
 const { compare } = new Intl.Collator(undefined, { numeric: true })
 const kindOf = (key) => key.slice(0, key.indexOf('/'))
 
 export class Timeline {
   kinds = new Map() // kind → key → the object's view model, from the server
-  lists = new Map() // kind → the same in order, until something changes
-  changes = [] // as from the server; `old` is what was shown before
+  lists = new Map() // kind → a sorted list of the same; a cache that any change invalidates
+  changes = [] // as the server sent them; `old` holds the previous view models
   position = 0
   speed = 'paused' // 'live', 'slow' or 'paused'
   unready = []
@@ -110,7 +110,7 @@ export class Timeline {
     this.onUpdate()
   }
 
-  // Returns what was shown before.
+  // Applies view model updates, and returns the previous values.
   show(objects) {
     const old = {}
     for (const [key, object] of Object.entries(objects)) {
@@ -147,7 +147,7 @@ export class Timeline {
     return this.kinds.get(kindOf(key))?.get(key)
   }
 
-  // [key, object] of a kind, in the order of their names. They are kept in this order, so that sorting them again is fast.
+  // Returns the [key, object] pairs of a kind, sorted by name. They are stored in this order, so that re-sorting is fast.
   list(kind) {
     if (!this.lists.has(kind)) {
       const list = [...(this.kinds.get(kind) || [])].sort(([one], [other]) => compare(one, other))

@@ -11,16 +11,16 @@ PORT = 80
 
 
 def serve(respond: Callable[[str, str], str | None], content_type: str = "text/plain") -> None:
-    """respond: gets the method and the path, and returns the page, or None if it does not exist."""
+    """Serves HTTP until SIGTERM. `respond` takes the method and the path, and returns the body, or None for a 404."""
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
             try:
-                text, status = respond(self.command, self.path), 200
+                content, status = respond(self.command, self.path), 200
             except OSError as error:
-                text, status = f"{error}\n", 502
-            body = ("not found\n" if text is None else text).encode()
-            self.send_response(404 if text is None else status)
+                content, status = f"{error}\n", 502
+            body = ("not found\n" if content is None else content).encode()
+            self.send_response(404 if content is None else status)
             self.send_header("Content-Type", f"{content_type}; charset=utf-8")
             self.send_header("Content-Length", str(len(body)))
             self.end_headers()

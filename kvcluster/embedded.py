@@ -1,9 +1,9 @@
-"""The embedded client: calls an in-process member without sockets, and mostly without protobuf (upstream: v3client).
+"""The embedded client: calls an in-process member without sockets, and mostly without protobuf.
 
-Frequent calls (get, range, put, delete, put_if, delete_if, watch) go straight to the member. The others go through the method
+Frequent calls (get, range, put, delete, put_if, delete_if, watch) go straight to the member. The rest go through the method
 table that also serves the sockets, so that the same code checks them.
 
-For every call the client asks `find` which member to use: a fixed one, or the current leader (kvcluster.cluster decides). `find`
+For every call the client gets its member from `find`: a fixed one, or the current leader (kvcluster.cluster decides). `find`
 returns a MemberHost: the member and the driver that runs it (server.Driver).
 
 Watches receive their events from the member's watch hub. If a reader is slow, its bounded queue fills up, and the hub serves the
@@ -16,6 +16,8 @@ so every YIELD_EVERY-th one yields to the event loop; otherwise a loop of reads 
 A client works only in the event loop that runs the member; elsewhere its calls raise WrongLoopError.
 
 If authentication is enabled, the client has the permissions of user root: its process has access to the member's memory anyway.
+
+Upstream: server/etcdserver/api/v3client.
 """
 
 from __future__ import annotations
@@ -72,12 +74,12 @@ YIELD_EVERY = 100
 BACKOFF_S = 0.02
 """The backoff before retrying a read that failed because the leader changed."""
 PROGRESS_RETRY_S = 0.1
-"""Delay before a progress notification is tried again, for a watcher that waits for a member or for its start revision."""
+"""The retry interval of a progress notification, for a watcher that waits for a member or for its start revision."""
 PROGRESS_INTERVAL_S = 600.0
 """etcd's --watch-progress-notify-interval."""
 
 _SUCCEEDED = b"\x10\x01"
-"""Beginning of a TxnResponse that succeeded (kvcluster.apply.wire)."""
+"""The first bytes of a successful TxnResponse's body (kvcluster.apply.wire)."""
 
 _new_tuple = tuple.__new__
 
@@ -86,7 +88,9 @@ class MemberHost(Protocol):
     """A member, and the driver that runs it in `loop`."""
 
     trusting_services: RpcServices | None
-    """Shared by all clients in this process, because the member keeps them as long as it lives."""
+    """The services that skip authentication. All in-process clients share them, because they live as long as the
+    member.
+    """
 
     @property
     def member(self) -> Member: ...
@@ -95,7 +99,7 @@ class MemberHost(Protocol):
     def loop(self) -> asyncio.AbstractEventLoop: ...
 
     def wake(self) -> None:
-        """Schedules a turn of the driver: there is something to do."""
+        """Schedules a turn of the driver, to process pending work."""
 
 
 class EmbeddedClient(UnaryCalls, Watch):
@@ -104,6 +108,13 @@ class EmbeddedClient(UnaryCalls, Watch):
     Args:
         find: Returns the member to use now, or raises StoppedError if there is none.
         timeout_s: The timeout of a read, including retries. The member times out writes (request_timeout_ticks).
+
+    Example:
+
+        from kvcluster import AsyncCluster
+
+        async with AsyncCluster(members=1) as cluster:
+            await cluster.client().put(b"greeting", b"hello")
     """
 
     def __init__(
@@ -202,9 +213,10 @@ class EmbeddedClient(UnaryCalls, Watch):
             self._find().member.store.share_packed(key, revision, value, packed)
 
     def find_revision(self, key: bytes = b"") -> int | None:
-        """The store's newest revision, or that of a key (0: it does not exist), if the member is the only voter and leads.
+        """Returns the store's current revision, or a key's mod_revision (0 if it does not exist), without a read
+        barrier.
 
-        None: only a read can tell.
+        Returns None unless the member is the only voter and the leader. The caller then needs a read.
         """
         if self._closed:
             return None
@@ -228,19 +240,20 @@ class EmbeddedClient(UnaryCalls, Watch):
             kv = kvs[0] if kvs else None
         else:
             kv = store.get(key)
-        return GetResult(None if kv is None else _record(kv), store.revision)
+        return GetResult(None if kv is None else _to_key_value(kv), store.revision)
 
     async def range(self, key: bytes, range_end: bytes = b"", **options: Unpack[RangeOptions]) -> RangeResult:
         request = codec.build_range(key, range_end, options)
         check_range(request)
         found = select_range((await self._readable(request.serializable)).store, request)
-        return RangeResult([_record(kv) for kv in found.kvs], found.count, found.more, found.revision)
+        return RangeResult([_to_key_value(kv) for kv in found.kvs], found.count, found.more, found.revision)
 
     # -- writes -----------------------------------------------------------------------------------------------------
 
     def _propose(self, op: int, payload: bytes, request: Any) -> asyncio.Future[Applied]:
-        """Proposes a change and returns a future for the result. request: the decoded `payload`, so that it is not parsed
-        again."""
+        """Proposes a change and returns a future for the result. `request` is the decoded `payload`, to save parsing
+        it.
+        """
         if self._closed:
             raise ClientClosedError
         host = self._find()
@@ -249,8 +262,8 @@ class EmbeddedClient(UnaryCalls, Watch):
             raise WrongLoopError
         future: asyncio.Future[Applied] = loop.create_future()
         member = host.member
-        who = SYSTEM if member.auth.is_enabled else None
-        member.propose(op, payload, partial(_conclude, future), request, who)
+        auth_info = SYSTEM if member.auth.is_enabled else None
+        member.propose(op, payload, partial(_settle_applied, future), request, auth_info)
         host.wake()
         return future
 
@@ -259,7 +272,8 @@ class EmbeddedClient(UnaryCalls, Watch):
             raise EmptyKeyError
         if not (isinstance(key, bytes) and isinstance(value, bytes)):
             raise TypeError(f"key and value must be bytes, not {type(key).__name__} and {type(value).__name__}")
-        fields = _new_tuple(PutFields, (key, value, lease, prev_kv, False, False))  # hot: see build_entries in raft
+        # hot path: see build_entries in raft
+        fields = _new_tuple(PutFields, (key, value, lease, prev_kv, False, False))
         applied = await self._propose(ops.PUT, encode_put(fields), fields)
         if not applied.body:
             return _new_tuple(PutResult, (applied.revision, None))
@@ -302,25 +316,24 @@ class EmbeddedClient(UnaryCalls, Watch):
         prev_kv: bool = False,
         progress_notify: bool = False,
     ) -> Watcher:
-        watcher = EmbeddedWatcher(self._forget, key or b"\x00", range_end, start_revision, prev_kv)
+        watcher = EmbeddedWatcher(self._unregister, key or b"\x00", range_end, start_revision, prev_kv)
         watcher.attach(self._host())
         self._watchers[watcher] = None
         if progress_notify:
             watcher.notify_every(self._progress_interval_s)
         return watcher
 
-    def _forget(self, watcher: EmbeddedWatcher) -> None:
+    def _unregister(self, watcher: EmbeddedWatcher) -> None:
         self._watchers.pop(watcher, None)
 
     def move_watches(self, from_member: Member) -> None:
-        """Called if the member stops or has lost its leader: moves its watchers to the one that `find` returns. Without one, they
-        wait."""
+        """Moves the watchers of a stopped or leaderless member to the one that `find` returns. Without one, they wait."""
         for watcher in [watcher for watcher in self._watchers if watcher.member is from_member]:
             watcher.detach()
         self.resume_watches()
 
     def resume_watches(self) -> None:
-        """Attaches the watchers that wait for a member. To be called when there is one again."""
+        """Attaches the watchers that wait for a member. Call it when a member is available again."""
         for watcher in [watcher for watcher in self._watchers if watcher.member is None]:
             try:
                 watcher.attach(self._host())
@@ -328,7 +341,7 @@ class EmbeddedClient(UnaryCalls, Watch):
                 return
 
     def fail_watches(self, error: Exception) -> None:
-        """Ends all watches with this error, because there will be no member again."""
+        """Fails all watches with this error, when they can no longer be resumed."""
         for watcher in list(self._watchers):
             watcher.fail(error)
 
@@ -367,7 +380,9 @@ class EmbeddedWatcher(Watcher):
 
     def _event(self, event: StoredEvent) -> Event:
         prev = event.prev if self._prev_kv else None
-        return _new_tuple(Event, (event.type == DELETE, _record(event.kv), None if prev is None else _record(prev)))
+        return _new_tuple(
+            Event, (event.type == DELETE, _to_key_value(event.kv), None if prev is None else _to_key_value(prev))
+        )
 
     async def request_progress(self) -> None:
         self._wants_progress = True
@@ -428,7 +443,7 @@ class EmbeddedWatcher(Watcher):
     # -- internal ---------------------------------------------------------------------------------------------------
 
     def _resume(self) -> None:
-        """Called by the queue when it can accept events again."""
+        """Resumes the subscription. The queue calls it when it has drained."""
         if self._subscription is not None and self._host is not None and self.member is not None:
             self.member.hub.resume(self._subscription)
             self._host.wake()
@@ -454,7 +469,7 @@ class EmbeddedWatcher(Watcher):
         if host is None or subscription is None:
             return
         if subscription.state is WatcherState.UNSYNCED and not subscription.is_full:
-            host.member.chores.append(self._send_progress)  # runs after the hub's next step through the history
+            host.member.deferred_calls.append(self._send_progress)  # runs after the hub's next step through the history
             host.wake()
 
     def _put_progress(self) -> None:
@@ -507,7 +522,7 @@ def _settle(future: asyncio.Future[Any], result: Any) -> None:
         future.set_result(result)
 
 
-def _conclude(future: asyncio.Future[Applied], applied: Applied) -> None:
+def _settle_applied(future: asyncio.Future[Applied], applied: Applied) -> None:
     if not future.done():
         if applied.error is None:
             future.set_result(applied)
@@ -515,6 +530,6 @@ def _conclude(future: asyncio.Future[Applied], applied: Applied) -> None:
             future.set_exception(applied.error)
 
 
-def _record(kv: StoredKeyValue) -> KeyValue:
+def _to_key_value(kv: StoredKeyValue) -> KeyValue:
     fields = (kv.key, kv.value, kv.create_revision, kv.mod_revision, kv.version, kv.lease)
     return _new_tuple(KeyValue, fields)

@@ -1,4 +1,7 @@
-"""The settings of a load test, as one flat record that is sent to the workers and stored in the result."""
+"""The settings of a load test, as one flat record that is sent to the workers and stored in the result.
+
+Upstream: the flags of etcd's tools/benchmark.
+"""
 
 from __future__ import annotations
 
@@ -37,29 +40,33 @@ class Plan:
 
     Raises:
         PlanError: A setting is invalid. The message names the field.
+
+    Example:
+
+        plan = Plan(workload="put", clients=100, conns=10, total=10_000)
     """
 
-    # Decides which of the other fields matter.
+    # The workload, which determines the other fields that apply.
     workload: WorkloadName
-    # May be empty if there is a kubeconfig.
+    # The server URLs. May be empty if there is a kubeconfig.
     endpoints: list[str] = field(default_factory=lambda: ["http://127.0.0.1:2379"])
     conns: int = 1
-    # Callers that send their next request after a response, unless there is a `rate`.
+    # Number of concurrent callers of the closed loop. Ignored if there is a `rate`.
     clients: int = 1
     # Number of operations to measure, or the time to measure for. Default: DEFAULT_DURATION_S.
     total: int = 0
     duration_s: float = 0.0
-    # Operations to send per second, however slow the responses are.
+    # Operations per second of the open loop, sent however slow the responses are.
     rate: float = 0.0
     # Unmeasured warm-up before the measurement.
     warm_up_s: float = 1.0
-    # Seeds the choice of keys.
+    # The random seed for the choice of keys.
     seed: int = 1
     # Number of processes that send requests.
     workers: int = 1
     # The run fails after this time without a response.
     timeout_s: float = 30.0
-    # Use "time" if the workers run on several hosts.
+    # The clock for latencies. Use "time" if the workers run on several hosts.
     clock: ClockName = "perf_counter"
 
     # The prefix of all keys.
@@ -68,7 +75,7 @@ class Plan:
     val_size: int = 256
     # Number of different keys.
     key_space_size: int = 1000
-    # Use the keys in order instead of at random.
+    # Whether keys are used in order instead of at random.
     sequential_keys: bool = False
     # The consistency of reads: "l" (linearizable) or "s" (serializable).
     consistency: Consistency = "l"
@@ -80,10 +87,10 @@ class Plan:
     # The fraction of reads in the workload "mixed", from 0 to 1.
     read_ratio: float = 0.5
 
-    # Watch streams, and watchers on each.
+    # Number of watch streams, and of watchers on each.
     streams: int = 10
     watch_per_stream: int = 10
-    # What each watcher watches: "prefix", "key" or "overlapping" ranges.
+    # The watched keys of each watcher: "prefix", "key" or "overlapping" ranges.
     watched: Watched = "prefix"
     # Number of different keys that are written for the watchers.
     watched_keys: int = 1000
@@ -94,7 +101,7 @@ class Plan:
     progress_notify: bool = False
     leases: int = 100
 
-    # The workload "kube-watch": what it writes, and how many informers read it.
+    # For the workload "kube-watch": the objects to write, and the number of informers.
     resource: str = "configmaps"
     namespace: str = "bench"
     objects: int = 100
@@ -104,7 +111,7 @@ class Plan:
     token_file: str = ""
     ca_file: str = ""
 
-    # Local servers whose CPU time and memory are reported.
+    # PIDs of local servers whose CPU time and memory are reported.
     server_pids: list[int] = field(default_factory=list)
 
     def __post_init__(self) -> None:

@@ -30,7 +30,7 @@ DEFAULT_TTL_S = 60
 
 
 class SessionExpired(KvClusterError):
-    """The session's key is gone, because its lease expired or was revoked."""
+    """The session's key was deleted, because its lease expired or was revoked."""
 
     text = "mutex: session is expired"
 
@@ -70,24 +70,24 @@ class Session:
         self.client = client
         self.lease = lease
         self._ttl_s = ttl_s
-        self._is_own = not lease
-        self._kept: KeepAlive | None = None
+        self._owns_lease = not lease
+        self._keep_alive: KeepAlive | None = None
 
     async def __aenter__(self) -> Session:
-        if self._is_own:
+        if self._owns_lease:
             self.lease = (await self.client.grant(self._ttl_s)).id
-        self._kept = keep_alive(self.client, self.lease, ttl_s=self._ttl_s)
-        await self._kept.__aenter__()
+        self._keep_alive = keep_alive(self.client, self.lease, ttl_s=self._ttl_s)
+        await self._keep_alive.__aenter__()
         return self
 
     async def __aexit__(
-        self, kind: type[BaseException] | None, problem: BaseException | None, trace: TracebackType | None
+        self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        assert self._kept is not None
+        assert self._keep_alive is not None
         try:
-            await self._kept.__aexit__(kind, problem, trace)
+            await self._keep_alive.__aexit__(exc_type, exc, traceback)
         finally:
-            if self._is_own:
+            if self._owns_lease:
                 try:
                     await self.client.revoke(self.lease)
                 except (KvClusterError, OSError):
@@ -95,7 +95,7 @@ class Session:
 
 
 async def _read_first(client: Client, prefix: bytes) -> RangeResult:
-    """Reads the contender that came first: the holder of the lock, or the leader."""
+    """Reads the oldest contender: the holder of the lock, or the leader."""
     return await client.range(prefix, prefix_end(prefix), sort_target="CREATE", sort_order="ASCEND", limit=1)
 
 
@@ -122,7 +122,7 @@ def _own_key(session: Session, prefix: bytes) -> bytes:
 
 
 async def _enter_queue(session: Session, prefix: bytes, value: bytes) -> tuple[bytes, KeyValue | None, int]:
-    """Puts the session's key unless it exists. Returns (key, the pair that was there before, create revision)."""
+    """Puts the session's key unless it exists. Returns (key, the existing pair or None, create revision)."""
     key = _own_key(session, prefix)
     result = await session.client.txn(
         [Compare(key, "create", "==", 0)], [PutOp(key, value, session.lease)], [RangeOp(key)]
@@ -295,19 +295,28 @@ class Election:
             watcher = await client.watch(key, end, start_revision=found.revision + 1)
             try:
                 async for batch in watcher:
-                    ended = False
+                    is_stale = False
                     for event in batch.events:
-                        ended = ended or event.is_delete or bool(end)
-                        if not ended:
+                        is_stale = is_stale or event.is_delete or bool(end)
+                        if not is_stale:
                             yield event.kv
-                    if ended:
+                    if is_stale:
                         break
             finally:
                 await watcher.close()
 
 
 class Stm:
-    """The reads and writes of one transaction of `run_stm`. Nothing is written before the commit."""
+    """The reads and writes of one transaction of `run_stm`. Nothing is written before the commit.
+
+    Example:
+
+        async def increment(stm: Stm) -> None:
+            count = int(await stm.get(b"count") or 0)
+            stm.put(b"count", b"%d" % (count + 1))
+
+        await run_stm(client, increment)
+    """
 
     def __init__(self, client: Client) -> None:
         self._client = client
@@ -315,7 +324,7 @@ class Stm:
         self._writes: dict[bytes, bytes | None] = {}
 
     async def get(self, key: bytes) -> bytes | None:
-        """The value that this transaction has put, or that it read first; None if the key does not exist."""
+        """Returns the key's buffered write, or else the value first read. Returns None if the key does not exist."""
         if key in self._writes:
             return self._writes[key]
         if key not in self._reads:
@@ -332,7 +341,7 @@ class Stm:
         self._writes[key] = None
 
     async def _commit(self) -> bool:
-        """Returns False if a key that was read has changed."""
+        """Commits the buffered writes. Returns False on a conflict: a key that was read has changed."""
         compares = [Compare(key, "mod", "==", 0 if kv is None else kv.mod_revision) for key, kv in self._reads.items()]
         ops = [DeleteOp(key) if value is None else PutOp(key, value) for key, value in self._writes.items()]
         return (await self._client.txn(compares, ops)).succeeded

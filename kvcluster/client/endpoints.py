@@ -1,4 +1,7 @@
-"""Parses server addresses: "http://host:port", "https://host:port", "host:port" and "unix:///path", also as lists."""
+"""Parses server addresses: "http://host:port", "https://host:port", "host:port" and "unix:///path", also as lists.
+
+Upstream: client/v3/internal/endpoint.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,12 @@ DEFAULT_PORT = 2379
 
 
 class TlsConfig(NamedTuple):
-    """A client's TLS settings. Files are in PEM format."""
+    """A client's TLS settings. Files are in PEM format.
+
+    Example:
+
+        tls = TlsConfig(ca_file="ca.crt", cert_file="client.crt", key_file="client.key")  # for connect(…, tls=tls)
+    """
 
     # The CA bundle that verifies servers. Default: the system's.
     ca_file: str = ""
@@ -32,7 +40,7 @@ class Endpoint(NamedTuple):
 
     @property
     def authority(self) -> str:
-        """host:port for the HTTP/2 :authority header, IPv6 in brackets. "localhost" for a unix socket, as in gRPC."""
+        """The HTTP/2 :authority header: host:port, with IPv6 in brackets, or "localhost" for a Unix socket as in gRPC."""
         if self.path:
             return "localhost"
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
@@ -44,25 +52,25 @@ class Endpoint(NamedTuple):
 
 
 def parse_endpoints(endpoints: str | Sequence[str]) -> list[Endpoint]:
-    """The endpoints in the given order, without duplicates. Raises ConfigError, which names the invalid one."""
-    texts = [endpoints] if isinstance(endpoints, str) else list(endpoints)
-    parts = [part.strip() for text in texts for part in text.split(",")]
-    found = list(dict.fromkeys(_parse_endpoint(part) for part in parts if part))
+    """Parses endpoints, keeping their order and dropping duplicates. Raises ConfigError, which names the invalid one."""
+    entries = [endpoints] if isinstance(endpoints, str) else list(endpoints)
+    addresses = [item.strip() for entry in entries for item in entry.split(",")]
+    found = list(dict.fromkeys(_parse_endpoint(item) for item in addresses if item))
     if not found:
         raise ConfigError("no endpoint given; expected http://host:port")
     return found
 
 
-def _parse_endpoint(text: str) -> Endpoint:
-    if text.startswith("unix://") and text != "unix://":
-        return Endpoint("", 0, path=text.removeprefix("unix://"))
-    if "://" in text and not text.startswith(("http://", "https://")):
-        raise ConfigError(f"endpoint {text}: expected http://host:port, https://host:port or unix:///path")
+def _parse_endpoint(address: str) -> Endpoint:
+    if address.startswith("unix://") and address != "unix://":
+        return Endpoint("", 0, path=address.removeprefix("unix://"))
+    if "://" in address and not address.startswith(("http://", "https://")):
+        raise ConfigError(f"endpoint {address}: expected http://host:port, https://host:port or unix:///path")
     try:
-        url = urlsplit(text if "://" in text else f"http://{text}")
+        url = urlsplit(address if "://" in address else f"http://{address}")
         host, port = url.hostname, url.port
     except ValueError as cause:
-        raise ConfigError(f"endpoint {text}: {cause}") from cause
+        raise ConfigError(f"endpoint {address}: {cause}") from cause
     if not host or url.path not in ("", "/") or url.query or url.fragment or url.username is not None or port == 0:
-        raise ConfigError(f"endpoint {text}: expected http://host:port")
+        raise ConfigError(f"endpoint {address}: expected http://host:port")
     return Endpoint(host, DEFAULT_PORT if port is None else port, url.scheme == "https")

@@ -40,7 +40,7 @@ class Event(NamedTuple):
     Attributes:
         is_delete: Whether the key was deleted.
         kv: The new version. For a delete, only key and mod_revision are set.
-        prev_kv: The previous version, if the watch asked for it.
+        prev_kv: The previous version, if requested.
     """
 
     is_delete: bool
@@ -51,7 +51,7 @@ class Event(NamedTuple):
 class RangeOptions(TypedDict, total=False):
     """Options of `KV.range` and `RangeOp`, with the names and defaults of etcd's RangeRequest (proto/rpc.proto)."""
 
-    # This is their only declaration: a line here adds an option to all clients.
+    # The options are declared only here: a new field becomes available in all clients.
 
     revision: int
     """Read the state at this revision. 0 means the latest."""
@@ -65,7 +65,7 @@ class RangeOptions(TypedDict, total=False):
     """Read the member's local state, which may be stale, instead of doing a linearizable read."""
     sort_order: Literal["NONE", "ASCEND", "DESCEND"]
     sort_target: Literal["KEY", "VERSION", "CREATE", "MOD", "VALUE"]
-    """What to sort by. The default is the order of the keys."""
+    """The field to sort by. The default is the key."""
     min_mod_revision: int
     max_mod_revision: int
     min_create_revision: int
@@ -91,12 +91,12 @@ class RangeResult(NamedTuple):
     Attributes:
         kvs: The key-value pairs, in key order unless sorted otherwise.
         count: The number of keys in the range, regardless of the limit.
-        more: Whether the limit left out some pairs.
+        more: Whether the limit truncated the result.
         revision: The store's revision at the time of the read.
     """
 
     kvs: list[KeyValue]
-    count: int  # type: ignore[assignment]  # hides tuple.count, which nobody wants here
+    count: int  # type: ignore[assignment]  # hides tuple.count, which is of no use here
     more: bool
     revision: int
 
@@ -106,7 +106,7 @@ class PutResult(NamedTuple):
 
     Attributes:
         revision: The revision of this write.
-        prev_kv: The previous version, if the call asked for it.
+        prev_kv: The previous version, if requested.
     """
 
     revision: int
@@ -119,7 +119,7 @@ class DeleteResult(NamedTuple):
     Attributes:
         deleted: The number of deleted keys.
         revision: The store's revision after the call.
-        prev_kvs: The deleted pairs, if the call asked for them.
+        prev_kvs: The deleted pairs, if requested.
     """
 
     deleted: int
@@ -150,6 +150,11 @@ class Compare(NamedTuple):
         result: The comparison operator.
         operand: The value to compare with: bytes for the target "value", otherwise an int.
         range_end: If set, the condition must hold for every key in [key, range_end).
+
+    Example:
+
+        is_absent = Compare(b"jobs/1", "create", "==", 0)
+        result = await client.txn([is_absent], success=[PutOp(b"jobs/1", b"new")])
     """
 
     key: bytes
@@ -160,7 +165,12 @@ class Compare(NamedTuple):
 
 
 class PutOp(NamedTuple):
-    """A put in a transaction. It takes the arguments of `KV.put`."""
+    """A put in a transaction. It takes the arguments of `KV.put`.
+
+    Example:
+
+        await client.txn(success=[PutOp(b"a", b"1"), PutOp(b"b", b"2")])
+    """
 
     key: bytes
     value: bytes
@@ -169,7 +179,12 @@ class PutOp(NamedTuple):
 
 
 class DeleteOp(NamedTuple):
-    """A delete in a transaction. It takes the arguments of `KV.delete`."""
+    """A delete in a transaction. It takes the arguments of `KV.delete`.
+
+    Example:
+
+        await client.txn(success=[DeleteOp(b"queued/1"), PutOp(b"running/1", b"")])
+    """
 
     key: bytes
     range_end: bytes = b""
@@ -178,7 +193,12 @@ class DeleteOp(NamedTuple):
 
 @dataclass(init=False, slots=True)
 class RangeOp:
-    """A range read in a transaction. It takes the arguments of `KV.range`."""
+    """A range read in a transaction. It takes the arguments of `KV.range`.
+
+    Example:
+
+        result = await client.txn(success=[RangeOp(b"jobs/", prefix_end(b"jobs/"), limit=10)])
+    """
 
     key: bytes
     range_end: bytes
@@ -191,7 +211,13 @@ class RangeOp:
 
 
 class TxnOp(NamedTuple):
-    """A nested transaction. It takes the arguments of `KV.txn`."""
+    """A nested transaction. It takes the arguments of `KV.txn`.
+
+    Example:
+
+        create = TxnOp([Compare(b"c", "create", "==", 0)], success=[PutOp(b"c", b"3")])
+        await client.txn([Compare(b"a", "value", "==", b"1")], success=[create])
+    """
 
     compare: Sequence[Compare] = ()
     success: Sequence[Op] = ()
@@ -241,7 +267,7 @@ class LeaseInfo(_LeaseFields):
         id: The lease ID.
         ttl_s: The remaining TTL in seconds. As in etcd, it is -1 if the lease does not exist.
         granted_ttl_s: The TTL in seconds that the lease was granted with.
-        keys: The attached keys, if the call asked for them. Each result has its own list.
+        keys: The attached keys, if requested. Each result has its own list.
     """
 
     __slots__ = ()
@@ -269,7 +295,7 @@ class MemberInfo(NamedTuple):
 
 
 class Status(NamedTuple):
-    """The status of one member (etcd's StatusResponse). `leader` is 0 if the member knows no leader."""
+    """The status of one member (etcd's StatusResponse). `leader` is 0 if the member has no leader."""
 
     cluster_id: int
     member_id: int
@@ -289,6 +315,14 @@ class Watcher(Protocol):
 
     After a lost connection it resumes without missing or duplicating events. Iteration stops after `close`, and raises
     CompactedError if the next revision has been compacted.
+
+    Example:
+
+        async with await client.watch(b"state") as watcher:
+            await client.put(b"state", b"ready")
+            async for batch in watcher:
+                print(batch.events)
+                break
     """
 
     async def __aenter__(self) -> Self:
@@ -441,7 +475,14 @@ class Watch(Protocol):
 
 
 class Lease(Protocol):
-    """etcd's Lease service. Keys that are attached to a lease are deleted when it expires or is revoked."""
+    """etcd's Lease service. Keys that are attached to a lease are deleted when it expires or is revoked.
+
+    Example:
+
+        lease = await client.grant(60)
+        await client.put(b"workers/a", b"up", lease=lease.id)
+        await client.revoke(lease.id)  # deletes the key
+    """
 
     async def grant(self, ttl_s: int, *, id: int = 0) -> LeaseInfo:
         """Grants a lease, which expires unless it is renewed.

@@ -3,7 +3,7 @@
     async with keep_alive(client, lease) as kept:     # a LeaseInfo, or an id and ttl_s
         ...                                           # work that needs the lease
 
-    RENEWING --the server says it is gone, or no renewal succeeded for a whole TTL--> LOST
+    RENEWING --the server reports it as not found, or no renewal succeeded for a whole TTL--> LOST
 
 When the lease is lost, the block is cancelled and the `async with` raises `LeaseLost`, because work under a lock must stop then.
 With interrupt=False the block continues; check `kept.is_lost` or await `kept.lost()`. Leaving the block stops the renewals; the
@@ -53,7 +53,13 @@ def keep_alive(client: Lease, lease: LeaseInfo | int, *, ttl_s: int | None = Non
 
 
 class KeepAlive:
-    """The async context manager that `keep_alive` returns. It can be entered once."""
+    """The async context manager that `keep_alive` returns. It can be entered once.
+
+    Example:
+
+        async with keep_alive(client, lease, interrupt=False) as kept:
+            assert not kept.is_lost
+    """
 
     def __init__(self, client: Lease, id: int, ttl_s: int, interrupt: bool) -> None:
         self.id = id
@@ -72,7 +78,7 @@ class KeepAlive:
         return self._lost is not None and self._lost.done() and not self._lost.cancelled()
 
     async def lost(self) -> LeaseLost:
-        """Waits until the lease is lost and returns the reason. For interrupt=False."""
+        """Waits until the lease is lost and returns the reason. Use it with interrupt=False."""
         assert self._lost is not None, "outside of the async with block"
         return await asyncio.shield(self._lost)
 
@@ -85,7 +91,7 @@ class KeepAlive:
         return self
 
     async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+        self, exc_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         assert self._task is not None and self._lost is not None
         self._task.cancel()
@@ -94,12 +100,12 @@ class KeepAlive:
         except asyncio.CancelledError:
             if not self._interrupted:
                 raise
-            kind = asyncio.CancelledError  # the lease was lost while the block was ending, without another await
+            exc_type = asyncio.CancelledError  # the lease was lost after the block's last await
         if not self._interrupted or self._body is None:
             self._lost.cancel()
             return
-        # As asyncio.timeout does: our own cancellation becomes LeaseLost, any other is passed on.
-        if self._body.uncancel() <= self._cancelling and kind is asyncio.CancelledError:
+        # As in asyncio.timeout, the cancellation made here becomes LeaseLost, and any other propagates.
+        if self._body.uncancel() <= self._cancelling and exc_type is asyncio.CancelledError:
             raise self._lost.result() from error
 
     async def _run(self) -> None:
@@ -107,20 +113,20 @@ class KeepAlive:
         renewed_s = loop.time()
         while True:
             started_s = loop.time()
-            left_s = renewed_s + self._ttl_s - started_s
+            remaining_s = renewed_s + self._ttl_s - started_s
             try:
-                async with asyncio.timeout(max(left_s, 0)):
+                async with asyncio.timeout(max(remaining_s, 0)):
                     info = await self._client.keep_alive_once(self.id)
             except LeaseNotFoundError:
-                self._end(f"lease {self.id:x} is gone: it expired or was revoked")
+                self._set_lost(f"lease {self.id:x} is gone: it expired or was revoked")
                 return
             except StoppedError as cause:
-                self._end(f"lease {self.id:x} cannot be kept alive: {cause}")
+                self._set_lost(f"lease {self.id:x} cannot be kept alive: {cause}")
                 return
             except (OSError, EtcdError) as cause:  # TimeoutError and ConnectionLostError are OSErrors
                 if loop.time() - renewed_s >= self._ttl_s:
                     reason = str(cause) or "no response"
-                    self._end(f"lease {self.id:x} could not be renewed for {self._ttl_s:g} s: {reason}")
+                    self._set_lost(f"lease {self.id:x} could not be renewed for {self._ttl_s:g} s: {reason}")
                     return
                 await asyncio.sleep(min(self._ttl_s / 10, max(renewed_s + self._ttl_s - loop.time(), 0)))
                 continue
@@ -128,9 +134,9 @@ class KeepAlive:
             self._ttl_s = float(info.ttl_s)
             await asyncio.sleep(self._ttl_s / 3)
 
-    def _end(self, text: str) -> None:
+    def _set_lost(self, reason: str) -> None:
         assert self._lost is not None
-        self._lost.set_result(LeaseLost(text))
+        self._lost.set_result(LeaseLost(reason))
         if self._interrupt and self._body is not None:
             self._interrupted = True
             self._body.cancel()

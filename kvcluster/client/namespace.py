@@ -36,14 +36,21 @@ from kvcluster.client.interface import (
 )
 from kvcluster.errors import EmptyKeyError
 
-_END = b"\x00"
+_END_OF_KEYS = b"\x00"
 
 
 class Namespaced:
-    """Implements interface.KV, Watch and Lease for the keys under `prefix`."""
+    """Implements interface.KV, Watch and Lease for the keys under `prefix`.
+
+    Example:
+
+        tenant = Namespaced(client, b"tenants/a/")
+        await tenant.put(b"plan", b"free")
+        assert (await client.get(b"tenants/a/plan")).kv.value == b"free"
+    """
 
     def __init__(self, client: Client, prefix: bytes) -> None:
-        """Raises ValueError for an empty prefix."""
+        """Wraps a client. Raises ValueError for an empty prefix."""
         if not prefix:
             raise ValueError("a namespace needs a non-empty prefix")
         self._client = client
@@ -51,90 +58,92 @@ class Namespaced:
 
     # ---- keys ----
 
-    def _in(self, key: bytes, range_end: bytes) -> tuple[bytes, bytes]:
+    def _add_prefix(self, key: bytes, range_end: bytes) -> tuple[bytes, bytes]:
         if not key:
             raise EmptyKeyError
-        if range_end == _END:
-            return self._prefix + (b"" if key == _END else key), prefix_end(self._prefix)
+        if range_end == _END_OF_KEYS:
+            return self._prefix + (b"" if key == _END_OF_KEYS else key), prefix_end(self._prefix)
         return self._prefix + key, self._prefix + range_end if range_end else b""
 
-    def _kv(self, kv: KeyValue) -> KeyValue:
+    def _strip_kv(self, kv: KeyValue) -> KeyValue:
         return kv._replace(key=kv.key[len(self._prefix) :])
 
-    def _maybe(self, kv: KeyValue | None) -> KeyValue | None:
-        return None if kv is None else self._kv(kv)
+    def _strip_optional(self, kv: KeyValue | None) -> KeyValue | None:
+        return None if kv is None else self._strip_kv(kv)
 
-    def _kvs(self, kvs: Sequence[KeyValue]) -> list[KeyValue]:
-        return [self._kv(kv) for kv in kvs]
+    def _strip_kvs(self, kvs: Sequence[KeyValue]) -> list[KeyValue]:
+        return [self._strip_kv(kv) for kv in kvs]
 
-    def _op(self, op: Op) -> Op:
+    def _prefix_op(self, op: Op) -> Op:
         if isinstance(op, TxnOp):
-            return TxnOp(*self._txn_parts(op.compare, op.success, op.failure))
+            return TxnOp(*self._prefix_txn(op.compare, op.success, op.failure))
         if isinstance(op, PutOp):
-            return op._replace(key=self._in(op.key, b"")[0])
-        key, range_end = self._in(op.key, op.range_end)
+            return op._replace(key=self._add_prefix(op.key, b"")[0])
+        key, range_end = self._add_prefix(op.key, op.range_end)
         if isinstance(op, RangeOp):
             return RangeOp(key, range_end, **op.options)
         return op._replace(key=key, range_end=range_end)
 
-    def _txn_parts(
+    def _prefix_txn(
         self, compare: Sequence[Compare], success: Sequence[Op], failure: Sequence[Op]
     ) -> tuple[Any, Any, Any]:
         compares = []
         for each in compare:
-            key, range_end = self._in(each.key, each.range_end)
+            key, range_end = self._add_prefix(each.key, each.range_end)
             compares.append(each._replace(key=key, range_end=range_end))
-        return compares, [self._op(op) for op in success], [self._op(op) for op in failure]
+        return compares, [self._prefix_op(op) for op in success], [self._prefix_op(op) for op in failure]
 
-    def _result(self, result: Any) -> Any:
+    def _strip_result(self, result: Any) -> Any:
         if isinstance(result, TxnResult):
-            return result._replace(results=[self._result(each) for each in result.results])
+            return result._replace(results=[self._strip_result(each) for each in result.results])
         if isinstance(result, RangeResult):
-            return result._replace(kvs=self._kvs(result.kvs))
+            return result._replace(kvs=self._strip_kvs(result.kvs))
         if isinstance(result, DeleteResult):
-            return result._replace(prev_kvs=self._kvs(result.prev_kvs))
-        return result._replace(prev_kv=self._maybe(result.prev_kv))
+            return result._replace(prev_kvs=self._strip_kvs(result.prev_kvs))
+        return result._replace(prev_kv=self._strip_optional(result.prev_kv))
 
     # ---- KV ----
 
     async def get(self, key: bytes, *, revision: int = 0, serializable: bool = False) -> GetResult:
         """Reads one key of the namespace, like `Client.get`."""
-        found = await self._client.get(self._in(key, b"")[0], revision=revision, serializable=serializable)
-        return found._replace(kv=self._maybe(found.kv))
+        found = await self._client.get(self._add_prefix(key, b"")[0], revision=revision, serializable=serializable)
+        return found._replace(kv=self._strip_optional(found.kv))
 
     async def range(self, key: bytes, range_end: bytes = b"", **options: Unpack[RangeOptions]) -> RangeResult:
         """Reads a range of keys within the namespace, like `Client.range`."""
-        result: RangeResult = self._result(await self._client.range(*self._in(key, range_end), **options))
+        result: RangeResult = self._strip_result(await self._client.range(*self._add_prefix(key, range_end), **options))
         return result
 
     async def put(self, key: bytes, value: bytes, *, lease: int = 0, prev_kv: bool = False) -> PutResult:
         """Writes a key in the namespace, like `Client.put`."""
-        result: PutResult = self._result(
-            await self._client.put(self._in(key, b"")[0], value, lease=lease, prev_kv=prev_kv)
+        result: PutResult = self._strip_result(
+            await self._client.put(self._add_prefix(key, b"")[0], value, lease=lease, prev_kv=prev_kv)
         )
         return result
 
     async def delete(self, key: bytes, range_end: bytes = b"", *, prev_kv: bool = False) -> DeleteResult:
         """Deletes a key or a range of keys within the namespace, like `Client.delete`."""
-        result: DeleteResult = self._result(await self._client.delete(*self._in(key, range_end), prev_kv=prev_kv))
+        result: DeleteResult = self._strip_result(
+            await self._client.delete(*self._add_prefix(key, range_end), prev_kv=prev_kv)
+        )
         return result
 
     async def txn(
         self, compare: Sequence[Compare] = (), success: Sequence[Op] = (), failure: Sequence[Op] = ()
     ) -> TxnResult:
         """Runs a transaction like `Client.txn`. The keys of all conditions and operations get the prefix."""
-        result: TxnResult = self._result(await self._client.txn(*self._txn_parts(compare, success, failure)))
+        result: TxnResult = self._strip_result(await self._client.txn(*self._prefix_txn(compare, success, failure)))
         return result
 
     async def put_if(self, key: bytes, value: bytes, *, mod_revision: int, lease: int = 0) -> PutIfResult:
         """Writes a key of the namespace if it is unchanged, like `Client.put_if`."""
-        found = await self._client.put_if(self._in(key, b"")[0], value, mod_revision=mod_revision, lease=lease)
-        return found._replace(kv=self._maybe(found.kv))
+        found = await self._client.put_if(self._add_prefix(key, b"")[0], value, mod_revision=mod_revision, lease=lease)
+        return found._replace(kv=self._strip_optional(found.kv))
 
     async def delete_if(self, key: bytes, *, mod_revision: int) -> PutIfResult:
         """Deletes a key of the namespace if it is unchanged, like `Client.delete_if`."""
-        found = await self._client.delete_if(self._in(key, b"")[0], mod_revision=mod_revision)
-        return found._replace(kv=self._maybe(found.kv))
+        found = await self._client.delete_if(self._add_prefix(key, b"")[0], mod_revision=mod_revision)
+        return found._replace(kv=self._strip_optional(found.kv))
 
     # ---- watches and leases ----
 
@@ -149,15 +158,15 @@ class Namespaced:
     ) -> Watcher:
         """Opens a watch within the namespace, like `Client.watch`. Events have keys without the prefix."""
         watcher = await self._client.watch(
-            *self._in(key, range_end),
+            *self._add_prefix(key, range_end),
             start_revision=start_revision,
             prev_kv=prev_kv,
             progress_notify=progress_notify,
         )
         return NamespacedWatcher(self, watcher)
 
-    def _event(self, event: Event) -> Event:
-        return event._replace(kv=self._kv(event.kv), prev_kv=self._maybe(event.prev_kv))
+    def _strip_event(self, event: Event) -> Event:
+        return event._replace(kv=self._strip_kv(event.kv), prev_kv=self._strip_optional(event.prev_kv))
 
     async def grant(self, ttl_s: int, *, id: int = 0) -> LeaseInfo:
         """Grants a lease with a TTL in seconds, like `Client.grant`. All namespaces share the leases."""
@@ -172,7 +181,7 @@ class Namespaced:
         return await self._client.keep_alive_once(id)
 
     async def time_to_live(self, id: int, *, keys: bool = False) -> LeaseInfo:
-        """Leaves out keys of other namespaces."""
+        """Returns the remaining TTL of a lease, like `Client.time_to_live`. Omits the keys of other namespaces."""
         info = await self._client.time_to_live(id, keys=keys)
         own = [key[len(self._prefix) :] for key in info.keys if key.startswith(self._prefix)]
         return info._replace(keys=own)
@@ -181,8 +190,8 @@ class Namespaced:
 class NamespacedWatcher(Watcher):
     """An open watch with keys relative to the namespace."""
 
-    def __init__(self, space: Namespaced, watcher: Watcher) -> None:
-        self._space = space
+    def __init__(self, namespace: Namespaced, watcher: Watcher) -> None:
+        self._namespace = namespace
         self._watcher = watcher
 
     def __aiter__(self) -> AsyncIterator[WatchBatch]:
@@ -190,7 +199,7 @@ class NamespacedWatcher(Watcher):
 
     async def __anext__(self) -> WatchBatch:
         batch = await self._watcher.__anext__()
-        return batch._replace(events=[self._space._event(event) for event in batch.events])
+        return batch._replace(events=[self._namespace._strip_event(event) for event in batch.events])
 
     async def request_progress(self) -> None:
         await self._watcher.request_progress()

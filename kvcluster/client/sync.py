@@ -9,7 +9,7 @@
                 print(batch.events)
                 break
 
-Can be used from several threads. Raises the same errors as RemoteClient.
+The client is thread-safe. It raises the same errors as RemoteClient.
 """
 
 from __future__ import annotations
@@ -35,7 +35,14 @@ P = ParamSpec("P")
 
 
 class SyncWatcher(Handle):
-    """An open watch: iterate over its batches, or call `next` with a timeout."""
+    """An open watch: iterate over its batches, or call `next` with a timeout.
+
+    Example:
+
+        with connect("http://127.0.0.1:2379") as client, client.watch(b"state") as watcher:
+            client.put(b"state", b"ready")
+            batch = watcher.next(timeout_s=5)
+    """
 
     _inner: RemoteWatcher
 
@@ -55,16 +62,16 @@ class SyncWatcher(Handle):
         return batch
 
     def next(self, timeout_s: float | None = None) -> WatchBatch | None:
-        """The next batch; None after `close`. Raises TimeoutError, CompactedError."""
+        """Returns the next batch, or None after `close`. Raises TimeoutError or CompactedError."""
 
-        async def ask() -> WatchBatch | None:
+        async def receive() -> WatchBatch | None:
             try:
                 batch: WatchBatch = await self._inner.__anext__()
                 return batch
             except StopAsyncIteration:
                 return None
 
-        found: WatchBatch | None = self._thread.run_within(timeout_s, ask)
+        found: WatchBatch | None = self._thread.run_within(timeout_s, receive)
         return found
 
     request_progress = blocking(RemoteWatcher.request_progress)
@@ -163,4 +170,4 @@ def _blocking_form(function: Callable[P, Coroutine[Any, Any, RemoteClient]]) -> 
 
 
 connect = _blocking_form(connect_async)
-"""Blocking form of kvcluster.client.connect: same arguments, same errors."""
+"""The blocking form of kvcluster.client.connect, with the same arguments and errors."""

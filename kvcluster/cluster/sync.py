@@ -101,4 +101,10 @@ class Cluster(SyncFacade[AsyncCluster]):
 
 
 class AwaitableCluster(AsyncFacade, Cluster):
-    """A Cluster whose methods are coroutines."""
+    """A Cluster whose methods are coroutines.
+
+    Example:
+
+        async with Cluster(members=1) as etcd:
+            await etcd.aio.put("greeting", "hello")
+    """

@@ -1,7 +1,7 @@
 """The configuration of a store server: etcd's flags as validated fields. Upstream: server/embed/config.go.
 
 To add a flag, add a field. An etcd flag that this server cannot honour is rejected with an error. A flag is ignored
-only if clients cannot notice it (cli/flags.py lists both kinds).
+only if clients cannot notice it (cli/flags.py lists both groups).
 """
 
 from dataclasses import dataclass
@@ -17,7 +17,7 @@ DEFAULT_QUOTA_BYTES = 2 * 1024**3
 TRANSPORTS = ("native", "grpcio")
 STATES = ("new", "existing")
 MEMBER_FILE = "member.json"
-"""In --data-dir: the identity of the member that has its data there."""
+"""The file in --data-dir that holds the member's identity."""
 LOG_LEVELS = ("debug", "info", "warn", "error", "panic", "fatal")
 TLS_VERSIONS = ("", "TLS1.2", "TLS1.3")
 
@@ -30,15 +30,15 @@ class Address(NamedTuple):
 
 
 def parse_url(flag: str, url: str) -> Address:
-    """ "http://127.0.0.1:2379" → (host, port). Raises ConfigError naming the flag."""
+    """Parses a URL such as http://127.0.0.1:2379 into host and port. Raises ConfigError naming the flag."""
     try:
-        parts = urlsplit(url)
-        port = parts.port
+        parsed = urlsplit(url)
+        port = parsed.port
     except ValueError:
-        parts, port = urlsplit(""), None
-    if parts.scheme not in ("http", "https") or not parts.hostname or port is None or parts.path.strip("/"):
+        parsed, port = urlsplit(""), None
+    if parsed.scheme not in ("http", "https") or not parsed.hostname or port is None or parsed.path.strip("/"):
         raise ConfigError(f'--{flag}: "{url}" is not of the form http://HOST:PORT')
-    return Address(parts.hostname, port)
+    return Address(parsed.hostname, port)
 
 
 def is_https(url: str) -> bool:
@@ -46,7 +46,7 @@ def is_https(url: str) -> bool:
 
 
 def find_socket_path(url: str) -> str | None:
-    """ "unix:///run/store.sock" → the path of its unix socket; None for a URL with host and port."""
+    """Returns the socket path of a URL such as unix:///run/store.sock, or None for any other URL."""
     return url.removeprefix("unix://") if url.startswith("unix://") else None
 
 
@@ -59,10 +59,10 @@ def check_client_url(flag: str, url: str) -> None:
         raise ConfigError(f'--{flag}: "{url}" names no file; expected unix:///PATH')
 
 
-def parse_initial_cluster(text: str) -> dict[str, tuple[str, ...]]:
-    """ "m0=http://a:2380,m1=http://b:2380" → peer URLs by name. Raises ConfigError."""
+def parse_initial_cluster(value: str) -> dict[str, tuple[str, ...]]:
+    """Parses a value such as m0=http://a:2380,m1=http://b:2380 into peer URLs by name. Raises ConfigError."""
     members: dict[str, tuple[str, ...]] = {}
-    for item in text.split(","):
+    for item in value.split(","):
         name, equals, url = item.strip().partition("=")
         if not equals or not name:
             raise ConfigError(f'--initial-cluster: "{item}" is not of the form NAME=URL')
@@ -72,7 +72,12 @@ def parse_initial_cluster(text: str) -> dict[str, tuple[str, ...]]:
 
 
 class TlsFiles(NamedTuple):
-    """TLS flags for one kind of connection. Files are in PEM format."""
+    """The TLS flags for client or peer connections. Files are in PEM format.
+
+    Example:
+
+        mtls = TlsFiles("server.crt", "server.key", trusted_ca_file="ca.crt", client_cert_auth=True)
+    """
 
     cert_file: str = ""
     key_file: str = ""
@@ -90,7 +95,7 @@ class TlsFiles(NamedTuple):
     # The prefix of the flags' names, for error messages: "" or "peer-".
     prefix: str = ""
     cipher_suites: tuple[str, ...] = ()
-    # For connections that this server opens. Default: cert_file and key_file.
+    # The certificate and key for outgoing connections. Default: cert_file and key_file.
     client_cert_file: str = ""
     client_key_file: str = ""
 
@@ -130,7 +135,7 @@ class ServerConfig:
         Flag("URLs for clients, separated by commas: http://HOST:PORT (port 0: any free) or unix:///PATH.", LIST),
     ] = ("http://127.0.0.1:2379",)
     advertise_client_urls: Annotated[
-        tuple[str, ...], Flag("URLs that the cluster tells clients to use. Default: --listen-client-urls.", LIST)
+        tuple[str, ...], Flag("URLs to advertise to clients. Default: --listen-client-urls.", LIST)
     ] = ()
     listen_peer_urls: Annotated[
         tuple[str, ...], Flag("URLs for the other members, separated by commas: http://HOST:PORT.", LIST)
@@ -192,7 +197,7 @@ class ServerConfig:
         tuple[str, ...],
         Flag(
             "Comma-separated Host headers allowed in plaintext HTTP requests; * = any. Empty: local host names for "
-            "connections to 127.0.0.1 and ::1, any name for others.",
+            "connections to 127.0.0.1 and ::1, any name otherwise.",
             LIST,
         ),
     ] = ()
@@ -210,12 +215,15 @@ class ServerConfig:
 
     @property
     def has_data(self) -> bool:
-        """Whether the member has been started before. As in etcd, the flags --initial-… are ignored then: unit files keep them,
-        and the members may have changed since."""
+        """Whether the member has been started before.
+
+        As in etcd, the --initial-… flags are then ignored: systemd units keep them, and the membership may have changed
+        since.
+        """
         return bool(self.data_dir) and (Path(self.data_dir) / MEMBER_FILE).exists()
 
     def members(self) -> dict[str, tuple[str, ...]]:
-        """Peer URLs by member name."""
+        """Returns the peer URLs by member name."""
         if not self.initial_cluster:
             return {self.name: self.initial_advertise_peer_urls}
         return parse_initial_cluster(self.initial_cluster)
@@ -224,7 +232,7 @@ class ServerConfig:
         return getattr(self, flag.replace("-", "_"))
 
     def validate(self) -> None:
-        """Raises ConfigError, which names the flag and says what is expected."""
+        """Validates the configuration. Raises ConfigError, which names the flag and the expected value."""
         for flag in ("listen-client-urls", "listen-peer-urls", "initial-advertise-peer-urls"):
             if not self._value(flag):
                 raise ConfigError(f"--{flag}: at least one URL is needed")
@@ -240,9 +248,9 @@ class ServerConfig:
         if not self.has_data:
             self._validate_members()
         self._validate_numbers()
-        for flag, known in (("transport", TRANSPORTS), ("initial-cluster-state", STATES), ("log-level", LOG_LEVELS)):
-            if self._value(flag) not in known:
-                raise ConfigError(f'--{flag}: "{self._value(flag)}" is not one of {", ".join(known)}')
+        for flag, choices in (("transport", TRANSPORTS), ("initial-cluster-state", STATES), ("log-level", LOG_LEVELS)):
+            if self._value(flag) not in choices:
+                raise ConfigError(f'--{flag}: "{self._value(flag)}" is not one of {", ".join(choices)}')
 
     def _validate_tls(self) -> None:
         for flag, tls in (("listen-client-urls", self.client_tls), ("listen-peer-urls", self.peer_tls)):

@@ -17,6 +17,11 @@ class Prng:
 
     Args:
         seed: The only input. The same seed gives the same sequence.
+
+    Example:
+
+        prng = Prng(seed=1)
+        assert 0 <= prng.below(10) < 10
     """
 
     __slots__ = ("_state",)

@@ -66,6 +66,12 @@ class Config:
 
     Raises:
         ValueError: A number is out of range.
+
+    Example:
+
+        from kvcluster.raft import Config, MemoryStorage
+
+        config = Config(id=1, storage=MemoryStorage(), election_ticks=10, heartbeat_ticks=1)
     """
 
     id: int

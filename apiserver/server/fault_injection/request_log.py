@@ -54,7 +54,7 @@ class LoggedRequest:
 
     Example:
 
-        request = await requests.wait(verb="patch", resource="deployments")
+        request, *_ = await requests.wait(verb="patch", resource="deployments")
         print(request.status, request.json())
     """
 

@@ -40,7 +40,7 @@ class Cluster:
         old: Object | None = None,
         subresource: str = "",
     ) -> Object:
-        """Returns the object as the plugin has changed it. resource_name: for example "v1 pods"."""
+        """Returns the object as the plugin has changed it. `resource_name` is, for example, "v1 pods"."""
         resource = find(resource_name)
         metadata = (obj or old or {}).get("metadata") or {}
         namespace, name = metadata.get("namespace", ""), metadata.get("name", "")

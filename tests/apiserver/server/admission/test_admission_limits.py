@@ -1,4 +1,4 @@
-"""LimitRanger: the default requests and limits of containers, and the limits of pods and claims."""
+"""LimitRanger: the default requests and limits of containers, and the limits of pods and PVCs."""
 
 from __future__ import annotations
 
@@ -83,7 +83,7 @@ async def test_the_limits_of_a_pod_apply_to_the_sum_of_its_containers():
     assert message in (await limited.reject(PLUGIN, "v1 pods", two, UPDATE, pod(), "resize")).message
 
 
-async def test_claims_have_a_minimum_and_a_maximum_size():
+async def test_pvcs_have_a_minimum_and_a_maximum_size():
     limited = cluster("PersistentVolumeClaim", min={"storage": "1Gi"}, max={"storage": "2Gi"})
 
     def claim(size: str) -> dict:

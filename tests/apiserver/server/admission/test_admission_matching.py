@@ -30,7 +30,7 @@ class Cluster:
 def request(
     what: str = "v1 pods", operation: str = CREATE, namespace: str = "prod", labels: Object | None = None, **more: Any
 ) -> Attributes:
-    """A request for an object named x. what: for example "v1 pods/status" or "apps/v1 deployments"."""
+    """Builds a request for an object named x. `what` is, for example, "v1 pods/status" or "apps/v1 deployments"."""
     name, _, subresource = what.partition("/") if what.startswith("v1 ") else (what, "", "")
     resource = find(name)
     obj = {"metadata": {"name": "x", "labels": labels or {}}}

@@ -194,13 +194,13 @@ async def test_runtime_classes_set_overhead_and_scheduling():
     spec = (await cluster.admit(BY_NAME["RuntimeClass"], "v1 pods", pod(runtimeClassName="heavy")))["spec"]
     assert (spec["overhead"], spec["nodeSelector"]) == ({"cpu": "250m"}, {"vm": "yes"})
     assert spec["tolerations"] == [{"key": "vm", "operator": "Exists"}]
-    for changed, text in (
+    for changed, message in (
         ({"runtimeClassName": "none"}, 'pod rejected: RuntimeClass "none" not found'),
         ({"runtimeClassName": "heavy", "overhead": {"cpu": "1"}}, "doesn't match RuntimeClass's defined Overhead"),
         ({"overhead": {"cpu": "1"}}, "Pod Overhead set without corresponding RuntimeClass defined Overhead"),
         ({"runtimeClassName": "heavy", "nodeSelector": {"vm": "no"}}, "runtimeClass.scheduling.nodeSelector[vm] = yes"),
     ):
-        assert text in (await cluster.reject(BY_NAME["RuntimeClass"], "v1 pods", pod(**changed))).message
+        assert message in (await cluster.reject(BY_NAME["RuntimeClass"], "v1 pods", pod(**changed))).message
 
 
 async def test_bound_pods_get_the_zone_of_their_node_as_a_label():
@@ -229,11 +229,13 @@ async def test_a_pod_cannot_become_larger_than_its_node():
         'pods "p" is forbidden: node didn\'t have enough allocatable resources: cpu, requested: 20000, allocatable: 4000',
     )
     assert error.details is not None and error.details["causes"] == [{"reason": "NodeCapacity"}]
-    for name, text in (
+    for name, message in (
         ("gone", 'node "gone" not found'),
         ("w", 'only supported on linux nodes, node "w" is "windows"'),
     ):
-        assert text in (await cluster.reject(plugin, "v1 pods", sized("2", name), UPDATE, sized("1"), "resize")).message
+        assert (
+            message in (await cluster.reject(plugin, "v1 pods", sized("2", name), UPDATE, sized("1"), "resize")).message
+        )
 
 
 async def test_a_pod_is_resized_only_if_its_kubelet_can_do_it():
@@ -264,7 +266,7 @@ async def test_new_nodes_are_tainted_as_not_ready():
     assert len(again["spec"]["taints"]) == 1
 
 
-async def test_claims_get_the_newest_default_storage_class():
+async def test_pvcs_get_the_newest_default_storage_class():
     default = {"storageclass.kubernetes.io/is-default-class": "true"}
     classes = [
         named("old", annotations=default, creationTimestamp="2026-01-01T00:00:00Z"),
@@ -280,7 +282,7 @@ async def test_claims_get_the_newest_default_storage_class():
     assert (await Cluster().admit(plugin, kind, {**named("c", "team"), "spec": {}}))["spec"] == {}
 
 
-async def test_volumes_and_claims_get_a_finalizer():
+async def test_pvs_and_pvcs_get_a_finalizer():
     volume = await Cluster().admit(BY_NAME["StorageObjectInUseProtection"], "v1 persistentvolumes", named("v"))
     assert volume["metadata"]["finalizers"] == ["kubernetes.io/pv-protection"]
     claim = await Cluster().admit(
@@ -289,7 +291,7 @@ async def test_volumes_and_claims_get_a_finalizer():
     assert claim["metadata"]["finalizers"] == ["a/b", "kubernetes.io/pvc-protection"]
 
 
-async def test_claims_can_only_grow_if_their_class_allows_it():
+async def test_pvcs_can_only_grow_if_their_class_allows_it():
     def claim(size: str, phase: str = "Bound", name: str = "grows") -> Object:
         spec = {"storageClassName": name, "resources": {"requests": {"storage": size}}}
         return {**named("c", "team"), "spec": spec, "status": {"phase": phase}}

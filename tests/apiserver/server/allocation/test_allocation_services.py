@@ -29,7 +29,7 @@ IDLE = b'apiserver_current_inflight_requests{request_kind="mutating"} 0.0'
 
 
 class OneHourLater(SystemClock):
-    """Addresses without a Service are released only after a grace period."""
+    """A clock that is past the grace period after which addresses without a Service are released."""
 
     def now_s(self) -> float:
         return super().now_s() + 3600
@@ -248,7 +248,7 @@ async def test_dual_stack_services_have_an_address_of_each_family():
 
 
 async def test_a_port_that_another_server_takes_during_a_failed_write_is_rejected():
-    """The first write of port 30080 times out, and another server allocates the port before the write is repeated."""
+    """The first write of port 30080 times out, and another server allocates the port before the write is retried."""
     async with AsyncCluster(members=1) as store:
         kv = store.client()
 
@@ -296,7 +296,7 @@ class SlowStore:
         return result
 
 
-async def hang_up_during_write(kv: SlowStore, server: ApiServer, request: str) -> None:
+async def disconnect_during_write(kv: SlowStore, server: ApiServer, request: str) -> None:
     """Sends a request, and aborts its connection before the store has responded. Returns when the server has finished."""
     _, wire = await asyncio.open_connection("127.0.0.1", int(server.url.rsplit(":", 1)[1]))
     wire.write(request.encode())
@@ -312,17 +312,17 @@ async def hang_up_during_write(kv: SlowStore, server: ApiServer, request: str) -
 
 
 async def test_a_request_is_finished_even_if_its_client_disconnects():
-    """So the Service and its address are always created and deleted together."""
+    """A Service and its address are always created and deleted together."""
     async with AsyncCluster(members=1) as store:
         kv, slow = store.client(), SlowStore(store.client())
         async with running(ApiServer(ApiServerConfig(), slow)) as server:  # type: ignore[arg-type]
             client = Client(server.in_process_transport())
             path, text = "/api/v1/namespaces/default/services", json.dumps(service("s"))
             head = f"Host: h\r\nContent-Type: application/json\r\nContent-Length: {len(text)}\r\n\r\n"
-            await hang_up_during_write(slow, server, f"POST {path} HTTP/1.1\r\n{head}{text}")
+            await disconnect_during_write(slow, server, f"POST {path} HTTP/1.1\r\n{head}{text}")
             assert (await kv.get(SERVICE_KEY)).kv is not None
             assert "s" in (await addresses(client)).values()
-            await hang_up_during_write(slow, server, f"DELETE {path}/s HTTP/1.1\r\nHost: h\r\n\r\n")
+            await disconnect_during_write(slow, server, f"DELETE {path}/s HTTP/1.1\r\nHost: h\r\n\r\n")
             assert (await kv.get(SERVICE_KEY)).kv is None
             assert "s" not in (await addresses(client)).values()
 

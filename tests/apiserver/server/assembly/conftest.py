@@ -23,7 +23,7 @@ Start = Callable[..., Coroutine[Any, Any, ApiServer]]
 
 @pytest.fixture
 async def start() -> AsyncIterator[Start]:
-    """`await start(access)` starts a server, which ends with the test. beside: another one, whose store it uses, too."""
+    """`await start(access)` starts a server for the duration of the test. It shares the store of `beside`."""
     stores: dict[ApiServer, AsyncCluster] = {}
     async with AsyncExitStack() as stack:
 
@@ -66,7 +66,7 @@ async def call_over_socket(
 ) -> tuple[int, Any]:
     """Sends a request over a socket. Returns (status, body).
 
-    context: the CA to trust, and a client certificate. source: the client's address.
+    `context` has the CA to trust and a client certificate. `source` is the client's address.
     """
     headers = [*(headers or []), *([("Authorization", f"Bearer {token}")] if token else [])]
     async with (

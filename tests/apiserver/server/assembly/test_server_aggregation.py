@@ -36,10 +36,13 @@ ORDER = {"apiVersion": "shop.example.com/v1", "kind": "Order", "metadata": {"nam
 
 
 class Shop:
-    """The other API server, with one resource.
+    """An extension API server with one resource.
 
-    headers: those of the last request. status: of all responses. hangs: whether requests get no response. events: the lines that
-    watches receive.
+    Attributes:
+        headers: The headers of the last request.
+        status: The status of all responses.
+        hangs: Whether requests get no response.
+        events: The lines that watches receive.
     """
 
     def __init__(self) -> None:
@@ -117,7 +120,7 @@ async def test_a_path_that_servers_read_differently_is_not_forwarded(cluster, pa
 
 
 async def test_a_path_with_a_fragment_is_not_forwarded(cluster):
-    """Only the part before it is authorized, here discovery."""
+    """Only the path before the fragment is authorized, here discovery."""
     address = urlsplit(cluster.url)
     reader, writer = await asyncio.open_connection(address.hostname, address.port)
     lines = ["GET /apis/shop.example.com/v1#/../v1/orders HTTP/1.1", f"Host: {address.netloc}", "Upgrade: x"]
@@ -194,8 +197,8 @@ async def test_a_failing_server_is_reported_and_does_not_affect_others(cluster, 
     assert [each.partition(":")[0] for each in found.failed] == ["shop.example.com/v1"]
 
 
-async def test_a_changed_api_service_is_served_without_a_pause(cluster, shop):
-    """Its condition stays, so requests are forwarded before the next check has ended."""
+async def test_a_changed_api_service_is_served_without_interruption(cluster, shop):
+    """Its condition stays, so requests are forwarded before the next check has finished."""
     client = cluster.client()
     for priority in range(11, 16):
         await client.patch(API_SERVICES, "v1.shop.example.com", {"spec": {"versionPriority": priority}})

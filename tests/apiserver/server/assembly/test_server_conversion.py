@@ -33,7 +33,7 @@ def convert(obj: Object, version: str) -> Object:
 class World:
     """An API server and a conversion webhook.
 
-    conversions: the number of objects in each request to the webhook. fault: fields that replace those of its responses.
+    `conversions` has the number of objects in each webhook request. `fault` overrides fields of its responses.
     """
 
     def __init__(self, server: ApiServer) -> None:
@@ -160,7 +160,7 @@ async def test_fields_are_selected_in_the_requested_version(world: World):
 
 
 @pytest.mark.parametrize("resumes", [False, True])
-async def test_watches_tell_when_objects_enter_and_leave_a_selection_of_the_requested_version(
+async def test_watches_report_objects_that_enter_and_leave_a_selection_of_the_requested_version(
     world: World, resumes: bool
 ):
     await world.create("a", "v1", address="x:1")
@@ -199,7 +199,7 @@ async def test_a_crd_can_be_deleted_although_its_webhook_fails(world: World):
     raise AssertionError("the watch ended before the CRD was deleted")
 
 
-async def test_a_watch_ends_if_its_objects_cannot_be_converted(world: World):
+async def test_a_watch_terminates_if_its_objects_cannot_be_converted(world: World):
     await world.create("a", "v1", address="a:1")
     async with aclosing(world.watch(SITES.format("v2"))) as watch:
         await anext(watch)

@@ -25,7 +25,7 @@ def driver(node):
 
 @pytest.fixture
 async def server(start):
-    """A server with a claim for a device of node-0. Everybody may write to resourceclaims/status."""
+    """A server with a ResourceClaim for a device of node-0. All users may write to resourceclaims/status."""
     server = await start(RBAC)
     await create(
         server, "clusterroles", role("all", rule(["update", "patch"], "resource.k8s.io", ["resourceclaims/status"]))

@@ -10,7 +10,7 @@ from apiserver.server.storage import EncodedLines
 
 
 class Log:
-    """The log of a container. A kubelet sends it in pieces that do not end with lines."""
+    """The log of a container. A kubelet sends it in chunks that split lines."""
 
     async def initial(self) -> AsyncIterator[EncodedLines]:
         for piece in (b"first li", b"ne\n\nthi"):

@@ -32,13 +32,13 @@ SUMMARY = {
 
 @pytest.fixture
 async def cluster(start, tmp_path):
-    """A server, and a kubelet that only talks to it. Returns (server, log of the kubelet: who has asked for what)."""
+    """Returns a server, and the request log of a kubelet that accepts only this server."""
     server = await start(SECURE)
-    asked = []
+    requests = []
 
     async def serve(request: web.BaseRequest) -> web.StreamResponse:
         subject = request.transport.get_extra_info("peercert")["subject"]
-        asked.append((dict(part[0] for part in subject), request.path_qs))
+        requests.append((dict(part[0] for part in subject), request.path_qs))
         return web.json_response(SUMMARY) if request.path == "/stats/summary" else web.Response(text="hello\n")
 
     issued = issue_serving(make_authority("kubelet"), ["n1"])
@@ -57,18 +57,18 @@ async def cluster(start, tmp_path):
     await call(server, ADMIN_USER, "POST", "/api/v1/nodes", {"metadata": {"name": "n1"}})
     await call(server, ADMIN_USER, "PATCH", "/api/v1/nodes/n1/status", {"status": status}, **MERGE)
     assert (await call(server, ADMIN_USER, "POST", "/api/v1/namespaces/default/pods", POD))[0] == 201
-    yield server, asked
+    yield server, requests
     listener.close()
     await kubelet.shutdown(0.1)
 
 
 async def test_the_kubelet_sees_the_certificate_of_the_api_server(cluster):
-    server, asked = cluster
+    server, requests = cluster
     transport = server.in_process_transport(ADMIN_USER)
     response = await transport.request("GET", "/api/v1/namespaces/default/pods/web/log", query=[("tailLines", "1")])
     assert (response.status, response.body) == (200, b"hello\n")
     who = {"organizationName": "system:masters", "commonName": "kube-apiserver-kubelet-client"}
-    assert asked == [(who, "/containerLogs/default/web/c?tailLines=1")]
+    assert requests == [(who, "/containerLogs/default/web/c?tailLines=1")]
 
 
 async def test_a_node_without_an_address_has_no_logs(cluster):

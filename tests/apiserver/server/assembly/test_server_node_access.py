@@ -117,7 +117,7 @@ async def test_nodes_may_do_what_kubernetes_lets_them_do(server):
     assert not wrong, "\n".join(wrong)
 
 
-async def test_a_node_loses_its_rights_with_the_pod(server):
+async def test_a_node_loses_its_permissions_with_the_pod(server):
     secret = f"{DEFAULT}/secrets/env"
     assert (await call(server, KUBELET, "GET", secret))[0] == 404  # allowed, but there is none
     await call(server, ADMIN_USER, "DELETE", f"{DEFAULT}/pods/web?gracePeriodSeconds=0")

@@ -39,7 +39,7 @@ class World:
     async def add(
         self, name: str, *rules: str | Object, kind: str = "Validating", binding: Any = None, **spec: Any
     ) -> None:
-        """Creates a policy for new ConfigMaps, and its binding. rules: validations (or only their expressions) or mutations."""
+        """Creates a policy for new ConfigMaps, and its binding. `rules` are validations, expressions or mutations."""
         listed = [{"expression": rule} if isinstance(rule, str) else rule for rule in rules]
         field = "validations" if kind == "Validating" else "mutations"
         actions = {"validationActions": ["Deny"]} if kind == "Validating" else {}

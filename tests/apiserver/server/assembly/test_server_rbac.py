@@ -288,7 +288,7 @@ async def test_authorization_continues_while_the_store_watch_is_lost(server):
     assert (await call(server, ADA, "GET", PODS))[0] == 403
 
 
-async def test_a_binding_deleted_before_the_loss_of_the_watch_is_forgotten(server):
+async def test_a_binding_deleted_before_the_loss_of_the_watch_no_longer_applies(server):
     await create(server, "clusterroles", role("reader", rule(["list"], "", ["pods"])))
     await create(server, "clusterrolebindings", binding("readers", "ClusterRole", "reader", "ada"))
     assert (await call(server, ADA, "GET", PODS))[0] == 200

@@ -30,7 +30,7 @@ def config_map(name: str, **data: str) -> dict:
 
 
 async def object_of_informer(informers: InformerFactory, name: str, **selection: str) -> dict:
-    """The object of this name in the store of an informer. selection: the arguments of the informer."""
+    """Returns the named object from the cache of an informer that is created with `selection`."""
     found = asyncio.get_running_loop().create_future()
 
     def check(obj: dict) -> None:
@@ -73,7 +73,7 @@ async def test_an_object_in_use_by_an_informer_is_not_decoded_again(server: ApiS
 
 async def test_modifying_a_shared_object_does_not_affect_the_stored_one(server: ApiServer):
     user = Client(server.in_process_transport())
-    # All servers of this process share equal parts of objects, so no other test may have this one.
+    # All servers of this process share equal subtrees of objects, so no other test may have this one.
     await user.create("configmaps", config_map("modified", changed="1"))
     async with InformerFactory(Client(server.in_process_transport(shares_objects=True))) as informers:
         (await object_of_informer(informers, "modified"))["data"]["changed"] = "wrong"

@@ -40,7 +40,7 @@ TOKENS = "/api/v1/namespaces/default/serviceaccounts/bot/token"
 
 
 def trusting(ca: bytes, client: KeyPair | None = None, directory=None) -> ssl.SSLContext:
-    """A context that trusts this CA. client: a certificate to show; it is written to `directory`."""
+    """Returns a context that trusts this CA. The client certificate `client` is written to `directory`."""
     context = ssl.create_default_context(cadata=ca.decode())
     if client is not None:
         write_pair(directory, "client", client)
@@ -49,7 +49,7 @@ def trusting(ca: bytes, client: KeyPair | None = None, directory=None) -> ssl.SS
 
 
 async def whoami(server, **credentials):
-    """(status, user) as which the server authenticates a request with these arguments of `call_over_socket`."""
+    """Returns the status and the authenticated user of a request with these arguments of `call_over_socket`."""
     status, obj = await call_over_socket(server, "POST", WHOAMI, {}, **credentials)
     return status, obj["status"]["userInfo"] if status == 201 else obj
 
@@ -402,7 +402,7 @@ async def test_clients_that_do_not_read_a_list_get_no_copies_of_it(secure, tmp_p
         await call(secure, ADMIN_USER, "POST", path, large)
     credentials = secure.credentials
     context = trusting(credentials.ca, KeyPair(credentials.certificate, credentials.key), tmp_path)
-    await call_over_socket(secure, "GET", path, context=context)  # encodes the parts that readers share
+    await call_over_socket(secure, "GET", path, context=context)  # encodes the chunks that readers share
     async with aiohttp.ClientSession(headers={"Accept-Encoding": "identity"}) as session:
         tracemalloc.start()
         try:

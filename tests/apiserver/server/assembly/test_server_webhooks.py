@@ -27,7 +27,7 @@ CONFIGURATIONS = "/apis/admissionregistration.k8s.io/v1"
 
 
 class World:
-    """An API server and a server for webhooks. received: {webhook: `request` of each review}."""
+    """An API server and a webhook server. `received` has the `request` of each review, by webhook."""
 
     def __init__(self, server: ApiServer) -> None:
         self.server = server
@@ -252,7 +252,7 @@ async def test_match_conditions_select_requests(world: World):
 
 
 async def test_match_conditions_can_check_the_permissions_of_the_user(world: World):
-    """They do not see the namespace, other than the expressions of policies."""
+    """Unlike the expressions of policies, they do not see the namespace."""
     text = "!authorizer.group('').resource('secrets').check('get').allowed() || namespaceObject != null"
     await world.add("no", lambda request: {"allowed": False}, matchConditions=[{"name": "a", "expression": text}])
     assert (await world.create())[0] == 201

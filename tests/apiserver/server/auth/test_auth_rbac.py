@@ -177,12 +177,12 @@ def test_an_updated_index_equals_a_new_one():
 
 
 @pytest.mark.pure
-def test_long_texts_in_a_path_are_not_cached():
+def test_long_namespaces_in_a_path_are_not_cached():
     roles = index()
     with CountedCalls("apiserver.server.auth.rbac") as calls:
         for number in range(3):
             assert not roles.allows(AuthorizationRequest(ADA, "get", resource="pods", namespace=f"{number}" * 100_000))
-    assert calls.names.count("_find_roles") == 1, "the roles are cached for each text"
+    assert calls.names.count("_find_roles") == 1, "the roles are cached for each string"
 
 
 def test_a_huge_rule_is_not_indexed():

@@ -108,7 +108,7 @@ class Api:
         return await self.until(body["metadata"]["name"], lambda crd: condition(crd, "Established") == "True")
 
     async def wait_for_status(self, status: int, path: str) -> None:
-        """Repeats a GET request until it has this status."""
+        """Polls with GET until it has this status."""
         while (await self.call("GET", path))[0] != status:
             pass
 

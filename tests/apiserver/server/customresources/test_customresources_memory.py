@@ -17,7 +17,7 @@ TABLE = "application/json;as=Table;v=v1;g=meta.k8s.io"
 
 @pytest.fixture
 def no_collector() -> Iterator[None]:
-    """References must be enough to free everything: a server with many objects visits old ones no more (gc_tuning.py)."""
+    """Disables the garbage collector. Reference counting must suffice, as it skips old objects (gc_tuning.py)."""
     gc.collect()
     gc.disable()
     yield

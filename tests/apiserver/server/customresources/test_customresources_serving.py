@@ -409,7 +409,7 @@ async def test_deleting_a_crd_deletes_its_objects_first(api: Api):
     assert (await api.get(WIDGETS))["items"] == []
 
 
-async def test_a_removal_that_fails_is_repeated_by_one_task(
+async def test_a_removal_that_fails_is_retried_by_one_task(
     api: Api, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ):
     monkeypatch.setattr(custom_resources, "RETRY_S", 0.001)

@@ -103,8 +103,8 @@ async def test_retry_after_is_in_the_header_and_in_the_body(server: ApiServer, f
         assert (body["reason"], body["details"]) == ("TooManyRequests", {"retryAfterSeconds": 7})
 
 
-async def test_the_kubernetes_package_repeats_a_request_after_429(server: ApiServer, faults: ApiFaults):
-    """urllib3 repeats it, but only if the response has the header Retry-After."""
+async def test_the_kubernetes_package_retries_a_request_after_429(server: ApiServer, faults: ApiFaults):
+    """urllib3 retries it, but only if the response has the header Retry-After."""
     rule = faults.fail(verb="list", resource="pods", status=429, retry_after=1, times=1)
     configuration = kubernetes.client.Configuration(host=server.url)
 
@@ -151,7 +151,7 @@ async def test_a_client_is_selected_by_its_name_without_version(connect: Any, fa
     assert await status_of(connect("my-operator-tests/2.1").list("pods")) == 200
 
 
-async def test_parts_of_the_cluster_are_affected_only_if_they_are_named(
+async def test_cluster_components_are_affected_only_if_they_are_named(
     server: ApiServer, client: Client, faults: ApiFaults
 ):
     scheduler = Client(server.in_process_transport(), user_agent="kube-scheduler/kvcluster")

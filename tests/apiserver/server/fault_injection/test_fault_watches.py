@@ -31,7 +31,7 @@ class Watching:
 
 @pytest.fixture
 async def watch(client: Client) -> AsyncIterator[Callable[..., Any]]:
-    """`await watch()` starts a watch from the current state. by: the client."""
+    """`await watch()` starts a watch from the current state, with the client `by`."""
     streams = []
 
     async def start_watch(by: Client = client, version: str = "", **selection: Any) -> Watching:
@@ -112,7 +112,7 @@ async def test_an_informer_recovers_from_expired_and_dropped_watches(
 
 
 async def test_the_kubernetes_package_raises_410(server: ApiServer, injector: ApiFaultInjector):
-    """It first repeats the watch from the same version, which has expired too."""
+    """It first retries the watch from the same version, which has expired too."""
     configuration = kubernetes.client.Configuration(host=server.url)
 
     def watch() -> int:

@@ -38,14 +38,14 @@ class Http:
         return self.server.web
 
     async def raw(self, method: str, path: str, body: bytes | None = None, **headers: str) -> tuple[int, bytes, Any]:
-        """(status, body, headers). Does not follow redirects."""
+        """Returns (status, body, headers). Does not follow redirects."""
         named = {name.replace("_", "-"): value for name, value in headers.items()}
         url = self.server.url + path
         async with self.session.request(method, url, data=body, headers=named, allow_redirects=False) as response:
             return response.status, await response.read(), response.headers
 
     async def call(self, method: str, path: str, body: Any = None, **headers: str) -> tuple[int, Any, Any]:
-        """(status, decoded body or text, headers). body: bytes, or an object that is sent as JSON."""
+        """Returns (status, decoded body, headers). `body` is bytes, or an object that is sent as JSON."""
         if body is not None:
             headers.setdefault("Content_Type", "application/json")
             body = body if isinstance(body, bytes) else json.dumps(body).encode()
@@ -85,12 +85,12 @@ class Watch:
         return json.loads(line)
 
     async def names(self, count: int) -> list[tuple[str, str]]:
-        """(type, name of the object) of the next events."""
+        """Returns the (type, object name) of the next events."""
         events = [await self.next() for _ in range(count)]
         return [(event["type"], event["object"]["metadata"].get("name", "")) for event in events]
 
     async def ended(self) -> bool:
-        """Waits for the next line or the end. Returns whether it was the end."""
+        """Waits for the next line. Returns whether the stream was closed instead."""
         return await self.response.content.readline() == b""
 
     def close(self) -> None:
@@ -103,7 +103,7 @@ async def serve(
     clock: Clock | None = None,
     connect: Callable[[Any], Any] = lambda kv: kv,
 ) -> AsyncIterator[Http]:
-    """Runs a server. connect: gets a client of the store, and returns the one that the server uses."""
+    """Runs a server. `connect` may wrap the store client that the server uses."""
     async with (
         AsyncCluster(members=1) as store,
         running(ApiServer(config, connect(store.client()), clock)) as server,
@@ -135,7 +135,7 @@ class Wire:
         self.writer.write(text.encode() if isinstance(text, str) else text)
 
     async def response(self) -> tuple[int, dict[str, str], bytes]:
-        """(status, headers with lower-case names, body)"""
+        """Returns (status, headers with lower-case names, body)."""
         async with asyncio.timeout(WAIT_S):
             head = (await self.reader.readuntil(b"\r\n\r\n")).decode()
             lines = head.split("\r\n")
@@ -144,7 +144,7 @@ class Wire:
         return int(lines[0].split()[1]), headers, body
 
     async def is_closed(self) -> bool:
-        """Waits for further data or the end. Returns whether it was the end."""
+        """Waits for further data. Returns whether the connection was closed instead."""
         try:
             async with asyncio.timeout(WAIT_S):
                 return await self.reader.read() == b""

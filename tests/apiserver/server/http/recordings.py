@@ -16,7 +16,7 @@ _RECORDED_ONLY = "openshift-service-ca.crt"
 
 
 def normalize(value: Any, key: str = "") -> Any:
-    """Replaces values that differ at each run, such as uids and times, and removes managedFields. key: the value's field."""
+    """Replaces values that differ at each run, such as uids and times, and removes managedFields. `key` is the value's field."""
     if isinstance(value, dict):
         return {name: normalize(item, name) for name, item in value.items() if name != "managedFields"}
     if isinstance(value, list):
@@ -37,7 +37,7 @@ def _is_recorded_only(item: Any) -> bool:
 
 
 def differences(expected: Any, found: Any, path: str = "") -> Iterator[tuple[str, Any, Any]]:
-    """(path, expected value, found value) of each difference."""
+    """Yields the path, expected value and actual value of each difference."""
     if isinstance(expected, dict) and isinstance(found, dict):
         for key in sorted(expected.keys() | found.keys()):
             yield from differences(expected.get(key), found.get(key), f"{path}.{key}")

@@ -175,7 +175,7 @@ async def test_the_timeout_parameter_limits_a_request(http, wire):
     assert (await wire.response())[0] == 400
 
 
-async def test_a_request_that_does_not_arrive_completely_is_given_up(http, wire):
+async def test_an_incomplete_request_times_out(http, wire):
     wire.send("GET / HT")
     await until(lambda: http.server.web and http.server.web.connections)
     http.connections.expire(float("inf"))
@@ -196,7 +196,7 @@ async def test_watches_end_when_their_clients_disappear(http):
 
 
 async def test_a_watch_over_http_1_0_is_not_chunked(http, wire):
-    """The lines are sent as they are, and the end of the connection ends them."""
+    """The lines are sent as they are, and closing the connection delimits the body."""
     await http.create("a")
     wire.send(f"GET {CONFIGMAPS}?watch=1&timeoutSeconds=1 HTTP/1.0\r\n\r\n")
     async with asyncio.timeout(WAIT_S):
@@ -307,8 +307,8 @@ async def test_a_stream_is_closed_if_the_client_has_left_before_it_begins(http):
         await Stream.closed.wait()
 
 
-async def test_a_response_is_freed_at_once_when_its_client_hangs_up(http):
-    """Lists can have 100 MB. The garbage collector comes late, because it counts objects and not their bytes."""
+async def test_a_response_is_freed_at_once_when_its_client_disconnects(http):
+    """Lists can have 100 MB. The garbage collector runs late, because it counts objects and not their bytes."""
 
     class Stream:
         async def initial(self) -> AsyncIterator[EncodedLines]:

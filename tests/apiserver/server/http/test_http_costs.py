@@ -32,7 +32,7 @@ def pod(number: int) -> dict[str, Any]:
 
 
 async def count(http, raw: Callable[[int], str]) -> int:
-    """The number of calls for one request, including the store, after three others. raw: builds the n-th request."""
+    """Returns the number of calls for one request, including the store, after three warm-ups. `raw` builds request n."""
     wire = await open_wire(http.server)
     for number in range(3):
         wire.send(raw(number))

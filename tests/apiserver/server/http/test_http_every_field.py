@@ -1,4 +1,4 @@
-"""The server knows each field that the libraries `kubernetes` and `lightkube-models` know, in JSON and in protobuf.
+"""The server supports each field that the libraries `kubernetes` and `lightkube-models` define, in JSON and in protobuf.
 
 An object with all fields of a kind is never valid, because some exclude each other. But with fieldValidation=Strict, the server
 lists unknown fields before it validates the others.
@@ -22,7 +22,7 @@ from apiserver.objects.kinds import BUILTIN, Resource, decode_body
 from apiserver.objects.protobuf import decode_object, encode_object
 
 VALUES: dict[Any, Any] = {
-    str: "1234",  # valid as a text, a quantity and base64
+    str: "1234",  # valid as a string, a quantity and base64
     int: 1,
     float: 1,
     bool: True,
@@ -31,7 +31,7 @@ VALUES: dict[Any, Any] = {
     Any: {},
 }
 INT_OR_STRING = {"maxSurge", "maxUnavailable", "minAvailable", "port", "targetPort"}
-"""Fields that are a number or a text. `kubernetes` calls their type `object`, as that of messages without fields."""
+"""Fields that are a number or a string. `kubernetes` calls their type `object`, as that of messages without fields."""
 
 NOT_IN_PROTOBUF = {"StatefulSet": {"spec.volumeClaimTemplates.apiVersion", "spec.volumeClaimTemplates.kind"}}
 """Objects inside of others have no type in protobuf."""

@@ -22,7 +22,7 @@ EXPECTED_DIFFERENCES: dict[str, set[str]] = {
     "strategic delete directive": CONTROLLERS,
     "strategic on status of wrong subresource": CONTROLLERS,
     "delete deployment foreground": CONTROLLERS,
-    "table of one": {f".columnDefinitions[{column}].description" for column in (5, 6, 7, 8)},  # our own texts
+    "table of one": {f".columnDefinitions[{column}].description" for column in (5, 6, 7, 8)},  # our own descriptions
     "watch old rv": {".object.message"},  # contains the current revision
     "partial list": {".metadata.continue"},  # contains the current revision
     "token request": {".status"},  # a token and its expiry
@@ -53,8 +53,8 @@ EXISTING = (
 """The namespace of the recording, and what controllers had created in it."""
 
 
-def warning_texts(headers: list[str]) -> list[str]:
-    """The unquoted texts of Warning headers."""
+def warning_messages(headers: list[str]) -> list[str]:
+    """The unquoted messages of Warning headers."""
     return [text.replace('\\"', '"') for text in re.findall(r'299 - "((?:[^"\\]|\\.)*)"', " ".join(headers))]
 
 
@@ -82,7 +82,7 @@ async def test_responses_equal_those_of_kube_apiserver(http):
                 wrong.append(f"{name}: {path}: {value!r}, not {expected!r}")
         if allowed and not any(path.startswith(allowed) for path, _, _ in different):
             wrong.append(f"{name}: does not differ any more; remove it from EXPECTED_DIFFERENCES")
-        warnings = warning_texts(headers.getall("Warning", []))
-        if warnings != warning_texts(recorded.get("warnings", [])):
+        warnings = warning_messages(headers.getall("Warning", []))
+        if warnings != warning_messages(recorded.get("warnings", [])):
             wrong.append(f"{name}: warnings {warnings}, not {recorded.get('warnings')}")
     assert not wrong, "\n".join(wrong)

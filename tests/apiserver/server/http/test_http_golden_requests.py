@@ -43,7 +43,7 @@ CHOSEN = re.compile("(kube-api-access-)?<[a-z ]+>")
 
 
 def numbers(text: str) -> Iterator[int]:
-    """The numbers in a text such as "1 3-5"."""
+    """Yields the numbers in a string such as "1 3-5"."""
     for part in text.split():
         first, _, last = part.partition("-")
         yield from range(int(first), int(last or first) + 1)

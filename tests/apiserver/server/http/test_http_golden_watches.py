@@ -153,7 +153,7 @@ def compare_api(found: Any, expected: Any) -> None:
 
 
 def compare_version(found: Any, expected: Any) -> None:
-    """Ours is newer. The other fields describe the build."""
+    """Compares /version. This server's is newer, and the other fields describe the build."""
     assert found.keys() == expected.keys()
     fields = "minor", "emulationMinor", "minCompatibilityMinor"
     assert len({int(found[field]) - int(expected[field]) for field in fields}) == 1
@@ -161,7 +161,7 @@ def compare_version(found: Any, expected: Any) -> None:
 
 
 def compare_readyz(found: str, expected: str) -> None:
-    """We have other checks."""
+    """Compares /readyz. This server has different checks."""
     *checks, last = found.splitlines()
     assert checks[0] == "[+]ping ok"
     assert last == expected.splitlines()[-1]

@@ -68,7 +68,7 @@ async def open_unread(http: Http, text: str) -> Wire:
 
 
 def unread_bytes(http: Http) -> list[int]:
-    """What waits in each connection of the server."""
+    """Returns the size of the write buffer of each of the server's connections."""
     transports = [each.transport for each in http.connections.connections]
     return [each.get_write_buffer_size() for each in transports if each is not None]
 
@@ -88,7 +88,7 @@ async def test_clients_that_read_nothing_cost_little(many: Http) -> None:
 
 
 @pytest.mark.pure
-async def test_readers_of_the_same_list_share_its_parts(many: Http) -> None:
+async def test_readers_of_the_same_list_share_its_chunks(many: Http) -> None:
     with CountedCalls("apiserver.server.storage.stored") as calls:
         lists = await asyncio.gather(*(many.raw("GET", CONFIGMAPS) for _ in range(3)))
     plain = lists[0][1]

@@ -22,7 +22,7 @@ AS_LIST = "as=PartialObjectMetadataList;v=v1;g=meta.k8s.io"
 
 
 async def raw(http, method: str, path: str, body: bytes | None = None, **headers: str) -> tuple[int, bytes, str]:
-    """(status, body, media type)"""
+    """Returns (status, body, media type)."""
     status, content, received = await http.raw(method, path, body, **headers)
     return status, content, received.get("Content-Type", "")
 
@@ -202,7 +202,7 @@ async def test_watching_in_protobuf(http):
     assert watch.response.headers["Content-Type"] == "application/vnd.kubernetes.protobuf;stream=watch"
 
     async def next_event() -> tuple[str, str, dict]:
-        """(type, kind, object). The message of an event has two fields: the type, and the object in an envelope."""
+        """Returns (type, kind, object). The message of an event has two fields: the type, and the object in an envelope."""
         frame = await next_frame(watch)
         length = frame[1]
         envelope = open_envelope(frame[frame.index(b"k8s\x00", 2 + length) :])

@@ -57,7 +57,7 @@ def test_pages_from_other_hosts_are_rejected(headers):
 
 
 @pytest.mark.parametrize("headers", [{"origin": "null"}, {"sec-fetch-site": "cross-site", "sec-fetch-dest": "image"}])
-def test_pages_from_pods_do_not_use_the_rights_of_kubectl_proxy(headers):
+def test_pages_from_pods_do_not_use_the_credentials_of_kubectl_proxy(headers):
     """With access control, too: `kubectl proxy` adds its credentials to all requests of a browser."""
     with pytest.raises(StatusError):
         check_origin({"host": "127.0.0.1:6443", **headers}, is_open=False)

@@ -223,12 +223,12 @@ async def test_large_objects_are_encoded_in_yaml_by_another_thread(http):
 
 
 async def test_an_unknown_value_of_include_object_is_rejected(http):
-    """Each value would have its own copy of the events in the cache of watches."""
+    """Each value would have its own copy of the events in the watch cache."""
     for query in ("includeObject=All", "watch=1&includeObject=All"):
         status, error, _ = await http.call("GET", f"{CONFIGMAPS}?{query}", Accept=TABLE)
         assert (status, error["details"]["causes"][0]["field"]) == (422, "includeObject")
 
 
-def test_only_the_beginning_of_long_headers_is_remembered():
+def test_only_a_prefix_of_long_headers_is_cached():
     headers = read_headers(((b"Accept", b"a/b," * 50_000),))
     assert len(headers.values["accept"]) == 4096

@@ -18,7 +18,7 @@ LARGE = 3_000_000
 
 
 def head(length: int, more: str = "") -> str:
-    """The beginning of a request whose body has this length. more: further headers."""
+    """Returns the head of a request whose body has this length. `more` has further headers."""
     return f"POST {CONFIGMAPS} HTTP/1.1\r\n{HEADERS}{more}Content-Type: application/json\r\nContent-Length: {length}\r\n\r\n"
 
 

@@ -42,10 +42,12 @@ _POD_ANNOTATIONS = {
 def changes_of(schema: Type, obj: Object) -> Changes:
     """The changes of an object with this schema."""
     changes: Changes = {}
-    for part, depth in _MAX_DEPTH.items():
-        if part in schema.fields:
-            changes |= {name: {part: value} for name, value in _variants(schema.fields[part].type, part, depth)}
-            changes |= {f"{part}.{field}:removed": {part: {field: None}} for field in obj.get(part) or ()}
+    for section, depth in _MAX_DEPTH.items():
+        if section in schema.fields:
+            changes |= {
+                name: {section: value} for name, value in _variants(schema.fields[section].type, section, depth)
+            }
+            changes |= {f"{section}.{field}:removed": {section: {field: None}} for field in obj.get(section) or ()}
     changes |= _BY_KIND.get(obj["kind"], {})
     return {name: patch for name, patch in changes.items() if not name.startswith(_NOT_PROBED)}
 

@@ -79,7 +79,9 @@ class Prober:
         """The outcomes by subresource."""
         path = await self._create()
         return {
-            name: await (self._probe_other_kind(name) if name in ("scale", "binding") else self._probe_part(path, name))
+            name: await (
+                self._probe_other_kind(name) if name in ("scale", "binding") else self._probe_same_kind(path, name)
+            )
             for name in (ITSELF, *self._subresources)
         }
 
@@ -92,7 +94,7 @@ class Prober:
             await self._api.must("PATCH", f"{path}/status", {"status": obj["status"]})
         return path
 
-    async def _probe_part(self, path: str, subresource: str) -> Outcomes:
+    async def _probe_same_kind(self, path: str, subresource: str) -> Outcomes:
         """For subresources that take the object itself. A dry run shows the result."""
         target = path if subresource == ITSELF else f"{path}/{subresource}"
         outcomes, old = {}, await self._api.must("GET", path)
@@ -135,9 +137,9 @@ def _outcome(change: str, result: Result, old: Object, new: Object) -> str:
 
 
 def _changed_fields(old: Object, new: Object) -> Iterator[str]:
-    for part in ("metadata", "spec", "status"):
-        before, after = old.get(part) or {}, new.get(part) or {}
-        yield from (f"{part}.{field}" for field in {*before, *after} if before.get(field) != after.get(field))
+    for section in ("metadata", "spec", "status"):
+        before, after = old.get(section) or {}, new.get(section) or {}
+        yield from (f"{section}.{field}" for field in {*before, *after} if before.get(field) != after.get(field))
 
 
 def expected(recorded: Outcomes, change: str) -> str:
@@ -148,9 +150,9 @@ def expected(recorded: Outcomes, change: str) -> str:
 def _compact(outcomes: Outcomes) -> Outcomes:
     """Replaces the changes that have the most frequent outcome in metadata, spec or status with a pattern."""
     compact = {}
-    for part in dict.fromkeys(name.partition(".")[0] for name in outcomes):
-        below = {name: outcome for name, outcome in outcomes.items() if name.startswith(f"{part}.")}
-        usual = compact[f"{part}.*"] = Counter(below.values()).most_common(1)[0][0]
+    for section in dict.fromkeys(name.partition(".")[0] for name in outcomes):
+        below = {name: outcome for name, outcome in outcomes.items() if name.startswith(f"{section}.")}
+        usual = compact[f"{section}.*"] = Counter(below.values()).most_common(1)[0][0]
         compact |= {name: outcome for name, outcome in below.items() if outcome != usual}
     return compact
 

@@ -33,7 +33,7 @@ def pod(name: str = "p", **spec: Any) -> dict[str, Any]:
 
 
 class Api:
-    """Requests to one server. headers: those of the last response, with names in lower case."""
+    """Requests to one server. `headers` are those of the last response, with names in lower case."""
 
     def __init__(self, server: ApiServer) -> None:
         self.server = server
@@ -62,7 +62,7 @@ class Api:
         return obj
 
     async def apply(self, path: str, body: Any, manager: str = "one", more: str = "") -> tuple[int, Any]:
-        """Server-side apply. more: further query parameters, such as "&force=true"."""
+        """Sends a server-side apply. `more` has further query parameters, such as "&force=true"."""
         return await self.call("PATCH", f"{path}?fieldManager={manager}{more}", body, type=APPLY)
 
 

@@ -354,7 +354,7 @@ async def test_deletes_keep_the_managed_fields_of_an_object_with_finalizers(api)
 
 
 async def test_fields_are_in_kubernetes_order(api):
-    """Names by their text, items by the values of their keys, as recorded from kube-apiserver 1.34.3."""
+    """Names are sorted as strings, and items by the values of their keys, as recorded from kube-apiserver 1.34.3."""
     ports = [{"containerPort": port, "protocol": protocol} for port, protocol in ((100, "TCP"), (9, "UDP"), (9, "TCP"))]
     body = {"spec": {"containers": [{"ports": ports, "name": "b", "image": "i"}, {"name": "a", "image": "i"}]}}
     body["metadata"] = {"name": "p", "labels": {"b": "", "a": ""}}
@@ -376,7 +376,7 @@ async def test_fields_are_in_kubernetes_order(api):
 
 
 async def test_the_names_of_a_crd_always_exist(api):
-    """So they have no owner themselves: the field is no pointer in Go."""
+    """So they have no owner themselves: the field is not a pointer in Go."""
     names = {"plural": "widgets", "kind": "Widget"}
     version = {"name": "v1", "served": True, "storage": True, "schema": {"openAPIV3Schema": {"type": "object"}}}
     spec = {"group": "ex.io", "scope": "Namespaced", "names": names, "versions": [version]}

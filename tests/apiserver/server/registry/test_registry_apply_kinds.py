@@ -103,7 +103,7 @@ async def test_labels_can_be_applied_and_removed_and_have_conflicts(api):
 
 
 async def test_a_pull_secret_without_a_name_has_an_empty_one(api):
-    """The name tells the items of the list apart, and has a default."""
+    """The name is the merge key of the list, and has a default."""
     await prepare(api)
     spec = {"containers": [{"name": "c", "image": "i"}], "imagePullSecrets": [{}]}
     pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a"}, "spec": spec}

@@ -16,7 +16,7 @@ NEW = {"apiVersion": "ex.io/v2", "kind": "Site", "metadata": {"name": "a", "uid"
 
 
 async def convert(**response: Any) -> Object:
-    """Converts OLD with a webhook that returns NEW. response: replaces fields of its response."""
+    """Converts OLD with a webhook that returns NEW. `response` overrides fields of its response."""
 
     async def call(client: Object, review: Object, timeout_s: float) -> Object:
         assert (client, review["apiVersion"]) == (WEBHOOK["clientConfig"], "apiextensions.k8s.io/v1")

@@ -21,8 +21,8 @@ async def running_pod(api, name="p", ready="True", phase="Running"):
     )
 
 
-async def budget(api, name="b", allowed=1, observed=None, policy=None, current=3, desired=2):
-    """Creates a budget for the running pods. allowed, observed, current, desired: fields of its status."""
+async def create_pdb(api, name="b", allowed=1, observed=None, policy=None, current=3, desired=2):
+    """Creates a PDB for the running pods. `allowed`, `observed`, `current` and `desired` are status fields."""
     spec = {"selector": {"matchLabels": {"app": "x"}}, "minAvailable": desired}
     if policy:
         spec["unhealthyPodEvictionPolicy"] = policy
@@ -59,7 +59,7 @@ async def test_evictions_delete_the_pod_and_give_the_reason(api):
 async def test_evictions_reduce_the_allowed_disruptions(api):
     await running_pod(api)
     await running_pod(api, "q")
-    await budget(api, allowed=1, current=2)
+    await create_pdb(api, allowed=1, current=2)
     assert (await evict(api))[0] == 201
     charged = (await api.ok("GET", f"{BUDGETS}/b"))["status"]
     assert charged["disruptionsAllowed"] == 0 and list(charged["disruptedPods"]) == ["p"]
@@ -88,9 +88,9 @@ async def test_evictions_reduce_the_allowed_disruptions(api):
         (None, 3, ""),
     ],
 )
-async def test_errors_explain_why_a_budget_allows_no_eviction(api, condition, current, explanation):
+async def test_errors_explain_why_a_pdb_allows_no_eviction(api, condition, current, explanation):
     await running_pod(api)
-    await budget(api, allowed=0, current=current)
+    await create_pdb(api, allowed=0, current=current)
     if condition:
         status, reason, message = condition
         set_ = {"type": "DisruptionAllowed", "status": status, "reason": reason, "message": message}
@@ -102,19 +102,19 @@ async def test_errors_explain_why_a_budget_allows_no_eviction(api, condition, cu
     assert error["details"]["causes"][0]["message"] == text
 
 
-async def test_outdated_budgets_ask_clients_to_retry(api):
+async def test_outdated_pdbs_make_clients_retry(api):
     await running_pod(api)
-    await budget(api, observed=0)
+    await create_pdb(api, observed=0)
     status, error = await evict(api)
     assert (status, error["details"]["retryAfterSeconds"]) == (429, 10)
     assert api.headers["retry-after"] == "10"
     assert error["details"]["causes"][0]["message"] == "The disruption budget b is still being processed by the server."
 
 
-async def test_pods_with_two_budgets_cannot_be_evicted(api):
+async def test_pods_with_two_pdbs_cannot_be_evicted(api):
     await running_pod(api)
-    await budget(api)
-    await budget(api, "b2")
+    await create_pdb(api)
+    await create_pdb(api, "b2")
     status, error = await evict(api)
     assert status == 500
     assert error["message"] == (
@@ -125,13 +125,13 @@ async def test_pods_with_two_budgets_cannot_be_evicted(api):
 @pytest.mark.parametrize("phase", ["Succeeded", "Failed", "Pending"])
 async def test_pods_that_are_not_running_can_always_be_evicted(api, phase):
     await running_pod(api, phase=phase)
-    await budget(api, allowed=0)
+    await create_pdb(api, allowed=0)
     assert (await evict(api))[0] == 201
 
 
 async def test_unhealthy_pods_can_be_evicted_if_enough_others_are_healthy(api):
     await running_pod(api, ready="False")
-    await budget(api, allowed=0, current=1, desired=2)
+    await create_pdb(api, allowed=0, current=1, desired=2)
     assert (await evict(api))[0] == 429
     await api.ok("PATCH", f"{BUDGETS}/b/status", {"status": {"currentHealthy": 2}}, type=MERGE)
     assert (await evict(api))[0] == 201, "enough other pods are healthy"
@@ -140,13 +140,13 @@ async def test_unhealthy_pods_can_be_evicted_if_enough_others_are_healthy(api):
 
 async def test_always_allow_lets_unhealthy_pods_be_evicted(api):
     await running_pod(api, ready="False")
-    await budget(api, allowed=0, current=0, desired=2, policy="AlwaysAllow")
+    await create_pdb(api, allowed=0, current=0, desired=2, policy="AlwaysAllow")
     assert (await evict(api))[0] == 201
 
 
-async def test_dry_runs_do_not_change_the_budget(api):
+async def test_dry_runs_do_not_change_the_pdb(api):
     before = await running_pod(api)
-    await budget(api)
+    await create_pdb(api)
     assert (await evict(api, query="?dryRun=All"))[0] == 201
     assert (await evict(api, dryRun=["All"]))[0] == 201
     assert await api.ok("GET", f"{PODS}/p") == before

@@ -180,7 +180,7 @@ async def test_a_resized_pod_gets_the_defaults_of_its_namespace(api):
 
 
 async def test_containers_with_claims_cannot_be_resized(api):
-    """Kubernetes forgets the claims when it compares the containers, and finds a difference."""
+    """Kubernetes drops the resource claims when it compares the containers, and finds a difference."""
     resources = {"requests": {"cpu": "1"}, "claims": [{"name": "gpu"}]}
     claims = [{"name": "gpu", "resourceClaimName": "gpu"}]
     spec = {"resourceClaims": claims, "containers": [{"name": "c", "image": "i", "resources": resources}]}
@@ -194,6 +194,6 @@ async def test_containers_with_claims_cannot_be_resized(api):
 
 
 @pytest.mark.parametrize("ports", ["²", "9" * 5000, "80,x"])
-async def test_port_forwarding_ignores_ports_that_are_no_numbers(api, pod, ports):
+async def test_port_forwarding_ignores_non_numeric_ports(api, pod, ports):
     status, response = await api.call("GET", f"{PODS}/p/portforward?ports={ports}")
     assert (status, response["message"]) == (400, "pod p does not have a host assigned")

@@ -1,4 +1,4 @@
-"""Objects in caches never change, although a changed object shares parts with the one before it."""
+"""Objects in caches never change, although a changed object shares subtrees with the one before it."""
 
 from __future__ import annotations
 
@@ -93,8 +93,12 @@ async def test_writes_of_every_kind_leave_cached_objects_as_they_are(api, kept):
             continue
         done.add(body["kind"])
         one = f"{path}/{(await api.ok('POST', path, body))['metadata']['name']}"
-        for part in ("", "/status"):
-            await api.call("PATCH", one + part, {"metadata": {"labels": {"a": f"b{len(part)}"}}}, type=MERGE)
-            await api.call("PATCH", one + part, {"metadata": {"annotations": {"a": f"b{len(part)}"}}}, type=STRATEGIC)
-            assert not changed(kept), one + part
+        for subresource in ("", "/status"):
+            await api.call(
+                "PATCH", one + subresource, {"metadata": {"labels": {"a": f"b{len(subresource)}"}}}, type=MERGE
+            )
+            await api.call(
+                "PATCH", one + subresource, {"metadata": {"annotations": {"a": f"b{len(subresource)}"}}}, type=STRATEGIC
+            )
+            assert not changed(kept), one + subresource
     assert len(done) > 40

@@ -49,9 +49,13 @@ class LosableWatcher:
 
 
 class FaultyKv:
-    """A client of the store. calls: the names of the called methods. watchers: all watches. version: the store's version.
+    """A client of the store that records calls and injects faults.
 
-    before: functions that run before the next call of a method, by its name. They may write, wait or raise.
+    Attributes:
+        calls: The names of the called methods.
+        watchers: All watches.
+        version: The store's version.
+        before: Hooks that run before the next call of a method, by its name. They may write, wait or raise.
     """
 
     def __init__(self, kv: Any) -> None:
@@ -61,7 +65,7 @@ class FaultyKv:
         self.watchers: list[LosableWatcher] = []
         self.version = ""
 
-    find_revision = None  # Otherwise, reads would ask for the store's revision without a call.
+    find_revision = None  # Otherwise, reads would query the store's revision without a call.
 
     def share_packed(self, *arguments: Any) -> None:
         self._kv.share_packed(*arguments)
@@ -88,7 +92,7 @@ class FaultyKv:
 class Recorder:
     """A client's watch that records its lines.
 
-    capacity: the number of unread lines after which it counts as too slow. attached: whether it receives lines at once.
+    After `capacity` unread lines, it counts as too slow. If `attached`, it receives lines immediately.
     """
 
     def __init__(self, subscriber: Subscriber, capacity: int = 1_000_000, attached: bool = True) -> None:

@@ -33,14 +33,14 @@ def count_deleted() -> int:
 
 
 def count_lists() -> int:
-    """The complete lists that the API server keeps, with up to 32 MB of encoded parts each."""
+    """The complete lists that the API server keeps, with up to 32 MB of encoded chunks each."""
     return sum(type(each) is SharedChunks for each in gc.get_objects())
 
 
 async def pass_intervals(
     kv: object, count: int, forget: Callable[[int], object], work: Callable[[], Awaitable[object]] | None = None
 ) -> float:
-    """Compacts `count` times, without waiting. work: done at each check. Returns how many seconds that would have taken."""
+    """Compacts `count` times without waiting, calling `work` at each check. Returns the simulated seconds."""
     passed_s, compactions = 0.0, 0
     over = asyncio.Event()
 

@@ -1,4 +1,4 @@
-"""Decoded objects share equal parts, which saves memory, and keep their values."""
+"""Decoded objects share equal subtrees, which saves memory, and keep their values."""
 
 from __future__ import annotations
 
@@ -20,43 +20,43 @@ def pod(name: str) -> dict:
     return {"metadata": {"name": name}, "spec": {"tolerations": tolerations, "nodeName": f"node of {name}"}}
 
 
-def test_equal_parts_become_the_same_object():
+def test_equal_subtrees_become_the_same_object():
     one, other = interned_copy(pod("one")), interned_copy(pod("other"))
     assert one["spec"]["tolerations"] is other["spec"]["tolerations"]
     assert (one, other) == (pod("one"), pod("other"))
 
 
 @given(st.lists(st.dictionaries(st.sampled_from("abc"), VALUES, max_size=3), max_size=3))
-def test_a_copy_has_equal_values_and_no_part_of_the_original(changes: list[dict]):
+def test_a_copy_has_equal_values_and_no_subtree_of_the_original(changes: list[dict]):
     obj: dict = {}
     original = copy = None
     for change in changes:
         obj = {**obj, **change}  # shares the other fields with the version before
         original, copy = obj, interned_copy(obj, copy, original)
         assert repr(copy) == repr(obj)  # repr, because 1 == 1.0 == True in Python, but not in JSON
-        assert not _parts(copy) & _parts(obj)
+        assert not _subtrees(copy) & _subtrees(obj)
 
 
-def _parts(value: object) -> set[int]:
+def _subtrees(value: object) -> set[int]:
     """The identities of all dicts and lists in an object."""
     if not isinstance(value, dict | list):
         return set()
     inner = value.values() if isinstance(value, dict) else value
-    return {id(value)}.union(*map(_parts, inner))
+    return {id(value)}.union(*map(_subtrees, inner))
 
 
-def test_unchanged_parts_are_those_of_the_version_before():
+def test_unchanged_subtrees_are_those_of_the_previous_version():
     old = pod("one")
     former = interned_copy(old)
     copy = interned_copy({**old, "status": {"phase": "Running"}}, former, old)
     assert copy["spec"] is former["spec"] and copy["status"] == {"phase": "Running"}
 
 
-def test_remembered_parts_do_not_keep_the_buffers_of_the_encoder():
+def test_interned_subtrees_do_not_keep_the_buffers_of_the_encoder():
     before = _resident_pages()
     for number in range(5000):
         interned_copy({"status": {"podIPs": [{"ip": f"10.0.{number // 256}.{number % 256}"}]}})
-    assert _resident_pages() - before < 2500, "each part keeps a whole buffer: a page of 4 KB"
+    assert _resident_pages() - before < 2500, "each subtree keeps a whole buffer: a page of 4 KB"
 
 
 def _resident_pages() -> int:

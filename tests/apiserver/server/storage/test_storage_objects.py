@@ -45,7 +45,7 @@ async def test_only_the_first_of_two_writes_to_a_revision_succeeds(store):
     assert await store.replace(newer, value("a")) is None, "an update has created a deleted object again"
 
 
-async def test_lists_exclude_other_keys_with_the_same_beginning(kv, store):
+async def test_lists_exclude_other_keys_with_the_same_prefix(kv, store):
     await kv.put(b"/registry/thingsandmore/default/x", b"{}")
     await store.create("ns", "a", value("a"))
     await store.create("ns2", "b", value("b", "ns2"))
@@ -120,8 +120,8 @@ def test_invalid_tokens_are_rejected(token: str):
     assert error.value.code == 400
 
 
-TEXTS = st.from_type(str)
-KEYS = st.lists(TEXTS.filter(lambda part: part not in ("", ".", "..") and "/" not in part), min_size=1)
+STRINGS = st.from_type(str)
+KEYS = st.lists(STRINGS.filter(lambda part: part not in ("", ".", "..") and "/" not in part), min_size=1)
 
 
 @given(st.integers(1, 2**63 - 1) | st.just(-1), KEYS.map("/".join))
@@ -130,19 +130,19 @@ def test_tokens_can_be_decoded_again(revision: int, start: str):
 
 
 JSON = st.recursive(
-    st.none() | st.booleans() | st.integers(-(2**53), 2**53) | TEXTS,
-    lambda inner: st.lists(inner, max_size=3) | st.dictionaries(TEXTS, inner, max_size=3),
+    st.none() | st.booleans() | st.integers(-(2**53), 2**53) | STRINGS,
+    lambda inner: st.lists(inner, max_size=3) | st.dictionaries(STRINGS, inner, max_size=3),
     max_leaves=10,
 )
 
 
 @given(
-    st.dictionaries(TEXTS, JSON, max_size=3),
-    st.dictionaries(TEXTS, JSON, max_size=4),
+    st.dictionaries(STRINGS, JSON, max_size=3),
+    st.dictionaries(STRINGS, JSON, max_size=4),
     st.integers(1, 2**63 - 1),
 )
 def test_inserting_the_resource_version_keeps_everything_else(metadata: dict, fields: dict, revision: int):
-    """The version is inserted into the stored bytes without decoding. So texts that look like JSON must not confuse it."""
+    """The version is inserted into the stored bytes without decoding. So strings that look like JSON must not confuse it."""
     obj = {**fields, "metadata": metadata}
     for text in ("kind", "apiVersion"):
         if text in obj:

@@ -37,12 +37,12 @@ async def test_lists_need_only_the_revision_of_the_store(kv, store, cache):
 
 
 async def test_an_unchanged_object_is_read_at_once_while_others_are_written(kv, store):
-    """A store in the same process tells whether the cache has the newest version of the object."""
+    """A store in the same process reports whether the cache has the newest version of the object."""
     created = await store.create("ns", "a", value("a"))
     revisions = {
         b"": created.revision + 1,
         created.key: created.revision,
-    }  # the watch has not brought a write elsewhere
+    }  # the watch has not delivered a write elsewhere
     kv.find_revision = lambda key=b"": revisions[key]
     store_watch = StoreWatch(kv)
     cache = WatchCache(store, store_watch)
@@ -97,7 +97,7 @@ async def test_a_read_during_a_request_for_the_revision_sees_newer_writes(kv, st
 
 
 async def test_writes_outside_the_prefix_do_not_delay_reads(kv, store, cache):
-    """They raise the revision without an event. A progress notification tells that there is nothing to wait for."""
+    """They raise the revision without an event. A progress notification confirms that there is nothing to wait for."""
     created = await store.create("ns", "a", value("a"))
     await kv.put(b"/other/key", b"x")
     async with asyncio.timeout(WAIT_S):
@@ -204,7 +204,7 @@ async def test_after_a_compaction_a_list_can_be_continued_inconsistently(kv, sto
     assert (names(rest), rest.revision) == (["b", "c"], last.revision)
 
 
-async def test_the_cache_lists_again_if_the_store_has_lost_its_data(kv, store, store_watch):
+async def test_the_cache_relists_if_the_store_has_lost_its_data(kv, store, store_watch):
     """A store without a disk begins at a low revision after a restart. The objects in the caches do not exist there."""
     cache = WatchCache(store, store_watch)
     await store.create("ns", "a", value("a"))

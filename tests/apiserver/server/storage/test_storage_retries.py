@@ -13,7 +13,7 @@ KEY = b"/registry/configmaps/default/c"
 
 
 class Failing:
-    """A client whose first writes fail. done: whether they still happen. meanwhile: what another client does after them."""
+    """A client whose first writes fail. If `done`, they still take effect. `meanwhile` runs after them."""
 
     def __init__(self, kv, *, done: bool, meanwhile=None, times: int = 1) -> None:
         self._kv, self._done, self._meanwhile, self._times = kv, done, meanwhile, times

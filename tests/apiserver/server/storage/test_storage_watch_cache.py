@@ -18,7 +18,7 @@ RENDER = JsonRender()
 
 
 async def next_events(watcher: Recorder, count: int) -> list[tuple[str, str, int]]:
-    """(type, name, revision)"""
+    """Returns the (type, name, revision) of the next events."""
     events = [orjson.loads(line) for line in await watcher.next(count)]
     return [
         (event["type"], event["object"]["metadata"]["name"], int(event["object"]["metadata"]["resourceVersion"]))
@@ -43,7 +43,7 @@ async def test_a_watcher_receives_all_changes_after_its_revision(store, cache):
 
 
 async def test_old_objects_are_compressed_here_and_in_the_store(store, cache, kv):
-    """Nobody notices: reads, also of the store and in the past, and watches of past changes return the same."""
+    """Compression is transparent: reads, also of the store and in the past, and watches of past changes return the same."""
     text = "x" * 15_000
     created = [await store.create("ns", f"a{number}", value(f"a{number}", text=text)) for number in range(1200)]
     replaced = [await store.replace(old, value(f"b{number}", text=text)) for number, old in enumerate(created[:32])]
@@ -181,7 +181,7 @@ async def test_pages_of_the_cache_equal_those_of_the_store(store, cache):
 
 
 @pytest.mark.parametrize("limits", [WatchCacheLimits(ring=3), WatchCacheLimits(ring_bytes=3 * 300)])
-async def test_a_watch_from_a_forgotten_revision_gets_410(store, store_watch, limits: WatchCacheLimits):
+async def test_a_watch_from_an_evicted_revision_gets_410(store, store_watch, limits: WatchCacheLimits):
     cache = WatchCache(store, store_watch, limits)
     await cache.start()
     created = [await store.create("ns", "a", value("a"))]
@@ -206,7 +206,7 @@ async def test_compacted_changes_are_not_delivered(store, cache):
     assert await next_events(watch_all(cache, second.revision), 1) == [("MODIFIED", "a", third.revision)]
 
 
-async def test_a_slow_watcher_is_ended_without_delaying_others(store, cache):
+async def test_a_slow_watcher_is_terminated_without_delaying_others(store, cache):
     after = await store.revision()
     slow = Recorder(cache.subscribe(after, "all", None, RENDER, is_first=False), capacity=3)
     other = watch_all(cache, after)
@@ -235,7 +235,7 @@ async def test_the_queue_of_a_watcher_that_does_not_read_yet_is_limited(store, s
     await cache.stop()
 
 
-async def test_losing_the_store_watch_ends_all_watches_and_lists_again(kv, store, cache):
+async def test_losing_the_store_watch_terminates_all_watches_and_relists(kv, store, cache):
     created = await store.create("ns", "a", value("a"))
     watcher = watch_all(cache, created.revision - 1)
     await next_events(watcher, 1)
@@ -369,12 +369,12 @@ async def test_a_read_that_lists_the_objects_of_a_removed_resource_fails_and_is_
     assert error.value.code == 503
 
 
-async def test_an_object_that_one_watch_cannot_show_ends_only_that_watch(store, cache, caplog):
+async def test_an_object_that_one_watch_cannot_render_terminates_only_that_watch(store, cache, caplog):
     class Failing:
         key = "failing"
 
         def __call__(self, type: str, stored: Stored, first: bool) -> bytes:
-            raise TypeError("this object cannot be shown")
+            raise TypeError("this object cannot be rendered")
 
     failing = Recorder(cache.subscribe(cache.revision, "failing", None, Failing(), is_first=False))
     following = watch_all(cache, cache.revision)
@@ -383,7 +383,7 @@ async def test_an_object_that_one_watch_cannot_show_ends_only_that_watch(store, 
     assert failing.has_ended and failing.error is not None and failing.error.code == 500
     assert cache.watches.count() == len(cache.watches) == 1
     assert [each.revision for each in cache.changes_after(made.revision - 1) or ()] == [made.revision]
-    assert "cannot be shown" in caplog.text
+    assert "cannot be rendered" in caplog.text
 
 
 async def test_a_watcher_that_missed_more_than_it_can_be_sent_has_to_list_again(store, store_watch):

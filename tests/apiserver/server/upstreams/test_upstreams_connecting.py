@@ -64,7 +64,7 @@ async def test_an_invalid_response_to_an_upgrade_is_an_error(response: bytes):
     with far, closing(writer):
         far.sendall(response)
         far.shutdown(socket.SHUT_WR)
-        with pytest.raises(ValueError, match="hung up|not respond in HTTP"):
+        with pytest.raises(ValueError, match="closed the connection|not respond in HTTP"):
             await request_upgrade(reader, writer, "GET", "/", [])
 
 

@@ -18,7 +18,7 @@ NODE_CHANGES: list[Object] = [
 
 
 def summarize(obj: Object) -> Object:
-    """The object's status, with its conditions by type and without their times."""
+    """Returns the object's status, with its conditions by type and without timestamps."""
     status = obj["status"]
     conditions = {each["type"]: (each["status"], each.get("reason")) for each in status.get("conditions") or ()}
     return {**status, "conditions": conditions}

@@ -1,4 +1,4 @@
-"""CDI files: what a container gets for a device, and the errors for devices that are not described."""
+"""CDI specs: the container edits for a device, and the errors for unresolvable devices."""
 
 from __future__ import annotations
 

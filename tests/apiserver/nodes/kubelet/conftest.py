@@ -27,7 +27,7 @@ async def call_directly(function: Callable[..., Any], *arguments: Any, **named: 
 
 @pytest.fixture
 async def start_kubelet(client, clock, runtime, tmp_path, monkeypatch) -> AsyncIterator:
-    """`await start_kubelet()` starts the kubelet, or restarts it if it runs. `await start_kubelet.end()` ends it."""
+    """`await start_kubelet()` starts or restarts the kubelet. `await start_kubelet.end()` stops it."""
     tasks: list[asyncio.Task] = []
     monkeypatch.setattr(asyncio, "to_thread", call_directly)
 
@@ -53,7 +53,7 @@ async def start_kubelet(client, clock, runtime, tmp_path, monkeypatch) -> AsyncI
 
 
 def pod(name: str = "shop", container: Object | None = None, **spec: object) -> Object:
-    """A pod on node n1 with one container, "web". container: further fields of it."""
+    """Returns a pod on node n1 with one container, "web", which gets the additional fields in `container`."""
     return {
         "apiVersion": "v1",
         "kind": "Pod",
@@ -68,10 +68,10 @@ def pod(name: str = "shop", container: Object | None = None, **spec: object) -> 
 
 
 def state_of(api, name: str = "shop") -> Object:
-    """The state of the pod's first container."""
+    """Returns the state of the pod's first container."""
     return api.one("pods", name).get("status", {}).get("containerStatuses", [{}])[0].get("state", {})
 
 
 def event_messages(api) -> list[str]:
-    """The events, as "REASON: message"."""
+    """Returns the events as "REASON: message"."""
     return [f"{event['reason']}: {event['message']}" for event in api.all("events")]

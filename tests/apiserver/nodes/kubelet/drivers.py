@@ -22,7 +22,7 @@ CLAIMS = resource_name("resource.k8s.io/v1/resourceclaims")
 
 
 def registration_methods(info: pb.DriverInfo, statuses: list[str]) -> dict[bytes, RpcMethod]:
-    """The service that the kubelet asks for a driver. statuses: gets the kubelet's responses."""
+    """Returns the plugin registration service of a driver. The kubelet's responses are appended to `statuses`."""
 
     def notify(call: ServiceCall, payload: bytes) -> None:
         status = pb.DriverRegistered.FromString(payload)
@@ -38,13 +38,14 @@ def registration_methods(info: pb.DriverInfo, statuses: list[str]) -> dict[bytes
 
 
 class ClaimDriver:
-    """A driver that prepares claims. node: the kubelet's directory.
+    """A DRA driver that prepares ResourceClaims. `node` is the kubelet's directory.
 
-    calls     all calls so far, as "METHOD CLAIM …"
-    statuses  what the kubelet has said about the registration
-    error     is returned for each claim, if it is not empty
-    fault     "crash", "garbage", "flood" or "silence", instead of a valid response
-    hooks     binaries that the devices need
+    Attributes:
+        calls: All calls so far, as "METHOD CLAIM …".
+        statuses: The registration statuses from the kubelet.
+        error: The error to return for each claim, or "".
+        fault: "crash", "garbage", "flood" or "silence", which replaces a valid response.
+        hooks: The binaries of the devices' CDI hooks.
     """
 
     def __init__(self, node: Path, name: str = DRIVER, socket: str = "gpu.sock", version: str = "v1.DRAPlugin") -> None:
@@ -73,11 +74,11 @@ class ClaimDriver:
         await self._stack.enter_async_context(serve(self._node / "plugins_registry" / self._socket, registration))
 
     async def stop(self) -> None:
-        """Ends the driver as if it was killed."""
+        """Stops the driver as if it was killed."""
         await self._stack.aclose()
 
     def report(self, health: int, message: str = "") -> None:
-        """Reports the health of gpu-0 to the kubelet. health: 1 (healthy) or 2 (unhealthy)."""
+        """Reports the health of gpu-0 to the kubelet: 1 for healthy, or 2 for unhealthy."""
         device = pb.DeviceInPool(pool_name="n1", device_name="gpu-0")
         report = pb.DevicesHealth(devices=[pb.DeviceHealth(device=device, health=health, message=message)])
         for watcher in self._watchers:
@@ -116,7 +117,7 @@ class ClaimDriver:
             call.reply(response_type(claims=results).SerializeToString())
 
     def _describe(self, claim: pb.ClaimReference) -> str:
-        """Writes a CDI file for the claim, and returns the id of the device in it."""
+        """Writes a CDI spec for the claim, and returns the ID of the device in it."""
         edits = {
             "env": [f"GPU_OF_{claim.name.upper()}=gpu-0"],
             "mounts": [{"hostPath": "/var/lib/kubelet/plugins/gpu", "containerPath": "/gpu"}],
@@ -165,7 +166,10 @@ def _allocation(driver: str) -> Object:
 
 
 class DevicePlugin:
-    """A device plugin for "example.com/disk". healths: of its devices, by id. calls: all calls so far, as "METHOD ID …"."""
+    """A device plugin for "example.com/disk".
+
+    `healths` maps device IDs to their health. `calls` records all calls as "METHOD ID …".
+    """
 
     def __init__(self, node: Path, **healths: str) -> None:
         self.calls: list[str] = []
@@ -177,14 +181,14 @@ class DevicePlugin:
         self._stack = AsyncExitStack()
 
     async def start(self, socket: str = "disk.sock") -> None:
-        """Listens and registers, when the kubelet's socket is there. Raises DriverError."""
+        """Listens, and registers once the kubelet's socket exists. Raises DriverError."""
         while not (self._directory / "kubelet.sock").exists():  # noqa: ASYNC110 - a file has no event
             await asyncio.sleep(0)
         await self._stack.enter_async_context(serve(self._directory / socket, self._methods()))
         await self.register(socket)
 
     async def start_in_registry(self) -> None:
-        """Listens where the kubelet looks for drivers of all types."""
+        """Listens in the kubelet's plugins_registry directory."""
         info = pb.DriverInfo(type="DevicePlugin", name="example.com/disk", supported_versions=["v1beta1"])
         methods = {**self._methods(), **registration_methods(info, self.calls)}
         path = self._directory.parent / "plugins_registry" / "disk.sock"
@@ -214,7 +218,7 @@ class DevicePlugin:
         await self._stack.aclose()
 
     def change(self, **healths: str) -> None:
-        """Reports other devices."""
+        """Reports a new device list."""
         self._healths = healths
         for watcher in self._watchers:
             watcher.send(self._devices())

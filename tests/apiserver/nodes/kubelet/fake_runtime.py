@@ -21,7 +21,7 @@ from kvcluster.process.private_dir import remove_dir
 
 
 class FakeCommand:
-    """A command that has already ended."""
+    """A command that has already exited."""
 
     def __init__(self, output: str, exit_code: int) -> None:
         self.stdout = asyncio.StreamReader()
@@ -44,12 +44,19 @@ class FakeCommand:
 
 
 class FakeRuntime:
-    """images: names of the images that are present. registry: those that can be pulled.
+    """A `Runtime` that only records calls and tracks state.
 
-    failures: for each method, the errors that its next calls raise. outputs: for each command, its output and exit code.
-    configs: of the containers, by id. ports: maps the ports of pods to ports of the host.
-    ignores_term: names of containers that only KILL ends. found_problems: what `problems` returns. used_bytes: the memory of
-    each container. calls: all calls so far.
+    Attributes:
+        images: The names of the images that are present.
+        registry: The names of the images that can be pulled.
+        failures: The errors that the next calls raise, by method.
+        outputs: The output and exit code of each command.
+        configs: The container configurations by ID.
+        ports: Maps pod ports to host ports.
+        ignores_term: The names of the containers that only SIGKILL stops.
+        found_problems: The result of `problems`.
+        used_bytes: The memory usage of each container.
+        calls: All calls so far.
     """
 
     def __init__(self, clock: TimerClock) -> None:
@@ -76,7 +83,7 @@ class FakeRuntime:
         return sorted(each.name for each in self.containers.values() if each.state == "running")
 
     def find(self, name: str) -> Container:
-        """The newest container with this name."""
+        """Returns the newest container with this name."""
         return max((each for each in self.containers.values() if each.name == name), key=lambda each: each.attempt)
 
     def exit(self, name: str, exit_code: int = 0) -> None:

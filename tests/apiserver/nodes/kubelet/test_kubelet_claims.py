@@ -68,7 +68,9 @@ async def test_a_shared_claim_is_prepared_once_and_unprepared_after_the_last_pod
     assert driver.calls == ["prepare train", "unprepare train"]
 
 
-async def test_a_pod_waits_for_its_driver_and_others_go_on(api, client, runtime, driver, start_kubelet, eventually):
+async def test_a_pod_waits_for_its_driver_and_other_pods_continue(
+    api, client, runtime, driver, start_kubelet, eventually
+):
     await start_kubelet()
     driver.error = "the device is hot"
     await place(client, pod("waits", USES_GPU), "train")
@@ -162,7 +164,7 @@ async def test_pods_keep_their_devices_when_the_kubelet_restarts(
     assert driver.calls == ["prepare train", "unprepare train"]
 
 
-async def test_claims_of_pods_that_ended_without_a_kubelet_are_unprepared(
+async def test_claims_of_pods_that_terminated_without_a_kubelet_are_unprepared(
     api, client, runtime, driver, start_kubelet, eventually
 ):
     await start_kubelet()
@@ -174,7 +176,9 @@ async def test_claims_of_pods_that_ended_without_a_kubelet_are_unprepared(
     await eventually(lambda: driver.calls[-1] == "unprepare train", step_s=1)
 
 
-async def test_they_do_not_wait_for_the_drivers_of_others(api, client, driver, tmp_path, start_kubelet, eventually):
+async def test_unpreparing_does_not_wait_for_the_drivers_of_other_pods(
+    api, client, driver, tmp_path, start_kubelet, eventually
+):
     silent = ClaimDriver(tmp_path / "node/drivers", "nic.example.com", "nic.sock")
     await silent.start()
     await start_kubelet()
@@ -247,7 +251,7 @@ async def test_a_driver_that_the_kubelet_does_not_understand_is_rejected(tmp_pat
     await driver.stop()
 
 
-async def test_garbage_in_the_directory_of_drivers_stops_nobody(
+async def test_garbage_in_the_directory_of_drivers_blocks_no_driver(
     api, client, runtime, driver, tmp_path, start_kubelet, eventually
 ):
     directory = tmp_path / "node/drivers/plugins_registry"
@@ -278,7 +282,7 @@ async def test_a_node_without_directories_for_drivers_runs_pods(api, client, tmp
     await eventually(lambda: "running" in state_of(api))
 
 
-async def test_the_slices_of_a_driver_are_deleted_30_seconds_after_its_end(
+async def test_the_slices_of_a_driver_are_deleted_30_seconds_after_it_stops(
     api, client, driver, start_kubelet, eventually
 ):
     await start_kubelet()
@@ -324,7 +328,7 @@ def slice_of(name: str, driver: str) -> dict:
 async def test_no_claim_stays_prepared_whatever_has_happened(
     api, client, clock, driver, start_kubelet, eventually, settle, seed
 ):
-    """Pods come and go, the driver breaks and recovers, the kubelet restarts."""
+    """Pods are created and deleted, the driver fails and recovers, and the kubelet restarts."""
     random, pods = Random(seed), 0
     await start_kubelet()
     for _ in range(25):
@@ -347,7 +351,7 @@ async def test_no_claim_stays_prepared_whatever_has_happened(
         clock.advance(random.choice([0, 1, 10]))
 
     def last_calls() -> dict[str, str]:
-        """The last call for each claim."""
+        """Returns the last call for each claim."""
         calls = [call.split() for call in driver.calls]
         return {claim: verb for verb, *claims in calls for claim in claims}
 

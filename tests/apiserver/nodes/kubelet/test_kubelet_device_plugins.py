@@ -34,7 +34,7 @@ def disks(count: int = 1) -> Object:
 
 
 def amounts(api) -> tuple[str | None, str | None]:
-    """The capacity of the node, and what pods can get."""
+    """Returns the node's capacity and allocatable quantity."""
     status = api.one("nodes", "n1", "")["status"]
     return status["capacity"].get(DISK), status["allocatable"].get(DISK)
 
@@ -100,7 +100,7 @@ async def test_the_node_follows_the_health_of_devices(api, plugin, start_kubelet
     await eventually(lambda: amounts(api) == ("0", "0"), step_s=1)  # after five minutes
 
 
-async def test_a_report_that_the_api_server_rejects_is_repeated(api, plugin, start_kubelet, eventually):
+async def test_a_report_that_the_api_server_rejects_is_retried(api, plugin, start_kubelet, eventually):
     await start_kubelet()
     api.fail("PATCH /api/v1/nodes/n1/status", StatusError(500, "InternalError", "busy"))
     await plugin.start()
@@ -185,9 +185,7 @@ async def test_init_containers_leave_their_devices_to_the_others(
     assert [call for call in plugin.calls if "allocate" in call] == ["allocate a b", "allocate a"]
 
 
-async def test_monitoring_agents_can_ask_who_uses_which_device(
-    api, client, plugin, tmp_path, start_kubelet, eventually
-):
+async def test_monitoring_agents_can_query_device_assignments(api, client, plugin, tmp_path, start_kubelet, eventually):
     driver, agent = ClaimDriver(tmp_path / "node/drivers"), LoopClock()
     await driver.start()
     await start_kubelet()
@@ -268,7 +266,7 @@ async def test_the_connection_to_a_plugin_that_does_not_respond_is_closed(plugin
 async def test_no_device_is_given_to_two_pods(
     api, client, runtime, clock, plugin, start_kubelet, eventually, settle, seed
 ):
-    """Pods come and go, devices fail and recover, the kubelet and the plugin restart."""
+    """Pods are created and deleted, devices fail and recover, and the kubelet and the plugin restart."""
     random, pods = Random(seed), 0
     await start_kubelet()
     await plugin.start()

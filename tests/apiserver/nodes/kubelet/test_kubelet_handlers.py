@@ -20,7 +20,7 @@ Serve = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 
 
 def target(**ports: int) -> HandlerTarget:
-    """A container in a fake runtime. p80=PORT: port 80 of its pod leads to PORT of the host."""
+    """Returns a container in a fake runtime. `p80=PORT` maps port 80 of its pod to PORT on the host."""
     runtime = FakeRuntime(ManualTimerClock())
     runtime.ports = {int(name[1:]): port for name, port in ports.items()}
     runtime.outputs = {"ok": ("", 0), "bad": ("no tables", 2)}
@@ -36,7 +36,7 @@ async def serving(serve: Serve) -> AsyncIterator[int]:
 
 
 def respond_with(status: str, requests: list[bytes]) -> Serve:
-    """A server that records the requests and responds with this status line."""
+    """Returns a server that records the requests and responds with this status line."""
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         requests.append(await reader.readuntil(b"\r\n\r\n"))
@@ -113,7 +113,7 @@ UNKNOWN = "error: health rpc probe failed: unknown service"
         ("nope", ActionFailure("", UNKNOWN)),
     ],
 )
-async def test_a_grpc_probe_asks_the_health_service(service: str, failure: ActionFailure | None):
+async def test_a_grpc_probe_calls_the_health_service(service: str, failure: ActionFailure | None):
     async def check(request: bytes, context: grpc.aio.ServicerContext) -> bytes:
         if request == b"\x0a\x04nope":
             await context.abort(grpc.StatusCode.NOT_FOUND, "unknown service")
@@ -132,10 +132,12 @@ async def test_a_grpc_probe_asks_the_health_service(service: str, failure: Actio
         await server.stop(None)
 
 
-async def test_a_hook_can_be_a_pause_in_the_time_of_the_cluster():
+async def test_a_hook_can_be_a_sleep_in_cluster_time():
     clock = ManualTimerClock()
-    paused = target()._replace(clock=clock)
-    hooks = [asyncio.create_task(run_handler(paused, {"sleep": {"seconds": s}}, 60, is_hook=True)) for s in (30, 3600)]
+    on_clock = target()._replace(clock=clock)
+    hooks = [
+        asyncio.create_task(run_handler(on_clock, {"sleep": {"seconds": s}}, 60, is_hook=True)) for s in (30, 3600)
+    ]
     await asyncio.sleep(0)
     clock.advance(60)
     failure = ActionFailure("", "the sleep action exceeds the timeout of the hook")

@@ -48,11 +48,11 @@ async def test_options_select_lines(path, options, text):
 
 
 @pytest.mark.parametrize("size", [1, 7, 64])
-async def test_the_last_lines_are_found_by_reading_pieces_from_the_end(path, size):
+async def test_the_last_lines_are_found_by_reading_chunks_from_the_end(path, size):
     assert await read(path, tail=3, chunk_bytes=size) == b"two\nthree\n"
 
 
-async def test_a_follower_receives_new_lines_until_the_container_ends(path):
+async def test_a_follower_receives_new_lines_until_the_container_exits(path):
     running = [True]
     following = read_log(path, LogQuery(follow=True), LoopClock(), lambda: running[0])
     assert await anext(following) == b"one\ntwo\nthree\n"

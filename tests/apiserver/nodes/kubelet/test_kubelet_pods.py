@@ -20,7 +20,7 @@ def ready_condition(api) -> Object:
 
 
 def waits_for(api, reason: str) -> bool:
-    """Whether the container waits for this reason."""
+    """Returns whether the container is waiting with this reason."""
     return state_of(api).get("waiting", {}).get("reason") == reason
 
 
@@ -215,7 +215,7 @@ async def test_pods_can_use_one_host_port_on_several_addresses_and_for_several_p
     await eventually(lambda: api.one("pods", "any").get("status", {}).get("reason") == "NodePorts")
 
 
-async def test_a_resize_waits_until_the_node_has_room(api, client, runtime, start_kubelet, eventually):
+async def test_a_resize_waits_until_the_node_has_capacity(api, client, runtime, start_kubelet, eventually):
     await start_kubelet(capacity={"cpu": "4"})
     for name in ("shop", "other"):
         await client.create("pods", pod(name, {"resources": {"requests": {"cpu": "1"}}}))
@@ -226,7 +226,7 @@ async def test_a_resize_waits_until_the_node_has_room(api, client, runtime, star
         await client.patch("pods", "shop", {"spec": {"containers": containers}}, "default", subresource="resize")
 
     def size() -> tuple[str, str, dict[str, str]]:
-        """The CPU that the pod has, the one that it gets, and the reasons for delays."""
+        """Returns the pod's actual CPU, its allocated CPU, and the reasons for delays."""
         status = api.one("pods", "shop")["status"]
         reasons = {each["type"]: each.get("reason", "") for each in status["conditions"] if "Resize" in each["type"]}
         (web,) = status["containerStatuses"]
@@ -238,7 +238,7 @@ async def test_a_resize_waits_until_the_node_has_room(api, client, runtime, star
     await eventually(lambda: size() == ("4", "4", {}))
 
 
-async def test_resizes_that_wait_for_room_are_done_by_priority(api, client, runtime, start_kubelet, eventually):
+async def test_resizes_that_wait_for_capacity_are_done_by_priority(api, client, runtime, start_kubelet, eventually):
     await start_kubelet(capacity={"cpu": "4"})
     await client.create("scheduling.k8s.io/v1/priorityclasses", {"metadata": {"name": "top"}, "value": 9})
     for name, spec in (("low", {}), ("high", {"priorityClassName": "top"}), ("other", {})):
@@ -311,7 +311,7 @@ async def test_each_run_of_a_container_has_a_log_file(client, runtime, start_kub
     await client.create("pods", pod())
 
     def runs() -> list[str]:
-        """The log files of the current run and of the one before it."""
+        """Returns the log files of the current and the previous run."""
         worker = kubelet.find_pod("default", "shop")
         found = [worker.find_run("web", previous=previous) for previous in (False, True)] if worker else []
         return [run[1].name for run in found if run is not None]
@@ -422,7 +422,7 @@ async def test_a_status_that_was_forbidden_for_a_moment_is_written_later(api, cl
 
 
 async def test_a_pod_that_others_have_set_to_not_ready_is_ready_again(api, client, start_kubelet, eventually):
-    """As the controllers do when the kubelet cannot reach the API server for a while."""
+    """Controllers do this when the kubelet cannot reach the API server for a while."""
     await start_kubelet()
     await client.create("pods", pod())
     await eventually(lambda: ready_condition(api).get("status") == "True")

@@ -63,7 +63,7 @@ async def find(client: Client, condition: Callable[[Object], object], resource: 
 
 
 def container_status(pod: Object) -> Object:
-    """The status of the pod's container."""
+    """Returns the status of the pod's container."""
     found: Object = pod.get("status", {}).get("containerStatuses", [{}])[0]
     return found
 
@@ -110,7 +110,7 @@ IS_PROTECTED = "while read -r _ _ _ _ path flags _; do case $path:$flags in /pro
 
 
 async def test_only_privileged_containers_can_change_the_settings_of_the_kernel(client, kubelet):
-    """They are those of the whole host if root has started the cluster."""
+    """The sysctls are host-wide if root has started the cluster."""
     for name, context in (("plain", {}), ("privileged", {"privileged": True})):
         web = {"command": ["sh", "-c", f"{IS_PROTECTED} < /proc/self/mountinfo"], "securityContext": context}
         await client.create("pods", pod(name, web, restartPolicy="Never"))

@@ -33,7 +33,7 @@ spec: {containers: [{name: web, image: none, command: [sh, -c, "echo started; ex
 """
 SPDY = {"Connection": "Upgrade", "Upgrade": "SPDY/3.1", "X-Stream-Protocol-Version": "v4.channel.k8s.io"}
 RIGHTS = {"monitor": ["nodes/metrics", "nodes/pods"], "reader": ["nodes/proxy"]}
-"""The users, whose names are their tokens, and what they may get."""
+"""The users, whose names are also their tokens, and their permissions."""
 
 
 @pytest.fixture
@@ -46,7 +46,7 @@ async def cluster(tmp_path: Path) -> AsyncIterator[AsyncLocalCluster]:
         yield cluster
 
 
-async def test_logs_commands_and_metrics_are_there_for_an_api_server_on_another_machine(cluster, tmp_path):
+async def test_logs_commands_and_metrics_are_served_to_an_api_server_on_another_host(cluster, tmp_path):
     (tmp_path / "kubeconfig").write_text(json.dumps(cluster.kubeconfig()))
 
     async def run(*arguments: str) -> str:
@@ -65,7 +65,7 @@ async def test_logs_commands_and_metrics_are_there_for_an_api_server_on_another_
         assert await run("exec", "web", "--", "echo", "hello") == "hello\n"
         port = (await cluster.client().get("nodes", "node-0"))["status"]["daemonEndpoints"]["kubeletEndpoint"]["Port"]
         command = f"https://{HOST}:{port}/exec/default/web/web?command=id&output=1"
-        assert await ask(command, "admin", "POST") == 101, "kube-apiserver 1.34 begins commands so"
+        assert await request_status(command, "admin", "POST") == 101, "kube-apiserver 1.34 begins commands so"
         pages = "/api/v1/nodes/node-0/proxy"
         for page in ("metrics/cadvisor", "metrics/resource"):
             metrics = await run("get", "--raw", f"{pages}/{page}")
@@ -96,10 +96,10 @@ async def running_kubelet(cluster: AsyncLocalCluster, directory: Path) -> AsyncI
         await asyncio.wait([task])
 
 
-async def ask(
+async def request_status(
     url: str, token: str = "", method: str = "GET", *, sender: str = HOST, tls: ssl.SSLContext | bool = False
 ) -> int:
-    """The status of the response. A POST asks for a connection with SPDY."""
+    """Returns the status code of the response. A POST requests a SPDY upgrade."""
     headers = {"Authorization": f"Bearer {token}"} if token else {}
     async with (
         aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=tls, local_addr=(sender, 0))) as session,
@@ -120,25 +120,27 @@ async def test_the_api_server_decides_who_may_use_the_port(cluster, tmp_path):
         "/metrics/resource": [401, 401, 200, 403],
         "/pods": [401, 401, 200, 200],
         "/containerLogs/default/web/web": [401, 401, 403, 404],
-        "/exec/default/web/web?command=id&output=1": [401, 401, 403, 403],  # it would need the right to create
+        "/exec/default/web/web?command=id&output=1": [401, 401, 403, 403],  # It would need the verb "create".
     }
     async with running_kubelet(cluster, tmp_path / "node") as url:
         users = ("", "stranger", *RIGHTS)
-        assert {path: [await ask(url + path, user) for user in users] for path in expected} == expected
-        assert await ask(f"{url}/pods", "reader", sender=str(POD_CLIENTS[1])) == 403, "a pod has found a token"
+        assert {path: [await request_status(url + path, user) for user in users] for path in expected} == expected
+        assert await request_status(f"{url}/pods", "reader", sender=str(POD_CLIENTS[1])) == 403, (
+            "a pod has found a token"
+        )
         other = issue_client(make_authority(), "admin", ["system:masters"])
         (tmp_path / "other.pem").write_bytes(b"".join(other))
         tls = ssl._create_unverified_context()
         tls.load_cert_chain(tmp_path / "other.pem")
         with pytest.raises(aiohttp.ClientError):
-            await ask(f"{url}/pods", tls=tls)
+            await request_status(f"{url}/pods", tls=tls)
     assert (tmp_path / "node/pki/kubelet.key").stat().st_mode & 0o777 == 0o600
 
 
 async def test_a_kubelet_that_is_started_again_reports_its_new_port(cluster, tmp_path):
     for _ in range(2):
         async with running_kubelet(cluster, tmp_path / "node") as url:
-            assert await ask(f"{url}/healthz", "stranger") == 401
+            assert await request_status(f"{url}/healthz", "stranger") == 401
             node = await cluster.client().get("nodes", "n1")
             node["metadata"]["annotations"][SOCKET_ANNOTATION] = ""  # as with an API server on another host
             assert has_kubelet(node)

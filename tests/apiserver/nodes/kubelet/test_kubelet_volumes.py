@@ -62,13 +62,13 @@ def mounted(runtime, name: str = "web") -> dict[str, Path]:
     return {each.container_path: Path(each.host_path) for each in runtime.configs[runtime.find(name).id].mounts}
 
 
-def texts(directory: Path) -> dict[str, str]:
+def contents(directory: Path) -> dict[str, str]:
     """Maps the names of the files in a directory to their contents."""
     return {path.name: path.read_text() for path in directory.glob("[a-z]*")}
 
 
 def volumes(*volumes: Object) -> Object:
-    """Arguments of `pod` for these volumes, each mounted at "/NAME"."""
+    """Returns the arguments of `pod` for these volumes, each mounted at "/NAME"."""
     mounts = [{"name": each["name"], "mountPath": f"/{each['name']}"} for each in volumes]
     return {"container": {"volumeMounts": mounts}, "volumes": list(volumes)}
 
@@ -83,9 +83,9 @@ async def test_a_config_map_volume_is_updated_with_its_config_map(api, client, r
     await client.create("pods", pod(**spec))
     await eventually(lambda: "running" in state_of(api))
     found = mounted(runtime)
-    assert (texts(found["/config"]), found["/part"].read_text()) == ({"mode": "fast"}, "fast")
+    assert (contents(found["/config"]), found["/part"].read_text()) == ({"mode": "fast"}, "fast")
     await client.patch("configmaps", "settings", {"data": {"mode": "slow", "more": "1"}}, "default")
-    await eventually(lambda: texts(found["/config"]) == {"mode": "slow", "more": "1"})
+    await eventually(lambda: contents(found["/config"]) == {"mode": "slow", "more": "1"})
 
 
 async def test_a_pod_waits_for_a_missing_config_map(api, client, start_kubelet, eventually):
@@ -116,7 +116,7 @@ async def test_a_pod_waits_if_its_volume_is_not_supported(api, client, start_kub
 
 
 async def test_images_are_volumes_that_containers_can_only_read(api, client, runtime, start_kubelet, eventually):
-    """Those that no container mounts are not pulled."""
+    """Image volumes that no container mounts are not pulled."""
     await start_kubelet()
     runtime.registry.add("data:1")
     spec = volumes({"name": "data", "image": {"reference": "data:1", "pullPolicy": "Always"}})
@@ -140,7 +140,7 @@ async def test_recursive_read_only_mounts_are_rejected(api, client, start_kubele
     assert "recursive read-only mode" in state_of(api)["waiting"]["message"]
 
 
-async def test_a_watch_for_several_pods_continues_when_one_of_them_ends(client, clock, eventually):
+async def test_a_watch_for_several_pods_continues_when_one_of_them_terminates(client, clock, eventually):
     await client.create("configmaps", {"metadata": {"name": "settings", "namespace": "default"}, "data": {"a": "1"}})
     changes: list[str] = []
     async with Sources(client, clock) as sources:
@@ -165,13 +165,13 @@ async def test_the_token_of_the_service_account_is_renewed(
     await client.create("pods", pod(**volumes({"name": "account", "projected": {"sources": sources}})))
     await eventually(lambda: "running" in state_of(api))
     directory = mounted(runtime)["/account"]
-    first = texts(directory)
+    first = contents(directory)
     assert (first["namespace"], first["token"].count(".")) == ("default", 2)
     clock.advance(2800)
     await settle()
-    assert texts(directory) == first
+    assert contents(directory) == first
     api.fail("serviceaccounts/default/token", service_unavailable("later"))
-    await eventually(lambda: texts(directory)["token"] != first["token"], step_s=10)
+    await eventually(lambda: contents(directory)["token"] != first["token"], step_s=10)
 
 
 @pytest.mark.parametrize(
@@ -180,7 +180,7 @@ async def test_the_token_of_the_service_account_is_renewed(
 async def test_a_volume_in_memory_has_the_smallest_limit(
     client, runtime, start_kubelet, eventually, size_limit, pod_limit, size
 ):
-    """Its own, that of the pod, or the memory of the node."""
+    """The limits are the volume's sizeLimit, the pod's memory limit and the node's memory."""
     await start_kubelet(capacity={"memory": "3Mi"})
     cache = {"name": "cache", "emptyDir": {"medium": "Memory", **({"sizeLimit": size_limit} if size_limit else {})}}
     limits = {"resources": {"limits": {"memory": pod_limit}, "requests": {"memory": "0"}}} if pod_limit else {}
@@ -208,7 +208,7 @@ async def test_directories_of_the_node_can_be_mounted(api, client, runtime, star
     await client.create("pods", pod(**volumes({"name": "scratch", "emptyDir": {}}, host_path)))
     await eventually(lambda: "running" in state_of(api))
     assert (mounted(runtime)["/data"], mounted(runtime)["/scratch"].is_dir()) == (tmp_path / "data", True)
-    os.mkfifo(tmp_path / "pipe")  # to open it would take until another process writes to it
+    os.mkfifo(tmp_path / "pipe")  # Opening it would block until another process writes to it.
     pipe = {"name": "data", "hostPath": {"path": str(tmp_path / "pipe"), "type": "FileOrCreate"}}
     await client.create("pods", pod("pipe", **volumes(pipe)))
     text = f'volume "data" : hostPath type check failed: {tmp_path / "pipe"} is not a file'
@@ -244,7 +244,9 @@ async def test_containers_cannot_write_to_a_directory_that_the_kubelet_updates(
     assert (mounts["/about"], mounts["/scratch"]) == (True, False)
 
 
-async def test_a_claim_mounts_the_directory_of_its_volume(api, client, runtime, start_kubelet, eventually, tmp_path):
+async def test_a_pvc_mounts_the_directory_of_its_persistent_volume(
+    api, client, runtime, start_kubelet, eventually, tmp_path
+):
     await start_kubelet()
     size = {"storage": "1Gi"}
     common = {"accessModes": ["ReadWriteOnce"], "storageClassName": ""}

@@ -1,7 +1,7 @@
-"""A simulated node and one that runs processes, in one cluster whose time the test moves.
+"""A simulated node and a node that runs processes, in one cluster with a virtual clock.
 
-Both get the same pods, each node in a namespace of its own. What processes do by themselves takes no time: the time moves only
-when nothing is left to do, and then to the next event.
+Both get the same pods, each node in its own namespace. The work of processes takes no virtual time: the clock advances
+only when the cluster is idle, and then to the next event.
 """
 
 from __future__ import annotations
@@ -32,20 +32,20 @@ NODES = {"simulated": "node-0", "process": "n1"}
 """The nodes, by the namespaces of their pods."""
 CAPACITY = {"cpu": "8", "memory": "32Gi", "pods": "1000"}
 IMAGES = ("busybox:1", "web:1", "web:2")
-"""They are on both nodes already."""
+"""The images that are already present on both nodes."""
 IGNORES_TERM = "trap '' TERM"
 ENDLESS = "sleep infinity"
-"""Commands without this string end by themselves, and those with IGNORES_TERM only by KILL."""
+"""Commands without this string exit by themselves. Those with IGNORES_TERM stop only on SIGKILL."""
 _FOR_EVER_S = 1e9
 _ADDRESS = re.compile(r"\b\d+\.\d+\.\d+\.\d+\b")
 _CONTAINERS = ("initContainers", "containers", "ephemeralContainers")
 
 Act = Callable[[Client, str, str], Awaitable[object]]
-"""(client, namespace, name of the pod) → what a user does."""
+"""A user's action, which takes a client, a namespace and a pod name."""
 
 
 class Life(NamedTuple):
-    """spec, metadata: of the pod. later: what users do, by the time in seconds; 0: before the pod has a node."""
+    """A pod's `spec` and `metadata`, and the user's actions (`later`) by time in seconds. Time 0 is before binding."""
 
     spec: Object
     later: Mapping[float, Act] = {}
@@ -53,9 +53,9 @@ class Life(NamedTuple):
 
 
 class ScriptedRuntime(ProcessRuntime):
-    """Host processes whose grace periods pass on the clock of the test. Images exist as on simulated nodes.
+    """Runs host processes whose grace periods pass on the virtual clock. Images exist as on simulated nodes.
 
-    stubborn: the containers that have got TERM, and may ignore it until they are killed.
+    `stubborn` holds the containers that have received SIGTERM, and may ignore it until they are killed.
     """
 
     def __init__(self, network: NodeNamespace, clock: VirtualClock) -> None:
@@ -65,12 +65,12 @@ class ScriptedRuntime(ProcessRuntime):
 
     async def stop_container(self, container_id: str, grace_s: float) -> None:
         if grace_s:
-            ending = asyncio.create_task(super().stop_container(container_id, _FOR_EVER_S))
-            pause = asyncio.create_task(self._grace.sleep(grace_s))
+            stopping = asyncio.create_task(super().stop_container(container_id, _FOR_EVER_S))
+            grace = asyncio.create_task(self._grace.sleep(grace_s))
             self.stubborn.add(container_id)
-            await asyncio.wait([ending, pause], return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait([stopping, grace], return_when=asyncio.FIRST_COMPLETED)
             self.stubborn.discard(container_id)
-            pause.cancel()
+            grace.cancel()
         await super().stop_container(container_id, 0)
 
     async def pull_image(self, name: str, secrets: Sequence[PullSecret] = ()) -> str:
@@ -80,7 +80,7 @@ class ScriptedRuntime(ProcessRuntime):
 
 
 class BothNodes:
-    """client: for both namespaces."""
+    """Runs the same scenarios on both nodes. `client` serves both namespaces."""
 
     def __init__(self, client: Client, kubelet: Kubelet, runtime: ScriptedRuntime, clock: VirtualClock) -> None:
         self.client = client
@@ -101,7 +101,7 @@ class BothNodes:
                 await self.client.bind(name, namespace, node)
 
     async def advance_to(self, until_s: float) -> None:
-        """Moves the time to this many seconds after the beginning. Everything on the way happens at its own time."""
+        """Advances the clock to this many seconds after the start. Each event on the way happens at its own time."""
         while True:
             await self._settle()
             now_s = self._clock.monotonic_s() - self._began_s
@@ -119,7 +119,7 @@ class BothNodes:
                 await self._clock.advance(max(min(next_s) - now_s, 0.0))
 
     async def _settle(self) -> None:
-        """Returns when everybody waits for the time to pass."""
+        """Waits until all components are blocked on the clock."""
         try:
             async with asyncio.timeout(WAIT_S):
                 await self._clock.settle()
@@ -130,7 +130,7 @@ class BothNodes:
             raise AssertionError(f"these do not end: {list(self._find_busy())}") from None
 
     def _find_busy(self) -> Iterator[tuple[str, object]]:
-        """What processes do, or the kubelet with them, and that takes no time on the clock. With the names of the pods."""
+        """Yields the work in progress that takes no virtual time, with the names of the pods."""
         for worker in self._kubelet.workers.values():
             pod = worker.machine.pod
             for action in worker.tasks:
@@ -147,7 +147,7 @@ class BothNodes:
         return action.id in self._runtime.stubborn and IGNORES_TERM in _text(containers[action.name])
 
     async def observe(self, namespace: str) -> dict[str, Object]:
-        """What users see of each pod, by its name."""
+        """Returns the user-visible state of each pod, by name."""
         pods, _ = await self.client.list_all("pods", namespace)
         events, _ = await self.client.list_all("events", namespace)
         return {pod["metadata"]["name"]: _describe(pod, events) for pod in pods}
@@ -158,11 +158,11 @@ def _text(container: Object) -> str:
 
 
 def _describe(pod: Object, events: list[Object]) -> Object:
-    """The pod's status, with a key for each field, and its events with their counts."""
+    """Returns the pod's status, with a key for each field, and its events with their counts."""
     status, uid = pod["status"], pod["metadata"]["uid"]
 
     def join(about: Object, *fields: str) -> str:
-        """The values, without what always differs between two pods."""
+        """Joins the values, and masks what always differs between two pods."""
         text = " ".join(str(about.get(field, "")) for field in fields)
         for own in (uid, pod["metadata"]["namespace"], pod["spec"]["nodeName"]):
             text = text.replace(own, "…")
@@ -187,7 +187,7 @@ def _describe(pod: Object, events: list[Object]) -> Object:
 
 @asynccontextmanager
 async def open_nodes(clock: VirtualClock, directory: Path) -> AsyncIterator[BothNodes]:
-    """Raises NamespacesRejectedError if the host cannot run processes in namespaces."""
+    """Starts both nodes. Raises NamespacesRejectedError if the host cannot run processes in namespaces."""
     async with AsyncExitStack() as stack:
         network = await open_namespace()
         stack.push_async_callback(network.close)

@@ -18,7 +18,7 @@ POLITE = ["sh", "-c", f"trap 'exit 0' TERM; {ENDLESS} & wait"]
 POLITE_NOTES = {"nodes.kvcluster/terminate-exit-code": "0"}
 STUBBORN_NOTES = {"nodes.kvcluster/terminate-after-seconds": "1000"}
 KEPT = {"finalizers": ["example.com/keep"]}
-"""Lets the pod stay in the API after its end."""
+"""Keeps the pod in the API after it has terminated."""
 
 
 def container(command: list[str] = FOR_EVER, name: str = "web", **more: Any) -> Object:
@@ -29,7 +29,7 @@ def pod(*containers: Object, **spec: Any) -> Object:
     return {"containers": list(containers) or [container()], **spec}
 
 
-# What users do --------------------------------------------------------------------------------------------------------
+# User actions ---------------------------------------------------------------------------------------------------------
 
 
 def create(resource: str, name: str, **fields: Any) -> Act:
@@ -78,7 +78,7 @@ RESTARTS = {
     for policy, command, shape in product(POLICIES, COMMANDS, SHAPES)
 }
 
-# What a pod needs -----------------------------------------------------------------------------------------------------
+# Referenced objects ---------------------------------------------------------------------------------------------------
 
 OBJECTS: list[tuple[str, Object]] = [
     ("serviceaccounts", {"metadata": {"name": "default"}}),
@@ -86,7 +86,7 @@ OBJECTS: list[tuple[str, Object]] = [
     ("configmaps", {"metadata": {"name": "settings"}, "data": {"color": "blue"}}),
     ("secrets", {"metadata": {"name": "passwords"}, "data": {"db": "eA=="}}),
 ]
-"""What exists from the beginning."""
+"""The objects that exist from the start."""
 
 
 def env(kind: str, name: str, key: str, **more: Any) -> Object:
@@ -142,7 +142,7 @@ NEEDS = {
     "token-of-lost-account": Life({**projected(**TOKEN), "serviceAccountName": "leaving"}, {0: lose_account}),
 }
 
-# What a container may not do ------------------------------------------------------------------------------------------
+# Invalid containers ---------------------------------------------------------------------------------------------------
 
 
 def probe(kind: str, **more: Any) -> Object:
@@ -169,7 +169,7 @@ REJECTIONS = {
     "sub-path-from-root": Life(sub_path("$(X)", "/b")),
 }
 
-# How pods end ---------------------------------------------------------------------------------------------------------
+# Termination ----------------------------------------------------------------------------------------------------------
 
 
 def hook(kind: str, seconds: int = 0, command: list[str] = ENDS) -> Object:

@@ -1,4 +1,4 @@
-"""Simulates the container runtime for the state machine of one pod (PodStateMachine), in a time that tests advance."""
+"""Simulates the container runtime for the state machine of one pod (PodStateMachine), in virtual time."""
 
 from __future__ import annotations
 
@@ -17,11 +17,14 @@ START_S = 1_700_000_000.0
 
 
 class Behavior(NamedTuple):
-    """What a container does.
+    """The behavior of a container.
 
-    runs_s: how long it runs; None: until it is stopped. stops_s: how long it continues after TERM. hook_s: the time of its hooks.
-    probes: returns whether a probe succeeds, for its kind and the seconds since the container's start.
-    fails: returns the ActionFailure of an action or None, for its verb and attempt.
+    Attributes:
+        runs_s: How long it runs, or None to run until it is stopped.
+        stops_s: How long it continues after SIGTERM.
+        hook_s: The duration of its hooks.
+        probes: Returns whether a probe succeeds, given its kind and the seconds since the container's start.
+        fails: Returns the ActionFailure of an action or None, given its verb and attempt.
     """
 
     runs_s: float | None = None
@@ -35,7 +38,9 @@ class Behavior(NamedTuple):
 class PodSimulation:
     """Runs each action at once, unless the Behavior of its container says otherwise.
 
-    done: all actions so far, with their times. killed: containers that did not end in time, with the times of their KILL.
+    Attributes:
+        done: All actions so far, with their times.
+        killed: The containers that did not exit in time, with the times of their SIGKILL.
     """
 
     def __init__(self, pod: Object, **behaviors: Behavior) -> None:
@@ -57,15 +62,15 @@ class PodSimulation:
         return build_status(self.machine, HostInfo("10.0.0.1", "fake"), self.now_s)
 
     def verbs(self, *verbs: str) -> list[str]:
-        """The actions with these verbs so far, such as "start web"."""
+        """Returns the actions with these verbs so far, such as "start web"."""
         return [f"{action.verb} {action.name or action.id}".strip() for _, action in self.done if action.verb in verbs]
 
     def times(self, verb: str, name: str) -> list[float]:
-        """The times of these actions, in seconds since the beginning."""
+        """Returns the times of these actions, in seconds since the start."""
         return [at_s - START_S for at_s, action in self.done if (action.verb, action.name) == (verb, name)]
 
     def state(self, name: str) -> str:
-        """The container's state in the pod's status: "running", "waiting: REASON" or "terminated: REASON"."""
+        """Returns the container's state in the pod's status: "running", "waiting: REASON" or "terminated: REASON"."""
         fields = ("containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses")
         found = next(each for field in fields for each in self.status.get(field, ()) if each["name"] == name)
         ((kind, details),) = found["state"].items()
@@ -106,7 +111,7 @@ class PodSimulation:
             actions = [] if self.is_removed else self.machine.advance(self.now_s)
             for action in actions:
                 self.done.append((self.now_s, action))
-                self._carry_out(action)
+                self._execute(action)
             if not actions and not due:
                 return
         raise AssertionError(f"the state machine returns more and more actions: {self.done[-10:]}")
@@ -132,7 +137,7 @@ class PodSimulation:
 
     # ---- the runtime
 
-    def _carry_out(self, action: PodAction) -> None:
+    def _execute(self, action: PodAction) -> None:
         behavior = self.behaviors.get(action.name, Behavior())
         failure = behavior.fails(action.verb, action.attempt)
         if failure is not None:
@@ -194,7 +199,7 @@ class PodSimulation:
 
 
 def pod(*containers: Object, **spec: object) -> Object:
-    """A pod with these containers; without any, one named "web"."""
+    """Returns a pod with these containers, by default one named "web"."""
     return {
         "metadata": {"name": "shop", "namespace": "default", "uid": "u1", "generation": 1},
         "spec": {"containers": list(containers) or [{"name": "web", "image": "web:1"}], **spec},

@@ -189,7 +189,7 @@ def test_containers_with_small_requests_are_killed_first(qos_class: str, memory:
 
 
 def test_profiles_and_unmasked_kernel_files_reach_the_runtime():
-    """Without a profile, a kubelet asks for none of seccomp, and for the default of AppArmor."""
+    """Without a profile, the kubelet requests no seccomp profile and the default AppArmor profile."""
     default = security_of(POD, {})
     assert (default.seccomp, default.apparmor) == (SecurityProfile("Unconfined"), None)
     assert "/proc/sys" in default.read_only_paths and "/proc/kcore" in default.masked_paths

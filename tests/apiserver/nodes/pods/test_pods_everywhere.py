@@ -17,18 +17,18 @@ from tests.apiserver.nodes.pods.lives import OBJECTS, OTHERS, RESTARTS
 
 SEEN_S = (20, 100, 600)
 LATE_S = 0.5
-"""Simulated pods start a moment later, at a random time, so that not all do so together."""
+"""The tolerance for the jitter with which simulated pods start."""
 EXCEPTIONS = {
     "Pulled ": "three more events would be three more writes for each simulated pod",
     "Created ": "the same",
     "Started ": "the same",
     "root-by-image ": "simulated nodes do not know the users of images, and assume that those are not root",
 }
-"""What may differ, by the beginning of its name or of the pod's, and why."""
+"""The expected differences and their reasons, by prefix of the field name or pod name."""
 
 
 def compare(simulated: Object, real: Object) -> Iterator[str]:
-    """The differences between the pods of two nodes."""
+    """Yields the differences between the pods of two nodes."""
     for pod in simulated:
         for name in sorted(simulated[pod].keys() | real[pod].keys()):
             found = [each[pod].get(name) for each in (simulated, real)]
@@ -53,8 +53,8 @@ async def play(clock: VirtualClock, directory: Path, lives: Mapping[str, Life]) 
 
 
 @pytest.mark.parametrize("count", [18, pytest.param(len(RESTARTS), marks=pytest.mark.slow, id="all")])
-def test_pods_live_alike_on_every_node(tmp_path, monkeypatch, count):
-    """count: of the pods in RESTARTS, whose processes start most often."""
+def test_pods_behave_alike_on_every_node(tmp_path, monkeypatch, count):
+    """`count` limits the pods from RESTARTS, whose processes start most often."""
     lives = {name: RESTARTS[name] for name in Random(1).sample([*RESTARTS], count)} | OTHERS
     monkeypatch.setattr(events, "BURST", 10_000)  # otherwise the first three exceptions use up the limit
     clock = VirtualClock("manual", 1_700_000_000.0)

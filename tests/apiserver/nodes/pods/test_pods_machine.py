@@ -88,7 +88,7 @@ def test_init_containers_run_one_by_one_before_the_others():
     assert sim.status["phase"] == "Running"
 
 
-def test_a_failed_init_container_is_repeated_or_fails_the_pod():
+def test_a_failed_init_container_is_retried_or_fails_the_pod():
     fails_once = Behavior(runs_s=1, exit_code=1)
     sim = PodSimulation(pod(initContainers=[container("one")], restartPolicy="Never"), one=fails_once)
     sim.advance(5)
@@ -119,7 +119,7 @@ def test_a_pod_succeeds_although_its_sidecar_still_runs():
     assert sim.verbs("stop", "stop_sandbox", "remove_pod") == ["stop mesh", "stop_sandbox sandbox-0"]
 
 
-def test_a_sidecar_that_ends_is_restarted():
+def test_a_sidecar_that_exits_is_restarted():
     sim = PodSimulation(pod(initContainers=[container("mesh", restartPolicy="Always")]), mesh=Behavior(runs_s=2))
     sim.advance(3)
     assert sim.times("start", "mesh") == [0.0, 2.0]
@@ -195,11 +195,11 @@ def test_a_pod_fails_after_its_deadline():
 def test_extra_probes_after_the_start_detect_readiness_early():
     """Their failures are not counted."""
 
-    def is_well(kind: str, age_s: float) -> bool:
+    def succeeds(kind: str, age_s: float) -> bool:
         return age_s >= 0.5
 
     web = container("web", readinessProbe=PROBE)
-    sim = PodSimulation(pod(web), web=Behavior(probes=is_well))
+    sim = PodSimulation(pod(web), web=Behavior(probes=succeeds))
     sim.advance(1)
     assert sim.status["containerStatuses"][0]["ready"]
     assert sim.events == ["Unhealthy: Readiness probe failed: HTTP probe failed with statuscode: 500"]
@@ -247,7 +247,7 @@ def test_a_dead_sandbox_is_replaced_and_init_containers_run_again():
     assert "SandboxChanged: Pod sandbox changed, it will be killed and re-created." in sim.events
 
 
-def test_a_volume_that_cannot_be_mounted_is_tried_again():
+def test_a_volume_that_cannot_be_mounted_is_retried():
     broken = ActionFailure("FailedMount", 'MountVolume.SetUp failed for volume "c" : configmap "c" not found')
     sim = PodSimulation(pod(), **{"": Behavior(fails=lambda verb, attempt: broken if verb == "mount" else None)})
     sim.advance(4)
@@ -282,7 +282,7 @@ EXTRAS = st.fixed_dictionaries(
 
 @settings(deadline=None, max_examples=150)
 @given(data=st.data())
-def test_a_deleted_pod_ends_within_its_grace_period(data: st.DataObject):
+def test_a_deleted_pod_terminates_within_its_grace_period(data: st.DataObject):
     behaviors = {name: data.draw(BEHAVIORS) for name in ("one", "mesh", "web", "log")}
     inits = [container("one"), container("mesh", restartPolicy="Always", **data.draw(EXTRAS))]
     main = [container(name, **data.draw(EXTRAS)) for name in ("web", "log")]
@@ -312,10 +312,10 @@ def test_a_deleted_pod_ends_within_its_grace_period(data: st.DataObject):
 
 @settings(deadline=None)
 @given(runs=st.lists(st.sampled_from([1.0, 30.0, 599.0, 900.0]), min_size=2, max_size=12))
-def test_pauses_between_restarts_double_until_a_container_runs_long(runs: list[float]):
+def test_backoffs_between_restarts_double_until_a_container_runs_long(runs: list[float]):
     """The backoff is 0, 10, 20, 40 … up to 300 s, and resets after a container has run for ten minutes."""
     sim, lengths = PodSimulation(pod()), iter(runs)
-    pauses: list[float] = []
+    delays: list[float] = []
     for length in lengths:
         sim.advance(length)
         ended_s = sim.now_s
@@ -323,9 +323,9 @@ def test_pauses_between_restarts_double_until_a_container_runs_long(runs: list[f
         sim.settle()
         while not sim.running:
             sim.advance(1)
-        pauses.append(sim.now_s - ended_s)
-    for length, (before, pause) in zip(runs[1:], itertools.pairwise(pauses), strict=True):
-        assert pause == (0 if length > 600 else min(max(before * 2, 10), 300))
+        delays.append(sim.now_s - ended_s)
+    for length, (before, delay) in zip(runs[1:], itertools.pairwise(delays), strict=True):
+        assert delay == (0 if length > 600 else min(max(before * 2, 10), 300))
 
 
 # Restart rules ---------------------------------------------------------------------------------------------------------
@@ -378,7 +378,7 @@ def test_a_rule_can_restart_all_containers_of_the_pod():
     assert {each["type"]: each["status"] for each in sim.status["conditions"]}["AllContainersRestarting"] == "False"
 
 
-def test_pauses_between_restarts_of_all_containers_double():
+def test_backoffs_between_restarts_of_all_containers_double():
     again = container("again", restartPolicy="Never", restartPolicyRules=[rule("RestartAllContainers", 88)])
     sim = PodSimulation(pod(container("web"), again), again=Behavior(runs_s=1, exit_code=88))
     sim.advance(60)
@@ -397,7 +397,7 @@ def resize(sim: PodSimulation, cpu: str) -> None:
 
 
 def sizes(sim: PodSimulation) -> tuple[str, str]:
-    """The CPU that the container has, and the one that it will have."""
+    """Returns the container's actual CPU and its allocated CPU."""
     (status,) = sim.status["containerStatuses"]
     return status["resources"]["requests"]["cpu"], status["allocatedResources"]["cpu"]
 
@@ -428,7 +428,7 @@ def test_a_container_is_restarted_for_new_resources_if_its_policy_demands_it():
     assert "Killing: Container web resize requires restart" in sim.events
 
 
-def test_a_resize_that_fails_is_tried_again():
+def test_a_resize_that_fails_is_retried():
     failures = [ActionFailure("", "busy")]
     behavior = Behavior(fails=lambda verb, attempt: failures.pop() if verb == "resize" and failures else None)
     sim = PodSimulation(pod(container("web", resources={"requests": {"cpu": "1"}})), web=behavior)

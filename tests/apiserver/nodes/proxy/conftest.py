@@ -78,7 +78,7 @@ class World:
                 self._rules = await self._written.get()
 
     async def ask(self, address: str, port: int = 80, pod: str = "") -> str:
-        """Connects to an address and returns the first line of the response. pod: the client; "": the node."""
+        """Connects from `pod`, or from the node with "", and returns the first line of the response."""
         reader, writer = await self.node.connect(address, port, pod)
         try:
             return (await reader.readline()).decode().strip()
@@ -102,7 +102,7 @@ def respond_as(name: str) -> Callable:
 
 @pytest.fixture
 async def world(api, node, request) -> AsyncIterator[World]:
-    """Parameter False: the kernel applies no rules to packets between ports of a bridge (br_netfilter is off)."""
+    """With the parameter False, the kernel does not filter bridged packets (br_netfilter is off)."""
     if shutil.which("nft", path="/usr/sbin:/sbin:/usr/bin:/bin") is None:
         pytest.skip("nftables is not installed")
     client = Client(api)

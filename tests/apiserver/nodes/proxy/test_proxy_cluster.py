@@ -59,7 +59,7 @@ spec:
 class Load:
     """Sends requests one after the other, each on a new connection, until the end of the `with` block.
 
-    responses: the number of responses, and of errors, by their text.
+    `responses` counts the responses and errors by content.
     """
 
     def __init__(self, url: str) -> None:

@@ -67,7 +67,7 @@ def names() -> ClusterNames:
     return ClusterNames(services, slices)
 
 
-async def ask(port: int, name: str, by: str = "udp", **options) -> dns.message.Message:
+async def lookup(port: int, name: str, by: str = "udp", **options) -> dns.message.Message:
     query = dns.message.make_query(name, "A", **options)
     return await getattr(dns.asyncquery, by)(query, "127.0.0.1", port=port, timeout=WAIT_S)
 
@@ -83,25 +83,25 @@ async def test_names_inside_and_outside_the_cluster_are_resolved(start, names, b
         f"alias.{ZONE}": [f"web.{ZONE}.", "10.96.0.20"],
     }
     for name, data in expected.items():
-        response = await ask(port, name, by)
+        response = await lookup(port, name, by)
         assert [str(each) for found in response.answer for each in found] == data
 
 
 async def test_a_response_that_is_too_long_for_a_datagram_is_truncated(start, names):
     port = await start(names, list)
-    short = await ask(port, f"many.{ZONE}")
+    short = await lookup(port, f"many.{ZONE}")
     assert short.flags & dns.flags.TC
-    assert len((await ask(port, f"many.{ZONE}", payload=4096)).answer[0]) == MANY
-    assert len((await ask(port, f"many.{ZONE}", "tcp")).answer[0]) == MANY
+    assert len((await lookup(port, f"many.{ZONE}", payload=4096)).answer[0]) == MANY
+    assert len((await lookup(port, f"many.{ZONE}", "tcp")).answer[0]) == MANY
 
 
 @pytest.mark.parametrize("name", ["example.com", f"long.{ZONE}", "x.0.96.10.in-addr.arpa"])
 async def test_invalid_names_and_without_a_resolver_other_names_fail(start, names, name):
-    assert (await ask(await start(names, list), name)).rcode() == dns.rcode.SERVFAIL
+    assert (await lookup(await start(names, list), name)).rcode() == dns.rcode.SERVFAIL
 
 
 async def test_an_external_name_that_refers_to_itself_gets_a_response(start, names):
-    assert (await ask(await start(names, list), f"circle.{ZONE}")).answer
+    assert (await lookup(await start(names, list), f"circle.{ZONE}")).answer
 
 
 async def test_messages_that_are_not_queries_are_ignored(names):
@@ -111,7 +111,7 @@ async def test_messages_that_are_not_queries_are_ignored(names):
 
 
 async def test_the_service_kube_dns_has_the_address_of_the_server(api):
-    """Also after a restart with another port."""
+    """This also holds after a restart on another port."""
     client = Client(api)
     for number in (4000, 4001):
         await publish_dns_server(client, "10.96.0.10", ("10.244.0.1", number))

@@ -1,4 +1,4 @@
-"""Gateways to endpoints outside the network of the pods."""
+"""Gateways to endpoints outside the pod network."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from apiserver.nodes.proxy.rules import RuleSet
 
 
 class Node:
-    """A node without namespaces. While it is full, it can open only the two sockets for names."""
+    """A node without namespaces. While it is full, it can open only the two DNS sockets."""
 
     address, pod_range = "127.0.0.1", IPv4Network("10.244.0.0/16")
     sockets = 0

@@ -43,7 +43,7 @@ def names() -> ClusterNames:
     return names
 
 
-def ask(names: ClusterNames, name: str, type: str) -> list[str] | str | None:
+def lookup(names: ClusterNames, name: str, type: str) -> list[str] | str | None:
     """Returns the records of the response, or the name of its error; None for names outside the cluster."""
     query = dns.message.make_query(name, type)
     query.id = 2
@@ -87,7 +87,7 @@ ZONE = "shop.svc.cluster.local"
     ],
 )
 def test_each_name_has_its_records(names, name, type, expected):
-    assert ask(names, name, type) == expected
+    assert lookup(names, name, type) == expected
 
 
 def test_the_order_of_addresses_differs_between_queries(names):

@@ -22,7 +22,7 @@ def service(**spec) -> dict:
 
 
 def endpoints(*conditions: dict, port: str = "http", first: int = 2, kind: str = "IPv4") -> dict:
-    """An EndpointSlice with the addresses 10.244.0.2, 10.244.0.3 and so on, one for each condition."""
+    """Returns an EndpointSlice with the addresses 10.244.0.2, 10.244.0.3 and so on, one for each condition."""
     found = [{"addresses": [f"10.244.0.{first + n}"], "conditions": each} for n, each in enumerate(conditions)]
     return {"addressType": kind, "ports": [{"name": port, "port": 8080, "protocol": "TCP"}], "endpoints": found}
 
@@ -70,7 +70,7 @@ def test_services_without_an_address_have_no_ports(spec):
 
 
 def test_addresses_of_load_balancers_lead_to_the_endpoints():
-    """Unless the load balancer is a proxy, which connects to a node port."""
+    """The exception is a load balancer in Proxy mode, which connects to a NodePort."""
     ingress = [{"ip": "192.0.2.1"}, {"ip": "127.0.0.1", "ipMode": "Proxy"}, {"hostname": "lb.example"}]
     (port,) = read_service({**service(), "status": {"loadBalancer": {"ingress": ingress}}}, [])
     assert port.addresses == ("10.96.0.20", "192.0.2.1")

@@ -109,7 +109,7 @@ async def ask_here(address: str, port: int) -> str:
 
 
 def node_port() -> list[dict]:
-    """The ports of a Service, with a node port that is free on the host."""
+    """Returns the ports of a Service, with a NodePort that is free on the host."""
     for number in random.sample(range(30000, 32768), 100):
         with socket.socket() as probe, suppress(OSError):
             probe.bind(("127.0.0.1", number))

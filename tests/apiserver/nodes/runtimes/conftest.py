@@ -24,13 +24,13 @@ from apiserver.nodes.runtimes.process import ProcessRuntime
 from tests.apiserver.nodes.runtimes.containers import IMAGE, MACHINE, SharedContainerd, UnsupportedError, make_account
 
 ORDINARY_USER = 54321
-"""The id of a user. It needs no account."""
+"""The UID of an unprivileged user. It needs no account."""
 RUNS_UNTIL_TERM = ["sh", "-c", "trap 'echo bye; exit 3' TERM; echo ready; while :; do sleep 0.05; done"]
 IGNORES_TERM = ["sh", "-c", "trap '' TERM; (setsid sleep 1000 &) ; echo ready; while :; do sleep 1; done"]
 
 
 def find_python(user: int) -> str:
-    """The interpreter of these tests, or that of the system if the user cannot read this one."""
+    """Returns the interpreter of these tests, or the system's if the user cannot read this one."""
     if user == os.getuid():
         return sys.executable
     for python in (sys.executable, "/usr/bin/python3"):
@@ -47,7 +47,7 @@ def user(request: pytest.FixtureRequest) -> int:
 
 
 def find_user(name: str) -> int:
-    """The id of "root" or of an "ordinary user". Skips the test if this is not possible."""
+    """Returns the UID of "root" or of an "ordinary user". Skips the test if that user is unavailable."""
     if name == "root":
         if os.getuid() != 0:
             pytest.skip("these tests do not run as root")
@@ -122,7 +122,7 @@ class Pods:
         await self._changes.get()
 
     def log(self, name: str = "c") -> list[str]:
-        """The lines of a container's log, without their times."""
+        """Returns the lines of a container's log, without timestamps."""
         text = (self.directory / self.sandbox.name / name / "0.log").read_text()
         return [line.partition(" ")[2] for line in text.splitlines()]
 
@@ -189,7 +189,7 @@ def containerds() -> Iterator[Callable[[int], SharedContainerd]]:
 
 
 ALWAYS = [("process", "ordinary user"), ("cri", "root")]
-"""Each runtime and each user once. `make slow` runs the other combinations."""
+"""The variants that cover each runtime and each user once. `make slow` runs the other combinations."""
 
 
 @pytest.fixture(

@@ -39,7 +39,7 @@ async def node():
     await node.close()
 
 
-async def test_a_workload_runs_and_ends(pods):
+async def test_a_workload_runs_and_exits(pods):
     await pods.open()
     container = await pods.end(await pods.start("sh", "-c", "echo out; echo err >&2; exit 7"))
     assert container.exit_code == 7
@@ -161,7 +161,7 @@ async def test_a_volume_that_cannot_hide_a_directory_of_the_user_is_rejected(pod
     assert await pods.output("cat", "/dev/null", mounts=volumes[:1]) == []
 
 
-async def test_temporary_files_end_with_their_container(pods):
+async def test_temporary_files_are_deleted_with_their_container(pods):
     """A container that fails again and again would fill the disk."""
     await pods.open()
     (directory,) = await pods.output("sh", "-c", "echo text > $TMPDIR/file; echo $POD_ROOT")
@@ -186,7 +186,7 @@ async def test_a_workload_can_open_its_own_terminal(pods):
 
 
 @pytest.mark.skipif(not kernel.can_restrict_signals(), reason="needs Linux 6.12 with Landlock")
-async def test_workloads_end_only_their_own_processes(pods):
+async def test_workloads_kill_only_their_own_processes(pods):
     other = await asyncio.create_subprocess_exec("cat", stdin=asyncio.subprocess.PIPE)
     await pods.open()
     end = f"sleep 1000 & kill $! && wait $!; echo $?; kill -9 {other.pid} || echo rejected"
@@ -262,7 +262,7 @@ asyncio.run(main())
 
 
 def test_no_workload_runs_that_could_change_others():
-    """The kernel asks only one process about system calls: here, that of the container in which the node runs."""
+    """The kernel allows only one seccomp listener, which here belongs to the container in which the node runs."""
     ended = subprocess.run([sys.executable, "-c", HANDLED_BY_ANOTHER], capture_output=True, text=True, timeout=WAIT_S)
     assert "cannot keep it from changing other processes: Device or resource busy" in ended.stdout, ended.stderr
 
@@ -277,7 +277,7 @@ async def test_exec_has_the_variables_of_the_container(pods):
     await attached.close()
 
 
-async def test_a_command_ends_with_its_container(pods):
+async def test_a_command_is_killed_with_its_container(pods):
     await pods.open()
     container = await pods.start("sleep", "1000")
     attached = await pods.runtime.exec(container, ["sleep", "1000"])

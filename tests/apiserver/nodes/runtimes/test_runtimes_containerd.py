@@ -17,7 +17,7 @@ def user():
     return find_user("ordinary user")
 
 
-async def test_containers_survive_the_end_of_containerd(user, containerds, pods_of_variant):
+async def test_containers_survive_a_crash_of_containerd(user, containerds, pods_of_variant):
     pods = pods_of_variant
     await pods.open()
     container = await pods.start("sh", "-c", "echo ready; exec sleep 1000")

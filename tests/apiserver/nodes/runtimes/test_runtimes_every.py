@@ -112,7 +112,7 @@ def home(shared):
     return shared
 
 
-async def test_a_part_of_a_volume_can_be_mounted(pods, home):
+async def test_a_sub_path_can_be_mounted(pods, home):
     await pods.open()
     mounts = [Mount(str(home / "data"), f"/{part}", sub_path=part) for part in ("part", "part/file")]
     assert await pods.output("sh", "-c", "ls /part; cat /part/file; echo new > /part/new", mounts=mounts) == [
@@ -124,7 +124,7 @@ async def test_a_part_of_a_volume_can_be_mounted(pods, home):
 
 
 @pytest.mark.parametrize("part", ["part", "part/data"])
-async def test_a_container_cannot_replace_a_part_of_a_volume_by_a_link(pods, home, part):
+async def test_a_container_cannot_replace_a_sub_path_by_a_link(pods, home, part):
     """It could do so after the kubelet's check, and before the runtime mounts the subPath into another container."""
     await pods.open()
     replace = "mv /data/part /data/old; ln -s .. /data/part"
@@ -133,7 +133,7 @@ async def test_a_container_cannot_replace_a_part_of_a_volume_by_a_link(pods, hom
         await pods.start("cat", "/t/letter", mounts=[Mount(str(home / "data"), "/t", sub_path=part)])
 
 
-async def test_a_link_in_a_volume_does_not_lead_the_mounts_of_others_to_the_machine(variant, pods, home):
+async def test_a_link_in_a_volume_does_not_lead_the_mounts_of_others_to_the_host(variant, pods, home):
     """Missing directories in a mount's path are created."""
     await pods.open()
     data, machine = Mount(str(home / "data"), "/data"), "/.machine" if variant[0] == "process" else ""
@@ -200,7 +200,7 @@ async def test_the_files_of_an_image_can_be_a_volume(variant, pods, shared):
     assert await pods.output("sh", "-c", "ls /whole; /busybox echo started", mounts=mounts) == ["busybox", "started"]
     with pytest.raises(RuntimeFailure, match='failed to prepare subPath "missing": bind: No such file or directory'):
         await pods.start("true", mounts=[Mount(place, "/t", True, sub_path=part[2])])
-    os.rmdir(place)  # which ends the mount
+    os.rmdir(place)  # which unmounts the image
 
 
 async def test_files_that_a_container_writes_are_deleted_with_it(pods):
@@ -319,7 +319,7 @@ async def test_the_address_decides_to_which_pod_a_host_port_leads(pods):
         writer.close()
 
 
-# Start and end --------------------------------------------------------------------------------------------------------
+# Start and exit -------------------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -347,7 +347,7 @@ async def test_exit_code_and_times_of_a_container_are_reported(pods):
     assert container.exit_code == 137 and container.finished_s >= container.started_s > 0
 
 
-async def test_a_stopped_container_can_end_by_itself(pods):
+async def test_a_stopped_container_can_exit_by_itself(pods):
     await pods.open()
     container = await pods.start(*RUNS_UNTIL_TERM)
     await pods.ready(container)
@@ -517,7 +517,7 @@ async def test_closing_exec_kills_its_command(pods):
 
 
 @pytest.mark.parametrize("shares_processes", [False, True])
-async def test_a_command_ends_with_its_container(pods, shares_processes):
+async def test_a_command_is_killed_with_its_container(pods, shares_processes):
     await pods.open(shares_processes=shares_processes)
     container = await pods.start("sleep", "1000")
     attached = await pods.runtime.exec(container, ["sh", "-c", "echo up; exec sleep 1000"])
@@ -541,7 +541,7 @@ async def test_attach_connects_to_the_streams_of_a_container(pods):
 
 @pytest.mark.parametrize("tty", [False, True], ids=["pipe", "terminal"])
 async def test_input_arrives_although_the_client_detaches_at_once(pods, tty):
-    """The process goes on, and hears the next client."""
+    """The process keeps running, and receives the input of the next client."""
     await pods.open()
     script = "while read line; do echo heard $line; done"
     container = await pods.start("sh", "-c", script, stdin=True, tty=tty, stdin_once=tty)
@@ -555,7 +555,7 @@ async def test_input_arrives_although_the_client_detaches_at_once(pods, tty):
 
 
 async def test_a_workload_can_open_terminals(pods):
-    """As tmux, ssh and script do."""
+    """tmux, ssh and script need this."""
     await pods.open()
     script = "import os; open(os.ttyname(os.openpty()[1])); print('opened')"
     assert await pods.output("python3", "-S", "-c", script) == ["opened"]

@@ -46,8 +46,8 @@ exec cat
 FILES = 'find -L /opt /srv -type f | sort | while read -r file; do echo "$file: $(cat "$file")"; done'
 
 
-class Machine:
-    """A mount namespace that takes the part of the host, with mounts of all kinds in /opt.
+class FakeHost:
+    """A mount namespace that stands in for the host, with various mounts in /opt.
 
     They are not in /home, because this project and its Python may be there.
     """
@@ -74,8 +74,8 @@ class Machine:
         self._holder.communicate()
 
 
-class NodeOfMachine(NodeNamespace):
-    def __init__(self, machine: Machine, **settings) -> None:
+class NodeOnFakeHost(NodeNamespace):
+    def __init__(self, machine: FakeHost, **settings) -> None:
         super().__init__(**settings)
         self._machine = machine
 
@@ -89,20 +89,20 @@ class NodeOfMachine(NodeNamespace):
 
 
 @pytest.fixture
-def machine(user: int) -> Iterator[Machine]:
-    made = Machine(user)
+def machine(user: int) -> Iterator[FakeHost]:
+    made = FakeHost(user)
     yield made
     made.close()
 
 
 @pytest.fixture
-async def node(machine: Machine, user: int) -> AsyncIterator[NodeOfMachine]:
-    async with started(NodeOfMachine(machine, user=user, python=find_python(user))) as namespace:
+async def node(machine: FakeHost, user: int) -> AsyncIterator[NodeOnFakeHost]:
+    async with started(NodeOnFakeHost(machine, user=user, python=find_python(user))) as namespace:
         yield namespace
 
 
 @asynccontextmanager
-async def started(node: NodeOfMachine) -> AsyncIterator[NodeOfMachine]:
+async def started(node: NodeOnFakeHost) -> AsyncIterator[NodeOnFakeHost]:
     try:
         await node.start()
     except NamespacesRejectedError as rejected:
@@ -111,7 +111,7 @@ async def started(node: NodeOfMachine) -> AsyncIterator[NodeOfMachine]:
     await node.close()
 
 
-async def test_workloads_see_all_files_and_change_none(machine: Machine, pods: Pods):
+async def test_workloads_see_all_files_and_change_none(machine: FakeHost, pods: Pods):
     before = machine.run(FILES)
     assert len(before) > 20
     await pods.open()
@@ -127,7 +127,7 @@ async def test_workloads_see_all_files_and_change_none(machine: Machine, pods: P
 
 
 @pytest.fixture
-def home(machine: Machine, user: int, monkeypatch: pytest.MonkeyPatch) -> str:
+def home(machine: FakeHost, user: int, monkeypatch: pytest.MonkeyPatch) -> str:
     """The user's home directory. The directories above it belong to root."""
     path = "/opt/people/team/ada"
     owner = user if os.getuid() == 0 else 0
@@ -136,7 +136,7 @@ def home(machine: Machine, user: int, monkeypatch: pytest.MonkeyPatch) -> str:
     return path
 
 
-async def test_workloads_can_write_to_a_layer_above_the_home_directory(home: str, pods: Pods, machine: Machine):
+async def test_workloads_can_write_to_a_layer_above_the_home_directory(home: str, pods: Pods, machine: FakeHost):
     await pods.open()
     assert await pods.output("sh", "-c", "echo text > $HOME/file; mkdir $HOME/directory; ls $HOME") == [
         "directory",
@@ -173,7 +173,7 @@ for directory in ("/opt/one", "/opt/plain", "/srv/directory", "/volume"):
 """
 
 
-async def test_workloads_reach_the_sockets_and_pipes_of_the_user_only_in_volumes(machine: Machine, pods: Pods):
+async def test_workloads_reach_the_sockets_and_pipes_of_the_user_only_in_volumes(machine: FakeHost, pods: Pods):
     """The servers behind them can change files, such as a terminal multiplexer or a desktop's D-Bus."""
     machine.run("rm /opt/one/socket")
     listen = [*machine.enter, "python3", "-c", LISTEN]
@@ -191,8 +191,8 @@ cat /volume/secret
 """
 
 
-async def test_workloads_read_private_files_only_in_volumes(machine: Machine, pods: Pods, monkeypatch, tmp_path: Path):
-    """Such as kubeconfigs, with which they could create pods that change everything."""
+async def test_workloads_read_private_files_only_in_volumes(machine: FakeHost, pods: Pods, monkeypatch, tmp_path: Path):
+    """Private files include kubeconfigs, with which workloads could create pods that change everything."""
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     for path in ("plain/secret", "plain/secret-later", "plain/directory", "one/secret", "one/directory"):
         keep_private(f"/opt/{path}")
@@ -205,7 +205,7 @@ async def test_workloads_read_private_files_only_in_volumes(machine: Machine, po
     assert await read(pods, container, READ_ALL) == "important\n"
 
 
-async def test_volumes_can_be_below_directories_with_other_mounts(machine: Machine, pods: Pods, shared: Path):
+async def test_volumes_can_be_below_directories_with_other_mounts(machine: FakeHost, pods: Pods, shared: Path):
     (shared / "letter").write_text("from the volume")
     (shared / "letter").chmod(0o644)
     paths = [
@@ -224,7 +224,7 @@ async def test_volumes_can_be_below_directories_with_other_mounts(machine: Machi
     assert lines == ["from the volume"] * len(paths) + ["important"] * 2
 
 
-async def test_workloads_see_what_the_machine_mounts_and_unmounts(machine: Machine, pods: Pods, node: NodeNamespace):
+async def test_workloads_see_what_the_host_mounts_and_unmounts(machine: FakeHost, pods: Pods, node: NodeNamespace):
     """An unmounted file system must not stay in use: a memory stick would not be written before the cluster ends."""
     await pods.open()
     container = await pods.start("sleep", "infinity", mounts=[Mount("/opt", "/data"), Mount("/opt", "/kept", True)])
@@ -256,7 +256,7 @@ time.sleep(1000)
 
 @pytest.mark.parametrize("shares_processes", [False, True])
 async def test_a_workload_that_writes_to_a_new_mount_before_it_is_protected_is_killed(
-    machine: Machine, pods: Pods, node: NodeOfMachine, shares_processes: bool
+    machine: FakeHost, pods: Pods, node: NodeOnFakeHost, shares_processes: bool
 ):
     await pods.open(shares_processes=shares_processes)
     writer = await pods.start("sh", "-c", 'python3 -S -c "$0" & wait', WRITE)
@@ -266,10 +266,10 @@ async def test_a_workload_that_writes_to_a_new_mount_before_it_is_protected_is_k
     node.signal_keeper(signal.SIGCONT)
     assert (await pods.end(writer)).exit_code == 137
     while shares_processes and (await pods.runtime.list_sandboxes())[0].is_ready:
-        await pods.changed()  # all processes of the pod end with the first one
+        await pods.changed()  # all processes of the pod are killed with PID 1
 
 
-async def test_a_workload_that_nobody_may_read_does_not_end_the_others(machine: Machine, pods: Pods, user: int):
+async def test_a_workload_that_nobody_may_read_does_not_stop_the_others(machine: FakeHost, pods: Pods, user: int):
     """The kernel protects its namespaces from unprivileged users, so a new mount could not be made read-only there."""
     machine.run("cp /bin/sleep /opt/itself/sleep; chown 0:0 /opt/itself/sleep; chmod 711 /opt/itself/sleep")
     await pods.open()
@@ -281,10 +281,10 @@ async def test_a_workload_that_nobody_may_read_does_not_end_the_others(machine: 
     assert await read(pods, other, "echo still here") == "still here\n"
 
 
-async def test_a_node_for_images_releases_what_the_machine_unmounts():
+async def test_a_node_for_images_releases_what_the_host_unmounts():
     """It has a mount namespace of its own, with copies of the host's mounts."""
-    machine = Machine(find_user("root"))
-    async with started(NodeOfMachine(machine, runs_images=True)) as node:
+    machine = FakeHost(find_user("root"))
+    async with started(NodeOnFakeHost(machine, runs_images=True)) as node:
         assert b"/opt/one/nas" in await node.run("cat", "/proc/self/mountinfo")
         machine.run("umount /opt/one/nas")
         assert b"/opt/one/nas" not in await node.run("cat", "/proc/self/mountinfo")
@@ -313,7 +313,7 @@ for path in ("/opt/plain/letter", "/.machine/opt/plain/letter", "/opt/one/nas/le
 """
 
 
-def test_files_are_protected_without_overlays_and_new_system_calls(machine: Machine):
+def test_files_are_protected_without_overlays_and_new_system_calls(machine: FakeHost):
     """Linux before 5.11 allows overlays only to root, and cannot change many mounts at once before 5.12."""
     command = [*machine.enter, "unshare", "--map-root-user", "--mount", "--pid", "--fork", "--mount-proc"]
     ended = subprocess.run([*command, sys.executable, "-c", OLD_KERNEL], capture_output=True, text=True)

@@ -1,4 +1,4 @@
-"""All processes of a node end with the process that has started it, even if that is killed."""
+"""All processes of a node exit with the process that has started it, even if that is killed."""
 
 from __future__ import annotations
 
@@ -28,8 +28,8 @@ asyncio.run(main())
 
 @pytest.mark.parametrize("node", ["NodeNamespace", "BareNode"])
 @pytest.mark.parametrize("end", ["kill -9", "its terminal is closed"])
-def test_workloads_end_with_their_node(node: str, end: str):
-    """All processes have inherited a pipe, which reaches its end when none of them is left."""
+def test_workloads_stop_with_their_node(node: str, end: str):
+    """All processes have inherited a pipe, which reaches EOF when none of them is left."""
     command = [sys.executable, "-c", OWNER.format(node=node)]
     with run_process(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, start_new_session=True) as owner:
         if owner.stdout.readline() != b"ready\n":

@@ -201,7 +201,7 @@ async def test_the_address_of_a_removed_pod_is_reused(node):
 @needs_ip
 @needs_nft
 async def test_nftables_can_redirect_connections_to_pods(node, processes):
-    """Services need this: their addresses belong to no machine."""
+    """Services need this, because their IPs are virtual."""
     address = await node.add_pod("a", "a")
     await node.run("ip", "route", "add", "10.96.0.0/12", "dev", "pods0")
     rules = f"""table ip t {{
@@ -215,7 +215,7 @@ async def test_nftables_can_redirect_connections_to_pods(node, processes):
     writer.close()
 
 
-async def test_closing_the_node_ends_all_workloads(node, processes):
+async def test_closing_the_node_kills_all_workloads(node, processes):
     await node.add_pod("a", "a")
     ignoring, output = await processes.start(
         "sh", "-c", "trap '' TERM; sleep 1000 & echo ready; wait", pod="a", volumes=[]
@@ -223,7 +223,7 @@ async def test_closing_the_node_ends_all_workloads(node, processes):
     assert await output.readline() == b"ready\n"
     await node.close()
     assert await ignoring.ended == 137
-    assert await output.read() == b""  # every process that held the pipe has ended
+    assert await output.read() == b""  # every process that held the pipe has exited
     with pytest.raises(ConnectionResetError):
         await node.add_pod("b", "b")
     with pytest.raises(OSError):
@@ -263,7 +263,7 @@ print(build_opener(ProxyHandler({{"http": "{proxy}"}})).open("http://registry.te
     assert targets == [("registry.test", 5000), ("registry.test", 443)]
 
 
-async def test_a_request_that_is_too_long_does_not_end_the_node(node):
+async def test_a_request_that_is_too_long_does_not_stop_the_node(node):
     with pytest.raises(OSError, match="too long"):
         await node.add_pod("a", "a", settings={"net.core.somaxconn": "1" * 70_000})
     assert await node.run("echo", "works") == b"works\n"

@@ -20,7 +20,9 @@ from tests.ports import free_ports
 from tests.waiting import WAIT_S
 
 
-async def test_volumes_in_memory_end_with_their_directory_and_hide_nothing_from_other_pods(pods, node, user, shared):
+async def test_volumes_in_memory_are_removed_with_their_directory_and_hide_nothing_from_other_pods(
+    pods, node, user, shared
+):
     """Other mounts of the host would make the files beside them read-only."""
     (shared / "cache").mkdir()
     await node.mount_memory(str(shared / "cache"), "size=1m")
@@ -46,7 +48,7 @@ async def test_a_read_only_root_leaves_volumes_writable(pods, shared):
 
 
 async def test_root_can_give_files_to_any_user(pods, user):
-    """As `tar` does, with which kubectl copies files into pods. Pods of an unprivileged user have one user, who keeps them."""
+    """`tar` does this for `kubectl cp`. Rootless pods have a single user, who remains the owner."""
     await pods.open()
     script = """
         cd /tmp; echo text > file; mkdir copy
@@ -61,7 +63,7 @@ async def test_root_can_give_files_to_any_user(pods, user):
 
 
 async def test_pods_of_several_nodes_can_use_the_same_host_port(node, tmp_path):
-    """As those of a DaemonSet do. On the host, the port leads to the first one."""
+    """The pods of a DaemonSet do this. On the host, the port leads to the first one."""
     (port,) = free_ports(1)
     async with AsyncExitStack() as stack:
         places = []
@@ -193,7 +195,7 @@ async def test_a_container_can_be_removed_while_it_starts(pods, node):
     assert await node.read_usage() == {}
 
 
-async def test_containers_end_with_their_node(pods, node):
+async def test_containers_stop_with_their_node(pods, node):
     await pods.open()
     container = await pods.start(*RUNS_UNTIL_TERM)
     await node.close()

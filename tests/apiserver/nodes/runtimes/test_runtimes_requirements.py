@@ -14,12 +14,12 @@ from apiserver.nodes.runtimes.node_network import BareNode, open_node
 from apiserver.nodes.runtimes.sandbox import kernel
 
 LOADED, INTERPRETER = 1, 3
-"""Kinds of a binary's segments. The second one names a dynamic linker."""
+"""ELF segment types. The second one names a dynamic linker."""
 BINARIES = ("unshare", "nft", "containerd", "ctr", "containerd-shim-runc-v2", "runc", "newuidmap", "newgidmap")
 
 
 def write_binary(file: Path, *segments: int) -> None:
-    """Writes the beginning of a binary for 64-bit machines."""
+    """Writes the header of a 64-bit ELF binary."""
     head = b"\x7fELF\2\1\1".ljust(16, b"\0")
     numbers = struct.pack("<HHIQQQIHHHHHH", 2, 62, 1, 0, 64, 0, 0, 64, 56, len(segments), 0, 0, 0)
     file.write_bytes(head + numbers + b"".join(struct.pack("<I52x", kind) for kind in segments))
@@ -27,7 +27,7 @@ def write_binary(file: Path, *segments: int) -> None:
 
 
 def missing(directory: Path) -> str:
-    """The packages that containers need, if all binaries and network plugins of the host are in this directory."""
+    """Returns the missing packages, given that all binaries and CNI plugins of the host are in this directory."""
     return " ".join(requirements.missing_packages("cri", str(directory), [str(directory)]))
 
 
@@ -68,7 +68,7 @@ def test_host_binaries_are_recognized():
     assert not requirements.is_static(Path(__file__))
 
 
-def test_a_machine_that_cannot_protect_its_files_rejects_the_process_runtime(binaries, monkeypatch):
+def test_a_host_that_cannot_protect_its_files_rejects_the_process_runtime(binaries, monkeypatch):
     monkeypatch.setattr(kernel, "can_restrict_writing", lambda: False)
     (binaries / "unshare").write_text("#!/bin/sh\nexit 1\n")
     (binaries / "unshare").chmod(0o755)

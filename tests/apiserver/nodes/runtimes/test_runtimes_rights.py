@@ -35,25 +35,25 @@ def pods(pods_of_variant):
 
 
 async def rights(pods, security: Security) -> dict[str, str]:
-    """The rights of a container, by name."""
+    """Returns the privileges of a container, by name."""
     lines = await pods.output("python3", "-S", "-c", SHOW_RIGHTS, security=security)
     return dict(re.split(r":\s*", line, maxsplit=1) for line in lines if line)
 
 
-async def test_a_container_has_the_rights_that_kubernetes_gives_by_default(pods):
+async def test_a_container_has_the_privileges_that_kubernetes_gives_by_default(pods):
     await pods.open()
     found = await rights(pods, Security())
     assert (found["kernel settings"], found["NoNewPrivs"], found["Seccomp"]) == ("read-only", "0", "0")
     assert int(found["CapEff"], 16) & MAY_CHANGE_MOUNTS == 0
 
 
-async def test_a_privileged_container_has_all_rights(pods):
+async def test_a_privileged_container_has_all_privileges(pods):
     await pods.open(is_privileged=True)
     found = await rights(pods, Security(is_privileged=True))
     assert (found["kernel settings"], int(found["CapEff"], 16) & MAY_CHANGE_MOUNTS) == ("writable", MAY_CHANGE_MOUNTS)
 
 
-async def test_rights_can_be_reduced(pods):
+async def test_privileges_can_be_reduced(pods):
     await pods.open()
     reduced = Security(
         allows_more_privileges=False, seccomp=SecurityProfile("RuntimeDefault"), dropped_capabilities=["ALL"]
@@ -68,7 +68,7 @@ async def test_a_group_can_be_given_without_a_user(pods):
 
 
 async def test_files_of_all_users_of_a_container_are_removed(pods, shared):
-    """An unprivileged user could not do this: to the host, they belong to others."""
+    """An unprivileged user could not do this, because on the host they belong to subordinate UIDs."""
     (shared / "data").mkdir()
     (shared / "data").chmod(0o777)
     await pods.open()
@@ -79,8 +79,8 @@ async def test_files_of_all_users_of_a_container_are_removed(pods, shared):
     assert not (shared / "data").exists()
 
 
-async def test_users_of_its_own_are_rejected_unless_the_pod_has_them(pods, user):
-    """containerd 1.6 cannot give them to a pod. A node without root has them for all of its pods."""
+async def test_host_users_false_is_rejected_without_a_user_namespace(pods, user):
+    """containerd 1.6 cannot give a pod a user namespace. A rootless node has one for all of its pods."""
     if user == 0:
         with pytest.raises(RuntimeFailure, match="runtime does not support user namespaces"):
             await pods.open(needs_own_users=True)

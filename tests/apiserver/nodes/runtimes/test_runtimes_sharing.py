@@ -47,7 +47,7 @@ print("ready", flush=True)
 time.sleep(1000)
 """
 NOT_PROTECTED = {"with namespaces": [], "without": ["a port of 127.0.0.1", "System V memory", "a lock"]}
-"""As docs/security.md says."""
+"""The expected results, from docs/security.md."""
 
 
 @pytest.fixture(params=NOT_PROTECTED)

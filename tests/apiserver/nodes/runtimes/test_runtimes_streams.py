@@ -39,7 +39,7 @@ def test_workloads_can_use_a_terminal(new_loop):
 
 
 async def test_a_workload_that_is_killed_before_it_has_its_terminal_stops_nothing():
-    """Such as a command of `kubectl exec -it`, when the container ends at this moment."""
+    """This happens to a `kubectl exec -it` command if its container exits at that moment."""
     ends = ParentStdio(terminal=True, stdin=True)
     await ends.open()
     with pytest.raises(ProcessLookupError):
@@ -79,7 +79,7 @@ def test_workloads_do_not_inherit_the_terminal_of_the_cluster(node, tmp_path):
     assert files == "/proc/self/fd/0 /proc/self/fd/1 /proc/self/fd/2 /proc/self/fd/3\n", errors  # 3: the list itself
 
 
-async def test_writing_waits_for_the_reader_and_fails_when_it_has_ended():
+async def test_writing_waits_for_the_reader_and_fails_when_it_has_exited():
     ends = ParentStdio(terminal=False, stdin=True)
     child = await ends.open()
     writing = asyncio.create_task(ends.write(bytes(1_000_000)))

@@ -14,7 +14,10 @@ from tests.waiting import WAIT_S
 
 @pytest.fixture
 async def fleet(client, clock) -> AsyncIterator:
-    """`await fleet(count)` starts this many nodes, and returns their Fleet when they are registered. `fleet.end()` ends all."""
+    """`await fleet(count)` starts this many nodes, and returns their Fleet once they are registered.
+
+    `fleet.end()` stops all fleets.
+    """
     tasks: list[asyncio.Task] = []
 
     async def end() -> None:
@@ -61,7 +64,7 @@ async def create_pod(
     init: Sequence[dict] = (),
     **metadata,
 ) -> None:
-    """Creates a pod on node-0 with one container, "c". policy: restartPolicy. init: its init containers."""
+    """Creates a pod on node-0 with one container, "c", the restartPolicy `policy` and the init containers `init`."""
     ports = [{"containerPort": host_port, "hostPort": host_port}] if host_port else []
     container = {"name": "c", "image": image, "command": list(command), "ports": ports}
     spec = {"nodeName": "node-0", "restartPolicy": policy, "containers": [container], "initContainers": list(init)}

@@ -1,4 +1,4 @@
-"""Simulated containers behave as their image and command suggest: `sleep 5` ends after 5 s, and `false` fails."""
+"""Simulated containers behave as their image and command suggest: `sleep 5` exits after 5 s, and `false` fails."""
 
 from __future__ import annotations
 
@@ -86,7 +86,7 @@ def state(pod):
     return lambda name="web-0": pod(name)[:3]
 
 
-async def test_a_pod_ends_with_its_command(fleet, client, api, state, eventually, clock, settle):
+async def test_a_pod_terminates_with_its_command(fleet, client, api, state, eventually, clock, settle):
     await fleet(1)
     await create_pod(client, policy="Never", command=["sleep", "30"])
     await create_pod(client, "broken", policy="Never", command=script("exit 3"))

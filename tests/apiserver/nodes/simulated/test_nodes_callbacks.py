@@ -54,7 +54,7 @@ def kubectl(kube: LocalCluster) -> Callable[..., subprocess.CompletedProcess[str
     return run
 
 
-def test_a_function_provides_the_log_of_selected_pods(kube, kubectl):
+def test_a_callback_provides_the_log_of_selected_pods(kube, kubectl):
     with kube.pods("app=web").on_logs(lambda pod, container: f"{pod['metadata']['name']}/{container}\nready"):
         assert kubectl("logs", "web", "-c", "nginx").stdout == "web/nginx\nready\n"
         assert kubectl("logs", "web", "-c", "metrics", "--tail=1").stdout == "ready\n"
@@ -64,12 +64,12 @@ def test_a_function_provides_the_log_of_selected_pods(kube, kubectl):
 
 @pytest.mark.parametrize("log", ["one\ntwo", "one\ntwo\n", ["one", "two\n"]], ids=["text", "ended", "lines"])
 @pytest.mark.parametrize("options", [(), ("--follow", "--tail=2")], ids=["", "follow"])
-def test_a_log_can_be_text_or_lines(kube, kubectl, log, options):
+def test_a_log_can_be_a_string_or_lines(kube, kubectl, log, options):
     kube.pods().on_logs(lambda pod, container: log)
     assert kubectl("logs", "db", *options).stdout == "one\ntwo\n"
 
 
-def test_each_line_is_sent_when_the_function_yields_it(kube):
+def test_each_line_is_sent_when_the_callback_yields_it(kube):
     lines: queue.Queue[str] = queue.Queue()
     kube.pods().on_logs(lambda pod, container: iter(lines.get, "end"))
     command = [*kubectl_command(kube.kubeconfig_path), "logs", "-f", "db"]
@@ -81,12 +81,12 @@ def test_each_line_is_sent_when_the_function_yields_it(kube):
         assert following.stdout.read() == ""
 
 
-def test_the_function_can_use_the_cluster(kube, kubectl):
+def test_the_callback_can_use_the_cluster(kube, kubectl):
     kube.pods().on_logs(lambda pod, container: [node["metadata"]["name"] for node in kube.list("nodes")])
     assert kubectl("logs", "db").stdout == "node-0\n"
 
 
-def test_an_error_in_the_function_is_shown_to_the_client(kube, kubectl):
+def test_an_error_in_the_callback_is_shown_to_the_client(kube, kubectl):
     kube.pods(name="db").on_logs(lambda pod, container: pod["nothing"])
     assert "the on_logs callback raised KeyError('nothing')" in kubectl("logs", "db").stderr
     kube.pods(name="db").on_logs(lambda pod, container: [5])
@@ -95,7 +95,7 @@ def test_an_error_in_the_function_is_shown_to_the_client(kube, kubectl):
         kube.pods().on_logs("text")
 
 
-def test_a_function_runs_commands(kube, kubectl):
+def test_a_callback_runs_commands(kube, kubectl):
     def run(pod, container, command, stdin):
         return (3, "out\n", "err\n") if command == ["fail"] else f"{container}: {command} {stdin}"
 
@@ -114,7 +114,7 @@ def test_large_and_binary_data_pass_unchanged(kube):
     assert subprocess.run(command, input=data, capture_output=True, timeout=WAIT_S).stdout == data
 
 
-def test_a_command_without_a_function_is_rejected(kube, kubectl):
+def test_a_command_without_a_callback_is_rejected(kube, kubectl):
     assert "unless a callback handles it: PodSelection.on_exec" in kubectl("exec", "db", "--", "ls").stderr
     kube.pods().on_exec(lambda *_: None)
     assert (
@@ -164,7 +164,7 @@ def test_the_kubernetes_package_runs_commands(kube):
         assert (running.read_stdout(), running.read_stderr(), running.returncode) == ("['a', 'b'] input", "oh", 2)
 
 
-def test_a_cluster_stops_although_a_function_never_returns():
+def test_a_cluster_stops_although_a_callback_never_returns():
     with LocalCluster() as kube:
         kube.apply(PODS)
         kube.wait("pod/db", "Ready")

@@ -23,13 +23,13 @@ spec:
 
 
 def devices(api, node: str = "node-0") -> dict[str, dict]:
-    """The devices that the drivers of a node have published, by name."""
+    """Returns the devices that the drivers of a node have published, by name."""
     slices = [each["spec"] for each in api.all("resourceslices") if each["spec"].get("nodeName") == node]
     return {device["name"]: device for spec in slices for device in spec.get("devices") or ()}
 
 
 def pool(api) -> tuple[int, int]:
-    """The generation and the number of slices that the pool of node-0 says it has. It has them."""
+    """Returns the generation and the slice count of node-0's pool, and asserts that the slices exist."""
     (pool,) = {tuple(each["spec"]["pool"].items()) for each in api.all("resourceslices")}
     assert dict(pool)["name"] == "node-0"
     assert dict(pool)["resourceSliceCount"] == len(api.all("resourceslices"))
@@ -194,7 +194,7 @@ async def test_a_device_among_many_can_fail(fleet, api):
     assert pool(api) == (1, 3)
 
 
-async def test_a_taint_that_the_server_rejects_is_forgotten(fleet, api):
+async def test_a_taint_that_the_server_rejects_is_rolled_back(fleet, api):
     node = (await fleet(1, devices=DeviceSource("h100"))).node("node-0")
     with pytest.raises(StatusError, match="must be no more than 63|must consist of alphanumeric|Invalid value"):
         await node.device("gpu-0").fail("not a key!:NoExecute")

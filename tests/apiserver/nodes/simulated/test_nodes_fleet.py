@@ -14,7 +14,7 @@ from tests.apiserver.nodes.foreign_writes import NODE_CHANGES, POD_CHANGES, summ
 
 
 async def create_pod(client, name: str, node: str = "node-0", **extra) -> dict:
-    """Creates a pod on a node. extra: further metadata, and `spec` for further fields of the spec."""
+    """Creates a pod on a node. `extra` has further metadata, and further spec fields under `spec`."""
     spec = {"nodeName": node, "containers": [{"name": "c", "image": "i"}], **extra.pop("spec", {})}
     return await client.create(
         "pods", {"kind": "Pod", "metadata": {"name": name, "namespace": "default", **extra}, "spec": spec}
@@ -259,7 +259,7 @@ async def test_a_node_repairs_its_status(fleet, client, api, eventually, change)
 @pytest.mark.parametrize("is_busy", [False, True])
 @pytest.mark.parametrize("change", POD_CHANGES, ids=str)
 async def test_a_node_repairs_the_status_of_its_pods(fleet, client, api, eventually, settle, change, is_busy):
-    """is_busy: the pod has a timer, so its simulation is still running."""
+    """With `is_busy`, the pod has a timer, so its simulation is still running."""
     await fleet(1)
     await create_pod(client, "p", spec={"activeDeadlineSeconds": 3600} if is_busy else {})
     await eventually(lambda: phase(api, "p") == "Running")
@@ -292,7 +292,7 @@ async def test_a_restarted_node_repairs_the_readiness_of_its_pods(fleet, client,
     await eventually(lambda: is_ready(api.one("pods", "p")))
 
 
-async def test_registration_is_repeated_unless_the_server_rejects_it(client, api, clock, eventually):
+async def test_registration_is_retried_unless_the_server_rejects_it(client, api, clock, eventually):
     api.fail("POST /api/v1/nodes", service_unavailable("starting"), times=5)
     nodes = Fleet(client, 2, clock=clock)
     task = asyncio.create_task(nodes.run())

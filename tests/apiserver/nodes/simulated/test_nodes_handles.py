@@ -33,7 +33,7 @@ def taints(api) -> list[str]:
 
 
 def running(api) -> list[str]:
-    """The names of the running pods that are not being deleted."""
+    """Returns the names of the running pods that are not being deleted."""
     pods = api.all("pods", "default")
     live = [pod for pod in pods if "deletionTimestamp" not in pod["metadata"]]
     return [pod["metadata"]["name"] for pod in live if pod["status"].get("phase") == "Running"]
@@ -72,7 +72,7 @@ async def test_the_logs_of_a_failed_node_cannot_be_read(fleet, client, api, even
     assert [line async for line in client.logs("p", "default")] == ["c started"]
 
 
-async def test_draining_evicts_pods_and_respects_budgets(fleet, controllers, client, api, clock, eventually, settle):
+async def test_draining_evicts_pods_and_respects_pdbs(fleet, controllers, client, api, clock, eventually, settle):
     nodes = await fleet(1)
     controllers("replicaset-controller", "disruption-controller")
     await client.create("apps/v1/replicasets", WEB)

@@ -26,7 +26,7 @@ async def client(client, fleet) -> Client:
 
 
 async def add_pod(client: Client, *containers: str, node: str = "node-0", phase: str = "Running", **metadata) -> None:
-    """Creates the pod "p" and waits until it has this phase; phase "": does not wait."""
+    """Creates the pod "p" and waits until it has this phase, unless `phase` is ""."""
     spec = {"containers": [{"name": name, "image": "i"} for name in containers or ("c",)]}
     spec["tolerations"] = [{"operator": "Exists"}]
     if node:
@@ -62,7 +62,7 @@ async def test_a_log_has_a_start_line_and_the_lines_of_annotations(client):
     assert stamped.endswith("Z three") and len(stamped.split()[0]) == len("2023-11-14T22:13:20.000000000Z")
 
 
-async def test_a_followed_log_continues_until_the_container_ends(client):
+async def test_a_followed_log_continues_until_the_container_exits(client):
     await add_pod(client)
     followed = client.logs("p", "default", follow=True)
     async with asyncio.timeout(WAIT_S):

@@ -9,7 +9,7 @@ from tests.apiserver.nodes.simulated.conftest import container_status, create_po
 
 
 def events(api) -> list[tuple[str, str]]:
-    """Reason and message of the events that the nodes have recorded."""
+    """Returns the reason and message of each event that the nodes have recorded."""
     return [
         (event["reason"], event["message"]) for event in api.all("events") if event["source"]["component"] == "kubelet"
     ]
@@ -82,7 +82,7 @@ async def test_a_container_that_runs_out_of_memory_is_killed(fleet, client, api,
         ("Always", "finish", ("Running", "running", 1, "True")),
     ],
 )
-async def test_containers_end_once_and_restart_as_their_policy_says(
+async def test_containers_exit_once_and_restart_as_their_policy_says(
     fleet, client, pod, eventually, settle, policy, end, result
 ):
     nodes = await fleet(1)

@@ -30,7 +30,7 @@ def sizes(api, client, eventually):
             await eventually(lambda: api.one("pods", name)["status"]["observedGeneration"] == generation)
 
         def __call__(self, name: str) -> tuple[str, str, str]:
-            """The CPU that the container has, the one that it gets, and why they differ from the spec."""
+            """Returns the container's actual CPU, its allocated CPU, and why they differ from the spec."""
             status = api.one("pods", name)["status"]
             (web,) = status["containerStatuses"]
             why = [
@@ -71,7 +71,7 @@ async def test_a_container_is_restarted_if_its_policy_says_so(fleet, api, sizes,
     await eventually(lambda: "Killing: Container web resize requires restart" in sizes.events("shop"))
 
 
-async def test_resizes_wait_for_room_and_are_done_by_priority(fleet, client, sizes, eventually):
+async def test_resizes_wait_for_capacity_and_are_done_by_priority(fleet, client, sizes, eventually):
     await fleet(1, capacity={"cpu": "4"})
     await client.create("scheduling.k8s.io/v1/priorityclasses", {"metadata": {"name": "top"}, "value": 9})
     await sizes.create("low", "1")

@@ -61,7 +61,10 @@ class Process:
 
 
 class FakeKubelet:
-    """Serves the paths of a kubelet that use streams. started: its processes. heard: lines that were sent to its port."""
+    """Serves the streaming endpoints of a kubelet.
+
+    `started` holds its processes, and `heard` the lines that its port has received.
+    """
 
     def __init__(self, directory: Path) -> None:
         self.path = directory / "kubelet.sock"

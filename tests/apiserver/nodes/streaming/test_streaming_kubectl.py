@@ -47,7 +47,7 @@ def test_large_data_passes_unchanged(kubectl):
     assert run(*kubectl, "exec", "-i", "web", "--", "cat", stdin=data).stdout == data
 
 
-def test_a_command_can_end_before_it_has_read_all_input(kubectl):
+def test_a_command_can_exit_before_it_has_read_all_input(kubectl):
     assert run(*kubectl, "exec", "-i", "web", "--", "head", "-c", "3", stdin=b"x" * 2_000_000).stdout == b"xxx"
 
 
@@ -122,7 +122,7 @@ def test_the_kubernetes_package_forwards_ports(kube):
 
 
 def test_input_arrives_although_the_kubernetes_package_hangs_up_at_once(kube, kubelet, tmp_path):
-    """As when Ansible copies a file to a pod."""
+    """Ansible does this when it copies a file to a pod."""
     kubelet.has_started.clear()
     with kubernetes.client.ApiClient(kubernetes.client.Configuration(host=kube.url)) as client:
         call = kubernetes.client.CoreV1Api(client).connect_get_namespaced_pod_exec

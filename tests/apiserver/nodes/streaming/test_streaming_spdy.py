@@ -32,7 +32,7 @@ def header_block(headers: dict[str, str], compressor) -> bytes:
 
 
 def open_streams(*streams: dict[str, str]) -> bytes:
-    """Frames that open the streams 1, 3 and so on with these headers."""
+    """Returns frames that open the streams 1, 3 and so on with these headers."""
     compressor = zlib.compressobj(zdict=DICTIONARY)
     return b"".join(
         control_frame(1, struct.pack(">IIH", 2 * index + 1, 0, 0) + header_block(headers, compressor))
@@ -45,7 +45,7 @@ def test_the_dictionary_is_that_of_the_specification():
 
 
 @given(st.integers(1, 40))
-def test_frames_can_be_received_in_parts(size: int):
+def test_frames_can_be_received_in_fragments(size: int):
     data = open_streams({"Streamtype": "data", "port": "80"}, {"streamtype": "error"})
     data += struct.pack(">II", 1, 1 << 24 | 4) + b"text" + control_frame(3, struct.pack(">II", 3, 5))
     connection = SpdyConnection()

@@ -1,4 +1,4 @@
-"""Connections that the API server joins with those of its clients."""
+"""Upgraded connections that the API server proxies for its clients."""
 
 from __future__ import annotations
 

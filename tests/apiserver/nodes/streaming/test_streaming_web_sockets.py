@@ -69,7 +69,7 @@ PORTS = ["", "v4.channel.k8s.io", "v4.base64.channel.k8s.io"]
 
 @pytest.mark.parametrize("messages", [*map(Messages, COMMANDS)], ids=lambda messages: messages.protocol or "none")
 def test_commands(kube, messages):
-    """The first message is empty. Since version 4, the last one is a Status; before, it is the text of an error, if any."""
+    """The first message is empty. Since version 4, the last one is a Status; before, it is the error message, if any."""
     query = f"stdin=1&stdout=1&stderr=1&command=sh&command=-c&command={quote('head -c 5; echo oh >&2; exit 3')}"
     received = {1: b"", 2: b"", 3: b""}
     with messages.connect(f"{kube.url}/api/v1/namespaces/default/pods/web/exec?{query}") as connection:
@@ -132,7 +132,7 @@ async def received_socket(data: bytes) -> AsyncIterator[WebSocket]:
 
 
 @given(st.binary(max_size=200))
-def test_arbitrary_bytes_end_a_connection_without_an_error(data: bytes):
+def test_arbitrary_bytes_close_a_connection_without_an_error(data: bytes):
     async def read_all() -> None:
         async with received_socket(data) as web_socket:
             while await web_socket.read() is not None:

@@ -165,7 +165,7 @@ SECURE = ("--nodes", "1", "--apply", WEB, "--authorization-mode", "RBAC", "--sto
 
 
 async def check_secure(directory: Path, lines: list[str]) -> None:
-    """Checks that the pods run, and that API server and store use TLS. lines: the output of `up`."""
+    """Checks that the pods run, and that API server and store use TLS. `lines` is the output of `up`."""
     assert sum("Running" in line for line in lines) == 3
     document = yaml.safe_load((directory / "kubeconfig").read_text())
     assert document["clusters"][0]["cluster"]["server"].startswith("https://127.0.0.1:")

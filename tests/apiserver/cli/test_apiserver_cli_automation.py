@@ -181,7 +181,7 @@ async def test_a_cluster_can_run_in_the_background(tmp_path: Path):
     assert code == 0, err
     try:
         found = json.loads(out)
-        secret = found["test_url"].rpartition("/")[2]  # whoever knows it controls the cluster
+        secret = found["test_url"].rpartition("/")[2]  # the URL grants control of the cluster
         assert modes_of_files_with(secret, tmp_path) == {"ready.json": 0o600}
         assert json.loads((await run(tmp_path, "status", "--json"))[1]) == {"ready": True, **found}
         async with Client(HttpTransport.from_kubeconfig(load_kubeconfig(found["kubeconfig"]))) as client:

@@ -40,7 +40,7 @@ def run(kubeconfig: Path, running: ExitStack) -> Path:
 
 
 def test_it_is_the_one_that_runs_in_the_current_directory(directory: Path, running: ExitStack):
-    (directory / "kubeconfig").touch()  # of a cluster that was killed
+    (directory / "kubeconfig").touch()  # left by a killed cluster
     second = run(directory / "kubeconfig-2", running)
     assert find_kubeconfig() == second
     assert find_kubeconfig(Path("other")) == Path("other")

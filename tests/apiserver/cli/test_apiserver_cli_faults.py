@@ -39,7 +39,7 @@ started m0
 
 
 async def run(directory: Path, *arguments: str) -> str:
-    """What a command prints."""
+    """Runs a command and returns its output."""
     out, error = await (await start(directory, *arguments)).communicate()
     return (out + error).decode()
 

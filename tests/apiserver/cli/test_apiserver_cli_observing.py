@@ -63,7 +63,7 @@ LINE = re.compile(r"\d\d:\d\d:\d\d  (.*)\n")
 
 
 def read_lines(process: subprocess.Popen[str], last: str) -> list[str]:
-    """The lines up to the one that matches, with single spaces, and without times and generated names."""
+    """Returns the lines up to the first match, with single spaces, and without times and generated names."""
     lines: list[str] = []
     while not lines or not re.search(last, lines[-1]):
         line = LINE.fullmatch(process.stdout.readline())

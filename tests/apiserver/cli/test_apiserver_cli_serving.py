@@ -17,7 +17,7 @@ SETTINGS = settings_of(ApiServerConfig)
 
 
 def read(*arguments: str) -> ApiServerConfig:
-    """The configuration that a command with these flags gets."""
+    """Returns the configuration that these flags produce."""
     found: list[ApiServerConfig] = []
     cli = typer.Typer()
 
@@ -36,7 +36,7 @@ def test_without_flags_the_configuration_is_the_default_one():
 
 
 def change(setting: Setting) -> Any:
-    """Another value than the default, as a parser returns it."""
+    """Returns a non-default value, as a parser returns it."""
     if isinstance(setting.default, bool | None):
         return not setting.default
     if get_origin(setting.kind) is Literal:

@@ -21,7 +21,7 @@ from tests.processes import find_binary, kubectl_command, run_etcd
 from tests.waiting import WAIT_S
 
 DEAD_SINCE = "2024-05-01T10:00:00Z"
-"""When the cluster of the snapshot stopped."""
+"""The time at which the snapshot's cluster stopped."""
 
 
 def metadata(name: str, namespace: str = "default", **more: Any) -> dict[str, Any]:
@@ -168,7 +168,7 @@ async def test_a_damaged_backup_is_rejected(tmp_path: Path, damaged: Path):
     process = await start(tmp_path, "up", "--from-snapshot", str(damaged), "--data-dir", "data")
     _, said = await process.communicate()
     assert process.returncode == 1
-    assert re.match("apiserver: the (file has no hash: it is cut short|snapshot is damaged)", said.decode()), (
+    assert re.match("apiserver: the (file has no hash: it is truncated|snapshot is damaged)", said.decode()), (
         said.decode()
     )
     assert not {file.name for file in (tmp_path / "data").iterdir()}  # noqa: ASYNC240

@@ -15,7 +15,7 @@ PAGE = (ROOT / "docs/try.md").read_text()
 
 
 async def run(directory: Path, *arguments: str) -> tuple[int | None, str, str]:
-    """Exit code, output and errors of `apiserver try`."""
+    """Returns the exit code, stdout and stderr of `apiserver try`."""
     process = await start(directory, "try", *arguments)
     out, error = await process.communicate()
     return process.returncode, out.decode(), error.decode()
@@ -37,7 +37,7 @@ async def test_the_documented_example(tmp_path: Path):
 
 
 async def test_manifests_give_no_commands_to_a_ci_service(tmp_path: Path):
-    """GitHub, Azure and TeamCity take lines of the output for commands."""
+    """GitHub, Azure and TeamCity interpret some output lines as commands."""
     for number, name in enumerate(("::error file=x::y", "##vso[task.setvariable]x", "##teamcity[buildStop]")):
         pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": f"a\n{name}"}}
         (tmp_path / f"{number}.json").write_text(json.dumps(pod))

@@ -26,7 +26,7 @@ rules: []
 
 
 async def run(directory: Path, *arguments: str, stdin: str = "") -> tuple[int | None, str]:
-    """The exit code, and the output with the errors."""
+    """Returns the exit code, and stdout combined with stderr."""
     process = await start(directory, "try", *arguments)
     out, error = await process.communicate(stdin.encode())
     return process.returncode, out.decode() + error.decode()

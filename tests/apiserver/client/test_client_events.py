@@ -115,7 +115,7 @@ async def test_the_tenth_similar_event_and_further_ones_are_aggregated(recorder,
 
 
 async def test_events_about_one_object_are_rate_limited(recorder, api, clock):
-    """25 at once, and one more every 5 minutes."""
+    """The rate limit is a burst of 25, and then one event every 5 minutes."""
     for number in range(60):
         recorder.event(POD, "Normal", f"Reason{number}", "")
     await recorder.flushed()

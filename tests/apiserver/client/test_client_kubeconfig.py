@@ -31,7 +31,7 @@ def test_server_token_and_namespace_are_read(tmp_path):
 
 
 def test_exec_plugin_supplies_the_token(tmp_path):
-    """Its command is relative to the file, and gets the request in the environment."""
+    """The plugin's command is relative to the file, and gets the request in the environment."""
     plugin = tmp_path / "plugin"
     plugin.write_text(
         "#!/bin/sh\n"

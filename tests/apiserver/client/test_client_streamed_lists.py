@@ -77,7 +77,7 @@ async def test_a_metadata_informer_shares_an_existing_watch_of_whole_objects(cli
 
 
 class Interrupted:
-    """A watch that ends before it has sent all existing objects."""
+    """A watch that closes before it has sent all existing objects."""
 
     status = 200
 
@@ -99,7 +99,7 @@ NO_PROGRESS = (
     b' requested by the client but the required storage feature RequestWatchProgress is disabled","reason":"InternalError",'
     b'"code":500}}'
 )
-"""What kube-apiserver 1.34 sends, after status 200, if its etcd is older than 3.5.13."""
+"""The error that kube-apiserver 1.34 sends, after status 200, if its etcd is older than 3.5.13."""
 
 
 @pytest.mark.parametrize("last", [b"", NO_PROGRESS], ids=["it breaks", "an error"])

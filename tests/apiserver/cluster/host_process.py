@@ -1,4 +1,4 @@
-"""Scripts that observe their own process while clusters come and go. test_cluster_host_process.py runs them.
+"""Scripts that observe their own process while clusters start and stop. test_cluster_host_process.py runs them.
 
 state CLASS [RUNTIME]   prints the settings of the process that a cluster has changed
 growth COUNT            starts and stops clusters; prints the bytes that each one of the second half has added
@@ -47,7 +47,7 @@ def resident_bytes() -> int:
 
 
 def read_settings() -> dict[str, object]:
-    """What a library must not change, not even while it runs."""
+    """The process settings that a library must not change, even while it runs."""
     import prometheus_client
     import yaml
 
@@ -75,7 +75,7 @@ def read_settings() -> dict[str, object]:
 
 
 def read_resources() -> dict[str, object]:
-    """What a cluster must release when it stops."""
+    """The resources that a cluster must release when it stops."""
     for thread in threading.enumerate():
         if thread is not threading.current_thread():
             thread.join(5)  # it may be about to exit

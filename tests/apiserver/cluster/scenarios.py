@@ -42,7 +42,7 @@ class World:
         return self.cluster.clock.monotonic_s() - self._began_s
 
     async def until(self, what: str, holds: Callable[[Any], Any]) -> None:
-        """Lets time pass until this is true for an object ("deployment/web", {} if there is none), or for all ("pods")."""
+        """Advances the clock until the predicate holds for an object ("deployment/web", {} if there is none), or for all ("pods")."""
         while True:
             objects = self.cluster.objects
             found = (await objects.get(what) or {}) if "/" in what else await objects.list(what)
@@ -169,7 +169,7 @@ async def daemon_set(world: World) -> None:
 
 
 async def preemption(world: World) -> None:
-    """Two pods fill both nodes. An urgent one takes the place of the less important one."""
+    """Two pods fill both nodes. A high-priority pod preempts the one with the lowest priority."""
     pod = """
         apiVersion: v1
         kind: Pod

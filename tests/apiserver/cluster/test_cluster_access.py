@@ -33,7 +33,7 @@ DEPLOYMENT = {
 
 
 async def whoami(kubeconfig, directory):
-    """The name and groups that the server assigns to the user of a kubeconfig."""
+    """Returns the name and groups that the server assigns to the user of a kubeconfig."""
     path = directory / "kubeconfig"
     path.write_text(yaml.safe_dump(kubeconfig))
     transport = HttpTransport.from_kubeconfig(load_kubeconfig(path))

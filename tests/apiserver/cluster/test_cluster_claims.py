@@ -58,7 +58,7 @@ def running(request: pytest.FixtureRequest) -> Iterator[LocalCluster]:
 
 
 def users(kube: LocalCluster) -> dict[str, str]:
-    """The pod that has each device, by "NODE/DEVICE". No device has two."""
+    """Returns the pod of each allocated device, by "NODE/DEVICE". No device is shared."""
     found = [
         (f"{device['pool']}/{device['device']}", user["name"])
         for claim in kube.list("resourceclaims")

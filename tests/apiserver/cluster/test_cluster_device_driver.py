@@ -24,7 +24,7 @@ EXAMPLE = Path(__file__).resolve().parents[3] / "examples" / "device_driver"
 
 
 def list_devices(socket: Path) -> list[str]:
-    """Asks the kubelet which devices containers use, as monitoring agents do."""
+    """Queries the kubelet for the devices that containers use, as monitoring agents do."""
     with grpc.insecure_channel(f"unix:{socket}") as channel:
         ask = channel.unary_unary("/v1.PodResourcesLister/List", None, pb.PodsResources.FromString)
         containers = [container for pod in ask(b"").pod_resources for container in pod.containers]

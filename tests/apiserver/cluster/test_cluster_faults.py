@@ -170,7 +170,7 @@ def test_a_watch_is_interrupted(kube: LocalCluster, events: Any):
 
 
 def test_the_controllers_resume_a_broken_watch_at_once(kube: LocalCluster):
-    """However often it breaks: only a watch that is rejected, or ends within a second without an event, is resumed later."""
+    """Backoff applies only to a watch that is rejected, or closes within a second without an event."""
     for number in range(4):
         kube.advance(seconds=2)
         kube.drop_watches(user_agent="kube-controller-manager")

@@ -22,7 +22,7 @@ def test_kubeconfigs_of_other_clusters_are_never_overwritten(tmp_path: Path, mon
 
 
 def test_an_empty_file_can_become_the_kubeconfig(tmp_path: Path):
-    """Scripts make it with `mktemp`."""
+    """Scripts create the empty file with `mktemp`."""
     path = tmp_path / "kubeconfig"
     path.write_text("\n")
     write_kubeconfig(path, "http://127.0.0.1:1")

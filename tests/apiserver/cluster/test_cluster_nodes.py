@@ -52,7 +52,7 @@ def running(request: pytest.FixtureRequest) -> Iterator[LocalCluster]:
 
 
 def pods(kube: LocalCluster, app: str = "web") -> list[dict[str, Any]]:
-    """The pods of an app, without those that are being deleted."""
+    """Returns the pods of an app, without those that are being deleted."""
     return [pod for pod in kube.list("pods", label_selector=f"app={app}") if "deletionTimestamp" not in pod["metadata"]]
 
 
@@ -61,7 +61,7 @@ def nodes_of(kube: LocalCluster) -> set[str]:
 
 
 def container_status(kube: LocalCluster) -> dict[str, Any]:
-    """The status of the container of the last pod."""
+    """Returns the container status of the last pod."""
     status: dict[str, Any] = pods(kube)[-1]["status"]["containerStatuses"][0]
     return status
 
@@ -213,7 +213,7 @@ def test_a_node_that_failed_before_a_reset_does_not_advance_time_after_it():
 
 
 async def test_a_node_is_ready_after_three_requests(monkeypatch):
-    """Its Node, its Lease, and an event. So clusters with thousands of nodes start within seconds."""
+    """A node writes only its Node, its Lease and an Event, so thousands of nodes start within seconds."""
     sent: Counter[tuple[str, str]] = Counter()
     request, loop = InProcessTransport.request, asyncio.get_running_loop()
 
@@ -231,7 +231,7 @@ async def test_a_node_is_ready_after_three_requests(monkeypatch):
 
 
 def test_idle_nodes_renew_their_leases_together():
-    """Without a request for each, and with the same result. With faults, each node sends its requests, so that they can fail."""
+    """Leases are renewed in bulk, with the same result. With faults, each node sends its own requests, which can fail."""
 
     def leases() -> list[Any]:
         return kube.list("leases", namespace="kube-node-lease")

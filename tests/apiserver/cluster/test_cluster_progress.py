@@ -53,7 +53,7 @@ def running() -> Iterator[LocalCluster]:
 def deployment(
     name: str, container: str = "", pod: str = "", *, image: str = "web:1", namespace: str = "default"
 ) -> str:
-    """container, pod: further fields, each with a comma before it."""
+    """Builds a manifest. `container` and `pod` are further fields, each with a leading comma."""
     return f"""---
 apiVersion: apps/v1
 kind: Deployment

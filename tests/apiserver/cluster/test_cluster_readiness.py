@@ -124,7 +124,7 @@ def test_a_changed_pod_is_ready_when_its_kubelet_has_seen_the_change(kube: Local
 
 
 def test_a_coroutine_function_is_no_predicate(kube: LocalCluster):
-    """Its result would always be true."""
+    """The result of a coroutine function would always be true."""
 
     async def never(obj: object) -> bool:
         return False

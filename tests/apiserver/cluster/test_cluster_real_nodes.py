@@ -22,7 +22,7 @@ from tests.processes import kubectl_command
 from tests.waiting import WAIT_S
 
 MARK = uuid4().hex
-"""Part of the servers' command lines, by which they are found. Python ignores unknown -X options."""
+"""A marker in the servers' command lines, by which they are found. Python ignores unknown -X options."""
 WEB = f"""
 apiVersion: apps/v1
 kind: Deployment
@@ -80,7 +80,7 @@ def test_the_processes_of_a_deployment_stop_with_the_cluster():
 
 @pytest.mark.skipif(bool(missing_packages("process")), reason="pods reach the API server only with nftables")
 def test_pods_cannot_take_the_rights_of_an_administrator():
-    """Neither with the cluster's kubeconfig, nor with a copy of it. Their own service account works."""
+    """Pods can use neither the cluster's kubeconfig nor a copy of it. Their own service account works."""
     with LocalCluster(nodes=1, runtime="process") as kube:
         command, kubeconfig = kubectl_command(kube.kubeconfig_path), kube.kubeconfig_path
         script = f"""

@@ -44,7 +44,7 @@ DELAY_S = 8.0
 LATE_S = 5.0
 """How much longer a scenario may take than without a fault, besides the delay of a request."""
 RETRY_S = {autoscaling: 15.0, devices: 10.0}
-"""Where Kubernetes itself waits that long before it tries again."""
+"""The exceptions, in which Kubernetes itself has such a long retry delay."""
 REPAIR_S = 30.0
 """How long after its goal a scenario is compared."""
 OUTAGES_S = (60.0, 600.0)
@@ -71,14 +71,19 @@ class Spot(NamedTuple):
 
 
 class Outcome(NamedTuple):
-    """time_s: until the goal was reached. fields: of all objects that are left, such as "pods web-* status.phase=Running"."""
+    """The outcome of a run.
+
+    Attributes:
+        time_s: The time until the goal was reached.
+        fields: The fields of all remaining objects, such as "pods web-* status.phase=Running".
+    """
 
     time_s: float
     fields: Counter[str]
 
 
 def leaves(value: Any, path: str = "") -> Iterator[str]:
-    """The fields below a value, without the order of lists."""
+    """Flattens a value into its fields, ignoring the order of lists."""
     if isinstance(value, dict):
         for name, each in value.items():
             yield from leaves(each, f"{path}.{name}" if path else name)
@@ -164,7 +169,7 @@ async def run(cluster: AsyncLocalCluster, scenario: Scenario, fault: str = "", s
 async def find_difference(
     cluster: AsyncLocalCluster, scenario: Scenario, usual: Outcome, fault: str, spot: Spot
 ) -> str:
-    """What a fault has changed; "" if nothing."""
+    """Returns how a fault has changed the outcome; "" if it has not."""
     try:
         found = await run(cluster, scenario, fault, spot)
     except AssertionError as error:
@@ -189,7 +194,7 @@ class LongFault(NamedTuple):
 
 
 class InterruptedWorld(World):
-    """A world with a long fault, or with None. waits: how often the scenario has waited."""
+    """A world with an optional outage. `waits` counts the scenario's waits."""
 
     def __init__(self, cluster: AsyncLocalCluster, fault: LongFault | None) -> None:
         super().__init__(cluster)
@@ -215,7 +220,7 @@ class InterruptedWorld(World):
 
 
 async def find_damage(cluster: AsyncLocalCluster, scenario: Scenario, usual: Outcome, fault: LongFault) -> str:
-    """What a long fault has changed; "" if nothing."""
+    """Returns how an outage has changed the outcome; "" if it has not."""
     await reset(cluster)
     try:
         found = await InterruptedWorld(cluster, fault).play(scenario)

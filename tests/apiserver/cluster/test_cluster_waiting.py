@@ -34,7 +34,7 @@ async def test_waiting_goes_on_after_a_watch_that_breaks_or_expires():
 
 
 async def test_nodes_are_given_up_only_when_no_further_one_becomes_ready():
-    """However many there are, and however long all of them take."""
+    """The wait continues while there is progress, regardless of the total time."""
     clock, ready = ManualTimerClock(), {"conditions": [{"type": "Ready", "status": "True"}]}
     async with AsyncLocalCluster(nodes=0, scheduler=None, controllers=None) as cluster:
         client = cluster.client(user_agent="waiter")

@@ -29,7 +29,7 @@ def url(running: LocalCluster):
 
 
 def send(url: str, path: str = "", body: str | None = None, client: str = "127.0.0.1", **headers: str) -> int:
-    """Returns the status. client: the address from which the request comes."""
+    """Returns the response status. `client` is the request's source address."""
     parts = urlsplit(url)
     connection = http.client.HTTPConnection(parts.hostname, parts.port, timeout=WAIT_S, source_address=(client, 0))
     connection.request("GET" if body is None else "POST", parts.path + path, body, headers)

@@ -42,7 +42,7 @@ class World:
         return self.cluster.clock.monotonic_s() - self._began_s
 
     async def until(self, what: str, holds: Callable[[Any], Any]) -> None:
-        """Advances the clock until the predicate holds for an object ("deployment/web", {} if there is none), or for all ("pods")."""
+        """Waits until this is true for an object ("deployment/web", {} if there is none), or for all ("pods")."""
         while True:
             objects = self.cluster.objects
             found = (await objects.get(what) or {}) if "/" in what else await objects.list(what)

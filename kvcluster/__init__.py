@@ -7,10 +7,10 @@
         await client.put(b"greeting", b"hello")
         url = await cluster.listen()                     # for etcdctl and any other etcd client
 
-    async with await connect("http://127.0.0.1:2379") as client:     # any etcd v3, ours or a real one
+    async with await connect("http://127.0.0.1:2379") as client:     # any etcd v3 server
         await client.get(b"greeting")
 
-Names are imported on first use, so importing the package is cheap. Errors: kvcluster.errors.
+Names are imported on first use, so importing the package is cheap. The exceptions are in kvcluster.errors.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 
 from kvcluster.lazy import lazy_getattr
 
-if TYPE_CHECKING:  # tells type checkers and editors what `__getattr__` returns
+if TYPE_CHECKING:  # declares the lazy exports for type checkers and editors
     from kvcluster.client import (
         READ,
         READWRITE,

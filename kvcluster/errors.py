@@ -1,7 +1,7 @@
 """The errors of the store and its clients, with etcd's error messages.
 
 Clients of etcd compare messages, so `str(error)` is exactly what etcd returns. A method that raises has changed
-nothing, unless it says otherwise. Errors do not know gRPC status codes: kvcluster/rpc/status.py maps errors to codes,
+nothing, unless it says otherwise. Errors carry no gRPC status codes: kvcluster/rpc/status.py maps errors to codes,
 and kvcluster/client/errors.py maps them back.
 
 Upstream: api/v3rpc/rpctypes of etcd 3.5.
@@ -109,7 +109,7 @@ class DamagedLogError(KvClusterError):
 
     Args:
         name: The name of the file.
-        problem: What is wrong with it, as the rest of a sentence.
+        problem: The defect, as the rest of a sentence that begins with the name.
     """
 
     def __init__(self, name: str, problem: str) -> None:
@@ -416,7 +416,7 @@ class MemberRemovedError(KvClusterError):
 
 
 class LostDataError(KvClusterError):
-    """A member has lost persisted data. This member stops, because its responses may differ from those of the others."""
+    """A member has lost persisted data. This member stops, because its responses may differ from its peers'."""
 
     def __init__(self, noticed: str) -> None:
         super().__init__(
@@ -436,7 +436,7 @@ class WatchRangeEmptyError(EtcdError):
 
 
 class CorruptSnapshotError(KvClusterError):
-    """The data of a snapshot is invalid. The message says which section, and what is wrong."""
+    """The data of a snapshot is invalid. The message names the section and the defect."""
 
 
 class ConnectionLostError(KvClusterError, ConnectionError):

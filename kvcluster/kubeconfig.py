@@ -8,6 +8,7 @@ Supported: contexts, http and https servers, CA certificates and client certific
 tls-server-name, bearer tokens (value or file), and exec plugins, which are run once: the client has to be created again when
 their token expires.
 Rejected: auth providers, passwords and impersonation (`as`), because without them the client would connect as another user.
+
 Upstream: client-go tools/clientcmd/api/v1 and pkg/apis/clientauthentication/v1.
 """
 
@@ -26,8 +27,8 @@ from kvcluster.process.private_dir import keep_private
 from kvcluster.process.user_files import read_file, read_text_file
 from kvcluster.security.trust import build_client_context, load_certificate
 
-PLUGIN_S = 60.0
-"""How long an exec plugin may take."""
+PLUGIN_TIMEOUT_S = 60.0
+"""The timeout of an exec plugin."""
 
 
 class KubeconfigError(Exception):
@@ -82,32 +83,35 @@ def load_kubeconfig(path: str | os.PathLike[str], *, context: str = "") -> Kubec
     cluster_name, user_name = chosen.get("cluster") or "", chosen.get("user") or ""
     cluster = _entry(file, document, "clusters", "cluster", cluster_name)
     user = _entry(file, document, "users", "user", user_name) if user_name else {}
-    of_cluster, of_user = f"{file}: cluster {cluster_name!r}", f"{file}: user {user_name!r}"
+    cluster_location, user_location = f"{file}: cluster {cluster_name!r}", f"{file}: user {user_name!r}"
     if user.get("exec"):
         user = {**user, **_run_plugin(file, f"{file}: user {user_name!r}: exec", user["exec"])}
     for rejected in ("auth-provider", "username", "as"):
         if user.get(rejected):
-            raise KubeconfigError(f"{of_user}: {rejected} is not supported; use a token or a client certificate")
+            raise KubeconfigError(f"{user_location}: {rejected} is not supported; use a token or a client certificate")
     server = str(cluster.get("server") or "").rstrip("/")
     if not server.startswith(("http://", "https://")):
-        raise KubeconfigError(f"{of_cluster}: server {server!r} is not an http:// or https:// URL")
-    token, namespace = _token(file, of_user, user), str(chosen.get("namespace") or "default")
+        raise KubeconfigError(f"{cluster_location}: server {server!r} is not an http:// or https:// URL")
+    token, namespace = _token(file, user_location, user), str(chosen.get("namespace") or "default")
     if server.startswith("http://"):
         return Kubeconfig(server, token, None, namespace)
-    authority = _bytes(file, of_cluster, cluster, "certificate-authority")
-    certificate, key = _bytes(file, of_user, user, "client-certificate"), _bytes(file, of_user, user, "client-key")
+    authority = _read_data_or_file(file, cluster_location, cluster, "certificate-authority")
+    certificate, key = (
+        _read_data_or_file(file, user_location, user, "client-certificate"),
+        _read_data_or_file(file, user_location, user, "client-key"),
+    )
     server_name = str(cluster.get("tls-server-name") or "")
-    tls = _trust(of_cluster, authority, cluster, server_name)
+    tls = _build_tls_context(cluster_location, authority, cluster, server_name)
     if bool(certificate) != bool(key):
         missing = "client-certificate" if key else "client-key"
-        raise KubeconfigError(f"{of_user}: {missing} is missing; a certificate and its key come together")
+        raise KubeconfigError(f"{user_location}: {missing} is missing; a certificate and its key come together")
     if certificate:
-        _load_pair(tls, of_user, certificate, key)
+        _load_pair(tls, user_location, certificate, key)
     return Kubeconfig(server, token, tls, namespace, authority, certificate, key, server_name)
 
 
 def _read(file: Path) -> dict[str, Any]:
-    import yaml  # lazy: in-process clients read no file
+    import yaml  # imported lazily, because in-process clients read no file
 
     keep_private(file)
     try:
@@ -140,7 +144,7 @@ def _entry(file: Path, document: dict[str, Any], section: str, field: str, name:
     raise KubeconfigError(f"{file}: no {field} named {name!r}; there are: {_names(document, section)}")
 
 
-def _token(file: Path, where: str, user: dict[str, Any]) -> str:
+def _token(file: Path, location: str, user: dict[str, Any]) -> str:
     if user.get("token"):
         return str(user["token"])
     if not user.get("tokenFile"):
@@ -148,42 +152,42 @@ def _token(file: Path, where: str, user: dict[str, Any]) -> str:
     try:
         return read_text_file(file.parent / user["tokenFile"]).strip()
     except OSError as error:
-        raise KubeconfigError(f"{where}: tokenFile {user['tokenFile']}: {error.strerror or error}") from error
+        raise KubeconfigError(f"{location}: tokenFile {user['tokenFile']}: {error.strerror or error}") from error
 
 
-def _run_plugin(file: Path, where: str, settings: Any) -> dict[str, Any]:
+def _run_plugin(file: Path, location: str, settings: Any) -> dict[str, Any]:
     """Runs an exec plugin. Returns its credentials as fields of a user."""
     if not isinstance(settings, dict) or not settings.get("command"):
-        raise KubeconfigError(f"{where} has no command")
+        raise KubeconfigError(f"{location} has no command")
     command = str(settings["command"])
     if "/" in command:  # otherwise it is searched in PATH
         command = str(file.parent / command)
     request = {"kind": "ExecCredential", "apiVersion": settings.get("apiVersion"), "spec": {"interactive": False}}
     added = {str(entry["name"]): str(entry["value"]) for entry in settings.get("env") or ()}
     try:
-        done = subprocess.run(
+        completed = subprocess.run(
             [command, *map(str, settings.get("args") or ())],
             env={**os.environ, **added, "KUBERNETES_EXEC_INFO": json.dumps(request)},
             stdin=subprocess.DEVNULL,
             capture_output=True,
-            timeout=PLUGIN_S,
+            timeout=PLUGIN_TIMEOUT_S,
             check=True,
         )
-        status = json.loads(done.stdout)["status"]
+        status = json.loads(completed.stdout)["status"]
         fields = {
             "token": status.get("token"),
             "client-certificate-data": _encode(status.get("clientCertificateData")),
             "client-key-data": _encode(status.get("clientKeyData")),
         }
     except subprocess.CalledProcessError as error:
-        text = error.stderr.decode("utf-8", "replace").strip()
-        raise KubeconfigError(f"{where}: {command} failed (exit code {error.returncode}): {text}") from error
+        stderr = error.stderr.decode("utf-8", "replace").strip()
+        raise KubeconfigError(f"{location}: {command} failed (exit code {error.returncode}): {stderr}") from error
     except subprocess.TimeoutExpired as error:
-        raise KubeconfigError(f"{where}: {command} did not end within {PLUGIN_S:g} s") from error
+        raise KubeconfigError(f"{location}: {command} did not end within {PLUGIN_TIMEOUT_S:g} s") from error
     except OSError as error:
-        raise KubeconfigError(f"{where}: {command}: {error.strerror or error}") from error
+        raise KubeconfigError(f"{location}: {command}: {error.strerror or error}") from error
     except (ValueError, KeyError, TypeError, AttributeError) as error:
-        raise KubeconfigError(f"{where}: {command} did not print an ExecCredential with a status") from error
+        raise KubeconfigError(f"{location}: {command} did not print an ExecCredential with a status") from error
     return {name: value for name, value in fields.items() if value}
 
 
@@ -191,36 +195,36 @@ def _encode(pem: str | None) -> str:
     return base64.b64encode(pem.encode()).decode() if pem else ""
 
 
-def _bytes(file: Path, where: str, entry: dict[str, Any], field: str) -> bytes:
-    """The value of `FIELD-data` (base64), else the content of the file that `FIELD` names; b"" without either.
+def _read_data_or_file(file: Path, location: str, entry: dict[str, Any], field: str) -> bytes:
+    """Returns the decoded `FIELD-data`, or else the content of the file that `FIELD` names, or else b"".
 
-    File names are relative to the kubeconfig, and data is preferred, as in client-go.
+    File names are relative to the kubeconfig, and data takes precedence, as in client-go.
     """
     data = entry.get(f"{field}-data")
     if data:
         try:
             return base64.b64decode(data, validate=True)
         except (binascii.Error, ValueError, TypeError) as error:
-            raise KubeconfigError(f"{where}: {field}-data is not base64") from error
+            raise KubeconfigError(f"{location}: {field}-data is not base64") from error
     if not entry.get(field):
         return b""
     try:
         return read_file(file.parent / entry[field])
     except OSError as error:
-        raise KubeconfigError(f"{where}: {field} {entry[field]}: {error.strerror or error}") from error
+        raise KubeconfigError(f"{location}: {field} {entry[field]}: {error.strerror or error}") from error
 
 
-def _trust(where: str, authority: bytes, cluster: dict[str, Any], server_name: str) -> ssl.SSLContext:
+def _build_tls_context(location: str, authority: bytes, cluster: dict[str, Any], server_name: str) -> ssl.SSLContext:
     try:
         return build_client_context(
             authority, verifies=not cluster.get("insecure-skip-tls-verify"), server_name=server_name
         )
     except ValueError as error:
-        raise KubeconfigError(f"{where}: certificate-authority is not a PEM certificate: {error}") from error
+        raise KubeconfigError(f"{location}: certificate-authority is not a PEM certificate: {error}") from error
 
 
-def _load_pair(context: ssl.SSLContext, where: str, certificate: bytes, key: bytes) -> None:
+def _load_pair(context: ssl.SSLContext, location: str, certificate: bytes, key: bytes) -> None:
     try:
         load_certificate(context, certificate + b"\n" + key)
     except OSError as error:  # includes ssl.SSLError
-        raise KubeconfigError(f"{where}: client-certificate and client-key do not load: {error}") from error
+        raise KubeconfigError(f"{location}: client-certificate and client-key do not load: {error}") from error

@@ -20,17 +20,17 @@ def lazy_getattr(package: str) -> Callable[[str], Any]:
     """
 
     def load(name: str) -> Any:
-        home = _find_exports(package).get(name)
-        if home is None:
+        module = _find_exports(package).get(name)
+        if module is None:
             raise AttributeError(f"module {package!r} has no attribute {name!r}")
-        return import_module(f"{package}.{name}") if home == package else getattr(import_module(home), name)
+        return import_module(f"{package}.{name}") if module == package else getattr(import_module(module), name)
 
     return load
 
 
 @cache
 def _find_exports(package: str) -> dict[str, str]:
-    """The module of each exported name. A pattern finds them, because importing `ast` would take longer than the package."""
+    """Maps each exported name to its module. Uses a regex, because importing `ast` would take longer than the package."""
     with open(str(sys.modules[package].__file__), encoding="utf-8") as file:
         block = file.read().partition("\nif TYPE_CHECKING:")[2]
-    return {name: home for home, *lists in _IMPORT.findall(block) for name in re.findall(r"\w+", "".join(lists))}
+    return {name: module for module, *lists in _IMPORT.findall(block) for name in re.findall(r"\w+", "".join(lists))}

@@ -1,6 +1,8 @@
 """Network faults between members: partitions, latency and packet loss.
 
 The in-memory transport (peer/memory.py) uses it directly; the proxy between member processes (peer/proxy.py) reads it as JSON.
+
+Upstream: etcd's pkg/proxy.
 """
 
 from __future__ import annotations
@@ -11,7 +13,7 @@ from dataclasses import asdict, dataclass, field
 
 
 def find_sides(members: Iterable[str], groups: Iterable[Iterable[str]]) -> dict[str, int]:
-    """The side of a partition that each member is on. Members in no group are together on one more side.
+    """Maps each member to its side of a partition. Members in no group form one more side.
 
     Raises ValueError for an unknown member, and for one in two groups.
     """
@@ -32,7 +34,7 @@ class Links:
 
     Attributes:
         routes: The URL that a member advertises to its peers, and the URL that it listens on.
-        groups: A member's side of a partition. Members without a side reach all others.
+        groups: A member's side of a partition. Members without a side reach all members.
         delays_s: The latency that is added to messages from and to a member, in seconds.
         losses: The probability, from 0 to 1, that such a message is lost.
     """
@@ -50,7 +52,7 @@ class Links:
         return json.dumps(asdict(self))
 
     def remove(self, member: str) -> None:
-        """Forgets a member that has left the cluster."""
+        """Removes the entries of a member that has left the cluster."""
         for settings in (self.routes, self.groups, self.delays_s, self.losses):
             settings.pop(member, None)
 
@@ -66,8 +68,8 @@ class Links:
         return a in self.groups and b in self.groups and self.groups[a] != self.groups[b]
 
     def loses(self, a: str, b: str) -> bool:
-        """Whether the next message between the two is lost; decided at random if some are."""
-        from random import SystemRandom  # slow to import, and servers load this module without a need for it
+        """Whether the next message between two members is lost, to a partition or to random packet loss."""
+        from random import SystemRandom  # imported lazily, because it is slow and servers do not need it
 
         delivered = (1 - self.losses.get(a, 0)) * (1 - self.losses.get(b, 0))
         return self.is_cut(a, b) or (delivered < 1 and SystemRandom().random() >= delivered)

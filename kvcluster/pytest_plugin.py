@@ -57,15 +57,16 @@ MAX_REQUESTS = 8
 MAX_KEYS = 100
 """The maximum number of etcd keys in a failure report."""
 DETAILS = pytest.StashKey[dict[str, Callable[[str], str]]]()
-"""Functions that build the sections of a failure report, by title. They receive the error message and the test's
-source, to find the objects that it names.
+"""The stash key for the functions that build the sections of a failure report, by title.
+
+They receive the error message and the test's source, to find the objects that it names.
 """
-OURS = ("apiserver", "kvcluster")
-BELOW_OURS = ("asyncio", "concurrent", "contextlib", "uvloop")
-"""Packages whose frames are also hidden when our code has called them."""
+OWN_PACKAGES = ("apiserver", "kvcluster")
+HIDDEN_LIBRARIES = ("asyncio", "concurrent", "contextlib", "uvloop")
+"""Packages whose frames are also hidden when this project has called them."""
 
 
-class Running(NamedTuple):
+class CachedCluster(NamedTuple):
     """A cluster, the key of its class and arguments, and the versions of the files that the arguments name."""
 
     cluster: Any
@@ -73,23 +74,23 @@ class Running(NamedTuple):
     files: list[object]
 
 
-class Clusters:
+class ClusterCache:
     """An LRU cache of running clusters; the most recently used is last."""
 
     def __init__(self) -> None:
-        self._running: list[Running] = []
+        self._running: list[CachedCluster] = []
 
-    def get(self, make: Callable[..., Any], arguments: dict[str, Any]) -> Any:
-        """Resets and returns the cluster with equal arguments, or starts a new one. `make` is the cluster class."""
+    def get(self, factory: Callable[..., Any], arguments: dict[str, Any]) -> Any:
+        """Resets and returns the cluster with equal arguments, or starts a new one. `factory` is the cluster class."""
         files: list[object] = []
-        key = _build_key((make, sorted(arguments.items())), files)
+        key = _build_key((factory, sorted(arguments.items())), files)
         cluster = self._reuse(key, files)
         if cluster is None:
             while len(self._running) >= MAX_CLUSTERS:
                 self._running.pop(0).cluster.stop()
-            cluster = make(**arguments)
+            cluster = factory(**arguments)
             cluster.start()
-        self._running.append(Running(cluster, key, files))
+        self._running.append(CachedCluster(cluster, key, files))
         return cluster
 
     def _reuse(self, key: object, files: list[object]) -> Any:
@@ -113,7 +114,7 @@ class Clusters:
 def _build_key(value: Any, files: list[object]) -> object:
     """Copies an argument for later comparison, and appends the version of each file that it names to `files`.
 
-    A repr is no key: two classes from one factory have the same. Containers are copied, because a test may change them.
+    A repr would not do: two classes from one factory have the same repr. Containers are copied, because a test may change them.
     """
     if isinstance(value, Mapping):
         return type(value), _build_key(list(value.items()), files)
@@ -140,8 +141,8 @@ def _arguments(node: pytest.Item, fixture: str, defaults: dict[str, Any]) -> dic
 
 
 @pytest.fixture(scope="session")
-def _clusters() -> Iterator[Clusters]:
-    clusters = Clusters()
+def _clusters() -> Iterator[ClusterCache]:
+    clusters = ClusterCache()
     yield clusters
     clusters.stop()
 
@@ -171,7 +172,7 @@ def etcd_arguments() -> dict[str, Any]:
 
 
 def _load(package: str, name: str) -> Any:
-    """Imports one of our classes. Fails the test if a package of the user's project shadows ours."""
+    """Imports a class of this project. Fails the test if a package of the user's project shadows it."""
     module = import_module(package)
     if not hasattr(module, name):
         pytest.fail(
@@ -182,13 +183,13 @@ def _load(package: str, name: str) -> Any:
 
 def _provide(
     request: pytest.FixtureRequest,
-    make: Callable[..., Any],
+    factory: Callable[..., Any],
     defaults: dict[str, Any],
     describe: Callable[[Any, str], str],
 ) -> Any:
     name = str(request.fixturename)
     arguments = _arguments(request.node, name, defaults)
-    cluster = request.getfixturevalue("_clusters").get(make, arguments)
+    cluster = request.getfixturevalue("_clusters").get(factory, arguments)
     request.node.stash.setdefault(DETAILS, {})[f"{name}: {_format_arguments(arguments)}"] = partial(describe, cluster)
     return cluster
 
@@ -219,8 +220,8 @@ def etcd(request: pytest.FixtureRequest, etcd_arguments: dict[str, Any]) -> Clus
     return _provide(request, _load("kvcluster", "Cluster"), etcd_arguments, _describe_etcd)
 
 
-def _describe_kube(kube: LocalCluster, text: str) -> str:
-    changes = kube.history().about(text, MAX_CHANGES)
+def _describe_kube(kube: LocalCluster, context: str) -> str:
+    changes = kube.history().about(context, MAX_CHANGES)
     requests = kube.requests.tail(MAX_REQUESTS)
     unready = "\n".join(f"  {line}" for line in kube.why().splitlines()[:MAX_UNREADY])
     return (
@@ -230,7 +231,7 @@ def _describe_kube(kube: LocalCluster, text: str) -> str:
     )
 
 
-def _describe_etcd(etcd: Cluster, text: str) -> str:
+def _describe_etcd(etcd: Cluster, context: str) -> str:
     return "Keys: " + (", ".join(etcd.keys()[:MAX_KEYS]) or "none")
 
 
@@ -241,7 +242,7 @@ def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
     long as importing them, and a project's own package of the same name would be rewritten, too. No public API undoes
     the registration; if the private attribute disappears, the first test is only slower.
     """
-    getattr(pluginmanager.rewrite_hook, "_must_rewrite", set()).difference_update(OURS)
+    getattr(pluginmanager.rewrite_hook, "_must_rewrite", set()).difference_update(OWN_PACKAGES)
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -252,11 +253,12 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def _hide_frames(error: BaseException) -> None:
-    """Removes the frames of this project, and of libraries that it has called, from the tracebacks of an error and its causes.
+    """Removes the frames of this project, and of libraries that it has called, from the tracebacks of an error and its
+    causes.
 
-    Functions of the test that this project has called remain. A cause that is only in this project is left out.
+    Functions of the test that this project has called remain. A cause that lies only in this project is omitted.
     """
-    seen: list[BaseException] = []  # errors can be causes of each other
+    seen: list[BaseException] = []  # guards against cycles of causes
     _hide_own_frames(error)
     while (cause := error.__cause__ or (None if error.__suppress_context__ else error.__context__)) is not None:
         if any(cause is each for each in seen):
@@ -269,22 +271,22 @@ def _hide_frames(error: BaseException) -> None:
 
 
 def _hide_own_frames(error: BaseException) -> bool:
-    """Returns True, and leaves the traceback unchanged, if it has frames and all of them would be hidden."""
+    """Hides the frames in one traceback. If that would hide all of them, leaves it unchanged and returns True."""
     kept: list[TracebackType] = []
-    frame, is_below = error.__traceback__, False
+    frame, is_hidden = error.__traceback__, False
     while frame is not None:
         package = str(frame.tb_frame.f_globals.get("__name__", "")).partition(".")[0]
-        is_below = package in (*OURS, __name__) or (is_below and package in BELOW_OURS)
-        if not is_below:
+        is_hidden = package in (*OWN_PACKAGES, __name__) or (is_hidden and package in HIDDEN_LIBRARIES)
+        if not is_hidden:
             kept.append(frame)
         frame = frame.tb_next
-    for each, following in zip(kept, [*kept[1:], None], strict=False):
-        each.tb_next = following
+    for each, next_frame in zip(kept, [*kept[1:], None], strict=False):
+        each.tb_next = next_frame
     return not kept and error.__traceback__ is not None
 
 
 def _error_and_source(item: pytest.Item, error: BaseException) -> str:
-    """The error, and the source of the test."""
+    """Returns the error message, followed by the source of the test."""
     try:
         source = inspect.getsource(item.obj)  # type: ignore[attr-defined]  # only functions can have our fixtures
     except (OSError, TypeError):
@@ -306,10 +308,10 @@ def pytest_runtest_makereport(
     if details and report.when == "call" and report.failed and call.excinfo is not None:
         from kvcluster.terminal import clean
 
-        text = _error_and_source(item, call.excinfo.value)
+        context = _error_and_source(item, call.excinfo.value)
         for title, describe in details.items():
             try:
-                report.sections.append((title, clean(describe(text))))
+                report.sections.append((title, clean(describe(context))))
             except Exception as error:  # the test has stopped the cluster, for example
                 report.sections.append((title, f"nothing is known: {error}"))
     return report

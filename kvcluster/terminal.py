@@ -10,19 +10,22 @@ import logging
 import re
 from typing import Any, TextIO
 
-_UNSEEN = re.compile(
+_CONTROL_CHARACTERS = re.compile(
     "[\0-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff]|\r(?!\n)"
 )
 """Characters that control a terminal, hide or reorder text, or cannot be encoded. Tabs and newlines are not among them."""
-_COMMAND = re.compile(r"^\s*:(?=:)|#(?=#\w*\[)", re.M)
-"""The first character of what a CI service takes for a command in the output of a job: "::error …" at the beginning of a line
-(GitHub), and "##vso[…]", "##[…]" (Azure, GitHub) and "##teamcity[…]" anywhere."""
+_CI_COMMAND = re.compile(r"^\s*:(?=:)|#(?=#\w*\[)", re.M)
+"""The first character of a CI workflow command in a job's output.
+
+The commands are "::error …" at the beginning of a line (GitHub), and "##vso[…]", "##[…]" (Azure, GitHub) and
+"##teamcity[…]" anywhere.
+"""
 
 
 def clean(text: str) -> str:
     """Escapes control characters, as in "\\x1b", and breaks CI commands by inserting a space."""
-    text = _UNSEEN.sub(lambda found: found[0].encode("unicode_escape").decode(), text)
-    return _COMMAND.sub(r"\g<0> ", text)
+    text = _CONTROL_CHARACTERS.sub(lambda found: found[0].encode("unicode_escape").decode(), text)
+    return _CI_COMMAND.sub(r"\g<0> ", text)
 
 
 def to_line(text: str) -> str:
@@ -37,7 +40,8 @@ def say(text: object = "", *, file: TextIO | None = None, end: str = "\n", flush
 
 def new_console(**options: Any) -> Any:
     """Returns a rich.console.Console that sanitizes its output and ignores markup. `options` go to its constructor."""
-    from rich.console import Console, ConsoleOptions, RenderableType  # lazy: few commands print tables
+    # imported lazily, because few commands print tables
+    from rich.console import Console, ConsoleOptions, RenderableType
     from rich.segment import Segment
 
     class CleanConsole(Console):
@@ -59,7 +63,7 @@ class LogFormatter(logging.Formatter):
 
 
 def log_to_terminal(level: str) -> None:
-    """Logs to standard error, from a level of the `logging` module upwards."""
+    """Configures logging to stderr, with a minimum level of the `logging` module."""
     handler = logging.StreamHandler()
     handler.setFormatter(LogFormatter())
     logging.basicConfig(level=level, handlers=[handler])

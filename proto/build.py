@@ -27,7 +27,7 @@ _SCALARS = {
 
 
 def compile_descriptors() -> bytes:
-    """The serialized FileDescriptorSet of every .proto file, in dependency order, without source comments."""
+    """Returns the serialized FileDescriptorSet of all .proto files, in dependency order, without source comments."""
     with tempfile.TemporaryDirectory() as directory:
         out = Path(directory) / "set"
         names = sorted(path.name for path in HERE.glob("*.proto"))
@@ -38,8 +38,8 @@ def compile_descriptors() -> bytes:
 
 
 def _class_name(type_name: str) -> str:
-    parts = type_name.removeprefix(".").split(".")  # ".etcdserverpb.Compare.X": packages are in lower case
-    return ".".join(part for part in parts if not part[0].islower())
+    segments = type_name.removeprefix(".").split(".")  # ".etcdserverpb.Compare.X": packages are in lower case
+    return ".".join(segment for segment in segments if not segment[0].islower())
 
 
 def _python_type(field: FieldDescriptorProto) -> str:
@@ -59,8 +59,8 @@ def _message_lines(message: DescriptorProto) -> list[str]:
     arguments = []
     maps = {entry.name: entry for entry in message.nested_type if entry.options.map_entry}
     for field in message.field:
-        kind = _python_type(field)
-        if entry := maps.get(kind.rpartition(".")[2]):
+        python_type = _python_type(field)
+        if entry := maps.get(python_type.rpartition(".")[2]):
             types = ", ".join(map(_python_type, entry.field))
             lines.append(f"    {field.name}: MutableMapping[{types}]")
             arguments.append(f"{field.name}: Mapping[{types}] = ...")
@@ -68,14 +68,16 @@ def _message_lines(message: DescriptorProto) -> list[str]:
         is_message = field.type == FieldDescriptorProto.TYPE_MESSAGE
         if field.label == FieldDescriptorProto.LABEL_REPEATED:
             container = "RepeatedCompositeFieldContainer" if is_message else "RepeatedScalarFieldContainer"
-            lines.append(f"    {field.name}: {container}[{kind}]")
-            arguments.append(f"{field.name}: Iterable[{kind}] = ...")
+            lines.append(f"    {field.name}: {container}[{python_type}]")
+            arguments.append(f"{field.name}: Iterable[{python_type}] = ...")
         elif is_message:
-            lines += ["    @property", f"    def {field.name}(self) -> {kind}: ..."]
-            arguments.append(f"{field.name}: {kind} | None = ...")
+            lines += ["    @property", f"    def {field.name}(self) -> {python_type}: ..."]
+            arguments.append(f"{field.name}: {python_type} | None = ...")
         else:
-            lines.append(f"    {field.name}: {kind}")
-            accepted = "int | str" if field.type == FieldDescriptorProto.TYPE_ENUM else kind  # protobuf accepts names
+            lines.append(f"    {field.name}: {python_type}")
+            accepted = (
+                "int | str" if field.type == FieldDescriptorProto.TYPE_ENUM else python_type
+            )  # protobuf accepts names
             arguments.append(f"{field.name}: {accepted} = ...")
     star = "*, " if arguments else ""
     lines.append(f"    def __init__(self, {star}{', '.join(arguments)}) -> None: ...")
@@ -83,7 +85,7 @@ def _message_lines(message: DescriptorProto) -> list[str]:
 
 
 def build_stub(descriptors: bytes) -> str:
-    """The text of kvcluster/pb/__init__.pyi: every message of every package under its own short name."""
+    """Generates kvcluster/pb/__init__.pyi, with every message of every package under its short name."""
     lines = [
         "# Written by proto/build.py; do not edit.",
         "from collections.abc import Iterable, Mapping, MutableMapping",

@@ -1,7 +1,7 @@
 """Checks the boundary and the docstrings of the public API. `make lint` runs it.
 
 - Every public module has `__all__` and a page in the reference.
-- Every class of ours in a public signature is public.
+- Every class of this project in a public signature is public.
 - Every public name has a docstring, which begins with a summary and not with an argument.
 - The documents and the examples import only public names.
 """
@@ -31,13 +31,13 @@ _IMPORT = re.compile(r"^\s*from ((?:apiserver|kvcluster)[\w.]*) import (\([^)]*\
 
 
 def list_public_modules() -> list[str]:
-    """The reference decides what is public."""
+    """Returns the public modules, which are the ones in the API reference."""
     pages = sorted((ROOT / "docs/api").glob("*.md"))
     return [name for page in pages for name in re.findall(r"^::: (\S+)", page.read_text(), re.MULTILINE)]
 
 
 def walk(exported: Any) -> Iterator[Any]:
-    """Yields an exported object, and the public members of a class with those that it inherits."""
+    """Yields an exported object and, for a class, its own and inherited public members."""
     yield exported
     if exported.is_class:
         for name, member in exported.all_members.items():

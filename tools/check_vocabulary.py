@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 ROOT = Path(__file__).resolve().parents[1]
 SUFFIXES = (".py", ".md", ".js", ".mjs", ".html", ".css", ".toml", ".yml", ".yaml", ".proto", "Makefile")
-NOT_OURS = ("findings/", "kvcluster/pb/", "apiserver/dashboard/static/lib/", "tools/check_vocabulary.py")
+EXCLUDED_PATHS = ("findings/", "kvcluster/pb/", "apiserver/dashboard/static/lib/", "tools/check_vocabulary.py")
 """Files about other software, generated and vendored files, and this list."""
 
 CEL_CALLERS = (
@@ -36,7 +36,13 @@ OPENAPI_MODULES = (
 
 
 class Term(NamedTuple):
-    """A replaced word, as a pattern over lower-case words; what to write instead; and paths where the word is right."""
+    """A replaced word.
+
+    Attributes:
+        pattern: A regex over lower-case words.
+        instead: The standard terms.
+        allowed_in: The path prefixes where the word is the standard term.
+    """
 
     pattern: str
     instead: str
@@ -112,7 +118,7 @@ def main(paths: list[str]) -> int:
     listed = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True).stdout.splitlines()
     problems = []
     for path in listed:
-        if path.endswith(SUFFIXES) and not path.startswith(NOT_OURS) and (ROOT / path).exists():
+        if path.endswith(SUFFIXES) and not path.startswith(EXCLUDED_PATHS) and (ROOT / path).exists():
             for number, line in enumerate([path, *(ROOT / path).read_text().splitlines()]):
                 problems += (f"{path}:{number}: {message}: {line.strip()}" for message in find_terms(path, line))
     print(*problems or ["The vocabulary is standard."], sep="\n")

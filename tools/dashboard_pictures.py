@@ -43,14 +43,14 @@ BROKEN = (
     HELLO.replace("hello", "broken").replace("REPLICAS", "1").replace('"IMAGE"', "broken, command: [sh, -c, exit 3]")
 )
 LAPTOP, PROJECTOR, PHONE = (1280, 720), (1920, 1080), (390, 844)
-LOST_S = 60.0
+NODE_LOST_TIMEOUT_S = 60.0
 """The timeout for the node lifecycle controller, whose grace period is 40 s."""
-FILM = (1200, 640)
+GIF_SIZE = (1200, 640)
 COLOURS = 48
 FRAME_S = 0.1
 
 
-class Studio:
+class ScreenshotSession:
     """A cluster, and a browser that shows its dashboard."""
 
     def __init__(self, browser: Browser, cluster: AsyncLocalCluster, thread: LoopThread, directory: Path) -> None:
@@ -59,9 +59,9 @@ class Studio:
         self.run = thread.run
         self._directory = directory
 
-    def apply(self, text: str, replicas: int = 3, image: str = "hello:1") -> None:
+    def apply(self, manifest: str, replicas: int = 3, image: str = "hello:1") -> None:
         user = ObjectCommands(self.cluster.client(user_agent="kubectl"), manager="kubectl")
-        self.run(user.apply, text.replace("REPLICAS", str(replicas)).replace("IMAGE", image))
+        self.run(user.apply, manifest.replace("REPLICAS", str(replicas)).replace("IMAGE", image))
 
     @contextmanager
     def page(self, size: tuple[int, int] = LAPTOP, *, is_dark: bool = False) -> Iterator[Page]:
@@ -76,7 +76,7 @@ class Studio:
         page.close()
 
     def take(self, name: str, page: Page) -> None:
-        time.sleep(1.5)  # until the animations have finished
+        time.sleep(1.5)  # waits for the animations to finish
         page.screenshot(path=self._directory / f"{name}.png")
 
     def take_all(self, name: str) -> None:
@@ -88,20 +88,20 @@ class Studio:
 
 
 @contextmanager
-def open_studio(browser: Browser, directory: Path, nodes: int) -> Iterator[Studio]:
+def open_session(browser: Browser, directory: Path, nodes: int) -> Iterator[ScreenshotSession]:
     thread = LoopThread("the cluster")
     cluster = AsyncLocalCluster(nodes=nodes, members=3, seed=1)
     thread.run(cluster.start)
     thread.run(cluster.wait_ready)
-    yield Studio(browser, cluster, thread, directory)
+    yield ScreenshotSession(browser, cluster, thread, directory)
     thread.run(cluster.stop)
     thread.stop()
 
 
-def film(studio: Studio, file: Path) -> None:
+def record_gif(screen: ScreenshotSession, file: Path) -> None:
     """Records the creation of a Deployment in slow motion."""
     frames: list[tuple[float, bytes]] = []
-    with studio.page(FILM) as page:
+    with screen.page(GIF_SIZE) as page:
         session = page.context.new_cdp_session(page)
 
         def keep(frame: dict[str, Any]) -> None:
@@ -110,7 +110,7 @@ def film(studio: Studio, file: Path) -> None:
 
         session.on("Page.screencastFrame", keep)
         session.send("Page.startScreencast", {"format": "png"})
-        studio.apply(HELLO, replicas=2)
+        screen.apply(HELLO, replicas=2)
         page.get_by_role("button", name="hello 2/2").wait_for()
         page.get_by_text("now", exact=True).wait_for()
         page.wait_for_timeout(1500)
@@ -120,7 +120,7 @@ def film(studio: Studio, file: Path) -> None:
         if frame[0] - chosen[-1][0] >= FRAME_S:
             chosen.append(frame)
     images = [Image.open(io.BytesIO(data)).convert("RGB") for _, data in chosen]
-    width, height = FILM
+    width, height = GIF_SIZE
     sample = Image.new("RGB", (width, 2 * height))  # the colours of waiting and of running pods
     for number, image in enumerate((images[len(images) // 2], images[-1])):
         sample.paste(image, (0, number * height))
@@ -135,41 +135,41 @@ def main(directory: Path) -> None:
     directory.mkdir(parents=True, exist_ok=True)
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=shutil.which("chromium"))
-        with open_studio(browser, directory, 3) as studio:
-            film(studio, directory / "dashboard.gif")
-            studio.apply(HELLO + SERVICE)
-            studio.run(studio.cluster.objects.wait, "deployment/hello", "Available")
-            studio.take_all("quiet")
-            studio.apply(HELLO, image="hello:2")
-            studio.run(
-                studio.cluster.objects.wait,
+        with open_session(browser, directory, 3) as screen:
+            record_gif(screen, directory / "dashboard.gif")
+            screen.apply(HELLO + SERVICE)
+            screen.run(screen.cluster.objects.wait, "deployment/hello", "Available")
+            screen.take_all("quiet")
+            screen.apply(HELLO, image="hello:2")
+            screen.run(
+                screen.cluster.objects.wait,
                 "deployment/hello",
                 lambda found: found["status"].get("updatedReplicas") == 3,
             )
             time.sleep(1)
-            with studio.page() as page:
+            with screen.page() as page:
                 back = page.get_by_role("button", name="One change back")
                 while page.get_by_text("old version").count() < 2:
                     back.click()
-                studio.take("rollout", page)
-            studio.apply(BROKEN)
+                screen.take("rollout", page)
+            screen.apply(BROKEN)
             time.sleep(15)
-            studio.take_all("crash")
-            with studio.page() as page:
+            screen.take_all("crash")
+            with screen.page() as page:
                 page.get_by_role("button", name="pod broken").click()
-                studio.take("crash-details", page)
+                screen.take("crash-details", page)
                 page.keyboard.press("Escape")
                 page.get_by_role("region", name="Services").get_by_role("button", name="hello").click()
-                studio.take("service", page)
-            studio.cluster.fleet.node("node-1").fail()
-            with studio.page() as page:
-                page.get_by_role("region", name="node node-1, NotReady").wait_for(timeout=1000 * LOST_S)
-                studio.take("lost-node", page)
-        with open_studio(browser, directory, 30) as studio:
-            studio.apply(HELLO + SERVICE, replicas=100)
-            studio.run(studio.cluster.objects.wait, "deployment/hello", "Available")
+                screen.take("service", page)
+            screen.cluster.fleet.node("node-1").fail()
+            with screen.page() as page:
+                page.get_by_role("region", name="node node-1, NotReady").wait_for(timeout=1000 * NODE_LOST_TIMEOUT_S)
+                screen.take("lost-node", page)
+        with open_session(browser, directory, 30) as screen:
+            screen.apply(HELLO + SERVICE, replicas=100)
+            screen.run(screen.cluster.objects.wait, "deployment/hello", "Available")
             time.sleep(3)
-            studio.take_all("many")
+            screen.take_all("many")
         browser.close()
 
 

@@ -1,4 +1,4 @@
-"""A user's first tests. `make dist` runs them in a new environment that has only the wheel and pytest."""
+"""Smoke tests of the distribution. `make dist` runs them in a new environment with only the wheel and pytest."""
 
 import importlib.metadata
 import subprocess

@@ -75,7 +75,7 @@ def _list_modules(module: griffe.Module) -> Iterator[griffe.Module]:
 
 
 def _inherit_docstrings(owner: griffe.Class) -> None:
-    """An override without a docstring has that of its base class, as in `help`."""
+    """Gives each override without a docstring the docstring of its base class, as `help` does."""
     for name, member in owner.members.items():
         if not member.is_alias and member.is_function and member.docstring is None and name != "__init__":
             inherited = (base.members[name].docstring for base in owner.mro() if name in base.members)

@@ -7,7 +7,7 @@ value is omitted from JSON.
 This is a build-time tool for messages.py. It reads amd64 and arm64 ELF files of Go 1.22 and later that are not position
 independent (kubectl is not), by the layout in Go's internal/abi.
 
-    for struct in read_structs(path): struct.package, struct.name, struct.fields
+    for struct in GoBinary(path).structs(): struct.package, struct.name, struct.fields
 """
 
 from __future__ import annotations
@@ -24,7 +24,13 @@ _TYPE_SIZE, _FIELD_SIZE = 48, 24
 
 
 class GoType(NamedTuple):
-    """kind: Go's reflect.Kind. elem: the address of the element type. fields: the fields of a struct."""
+    """A Go runtime type.
+
+    Attributes:
+        kind: Go's reflect.Kind.
+        elem: The address of the element type.
+        fields: The fields of a struct.
+    """
 
     kind: int
     name: str
@@ -49,9 +55,9 @@ class GoBinary:
         names = rows[names_at][4]
         found = {}
         for name, kind, _, address, offset, length in rows:
-            if address and kind != 8:  # 8: no bytes in the file
-                text = data[names + name : data.index(b"\0", names + name)].decode()
-                found[text] = (address, offset, length)
+            if address and kind != 8:  # 8 is SHT_NOBITS: the section has no bytes in the file
+                section_name = data[names + name : data.index(b"\0", names + name)].decode()
+                found[section_name] = (address, offset, length)
         return found
 
     def _offset(self, address: int) -> int | None:
@@ -60,7 +66,7 @@ class GoBinary:
                 return offset + address - start
         return None
 
-    def _text(self, at: int) -> tuple[str, int]:
+    def _read_string(self, at: int) -> tuple[str, int]:
         size = shift = 0
         while True:
             byte = self._data[at]
@@ -71,12 +77,12 @@ class GoBinary:
                 return self._data[at : at + size].decode("utf-8", "replace"), at + size
 
     def _name(self, address: int) -> tuple[str, str]:
-        """A name and its tag."""
+        """Reads a name and its struct tag."""
         at = self._offset(address)
         if at is None:
             return "", ""
-        name, after = self._text(at + 1)
-        return name, self._text(after)[0] if self._data[at] & 2 else ""
+        name, after = self._read_string(at + 1)
+        return name, self._read_string(after)[0] if self._data[at] & 2 else ""
 
     def type_at(self, address: int) -> GoType | None:
         found = self._types.get(address)
@@ -109,18 +115,18 @@ class GoBinary:
     def structs(self) -> Iterator[GoType]:
         """Yields every struct that is reachable from the type table."""
         _, offset, length = self._sections[".typelink"]
-        waiting: list[Any] = [
+        pending: list[Any] = [
             self._base + value for (value,) in struct.iter_unpack("<i", self._data[offset : offset + length])
         ]
         seen: set[int] = set()
-        while waiting:
-            address = waiting.pop()
+        while pending:
+            address = pending.pop()
             if not address or address in seen:
                 continue
             seen.add(address)
             found = self.type_at(address)
             if found is None:
                 continue
-            waiting += [found.elem, found.pointer, *(field[2] for field in found.fields)]
+            pending += [found.elem, found.pointer, *(field[2] for field in found.fields)]
             if found.kind == STRUCT:
                 yield found

@@ -26,15 +26,18 @@ Messages = dict[str, dict[str, str]]
 
 
 def message_name(type_: GoType) -> str:
-    """ "core.v1.Pod" for Pod in k8s.io/api/core/v1; "" for a type that is not an API message."""
+    """Returns the message name, such as "core.v1.Pod" for Pod in k8s.io/api/core/v1, or "" if it is no API type."""
     found = PACKAGE.fullmatch(type_.package)
     return f"{found[1]}.{found[2]}.{type_.name.rpartition('.')[2]}" if found else ""
 
 
 class GoMessages:
-    """messages: {message: {field: "number type"}}. present: the fields of each that are structs, so that JSON always has them.
+    """The protobuf messages that a Go binary's types declare.
 
-    go_names: {message: {field: Go's name of its type}}, for strings, lists and maps whose types have names, such as v1.Protocol.
+    Attributes:
+        messages: {message: {field: "number type"}}.
+        present: The fields of each message that are structs, so that JSON always has them.
+        go_names: {message: {field: Go type name}}, for strings, lists and maps of a named type, such as v1.Protocol.
     """
 
     def __init__(self, binary: GoBinary) -> None:
@@ -48,14 +51,14 @@ class GoMessages:
         self.messages = self._stable()
 
     def _stable(self) -> Messages:
-        """The messages of stable API versions, and those that they contain, which may be of other versions."""
+        """Returns the messages of stable API versions, and the messages of any version that they contain."""
         found: Messages = {}
-        waiting = [name for name in self.messages if re.search(r"\.v\d+\.", name)]
-        while waiting:
-            name = waiting.pop()
+        pending = [name for name in self.messages if re.search(r"\.v\d+\.", name)]
+        while pending:
+            name = pending.pop()
             if name in self.messages and name not in found:
                 found[name] = self.messages[name]
-                waiting += re.findall(r"\w+\.v\w+\.\w+", " ".join(found[name].values()))
+                pending += re.findall(r"\w+\.v\w+\.\w+", " ".join(found[name].values()))
         return found
 
     def _add(self, message: str, type_: GoType) -> None:
@@ -66,41 +69,41 @@ class GoMessages:
             if wire is None:
                 continue
             name, *options = (re.search(r'json:"([^"]*)"', tag) or ["", ""])[1].split(",")
-            text = self._written(address)
+            type_spec = self._type_spec(address)
             field = self._binary.type_at(address)
             assert field is not None
             if not name:
                 name = go_name[0].lower() + go_name[1:]
-                text = f"inline {text}" if field.kind == STRUCT else text
+                type_spec = f"inline {type_spec}" if field.kind == STRUCT else type_spec
             elif field.kind == STRUCT and "omitzero" not in options:
                 present.append(name)
             elif (
                 field.kind != POINTER
-                and text in {*SCALARS.values(), "bytes"}
+                and type_spec in {*SCALARS.values(), "bytes"}
                 and {"omitempty", "omitzero"} & {*options}
             ):
-                text += "?"
+                type_spec += "?"
             while field.kind == POINTER:
                 field = self._binary.type_at(field.elem) or field
             has_named_keys = re.match(r"map\[\w+\.", field.name) is not None
-            is_plain = not re.search(r"\w+\.v\w+\.|bytes|raw", text)
+            is_plain = not re.search(r"\w+\.v\w+\.|bytes|raw", type_spec)
             if field.kind != STRUCT and "." in field.name and (is_plain or has_named_keys):
                 self.go_names.setdefault(message, {})[name] = field.name
-            fields.append((int(wire[1]), name, text))
+            fields.append((int(wire[1]), name, type_spec))
         if type_.fields and not fields:
-            return  # a type that is never written in protobuf
-        self.messages[message] = {name: f"{number} {text}" for number, name, text in sorted(fields)}
+            return  # the type is never serialized as protobuf
+        self.messages[message] = {name: f"{number} {type_spec}" for number, name, type_spec in sorted(fields)}
         self.present[message] = sorted(present)
 
-    def _written(self, address: int) -> str:
+    def _type_spec(self, address: int) -> str:
         type_ = self._binary.type_at(address)
         assert type_ is not None
         if type_.name in SPECIAL:
             return SPECIAL[type_.name]
         if type_.kind == POINTER:
-            return self._written(type_.elem)
+            return self._type_spec(type_.elem)
         if type_.kind == SLICE and not type_.name.startswith("[]"):
-            return "wrapped"  # a list with a name of its own is a message with one repeated field
+            return "wrapped"  # a named slice type is a message with one repeated field
         if type_.kind in (SLICE, MAP):
-            return ("[%s]" if type_.kind == SLICE else "{%s}") % self._written(type_.elem)
+            return ("[%s]" if type_.kind == SLICE else "{%s}") % self._type_spec(type_.elem)
         return SCALARS.get(type_.kind) or message_name(type_)

@@ -1,7 +1,7 @@
 """Derives the discovery data of each served resource from lightkube-models and kinds.toml.
 
-apiserver/objects/kinds/declare.py reads the output. Only stable versions are included, because Kubernetes disables the
-others by default.
+apiserver/objects/kinds/declare.py reads the output. Only stable versions are included, because Kubernetes disables
+alpha and beta versions by default.
 """
 
 from __future__ import annotations
@@ -16,27 +16,27 @@ VERBS = {"post": "create", "put": "update"}
 
 
 def read_classes(directory: Path) -> list[Facts]:
-    """The arguments of each ApiInfo(…) in the modules, and whether the resource is namespaced."""
+    """Returns the arguments of each ApiInfo(…) in the modules, and whether the resource is namespaced."""
     found = []
     for path in sorted(directory.glob("*_v?.py")):
         for node in ast.parse(path.read_text()).body:
             if isinstance(node, ast.ClassDef):
                 call = next(
-                    part
-                    for part in ast.walk(node)
-                    if isinstance(part, ast.Call) and "ApiInfo" in ast.unparse(part.func)
+                    child
+                    for child in ast.walk(node)
+                    if isinstance(child, ast.Call) and "ApiInfo" in ast.unparse(child.func)
                 )
-                info = {word.arg: _value(word.value) for word in call.keywords}
+                info = {keyword.arg: _value(keyword.value) for keyword in call.keywords}
                 found.append({**info, "namespaced": "Namespaced" in ast.unparse(node.bases[0])})
     return found
 
 
 def _value(node: ast.expr) -> Any:
-    return [_value(part) for part in node.args] if isinstance(node, ast.Call) else ast.literal_eval(node)
+    return [_value(child) for child in node.args] if isinstance(node, ast.Call) else ast.literal_eval(node)
 
 
 def resource_name(info: Facts) -> str:
-    """A name such as "apps/v1 deployments". A subresource has the name of its resource."""
+    """Returns a name such as "apps/v1 deployments". A subresource has the name of its resource."""
     group, version, _ = info.get("parent") or info["resource"]
     return f"{group}/{version} {info['plural']}".removeprefix("/")
 
@@ -46,7 +46,11 @@ def verbs_of(info: Facts) -> list[str]:
 
 
 def build(classes: list[Facts], by_hand: Facts) -> Facts:
-    """{"apps/v1 deployments": {"kind", "singular", …, "subresources": {name: [kind, verbs, group, version]}}}"""
+    """Builds the discovery table.
+
+    Returns:
+        {"apps/v1 deployments": {"kind", "singular", …, "subresources": {name: [kind, verbs, group, version]}}}
+    """
     built: Facts = {}
     for info in classes:
         if "action" in info:

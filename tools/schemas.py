@@ -15,7 +15,7 @@ Facts = dict[str, Any]
 PREFIXES = re.compile(
     r"io\.k8s\.(api|apiextensions-apiserver\.pkg\.apis|kube-aggregator\.pkg\.apis|apimachinery\.pkg\.apis|apimachinery\.pkg)\."
 )
-# Bodies that are not resources: those of subresources, options and responses.
+# Types that are not resources: the bodies of subresources, options and responses.
 EXTRA_ROOTS = [
     "autoscaling.v1.Scale",
     "policy.v1.Eviction",
@@ -54,7 +54,7 @@ KEY_DEFAULTS = {
 
 
 def short_name(name: str) -> str:
-    """ "core.v1.Pod" for io.k8s.api.core.v1.Pod, "meta.v1.ObjectMeta" for apimachinery's ObjectMeta."""
+    """Strips the package prefix of a schema name: io.k8s.api.core.v1.Pod becomes core.v1.Pod."""
     return PREFIXES.sub("", name, count=1)
 
 
@@ -84,21 +84,21 @@ def short_field(owner: str, name: str, schema: Facts) -> Any:
     return [short_type(schema), options] if options else short_type(schema)
 
 
-def names_in(text: str) -> list[str]:
-    return re.findall(r"\w+\.v\d\w*\.\w+", text)
+def names_in(type_spec: str) -> list[str]:
+    return re.findall(r"\w+\.v\d\w*\.\w+", type_spec)
 
 
 def embedded_in(name: str, messages: Messages) -> list[str]:
-    """A message, and the messages that JSON inlines into it."""
-    inline = [text.partition(" inline ")[2] for text in messages.get(name, {}).values()]
+    """Returns a message, and the messages that JSON inlines into it."""
+    inline = [type_spec.partition(" inline ")[2] for type_spec in messages.get(name, {}).values()]
     return [name, *(found for inner in inline if inner for found in embedded_in(inner, messages))]
 
 
 def prefixes_in(name: str, messages: Messages, prefix: str = "") -> dict[str, str]:
-    """{field of an embedded struct: the names of the structs around it}"""
+    """Maps each field of an embedded struct to the path of the structs around it."""
     found = {}
-    for field, text in messages.get(name, {}).items():
-        inner = text.partition(" inline ")[2]
+    for field, type_spec in messages.get(name, {}).items():
+        inner = type_spec.partition(" inline ")[2]
         if inner:
             found |= prefixes_in(inner, messages, f"{prefix}.{field[0].upper()}{field[1:]}")
         elif prefix:
@@ -109,12 +109,12 @@ def prefixes_in(name: str, messages: Messages, prefix: str = "") -> dict[str, st
 def build(
     openapi_schemas: Facts, kinds: list[str], messages: Messages, present: dict[str, list[str]], go_names: Messages
 ) -> Facts:
-    """The types that are reachable from the kinds ("core.v1.Pod") and their lists, by name."""
+    """Returns the types that are reachable from the kinds ("core.v1.Pod") and their lists, by name."""
     known = {short_name(name): type_schema for name, type_schema in openapi_schemas.items()}
     found: Facts = {}
-    waiting = EXTRA_ROOTS + [name for kind in kinds for name in (kind, f"{kind}List") if name in known]
-    while waiting:
-        name = waiting.pop()
+    pending = EXTRA_ROOTS + [name for kind in kinds for name in (kind, f"{kind}List") if name in known]
+    while pending:
+        name = pending.pop()
         if name in found:
             continue
         type_schema = known[name]
@@ -122,12 +122,22 @@ def build(
             field: short_field(name, field, schema)
             for field, schema in sorted(type_schema.get("properties", {}).items())
         }
-        waiting += [inner for field in fields.values() for inner in names_in(str(field))]
-        parts = embedded_in(name, messages)
-        zeros = {field for part in parts for field, text in messages.get(part, {}).items() if text.endswith("?")}
-        structs = {field for part in parts for field in present.get(part, ())}
-        named = {field: text for part in parts for field, text in go_names.get(part, {}).items() if field in fields}
-        prefixes = {field: text for field, text in prefixes_in(name, messages).items() if field in fields}
+        pending += [inner for field in fields.values() for inner in names_in(str(field))]
+        embedded = embedded_in(name, messages)
+        zeros = {
+            field
+            for message in embedded
+            for field, type_spec in messages.get(message, {}).items()
+            if type_spec.endswith("?")
+        }
+        structs = {field for message in embedded for field in present.get(message, ())}
+        named = {
+            field: type_spec
+            for message in embedded
+            for field, type_spec in go_names.get(message, {}).items()
+            if field in fields
+        }
+        prefixes = {field: type_spec for field, type_spec in prefixes_in(name, messages).items() if field in fields}
         rest = {
             "r": type_schema.get("required"),
             "a": 1 if type_schema.get("x-kubernetes-map-type") == "atomic" else None,
@@ -141,6 +151,8 @@ def build(
 
 
 def package_of(resource: str) -> str:
-    """The package of a resource's types: core.v1 for "v1 pods", rbac.v1 for "rbac.authorization.k8s.io/v1 roles"."""
+    """Returns the package of a resource's types: core.v1 for "v1 pods", rbac.v1 for "rbac.authorization.k8s.io/v1
+    roles".
+    """
     group, _, version = resource.partition(" ")[0].rpartition("/")
     return f"{group.partition('.')[0] or 'core'}.{version}"

@@ -1,6 +1,6 @@
 """The replicated state machine: applies committed log entries deterministically. Upstream: server/etcdserver/apply.
 
-applier     the table of operations; entry point of the package
+applier     dispatches log entries by operation; entry point of the package
 checks      validates requests before they enter the log
 requests    requests as plain objects, with fast parsers
 txn_plan    a parsed transaction, for checking and executing it

@@ -3,7 +3,7 @@
     NOSPACE    a member's store exceeds its quota: rejects everything that adds data; deletes, compaction and reads still work
     CORRUPT    the members' data differ: rejects all reads and writes through the log
 
-An alarm is (type, member). It stays active until it is disarmed, even if its cause has gone.
+An alarm is (type, member). It stays active until it is disarmed, even if its cause is resolved.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ NOSPACE: Final = 1
 CORRUPT: Final = 2
 
 _NEEDS_SPACE: Final = (ops.PUT, ops.TXN, ops.LEASE_GRANT)
-_OF_DATA: Final = (ops.PUT, ops.DELETE_RANGE, ops.TXN, ops.COMPACT, ops.LEASE_GRANT, ops.LEASE_REVOKE)
+_DATA_OPS: Final = (ops.PUT, ops.DELETE_RANGE, ops.TXN, ops.COMPACT, ops.LEASE_GRANT, ops.LEASE_REVOKE)
 
 
 def apply_alarm(state: State, request: pb.AlarmRequest) -> Applied:
@@ -38,17 +38,17 @@ def apply_alarm(state: State, request: pb.AlarmRequest) -> Applied:
 
 
 def alarms_body(alarms: list[tuple[int, int]]) -> bytes:
-    """The AlarmResponse without its header."""
+    """Encodes an AlarmResponse without its header."""
     members = [pb.AlarmMember(memberID=member, alarm=kind) for kind, member in alarms]
     return pb.AlarmResponse(alarms=members).SerializeToString()
 
 
 def rejection(state: State, op: int, request: Any) -> EtcdError | None:
     """Returns the error for an entry that an active alarm forbids, or None."""
-    kinds = {kind for kind, _ in state.alarms}
-    if CORRUPT in kinds and op in _OF_DATA:
+    alarm_types = {kind for kind, _ in state.alarms}
+    if CORRUPT in alarm_types and op in _DATA_OPS:
         return CorruptClusterError()
-    if NOSPACE in kinds and op in _NEEDS_SPACE and (op != ops.TXN or has_puts(request)):
+    if NOSPACE in alarm_types and op in _NEEDS_SPACE and (op != ops.TXN or has_puts(request)):
         return NoSpaceError()
     return None
 

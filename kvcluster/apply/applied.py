@@ -1,4 +1,7 @@
-"""The result of a request after it was applied, as passed from apply through member to rpc."""
+"""The result of applying a request, as passed from apply through member to rpc.
+
+Upstream: Result in server/etcdserver/apply.
+"""
 
 from __future__ import annotations
 
@@ -6,9 +9,12 @@ from kvcluster.errors import EtcdError
 
 
 class Applied:
-    """`body` is the encoded response without its header (field 1): header + body is the whole response.
+    """The result of an applied request.
 
-    `revision`: the store's, for the header. `error`: the request was rejected and changed nothing; body is then empty.
+    Attributes:
+        revision: The store's revision, for the response header.
+        body: The encoded response without its header (field 1). Header + body is the whole response.
+        error: Set if the request was rejected. Nothing has changed then, and `body` is empty.
     """
 
     __slots__ = ("revision", "body", "error")

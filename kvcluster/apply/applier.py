@@ -1,4 +1,4 @@
-"""Applies log entries: looks the operation up in a table, and runs it. The result depends only on the log.
+"""Applies log entries: dispatches each to the handler of its operation. The result depends only on the log.
 
 This is the only place where entries change the replicated state. It does not repeat the checks made before a request is proposed
 (checks.py, and `check_forwarded` for requests from other members): invalid requests never enter the log. An entry that cannot be
@@ -34,7 +34,7 @@ from kvcluster.apply.txn_plan import TxnPlan, parse_txn
 from kvcluster.auth import NOBODY
 from kvcluster.errors import EtcdError, UnreadableEntryError
 
-# op → (payload → request, what it does)
+# op → (payload parser, handler)
 _TABLE: Final[dict[int, tuple[Callable[[bytes], Any], Callable[[State, Any], Applied]]]] = {
     ops.PUT: (parse_put, apply_put),
     ops.DELETE_RANGE: (pb.DeleteRangeRequest.FromString, apply_delete_range),
@@ -58,22 +58,26 @@ _CHECKS: Final[dict[int, Callable[[Any], None]]] = {
 
 
 def check_forwarded(op: int, payload: bytes) -> Any:
-    """Checks whether a member may propose this request for another one: known, decodable and valid. Raises ValueError.
-
-    Returns the request in the form that `Applier.apply` takes as `parsed`, so that it is decoded once.
+    """Validates a request that another member forwarded: its operation must be known, its payload decodable and valid.
 
     The other member has authenticated the user; members authenticate each other when they connect.
+
+    Returns:
+        The request in the form that `Applier.apply` takes as `parsed`, so that it is decoded once.
+
+    Raises:
+        ValueError: The request must not be proposed.
     """
     try:
-        who = None
+        auth_info = None
         if op >= ops.AUTHORIZED:
             op -= ops.AUTHORIZED
-            who, payload = split_identity(payload)
+            auth_info, payload = split_identity(payload)
         request = _TABLE[op][0](payload)
         check = _CHECKS.get(op)
         if check is not None:
             check(request)
-        return request if who is None else (who, request)
+        return request if auth_info is None else (auth_info, request)
     except Exception as error:
         raise ValueError(f"a forwarded request of kind {op} cannot be proposed: {error!r}") from error
 
@@ -87,39 +91,42 @@ class Applier:
         self.state = state
 
     def apply(self, op: int, payload: bytes, parsed: Any = None) -> Applied:
-        """Applies one entry. An invalid request gives a result with an error, not an exception, so all members have the same."""
+        """Applies one entry. An invalid request yields a result with an error, the same on all members."""
         state = self.state
         if op >= ops.AUTHORIZED or state.auth.is_enabled or state.alarms:
             return self._apply_guarded(op, payload, parsed)
         try:
-            parse, function = _TABLE[op]
+            parse, handler = _TABLE[op]
             request = parsed if parsed is not None else parse(payload)
-        except Exception:  # a parser's error depends only on the bytes, so all members have it
+        except Exception:  # a parse error depends only on the bytes, so it is deterministic
             return Applied(state.store.revision, b"", UnreadableEntryError())
         try:
-            return function(state, request)
+            return handler(state, request)
         except EtcdError as error:
             return Applied(state.store.revision, b"", error)
 
     def _apply_guarded(self, op: int, payload: bytes, parsed: Any) -> Applied:
-        """Applies an entry while alarms or authentication are active. parsed: (user, message) if the entry contains a user."""
-        state, who = self.state, NOBODY
+        """Applies an entry while alarms or authentication are active.
+
+        If the entry contains a user, `parsed` is (user, message).
+        """
+        state, auth_info = self.state, NOBODY
         try:
             if op >= ops.AUTHORIZED:
                 op -= ops.AUTHORIZED
-                who, payload, parsed = (
+                auth_info, payload, parsed = (
                     (parsed[0], b"", parsed[1]) if parsed is not None else (*split_identity(payload), None)
                 )
-            parse, function = _TABLE[op]
+            parse, handler = _TABLE[op]
             request = parsed if parsed is not None else parse(payload)
         except Exception:  # deterministic, as in `apply`
             return Applied(state.store.revision, b"", UnreadableEntryError())
         try:
-            check_access(state, op, who, request)
+            check_access(state, op, auth_info, request)
             error = rejection(state, op, request)
             if error is not None:
                 raise error
-            return function(state, request)
+            return handler(state, request)
         except EtcdError as error:
             return Applied(state.store.revision, b"", error)
 
@@ -132,14 +139,16 @@ class Applier:
         return Applied(revision, b"".join(pieces))
 
     def range_pieces(self, request: KeyRead | pb.RangeRequest) -> tuple[int, list[bytes]]:
-        """Like `range`, without copying large values: (revision, pieces of the body). Raises CompactedError,
-        FutureRevisionError."""
+        """Like `range`, but does not copy large values: returns (revision, chunks of the body).
+
+        Raises CompactedError or FutureRevisionError.
+        """
         store = self.state.store
         self.state.range_count += 1
         return store.revision, range_body(store, request)
 
     def read_txn(self, request: pb.TxnRequest | TxnPlan) -> Applied:
-        """Runs a transaction that only reads, without a log entry."""
+        """Runs a read-only transaction, without a log entry."""
         try:
             return apply_txn(self.state, request)
         except EtcdError as error:

@@ -1,4 +1,7 @@
-"""Applies the member attributes (name and client URLs) that a member publishes at startup, and downgrade targets."""
+"""Applies the member attributes (name and client URLs) that a member publishes at startup, and downgrade targets.
+
+Upstream: server/etcdserver/apply.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Applies changes of users and roles, and authorizes each log entry for its user.
 
-An entry contains its user (ops.AUTHORIZED): the name, and the auth revision that the proposing member found. Permissions are
+An entry contains its user (ops.AUTHORIZED): the name, and the auth revision seen by the proposing member. Permissions are
 checked when the entry is applied, not before, so every member decides with the same data.
 
 Upstream: server/etcdserver/apply.
@@ -20,27 +20,27 @@ from kvcluster.apply.txn_plan import DELETE_RANGE, PUT, RANGE, TXN, Op, TxnPlan,
 from kvcluster.auth import AuthInfo, AuthStore, KeyPermission
 from kvcluster.errors import InvalidAuthManagementError, PermissionNotGivenError
 
-_HEAD: Final = struct.Struct(">QH")
+_IDENTITY_HEADER: Final = struct.Struct(">QH")
 
 
 def encode_identity(who: AuthInfo) -> bytes:
-    """Encodes the user between an entry's head and the request: revision, length of the name, name."""
+    """Encodes the user, which goes between an entry's header and the request: revision, name length, name."""
     name = who.user.encode()
-    return _HEAD.pack(who.revision, len(name)) + name
+    return _IDENTITY_HEADER.pack(who.revision, len(name)) + name
 
 
 def split_identity(data: bytes) -> tuple[AuthInfo, bytes]:
-    """Returns (user, request)."""
-    revision, length = _HEAD.unpack_from(data)
-    end = _HEAD.size + length
-    return AuthInfo(data[_HEAD.size : end].decode(), revision), data[end:]
+    """Splits an entry's payload into (user, request)."""
+    revision, length = _IDENTITY_HEADER.unpack_from(data)
+    end = _IDENTITY_HEADER.size + length
+    return AuthInfo(data[_IDENTITY_HEADER.size : end].decode(), revision), data[end:]
 
 
 # ---- authorization ----
 
 
 def _check_put(state: State, who: AuthInfo, request: Any) -> None:
-    """Attaching a key to a lease allows deleting the lease's other keys, so the user must be allowed to write them."""
+    """Authorizes a put. Attaching a key to a lease requires write permission on all keys of that lease."""
     auth = state.auth
     auth.check_put(who, request.key)
     if request.lease:
@@ -56,13 +56,13 @@ def _check_delete_range(state: State, who: AuthInfo, request: pb.DeleteRangeRequ
 
 
 def _check_txn(state: State, who: AuthInfo, request: pb.TxnRequest | TxnPlan) -> None:
-    """Compares count as reads. Both branches are checked, whichever runs, and nested transactions too."""
+    """Authorizes both branches of a transaction, and nested transactions. Compares count as reads."""
     plan = request if isinstance(request, TxnPlan) else plan_txn(request)
     check_txn_access(state, who, plan)
 
 
 def check_txn_access(state: State, who: AuthInfo, plan: TxnPlan) -> None:
-    """Raises like AuthStore.check_range if `who` may not run the transaction."""
+    """Authorizes a transaction for `who`. Raises the errors of AuthStore.check_range."""
     for compare in plan.compares:
         state.auth.check_range(who, compare.key, compare.range_end)
     for op in (*plan.success, *plan.failure):
@@ -103,12 +103,12 @@ _CHECKS: Final[dict[int, Callable[[State, AuthInfo, Any], None]]] = {
     ops.COMPACT: _check_admin,
     ops.LEASE_GRANT: _check_authenticated,
     ops.LEASE_REVOKE: lambda state, who, request: check_lease_keys(state, who, request.ID),
-    **dict.fromkeys(ops.OF_AUTH - {ops.AUTHENTICATE}, _check_admin),
+    **dict.fromkeys(ops.AUTH_OPS - {ops.AUTHENTICATE}, _check_admin),
 }
 
 
 def check_access(state: State, op: int, who: AuthInfo, request: Any) -> None:
-    """Raises an error if this user may not do what the entry requests. Operations without a check come from the server itself."""
+    """Authorizes an entry for its user, or raises an error. Operations without a check originate in the server."""
     check = _CHECKS.get(op)
     if check is not None:
         check(state, who, request)
@@ -157,10 +157,12 @@ _CHANGES: Final[dict[int, tuple[Any, Callable[[AuthStore, Any], None]]]] = {
         lambda auth, request: auth.revoke_permission(request.role, request.key, request.range_end),
     ),
 }
-"""AUTHENTICATE: the password was checked before the log; its field contains the token instead."""
+"""op → (message class, handler). For AUTHENTICATE the password was verified before the proposal, and its field holds
+the token instead.
+"""
 
 
-def _row(op: int) -> tuple[Callable[[bytes], Any], Callable[[State, Any], Applied]]:
+def _table_entry(op: int) -> tuple[Callable[[bytes], Any], Callable[[State, Any], Applied]]:
     message, change = _CHANGES[op]
 
     def apply(state: State, request: Any) -> Applied:
@@ -170,5 +172,5 @@ def _row(op: int) -> tuple[Callable[[bytes], Any], Callable[[State, Any], Applie
     return message.FromString, apply
 
 
-AUTH_TABLE: Final = {op: _row(op) for op in _CHANGES}
-"""The rows for the applier's table."""
+AUTH_TABLE: Final = {op: _table_entry(op) for op in _CHANGES}
+"""The auth entries of the applier's dispatch table."""

@@ -1,6 +1,7 @@
 """Validates requests before they are proposed, with etcd's errors in etcd's order.
 
-Each function raises an EtcdError or returns. The content of the store does not matter here.
+Each function raises an EtcdError or returns. The checks do not depend on the store's content.
+
 Upstream: server/etcdserver/api/v3rpc/key.go.
 """
 
@@ -24,7 +25,7 @@ from kvcluster.errors import (
 )
 
 Interval = tuple[bytes, bytes]
-"""[begin, end)"""
+"""A half-open key interval: [begin, end)."""
 
 
 _MAX_SORT_ORDER: Final = int(pb.RangeRequest.DESCEND)
@@ -56,7 +57,7 @@ def check_delete_range(request: pb.DeleteRangeRequest) -> None:
 
 
 def check_txn(plan: TxnPlan, max_ops: int) -> None:
-    """Checks sizes and keys, nested transactions with the rest of the limit, then keys that are written twice."""
+    """Validates operation counts and keys, then rejects duplicate writes. Nested transactions share `max_ops`."""
     _check_ops(plan, max_ops)
     if plan.writes > 1:
         _check_overlaps(plan.success)
@@ -87,7 +88,7 @@ def _check_ops(plan: TxnPlan, max_ops: int) -> None:
 
 
 class _Deletes:
-    """Deleted ranges; tells whether a key is in one. Uses binary search, because a request may contain tens of thousands."""
+    """A set of deleted key ranges. Lookups use binary search, because a request may contain tens of thousands."""
 
     __slots__ = ("intervals", "_begins", "_furthest_ends")
 
@@ -102,7 +103,7 @@ class _Deletes:
             self._begins = None
 
     def contains(self, key: bytes) -> bool:
-        """Whether a range contains the key: of those that begin at or before it, the one that reaches furthest decides."""
+        """Whether a range contains the key. Compares it with the greatest end of the ranges that begin at or before it."""
         if not self.intervals:
             return False
         if self._begins is None:

@@ -22,12 +22,12 @@ from kvcluster.mvcc import DELETE, Event
 
 
 @lru_cache(maxsize=1024)
-def _key_head(size: int) -> bytes:
+def _key_prefix(size: int) -> bytes:
     return b"\x0a" + encode_varint(size)
 
 
 @lru_cache(maxsize=1024)
-def _value_head(size: int) -> bytes:
+def _value_prefix(size: int) -> bytes:
     return b"\x12" + encode_varint(size)
 
 
@@ -35,22 +35,22 @@ def encode_put(fields: PutFields) -> bytes:
     """Encodes a PutRequest (1 key, 2 value, 3 lease, 4 prev_kv, 5 ignore_value, 6 ignore_lease) as protobuf does."""
     key, value, lease, prev_kv, ignore_value, ignore_lease = fields
     if key and value and not (lease or prev_kv or ignore_value or ignore_lease):  # the usual case
-        return b"".join((_key_head(len(key)), key, _value_head(len(value)), value))
-    parts = [_key_head(len(key)), key] if key else []
+        return b"".join((_key_prefix(len(key)), key, _value_prefix(len(value)), value))
+    chunks = [_key_prefix(len(key)), key] if key else []
     if value:
-        parts += (_value_head(len(value)), value)
+        chunks += (_value_prefix(len(value)), value)
     if lease:
-        parts += (b"\x18", encode_varint(lease))
+        chunks += (b"\x18", encode_varint(lease))
     if prev_kv:
-        parts.append(b"\x20\x01")
+        chunks.append(b"\x20\x01")
     if ignore_value:
-        parts.append(b"\x28\x01")
+        chunks.append(b"\x28\x01")
     if ignore_lease:
-        parts.append(b"\x30\x01")
-    return b"".join(parts)
+        chunks.append(b"\x30\x01")
+    return b"".join(chunks)
 
 
-def follow_leases(state: State, events: Sequence[Event]) -> None:
+def update_lease_keys(state: State, events: Sequence[Event]) -> None:
     """Attaches and detaches the keys of a revision's events, in order."""
     lessor = state.lessor
     for event in events:
@@ -85,7 +85,7 @@ def apply_put(state: State, request: PutFields) -> Applied:
         state.put_count += 1
     prev = event.prev
     if lease or (prev is not None and prev.lease):
-        follow_leases(state, (event,))
+        update_lease_keys(state, (event,))
     revision = store.revision
     state.hub.publish(revision, (event,))
     return Applied(revision, put_body(prev) if prev_kv else b"")
@@ -111,5 +111,5 @@ def apply_compact(state: State, request: pb.CompactionRequest) -> Applied:
 def publish(state: State, events: Sequence[Event]) -> None:
     """Updates leases and watchers after a revision was committed. Does nothing for a transaction without changes."""
     if events:
-        follow_leases(state, events)
+        update_lease_keys(state, events)
         state.hub.publish(state.store.revision, events)

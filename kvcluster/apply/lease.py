@@ -13,13 +13,13 @@ from kvcluster.apply.wire import lease_grant_body
 
 
 def apply_lease_grant(state: State, request: pb.LeaseGrantRequest) -> Applied:
-    """The id was chosen before the request entered the log. Raises LeaseExistsError, LeaseTtlTooLargeError."""
+    """Grants a lease, whose ID was chosen before the proposal. Raises LeaseExistsError or LeaseTtlTooLargeError."""
     ttl_s = state.lessor.grant(request.ID, request.TTL)
     return Applied(state.store.revision, lease_grant_body(request.ID, ttl_s))
 
 
 def apply_lease_revoke(state: State, request: pb.LeaseRevokeRequest) -> Applied:
-    """Deletes the lease's keys, sorted, in one revision. Raises LeaseNotFoundError."""
+    """Revokes a lease and deletes its keys, sorted, in one revision. Raises LeaseNotFoundError."""
     keys = state.lessor.revoke(request.ID)
     txn = state.store.begin()
     for key in keys:

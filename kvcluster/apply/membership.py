@@ -2,6 +2,7 @@
 
 An entry contains the whole new membership and the version it was derived from. So the proposer knows the result, only one of two
 concurrent changes takes effect, and a member that joins later needs nothing but the log.
+
 Upstream: server/etcdserver/api/membership.
 """
 
@@ -50,7 +51,7 @@ class Membership:
         return sorted(id for id, member in self.members.items() if member.is_learner)
 
     def with_member(self, id: int, member: RaftAttributes) -> MembershipChange:
-        """The change that adds a member or replaces its entry."""
+        """Returns the change that adds a member or replaces its entry."""
         return MembershipChange(self.version, self.members | {id: member}, self.removed)
 
     def without(self, id: int) -> MembershipChange:
@@ -61,15 +62,15 @@ class Membership:
         return [self.version, _members_to_json(self.members), sorted(self.removed)]
 
     def load_json(self, value: list[Any]) -> None:
-        """Raises ValueError, TypeError; nothing has changed then."""
+        """Restores the state from `to_json` output. Raises ValueError or TypeError if it is malformed."""
         version, members, removed = value
         self.version = int(version)
-        self.members = _members_of(members)
+        self.members = _members_from_json(members)
         self.removed = dict.fromkeys(map(int, removed))
 
 
 class MembershipChange(NamedTuple):
-    """The new membership. base: the version it was derived from."""
+    """A proposed membership. `base` is the version that it was derived from."""
 
     base: int
     members: dict[int, RaftAttributes]
@@ -77,14 +78,14 @@ class MembershipChange(NamedTuple):
 
 
 def check_urls(urls: Sequence[str]) -> tuple[str, ...]:
-    """The URLs, sorted. Raises InvalidMemberUrlsError."""
+    """Validates peer URLs and returns them sorted. Raises InvalidMemberUrlsError."""
     for url in urls:
         try:
-            parts = urlsplit(url)
-            is_right = parts.scheme in ("http", "https") and bool(parts.hostname) and parts.port is not None
+            parsed = urlsplit(url)
+            is_valid = parsed.scheme in ("http", "https") and bool(parsed.hostname) and parsed.port is not None
         except ValueError:
-            is_right = False
-        if not is_right or parts.path or parts.query or parts.fragment:
+            is_valid = False
+        if not is_valid or parsed.path or parsed.query or parsed.fragment:
             raise InvalidMemberUrlsError
     if not urls:
         raise InvalidMemberUrlsError
@@ -96,10 +97,13 @@ def encode_change(change: MembershipChange) -> bytes:
 
 
 def decode_change(payload: bytes) -> MembershipChange:
-    """Raises ValueError, TypeError, InvalidMemberUrlsError for changes that no member proposes, and that would stop the
-    cluster."""
+    """Decodes and validates a membership change.
+
+    Raises ValueError, TypeError or InvalidMemberUrlsError for a change that no correct member proposes and that would
+    stop the cluster.
+    """
     base, members, removed = json.loads(payload)
-    change = MembershipChange(base, _members_of(members), dict.fromkeys(map(int, removed)))
+    change = MembershipChange(base, _members_from_json(members), dict.fromkeys(map(int, removed)))
     for member in change.members.values():
         check_urls(member.peer_urls)
     if all(member.is_learner for member in change.members.values()) or not all(
@@ -113,12 +117,12 @@ def _members_to_json(members: dict[int, RaftAttributes]) -> list[Any]:
     return [[id, list(member.peer_urls), member.is_learner] for id, member in sorted(members.items())]
 
 
-def _members_of(value: list[Any]) -> dict[int, RaftAttributes]:
+def _members_from_json(value: list[Any]) -> dict[int, RaftAttributes]:
     return {int(id): RaftAttributes(tuple(urls), bool(is_learner)) for id, urls, is_learner in value}
 
 
 def apply_membership(state: Any, change: MembershipChange) -> Applied:
-    """Raises MembershipConflictError if another change was applied first."""
+    """Applies a membership change. Raises MembershipConflictError if another change was applied first."""
     membership: Membership = state.membership
     if change.base != membership.version:
         raise MembershipConflictError

@@ -1,4 +1,7 @@
-"""The operations of log entries, each encoded as one byte. The numbers are stored in the log: never change them."""
+"""The operation codes of log entries, one byte each. The numbers are stored in the log: never change them.
+
+Upstream: the fields of InternalRaftRequest (api/etcdserverpb/raft_internal.proto).
+"""
 
 from __future__ import annotations
 
@@ -25,10 +28,10 @@ ROLE_ADD: Final = 24
 ROLE_DELETE: Final = 25
 ROLE_GRANT_PERMISSION: Final = 26
 ROLE_REVOKE_PERMISSION: Final = 27
-OF_AUTH: Final = frozenset(range(AUTH_ENABLE, ROLE_REVOKE_PERMISSION + 1))
+AUTH_OPS: Final = frozenset(range(AUTH_ENABLE, ROLE_REVOKE_PERMISSION + 1))
 
 DOWNGRADE: Final = 32
 MEMBERSHIP: Final = 33
 
 AUTHORIZED: Final = 0x80
-"""Flag of an operation whose entry contains its user (apply/auth.py)."""
+"""The flag set on the operation code of an entry that contains its user (apply/auth.py)."""

@@ -3,6 +3,8 @@
 Kubernetes' storage sends it for every create and update. A client in the member's process need not build five nested messages
 that are parsed again at once: `encode_put_if` returns the request bytes for the log, `plan_put_if` the plan for applying
 them. Tests compare both with the messages of kvcluster.pb.
+
+Upstream: OptimisticPut in client/v3/kubernetes/client.go.
 """
 
 from __future__ import annotations

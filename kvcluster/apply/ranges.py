@@ -32,7 +32,7 @@ _SORT_KEYS: Final[dict[int, Callable[[KeyValue], Any]]] = {
 
 
 class Source(Protocol):
-    """A Store, or a Txn of it."""
+    """A Store or one of its transactions."""
 
     def get(self, key: bytes) -> KeyValue | None: ...
 
@@ -51,7 +51,7 @@ def has_filters(request: KeyRead | pb.RangeRequest) -> bool:
     )
 
 
-def _passes(kv: KeyValue, request: KeyRead | pb.RangeRequest) -> bool:
+def _matches_filters(kv: KeyValue, request: KeyRead | pb.RangeRequest) -> bool:
     return not (
         (request.max_mod_revision and kv.mod_revision > request.max_mod_revision)
         or (request.min_mod_revision and kv.mod_revision < request.min_mod_revision)
@@ -61,18 +61,18 @@ def _passes(kv: KeyValue, request: KeyRead | pb.RangeRequest) -> bool:
 
 
 def select_range(source: Source, request: KeyRead | pb.RangeRequest) -> RangeResult:
-    """The pairs that the request asks for. Raises CompactedError, FutureRevisionError."""
+    """Returns the key-value pairs that the request selects. Raises CompactedError or FutureRevisionError."""
     if request.count_only:
         return source.range(request.key, request.range_end, revision=request.revision, count_only=True)
     is_sorted = request.sort_target != BY_KEY or request.sort_order == DESCEND
     is_filtered = has_filters(request)
     limit = max(request.limit, 0)
-    is_pushed = limit and request.sort_order == NONE and not is_filtered
-    pushed_limit = limit + is_sorted if is_pushed else 0
+    is_pushed_down = limit and request.sort_order == NONE and not is_filtered
+    pushed_limit = limit + is_sorted if is_pushed_down else 0
     found = source.range(request.key, request.range_end, revision=request.revision, limit=pushed_limit)
     kvs, more = found.kvs, found.more
     if is_filtered:
-        kvs = [kv for kv in kvs if _passes(kv, request)]
+        kvs = [kv for kv in kvs if _matches_filters(kv, request)]
     if is_sorted:
         kvs = sorted(kvs, key=_SORT_KEYS[request.sort_target], reverse=request.sort_order == DESCEND)
     if limit and len(kvs) > limit:
@@ -83,7 +83,7 @@ def select_range(source: Source, request: KeyRead | pb.RangeRequest) -> RangeRes
 
 
 def range_body(source: Source, request: KeyRead | pb.RangeRequest) -> list[bytes]:
-    """The encoded response without its header, as pieces to concatenate. Raises CompactedError, FutureRevisionError."""
+    """Encodes the response without its header, as chunks to concatenate. Raises the errors of `select_range`."""
     if isinstance(request, KeyRead):
         kv = source.get(request.key)
         return [] if kv is None else encode_range_body((kv,), more=False, count=1)

@@ -1,13 +1,13 @@
 """Client requests as plain objects, with fast parsers for the most frequent ones.
 
 Creating a message of the protobuf library, and reading its fields one by one, costs more than the rest of a small request. So the
-usual forms are read here:
+common forms are parsed by hand:
 
     PutRequest      1 key  2 value  3 lease, or none
     RangeRequest    1 key  7 serializable, or not
     Compare         1 result  2 target  3 key  4, 5 or 6: the version or revision that `target` names
 
-Keys have less than 128 bytes, values less than 16 KB. Everything else is left to the library: other fields or another order,
+This covers keys under 128 bytes and values under 16 KB. Everything else is left to the library: other fields or another order,
 malformed input. A test compares both.
 """
 
@@ -18,14 +18,14 @@ from typing import Final, NamedTuple
 from kvcluster import pb
 from kvcluster.encoding.varints import read_varint
 
-_new = tuple.__new__  # a named tuple in a third of the time, as in kvcluster.raft
+_new = tuple.__new__  # builds a named tuple in a third of the time, as in kvcluster.raft
 _NEGATIVE: Final = 1 << 63
 _MAX_SIZE: Final = 0x4000
 _LAST_RESULT: Final = 3
 _LAST_REVISION: Final = 2
 """The highest target of a Compare that is a version or revision."""
 _EXPECTED: Final = ("version", "create_revision", "mod_revision", "value", "lease")
-"""By Compare.target: the field with the expected value."""
+"""The name of the field with the expected value, indexed by Compare.target."""
 
 
 class PutFields(NamedTuple):
@@ -62,7 +62,7 @@ class KeyRead:
 
 
 class ParsedCompare(NamedTuple):
-    """A Compare. target, result: its enums. expected: the value to compare the field with that `target` names."""
+    """A parsed Compare. `target` and `result` are its enums; `expected` is the operand for the target field."""
 
     key: bytes
     range_end: bytes
@@ -78,13 +78,13 @@ def put_fields(request: pb.PutRequest) -> PutFields:
 
 
 def plan_compare(compare: pb.Compare) -> ParsedCompare:
-    """An unknown target compares zero with zero, as in etcd."""
+    """Converts a Compare message. An unknown target compares zero with zero, as in etcd."""
     target = compare.target
     expected = getattr(compare, _EXPECTED[target]) if 0 <= target < len(_EXPECTED) else 0
     return ParsedCompare(compare.key, compare.range_end, target, compare.result, expected)
 
 
-# These parse the message in data[at:end]; end 0 means the end of the data. They raise DecodeError.
+# These functions parse the message in data[at:end], where end 0 means the end of the data. They raise DecodeError.
 
 
 def parse_put(data: bytes, at: int = 0, end: int = 0) -> PutFields:

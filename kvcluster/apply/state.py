@@ -1,8 +1,7 @@
 """The replicated state machine: everything that log entries can read or change.
 
-Members that have applied the same entries have the same State, except for lease expiry (on the leader only) and watchers.
-`attributes`: id → (name, client URLs), as published by the members. `alarms`: (type, member id), in order of activation.
-`downgrade_target`: a version, or empty.
+Members that have applied the same entries have the same State, except for lease expiry (on the leader only) and
+watchers.
 """
 
 from __future__ import annotations
@@ -16,10 +15,18 @@ from kvcluster.mvcc import Store
 from kvcluster.watch import WatchHub
 
 MEMBER_ID_BYTES: Final = 8
-"""Size of a member's id, in addition to its URLs."""
+"""The size that a member's ID adds to `State.size_bytes`, besides its URLs."""
 
 
 class State:
+    """The replicated state of one member.
+
+    Attributes:
+        attributes: Member ID → (name, client URLs), as published by the members.
+        alarms: The active alarms as (type, member ID), in order of activation.
+        downgrade_target: The target version of a downgrade, or empty.
+    """
+
     __slots__ = (
         "store",
         "lessor",
@@ -51,8 +58,10 @@ class State:
         self.range_count = self.put_count = self.delete_count = self.txn_count = 0
 
     def count(self, *, ranges: int = 0, puts: int = 0, deletes: int = 0) -> None:
-        """Counts operations since the start of this process, for metrics. As in etcd a txn is a request of more than one, which
-        may be a put with the previous value."""
+        """Counts operations since the start of this process, for metrics.
+
+        As in etcd, any request with more than one operation counts as a txn, including a put with prev_kv.
+        """
         self.range_count += ranges
         self.put_count += puts
         self.delete_count += deletes

@@ -42,13 +42,16 @@ MOD_TARGET: Final = 2
 VALUE_TARGET: Final = 3
 LEASE_TARGET: Final = 4
 
-# By Compare.result.
-_TESTS: Final[tuple[Callable[[Any, Any], bool], ...]] = (eq, gt, lt, ne)
+# The comparison operators, indexed by Compare.result.
+_OPERATORS: Final[tuple[Callable[[Any, Any], bool], ...]] = (eq, gt, lt, ne)
 
 
 def _holds_for(kv: KeyValue | None, condition: ParsedCompare) -> bool:
-    """A missing operand counts as zero or empty. An unknown target compares as equal, an unknown operator is true (as in
-    etcd)."""
+    """Evaluates a compare for one key.
+
+    A missing operand counts as zero or empty. As in etcd, an unknown target compares as equal, and an unknown operator
+    yields true.
+    """
     _, _, target, result, expected = condition
     if kv is None and target == VALUE_TARGET:
         return False  # a missing key has no value, whatever the operator
@@ -65,11 +68,11 @@ def _holds_for(kv: KeyValue | None, condition: ParsedCompare) -> bool:
         found = kv.value
     elif target == LEASE_TARGET:
         found = kv.lease
-    return _TESTS[result](found, expected) if 0 <= result <= 3 else True
+    return _OPERATORS[result](found, expected) if 0 <= result <= 3 else True
 
 
 def condition_holds(store: Store, condition: ParsedCompare) -> bool:
-    """For a range the condition must be true for all keys; an empty range counts as one missing key."""
+    """Evaluates a compare. It must hold for all keys of a range; an empty range counts as one missing key."""
     key, range_end, _, _, _ = condition
     if not range_end:
         return _holds_for(store.get(key), condition)
@@ -78,7 +81,7 @@ def condition_holds(store: Store, condition: ParsedCompare) -> bool:
 
 
 def _choose(store: Store, plan: TxnPlan, choices: list[bool]) -> list[Op]:
-    """Adds the results of the compares of a transaction and of those nested in it. Returns the branch that runs."""
+    """Appends the compare results of a transaction and its nested ones to `choices`. Returns the branch that runs."""
     succeeded = True
     for compare in plan.compares:
         if not condition_holds(store, compare):
@@ -94,8 +97,10 @@ def _choose(store: Store, plan: TxnPlan, choices: list[bool]) -> list[Op]:
 
 
 def _check(state: State, path: list[Op]) -> None:
-    """Checks the operations that will run, and counts them. Puts come before ranges, as in etcd, so that a transaction with two
-    errors gets the same response."""
+    """Validates and counts the operations that will run.
+
+    Puts are checked before ranges, as in etcd, so that a transaction with two errors gets the same response.
+    """
     reads = puts = deletes = 0
     for kind, request in path:
         if kind == PUT:
@@ -115,7 +120,7 @@ def _check(state: State, path: list[Op]) -> None:
 
 
 def _path(plan: TxnPlan, choices: Iterator[bool]) -> Iterator[Op]:
-    """The operations that will run, including those of nested transactions."""
+    """Yields the operations that will run, including those of nested transactions."""
     for op in plan.success if next(choices) else plan.failure:
         if op[0] == TXN:
             yield from _path(op[1], choices)
@@ -154,7 +159,7 @@ def _delete_range(txn: Txn, request: pb.DeleteRangeRequest) -> bytes:
 
 
 def _execute(txn: Txn, plan: TxnPlan, choices: Iterator[bool]) -> bytes:
-    """Returns the body of the TxnResponse; the headers of the operations' responses contain only the revision."""
+    """Executes the chosen branch and returns the TxnResponse body. Nested response headers hold only the revision."""
     succeeded = next(choices)
     responses = []
     revision = 0
@@ -177,7 +182,7 @@ def _execute(txn: Txn, plan: TxnPlan, choices: Iterator[bool]) -> bytes:
 
 
 def apply_txn(state: State, request: pb.TxnRequest | TxnPlan) -> Applied:
-    """Also runs read-only transactions, which do not come from the log. Raises the errors of their operations."""
+    """Applies a transaction, or runs a read-only one that bypasses the log. Raises the errors of its operations."""
     plan = request if isinstance(request, TxnPlan) else plan_txn(request)
     store = state.store
     state.range_count += len(plan.compares)
@@ -189,7 +194,7 @@ def apply_txn(state: State, request: pb.TxnRequest | TxnPlan) -> Applied:
     branch = _choose(store, plan, choices)
     if len(branch) == 1 and branch[0][0] == PUT:
         _check_put(state, branch[0][1])
-        # A single put does not need a transaction of the store.
+        # A single put does not need a store transaction.
         applied = apply_put(state, branch[0][1])
         applied.body = put_txn_body(choices[0], applied.revision, applied.body)
         return applied

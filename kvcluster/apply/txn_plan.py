@@ -1,8 +1,8 @@
 """A parsed transaction, used both to check and to execute it.
 
-A TxnRequest is visited five times (validated, classified, compared, checked, executed). Asking a protobuf message which field of
-a `oneof` is set, and for the message inside, costs as much as the work itself, so it is done only once. Transactions with the
-usual operations (requests.py) need no such message at all.
+A TxnRequest is visited five times (validated, classified, compared, checked, executed). Resolving a `oneof` of a protobuf message
+and getting the message inside costs as much as the work itself, so it is done only once. Transactions with the
+common operations (requests.py) need no such message at all.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ PUT = "request_put"
 DELETE_RANGE = "request_delete_range"
 TXN = "request_txn"
 
-# Tags of TxnRequest and of RequestOp.
+# Field tags of TxnRequest and of RequestOp.
 _COMPARE: Final = 0x0A
 _SUCCESS: Final = 0x12
 _FAILURE: Final = 0x1A
@@ -36,8 +36,10 @@ _RANGE: Final = 0x0A
 _PUT: Final = 0x12
 
 Op = tuple[str | None, Any]
-"""(name of the field set in RequestOp's oneof, the request in it). For PUT PutFields, for TXN a TxnPlan; (None, None) if none is
-set."""
+"""An operation: (name of the field set in RequestOp's oneof, its request).
+
+The request is a PutFields for PUT, and a TxnPlan for TXN. An empty oneof is (None, None).
+"""
 
 
 class TxnPlan:
@@ -47,7 +49,7 @@ class TxnPlan:
         has_nested: Whether an operation is a transaction.
         writes: The number of puts and deletes.
         ranges: The reads of more than one key.
-        is_swap: Whether it is a compare-and-swap; see `_read_swap`.
+        is_swap: Whether it is a compare-and-swap; see `_parse_swap`.
     """
 
     __slots__ = ("compares", "success", "failure", "has_nested", "writes", "ranges", "is_swap")
@@ -92,19 +94,19 @@ def _plan_op(op: pb.RequestOp) -> Op:
 
 
 def parse_txn(payload: bytes) -> TxnPlan:
-    """Raises DecodeError."""
+    """Parses a serialized TxnRequest. Raises DecodeError."""
     try:
-        plan = _read_swap(payload) or _read_txn(payload)
+        plan = _parse_swap(payload) or _parse_simple_txn(payload)
     except (IndexError, DecodeError):
         plan = None
     return plan_txn(pb.TxnRequest.FromString(payload)) if plan is None else plan
 
 
-def _read_swap(data: bytes) -> TxnPlan | None:
+def _parse_swap(data: bytes) -> TxnPlan | None:
     """Parses a compare-and-swap: if a condition holds it puts a key, otherwise it does nothing or reads one.
 
-    Kubernetes sends one for each write. Nothing in it has to be checked. Returns None for all other transactions;
-    raises the errors of `_read_txn`.
+    Kubernetes sends one for each write. It needs no further validation. Returns None for all other transactions;
+    raises the errors of `_parse_simple_txn`.
     """
     success = 2 + data[1]
     size, put = read_varint(data, success + 1)
@@ -129,9 +131,11 @@ def _read_swap(data: bytes) -> TxnPlan | None:
     return TxnPlan([condition], [(PUT, fields)], reads, is_swap=True)
 
 
-def _read_txn(data: bytes) -> TxnPlan | None:
-    """Reads a TxnRequest field by field: 1 compare, 2 success, 3 failure, all repeated. Returns None, or raises IndexError or
-    DecodeError, if it contains more than conditions, puts and ranges."""
+def _parse_simple_txn(data: bytes) -> TxnPlan | None:
+    """Parses a TxnRequest field by field: 1 compare, 2 success, 3 failure, all repeated.
+
+    Returns None, or raises IndexError or DecodeError, if it contains anything but compares, puts and ranges.
+    """
     plan = TxnPlan([], [], [])
     at, end = 0, len(data)
     while at < end:

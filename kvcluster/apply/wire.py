@@ -18,35 +18,35 @@ def encode_field(tag: bytes, content: bytes) -> bytes:
 
 
 def put_body(prev: KeyValue | None) -> bytes:
-    """PutResponse: 2 prev_kv."""
+    """Encodes a PutResponse: 2 prev_kv."""
     return b"" if prev is None else encode_field(b"\x12", prev.wire)
 
 
 def delete_body(deleted: int, prevs: Sequence[KeyValue]) -> bytes:
-    """DeleteRangeResponse: 2 deleted, 3 prev_kvs."""
-    parts = [b"\x10" + encode_varint(deleted)] if deleted else []
-    parts += [encode_field(b"\x1a", prev.wire) for prev in prevs]
-    return b"".join(parts)
+    """Encodes a DeleteRangeResponse: 2 deleted, 3 prev_kvs."""
+    chunks = [b"\x10" + encode_varint(deleted)] if deleted else []
+    chunks += [encode_field(b"\x1a", prev.wire) for prev in prevs]
+    return b"".join(chunks)
 
 
 def txn_body(succeeded: bool, responses: Sequence[bytes]) -> bytes:
-    """TxnResponse: 2 succeeded, 3 responses. responses: from `encode_response`."""
+    """Encodes a TxnResponse: 2 succeeded, 3 responses (results of `encode_response`)."""
     return b"".join((b"\x10\x01", *responses) if succeeded else responses)
 
 
 def encode_response(tag: bytes, header: bytes, body: bytes) -> bytes:
-    """An element of TxnResponse.responses: a ResponseOp in which the field of `tag` has the response header + body."""
+    """Encodes an element of TxnResponse.responses: a ResponseOp whose field `tag` holds header + body."""
     size = len(header) + len(body)
     length = encode_varint(size)
     return b"".join((b"\x1a", encode_varint(1 + len(length) + size), tag, length, header, body))
 
 
 _PUT_RESPONSES: Final = [b"\x1a%c\x12%c\x0a%c\x18" % (size + 5, size + 3, size + 1) for size in range(11)]
-"""The bytes before the revision in a TxnResponse whose only response is that of a put, by the size of the encoded revision."""
+"""The bytes that precede the revision in the TxnResponse of a single put, indexed by the encoded revision's size."""
 
 
 def put_txn_body(succeeded: bool, revision: int, put: bytes) -> bytes:
-    """TxnResponse of a transaction that has done a single put. put: the body of the PutResponse."""
+    """Encodes the TxnResponse of a transaction that ran a single put, whose PutResponse body is `put`."""
     if put:
         return txn_body(succeeded, (encode_response(b"\x12", revision_header(revision), put),))
     number = encode_varint(revision)
@@ -64,5 +64,5 @@ EMPTY_HEADER: Final = b"\x0a\x00"
 
 
 def lease_grant_body(id: int, ttl_s: int) -> bytes:
-    """LeaseGrantResponse: 2 ID, 3 TTL."""
+    """Encodes a LeaseGrantResponse: 2 ID, 3 TTL."""
     return b"".join((b"\x10", encode_varint(id), b"\x18", encode_varint(ttl_s)))

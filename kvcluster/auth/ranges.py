@@ -1,6 +1,8 @@
 """The keys that several permissions cover, as merged intervals, so that one lookup checks a whole range.
 
-The requested range must be covered entirely; several permissions may cover it together (etcd: auth/range_perm_cache.go).
+The requested range must be covered entirely; several permissions may cover it together.
+
+Upstream: server/auth/range_perm_cache.go.
 """
 
 from __future__ import annotations
@@ -10,16 +12,16 @@ from collections.abc import Iterable
 from typing import Final
 
 END_OF_KEYS: Final = b"\x00"
-"""As range_end: every key from `key` on."""
+"""The range_end that selects every key from `key` on."""
 
-_NO_END: Final = (1, b"")
-"""Ends are compared as (0, key), or as this value, which is greater than all of them."""
+_UNBOUNDED: Final = (1, b"")
+"""The end of an unbounded interval. It sorts after all other ends, which are (0, key)."""
 
 
 def _end_of(key: bytes, range_end: bytes) -> tuple[int, bytes]:
     if not range_end:
         return 0, key + b"\x00"
-    return _NO_END if range_end == END_OF_KEYS else (0, range_end)
+    return _UNBOUNDED if range_end == END_OF_KEYS else (0, range_end)
 
 
 class KeyRanges:

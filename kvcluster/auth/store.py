@@ -4,13 +4,13 @@
 
 Only applied log entries change it.
 Each change increments `revision`, which starts at 1. A request carries the revision at which its token was issued. If that is
-older than the store's, the request is rejected ("revision of auth store is old") and the client asks for a new token: a check
+older than the store's, the request is rejected ("revision of auth store is old") and the client requests a new token: a check
 against old permissions never allows a request under new ones.
 
 `tokens` contains the simple tokens that were issued. Every member gets them from the log, and drops those that were not used on
 it for some time (kvcluster/rpc/tokens.py). Snapshots do not contain them (as in etcd).
 
-Passwords arrive as hashes, made before the request enters the log.
+Passwords arrive as hashes, computed before the request enters the log.
 """
 
 from __future__ import annotations
@@ -44,11 +44,11 @@ ROOT: Final = "root"
 READ: Final = 0
 WRITE: Final = 1
 READWRITE: Final = 2
-"""authpb.Permission.Type"""
+"""The values of authpb.Permission.Type."""
 
 
 class AuthInfo(NamedTuple):
-    """The user of a request. revision: the auth revision of the token; 0 without a user."""
+    """The user of a request, and the auth revision of the token (0 without a user)."""
 
     user: str
     revision: int
@@ -56,12 +56,17 @@ class AuthInfo(NamedTuple):
 
 NOBODY: Final = AuthInfo("", 0)
 SYSTEM: Final = AuthInfo(ROOT, 1 << 62)
-"""The server itself: revokes expired leases, compacts, and acts for clients embedded in the same process."""
+"""The server's own identity, for lease expiry, compaction, and clients embedded in the same process."""
 
 
-class User:
-    """`password_hash` is empty for a user who can only log in with a client certificate. since: the auth revision when the
-    password was set; older identities may not administer, and older JSON web tokens are invalid."""
+class AuthUser:
+    """A user of etcd's RBAC.
+
+    Attributes:
+        password_hash: Empty for a user who can only log in with a client certificate.
+        since: The auth revision at which the password was set. Older identities may not administer, and older JWTs are
+            invalid.
+    """
 
     __slots__ = ("name", "password_hash", "roles", "no_password", "since")
 
@@ -81,7 +86,10 @@ class User:
 class KeyPermission(NamedTuple):
     """A permission on a key range.
 
-    type: READ, WRITE or READWRITE. range_end: empty for one key, b"\\0" for every key from `key` on."""
+    Attributes:
+        type: READ, WRITE or READWRITE.
+        range_end: Empty for one key, b"\\0" for every key from `key` on.
+    """
 
     type: int
     key: bytes
@@ -89,7 +97,7 @@ class KeyPermission(NamedTuple):
 
 
 _Role = dict[tuple[bytes, bytes], int]
-"""(key, range_end) → permission type"""
+"""The permissions of a role: (key, range_end) → permission type."""
 
 
 class AuthStore:
@@ -103,10 +111,10 @@ class AuthStore:
         self.tokens: dict[str, str] = {}
         """Simple token → user name."""
         self.on_enabled: list[Callable[[], object]] = []
-        """Called when authentication is enabled, also by loading a snapshot."""
-        self._users: dict[str, User] = {}
+        """Callbacks that run when authentication is enabled, also by loading a snapshot."""
+        self._users: dict[str, AuthUser] = {}
         self._roles: dict[str, _Role] = {}
-        self._reads: dict[str, KeyRanges] = {}  # by user; built on first use
+        self._reads: dict[str, KeyRanges] = {}  # permission caches by user; built on first use
         self._writes: dict[str, KeyRanges] = {}
 
     def _changed(self) -> None:
@@ -117,7 +125,7 @@ class AuthStore:
     # ---- enabling and disabling ----
 
     def enable(self) -> None:
-        """Does nothing if enabled already. Raises RootUserNotExistError, RootRoleNotExistError."""
+        """Enables authentication; idempotent. Raises RootUserNotExistError or RootRoleNotExistError."""
         if self.is_enabled:
             return
         root = self._users.get(ROOT)
@@ -138,8 +146,8 @@ class AuthStore:
 
     # ---- users ----
 
-    def user(self, name: str) -> User:
-        """Raises UserNotFoundError."""
+    def user(self, name: str) -> AuthUser:
+        """Returns a user by name. Raises UserNotFoundError."""
         user = self._users.get(name)
         if user is None:
             raise UserNotFoundError
@@ -152,16 +160,16 @@ class AuthStore:
         return sorted(self._users)
 
     def add_user(self, name: str, password_hash: bytes, *, no_password: bool = False) -> None:
-        """Raises UserEmptyError, UserAlreadyExistsError."""
+        """Adds a user. Raises UserEmptyError or UserAlreadyExistsError."""
         if not name:
             raise UserEmptyError
         if name in self._users:
             raise UserAlreadyExistsError
         self._changed()
-        self._users[name] = User(name, b"" if no_password else password_hash, no_password, since=self.revision)
+        self._users[name] = AuthUser(name, b"" if no_password else password_hash, no_password, since=self.revision)
 
     def delete_user(self, name: str) -> None:
-        """Raises InvalidAuthManagementError for root while enabled, UserNotFoundError."""
+        """Deletes a user. Raises UserNotFoundError, or InvalidAuthManagementError for root while auth is enabled."""
         if self.is_enabled and name == ROOT:
             raise InvalidAuthManagementError
         self.user(name)
@@ -178,7 +186,7 @@ class AuthStore:
         self._invalidate_tokens(name)
 
     def grant_role(self, name: str, role: str) -> None:
-        """Does nothing if the user has the role. Raises UserNotFoundError, RoleNotFoundError."""
+        """Grants a role to a user; idempotent. Raises UserNotFoundError or RoleNotFoundError."""
         user = self.user(name)
         if role != ROOT and role not in self._roles:
             raise RoleNotFoundError
@@ -187,8 +195,11 @@ class AuthStore:
             self._changed()
 
     def revoke_role(self, name: str, role: str) -> None:
-        """Raises InvalidAuthManagementError for the role root of user root while enabled, UserNotFoundError,
-        RoleNotGrantedError."""
+        """Revokes a role from a user.
+
+        Raises UserNotFoundError, RoleNotGrantedError, or InvalidAuthManagementError for the role root of the user root
+        while auth is enabled.
+        """
         if self.is_enabled and name == role == ROOT:
             raise InvalidAuthManagementError
         user = self.user(name)
@@ -204,7 +215,7 @@ class AuthStore:
     # ---- roles ----
 
     def permissions(self, role: str) -> list[KeyPermission]:
-        """Sorted by key. Role root has one permission, on all keys. Raises RoleNotFoundError."""
+        """Returns a role's permissions, sorted by key. The role root has one, on all keys. Raises RoleNotFoundError."""
         granted = self._role(role)
         if role == ROOT:
             return [KeyPermission(READWRITE, b"", END_OF_KEYS)]
@@ -220,7 +231,7 @@ class AuthStore:
         return sorted(self._roles)
 
     def add_role(self, name: str) -> None:
-        """Raises RoleEmptyError, RoleAlreadyExistsError."""
+        """Adds a role. Raises RoleEmptyError or RoleAlreadyExistsError."""
         if not name:
             raise RoleEmptyError
         if name in self._roles:
@@ -229,7 +240,10 @@ class AuthStore:
         self._changed()
 
     def delete_role(self, name: str) -> None:
-        """Also takes the role from its users. Raises InvalidAuthManagementError for root while enabled, RoleNotFoundError."""
+        """Deletes a role and revokes it from its users.
+
+        Raises RoleNotFoundError, or InvalidAuthManagementError for root while auth is enabled.
+        """
         if self.is_enabled and name == ROOT:
             raise InvalidAuthManagementError
         self._role(name)
@@ -240,14 +254,14 @@ class AuthStore:
         self._changed()
 
     def grant_permission(self, role: str, permission: KeyPermission) -> None:
-        """Replaces the type if the role already has a permission on exactly this range. Raises RoleNotFoundError."""
+        """Grants a permission to a role, replacing one on exactly the same range. Raises RoleNotFoundError."""
         granted = self._role(role)
         granted[permission.key, permission.range_end] = permission.type
         self._roles[role] = dict(sorted(granted.items(), key=lambda item: item[0][0]))
         self._changed()
 
     def revoke_permission(self, role: str, key: bytes, range_end: bytes) -> None:
-        """Raises RoleNotFoundError, PermissionNotGrantedError."""
+        """Revokes a permission from a role. Raises RoleNotFoundError or PermissionNotGrantedError."""
         granted = self._role(role)
         if granted.pop((key, range_end), None) is None:
             raise PermissionNotGrantedError
@@ -256,7 +270,7 @@ class AuthStore:
     # ---- authentication ----
 
     def password_hash(self, name: str) -> bytes:
-        """The hash to check a password against. Raises AuthNotEnabledError, AuthFailedError, NoPasswordUserError."""
+        """Returns a user's password hash. Raises AuthNotEnabledError, AuthFailedError or NoPasswordUserError."""
         if not self.is_enabled:
             raise AuthNotEnabledError
         user = self._users.get(name)
@@ -267,7 +281,7 @@ class AuthStore:
         return user.password_hash
 
     def add_token(self, name: str, token: str) -> None:
-        """Raises AuthNotEnabledError, AuthFailedError."""
+        """Registers a simple token for a user. Raises the errors of `password_hash`."""
         self.password_hash(name)
         self.tokens[token] = name
 
@@ -279,20 +293,24 @@ class AuthStore:
     # ---- authorization ----
 
     def check_range(self, who: AuthInfo, key: bytes, range_end: bytes = b"") -> None:
-        """Allows reading the range, or raises UserEmptyError, AuthOldRevisionError, PermissionDeniedError."""
+        """Authorizes a read of the range. Raises UserEmptyError, AuthOldRevisionError or PermissionDeniedError."""
         self._check(who, key, range_end, READ, self._reads)
 
     def check_put(self, who: AuthInfo, key: bytes, range_end: bytes = b"") -> None:
-        """Allows writing and deleting in the range, or raises like check_range."""
+        """Authorizes writes and deletes in the range. Raises the errors of `check_range`."""
         self._check(who, key, range_end, WRITE, self._writes)
 
     def check_authenticated(self, who: AuthInfo) -> None:
-        """Raises UserEmptyError if there is no user."""
+        """Raises UserEmptyError if auth is enabled and the request has no user."""
         if self.is_enabled and not who.user:
             raise UserEmptyError
 
     def check_admin(self, who: AuthInfo) -> None:
-        """Raises UserEmptyError, PermissionDeniedError, AuthOldRevisionError if the user's password has changed since."""
+        """Checks that the user has the root role.
+
+        Raises UserEmptyError, PermissionDeniedError, or AuthOldRevisionError if the password has changed since the
+        token was issued.
+        """
         if not self.is_enabled:
             return
         if not who.user:
@@ -335,7 +353,7 @@ class AuthStore:
     # ---- snapshots ----
 
     def to_json(self) -> dict[str, Any]:
-        """Everything except the tokens, as JSON values; equal stores give equal values."""
+        """Returns everything except the tokens, as JSON values. Equal stores give equal values."""
         return {
             "enabled": self.is_enabled,
             "revision": self.revision,
@@ -350,11 +368,14 @@ class AuthStore:
         }
 
     def load_json(self, value: dict[str, Any]) -> None:
-        """Replaces the content with what `to_json` returned. Raises ValueError, KeyError, TypeError for other values; nothing has
-        changed then. Deletes all tokens if the revision differs, because users or passwords may have changed."""
+        """Replaces the content with the output of `to_json`.
+
+        Deletes all tokens if the revision differs, because users or passwords may have changed. For malformed input it
+        raises ValueError, KeyError or TypeError, and changes nothing.
+        """
         revision = int(value["revision"])
         users = {
-            name: User(name, bytes.fromhex(password_hash), bool(no_password), roles, since=int(since))
+            name: AuthUser(name, bytes.fromhex(password_hash), bool(no_password), roles, since=int(since))
             for name, password_hash, no_password, roles, since in value["users"]
         }
         roles = {

@@ -4,7 +4,7 @@
     result = asyncio.run(run_plan(plan))
 
 plan          the settings            workloads/        the requests            arrivals    closed loop, open loop
-connections   to the servers          worker, workers   the processes           recorder    latencies and errors
+connections   gRPC channels           worker, workers   worker processes        recorder    latencies and errors
 watching/     watch verification      kube/             Kubernetes watches      result      the merged metrics
 
 Servers are accessed only through kvcluster.client and kvcluster.wire; no server code is imported.

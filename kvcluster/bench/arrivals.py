@@ -4,7 +4,7 @@
     open loop     request i is due at start + i / rate. Its latency counts from when it was DUE, not from when it was sent: if the
                   server stalls for a second, every request of that second shows it (no coordinated omission).
 
-Neither creates a task or a future for a request. Both count into a Recorder and stop when `limit` operations are counted, when
+Neither creates a task or a future for a request. Both record into a Recorder and stop when `limit` operations are counted, when
 `stop` is called, or when the last connection is lost (`on_dead`).
 """
 
@@ -19,19 +19,19 @@ from kvcluster.bench.recorder import Recorder
 from kvcluster.wire import Outcome
 
 Source = Callable[[int], tuple[str, bytes]]
-"""caller number → (method path, request bytes) of its next request."""
+"""A request generator: caller number → (method path, request bytes) of its next request."""
 Check = Callable[[int, bytes], str | None]
-"""(caller number, response) → what is wrong with the response, or None."""
+"""A response validator: (caller number, response) → error message, or None."""
 
 MAX_IN_FLIGHT = 100_000
-"""Limit of an open loop. A request that is due beyond it is not sent, and counted as an error."""
+"""The open loop's limit on requests in flight. A request that is due beyond it is not sent, and counts as an error."""
 NOT_SENT = f"not sent: {MAX_IN_FLIGHT} requests are in flight"
 MIN_TIMER_S = 0.001
-"""Shortest timer. Requests that become due within it are sent together; their latencies contain that wait."""
+"""The shortest timer delay. Requests that become due within it are sent together; their latencies include that wait."""
 
 
 class UnaryConnection(Protocol):
-    """Sends the requests: a kvcluster.wire.ClientConnection, or one stream of it (workloads/lease.py)."""
+    """The transport for requests: a kvcluster.wire.ClientConnection, or one stream of it (workloads/lease.py)."""
 
     @property
     def is_closed(self) -> bool: ...
@@ -54,7 +54,7 @@ class Arrivals:
         self.limit = 0
         self.is_stopped = False
         self.finished = asyncio.Event()
-        self.on_dead: Callable[[str], object] = lambda text: None
+        self.on_dead: Callable[[str], object] = lambda message: None
 
     def begin(self, limit: int) -> None:
         """Ends the warm-up: counts from now on, up to `limit` operations (0: no limit)."""
@@ -66,36 +66,36 @@ class Arrivals:
         self.is_stopped = True
         self.finished.set()
 
-    def count_response(self, caller: int, begun: float, now: float, outcome: Outcome, sent_bytes: int) -> None:
-        """Counts one response. One function without helpers, because it runs for every request."""
+    def count_response(self, caller: int, started_at: float, now: float, outcome: Outcome, sent_bytes: int) -> None:
+        """Records one response. Calls no helpers, because it is on the hot path."""
         if self.is_stopped:
             return
         recorder = self.recorder
         if outcome[0]:
             recorder.fail(f"{outcome.text or 'no message'} (code {outcome.code})")
         else:
-            wrong = self.check(caller, outcome[2]) if self.check is not None else None
-            if wrong is not None:
-                recorder.fail(wrong)
+            error = self.check(caller, outcome[2]) if self.check is not None else None
+            if error is not None:
+                recorder.fail(error)
             else:
                 counts = recorder.counts
-                latency_us = int((now - begun) * 1e6)
+                latency_us = int((now - started_at) * 1e6)
                 counts[latency_us] = counts.get(latency_us, 0) + 1
                 recorder.moved_bytes += sent_bytes + len(outcome[2])
         self.completed += 1
         if self.completed == self.limit:
             self.stop()
 
-    def on_connection_lost(self, connection: UnaryConnection, text: str) -> None:
-        """A connection is lost. The run continues with the others, and ends if there are none."""
+    def on_connection_lost(self, connection: UnaryConnection, message: str) -> None:
+        """Drops a lost connection. The run continues with the remaining ones, and stops if there are none."""
         self.connections.remove(connection)
         if not self.connections and not self.is_stopped:
             self.stop()
-            self.on_dead(text)
+            self.on_dead(message)
 
 
 class ClosedLoop(Arrivals):
-    """`clients` callers, spread over the connections."""
+    """Runs `clients` concurrent callers, spread over the connections."""
 
     def __init__(
         self,
@@ -120,18 +120,18 @@ class ClosedLoop(Arrivals):
         source = self.source
         call_unary = connection.call_unary
         count_response = self.count_response
-        begun, sent_bytes = 0.0, 0
+        started_at, sent_bytes = 0.0, 0
 
         def done(outcome: Outcome) -> None:
-            count_response(caller, begun, now(), outcome, sent_bytes)
+            count_response(caller, started_at, now(), outcome, sent_bytes)
             if not connection.is_closed and not self.is_stopped and outcome.was_sent:
                 send()
 
         def send() -> None:
-            nonlocal begun, sent_bytes
+            nonlocal started_at, sent_bytes
             path, payload = source(caller)
             sent_bytes = len(payload)
-            begun = now()
+            started_at = now()
             call_unary(path, payload, done)
 
         send()

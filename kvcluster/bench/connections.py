@@ -1,4 +1,7 @@
-"""Opens the load tester's gRPC channels, whose `connection` takes calls without a task or future."""
+"""Opens the load tester's gRPC channels, whose `connection` takes calls without a task or future.
+
+Upstream: etcd's tools/benchmark/cmd/util.go.
+"""
 
 from __future__ import annotations
 
@@ -15,13 +18,15 @@ class LoadError(KvClusterError):
 
 
 async def open_channels(endpoints: Sequence[str], count: int, *, offset: int = 0) -> list[Channel]:
-    """Opens `count` connections, spread over the endpoints from number `offset` on. Raises ConfigError, and LoadError if one
-    cannot be opened; the others are closed then."""
-    known = parse_endpoints(endpoints)
+    """Opens `count` connections, round-robin over the endpoints, starting at index `offset`.
+
+    Raises ConfigError for an invalid endpoint. If a connection fails, closes the open ones and raises LoadError.
+    """
+    parsed = parse_endpoints(endpoints)
     channels: list[Channel] = []
     try:
         for number in range(count):
-            endpoint = known[(offset + number) % len(known)]
+            endpoint = parsed[(offset + number) % len(parsed)]
             channels.append(await open_channel(endpoint, timeout_s=CONNECT_TIMEOUT_S))
     except BaseException as error:
         for channel in channels:

@@ -2,7 +2,7 @@
 
 Each worker is a Dask task that runs `run_share`. Messages go through Dask's queues, so the cluster needs only this package.
 Hosts share only the wall clock, so that is used (plan.clock): the delivery latencies of watches are only as exact as
-the clocks. CPU time and memory of servers are not measured, because they run elsewhere.
+the clock synchronization. CPU time and memory of servers are not measured, because they run elsewhere.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from kvcluster.bench.workloads import processes_of
 from kvcluster.errors import ConfigError
 from kvcluster.process.tasks import Tasks
 
-CONNECT_S = 10
+CONNECT_TIMEOUT_S = 10
 LEAD_S = 1.0
 
 
@@ -46,7 +46,7 @@ class _DaskPort:
 
 
 def _task(plan: Plan, run: str, index: int) -> tuple[str, Any]:
-    """The Dask task: returns the worker's last message."""
+    """Runs one worker as a Dask task, and returns its final message."""
 
     async def share() -> tuple[str, Any]:
         port = _DaskPort(run, index)
@@ -61,19 +61,19 @@ def _task(plan: Plan, run: str, index: int) -> tuple[str, Any]:
 
 
 class _DaskWorker(Worker):
-    """A worker on Dask. `messages` is the queue to it."""
+    """The coordinator's handle of a worker on Dask. `messages` is the worker's input queue."""
 
     def __init__(self, messages: Any) -> None:
         super().__init__()
         self._messages = messages
-        self._sending = asyncio.Lock()
+        self._send_lock = asyncio.Lock()
         self._tasks = Tasks()
 
     def send(self, kind: str, data: Any = None) -> None:
         self._tasks.start(self._send([kind, data]))
 
     async def _send(self, message: list[Any]) -> None:
-        async with self._sending:  # one after the other
+        async with self._send_lock:  # keeps the messages in order
             with contextlib.suppress(OSError):
                 await self._messages.put(message)
 
@@ -98,7 +98,7 @@ async def run_on_dask(plan: Plan, address: str, on_progress: OnProgress) -> Resu
     except ImportError as error:
         raise ConfigError("--dask needs the package distributed: pip install distributed") from error
     try:
-        client = await Client(address, asynchronous=True, timeout=CONNECT_S)
+        client = await Client(address, asynchronous=True, timeout=CONNECT_TIMEOUT_S)
     except (OSError, TimeoutError, ValueError) as error:
         raise LoadError(f"no Dask scheduler at {address}: {error}") from error
     async with client:
@@ -106,8 +106,8 @@ async def run_on_dask(plan: Plan, address: str, on_progress: OnProgress) -> Resu
         messages = await Queue(f"{name}-out", client=client)
         workers = [_DaskWorker(await Queue(f"{name}-in-{index}", client=client)) for index in range(processes_of(plan))]
         run = BenchRun(plan, on_progress, lead_s=LEAD_S, is_local=False)
-        listening = asyncio.create_task(_listen(run, messages, workers))
-        ending = [
+        listener = asyncio.create_task(_listen(run, messages, workers))
+        finish_tasks = [
             asyncio.create_task(_finish(run, worker, client.submit(
                 _task, plan, name, index, key=f"{name}-{index}", pure=False, retries=0
             )))
@@ -118,8 +118,8 @@ async def run_on_dask(plan: Plan, address: str, on_progress: OnProgress) -> Resu
         finally:
             for worker in workers:
                 worker.send("stop")
-            await asyncio.gather(*ending)
-            listening.cancel()
+            await asyncio.gather(*finish_tasks)
+            listener.cancel()
 
 
 async def _listen(run: BenchRun, messages: Any, workers: Sequence[_DaskWorker]) -> None:
@@ -132,7 +132,7 @@ async def _listen(run: BenchRun, messages: Any, workers: Sequence[_DaskWorker]) 
 
 
 async def _finish(run: BenchRun, worker: Worker, task: Any) -> None:
-    """Passes on the last message of a worker, or its loss."""
+    """Forwards the final message of a worker, or reports that the worker was lost."""
     try:
         kind, data = await task
     except Exception:

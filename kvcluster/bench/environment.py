@@ -28,7 +28,7 @@ def describe_host() -> dict[str, Any]:
 
 
 async def find_server_version(plan: Plan) -> str:
-    """The version that the first endpoint reports; empty if it does not respond."""
+    """Returns the version that the first endpoint reports, or "" if it does not respond."""
     try:
         async with asyncio.timeout(VERSION_TIMEOUT_S):
             if plan.workload == "kube-watch":
@@ -40,7 +40,7 @@ async def find_server_version(plan: Plan) -> str:
 
 
 async def _kubernetes_version(plan: Plan) -> str:
-    from kvcluster.bench.kube.api import Api  # lazy: it needs aiohttp
+    from kvcluster.bench.kube.api import Api  # imported lazily, because it needs aiohttp
 
     api = Api(plan)
     try:

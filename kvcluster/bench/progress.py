@@ -13,7 +13,7 @@ from kvcluster.bench.workers import BenchProgress
 
 @contextmanager
 def follow(plan: Plan, *, quiet: bool, stream: TextIO = sys.stderr) -> Iterator[Callable[[BenchProgress], object]]:
-    """Yields the `on_progress` function for run_plan."""
+    """Yields the `on_progress` callback for run_plan."""
     if quiet:
         yield lambda progress: None
     elif stream.isatty():
@@ -24,7 +24,7 @@ def follow(plan: Plan, *, quiet: bool, stream: TextIO = sys.stderr) -> Iterator[
 
 
 def _rate(last: list[int], progress: BenchProgress) -> int:
-    """Operations since the last call."""
+    """Returns the number of operations since the last call."""
     rate, last[0] = progress.operations - last[0], progress.operations
     return max(rate, 0)
 
@@ -61,7 +61,7 @@ def _bar(plan: Plan, stream: TextIO) -> Iterator[Callable[[BenchProgress], objec
 
         def update(progress: BenchProgress) -> None:
             rate = _rate(last, progress)
-            place = progress.operations if total else progress.elapsed_s
-            bar.update(task, completed=place, done=progress.operations, rate=rate, errors=progress.errors)
+            position = progress.operations if total else progress.elapsed_s
+            bar.update(task, completed=position, done=progress.operations, rate=rate, errors=progress.errors)
 
         yield update

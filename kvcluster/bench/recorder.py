@@ -6,6 +6,8 @@ Each tick records its real time, because a worker on a busy host ticks late. `me
 
 The histogram is an HdrHistogram (package `hdrhistogram`; three significant digits, 1 µs to 60 s). Recording a value takes a
 microsecond, so equal values of one second are recorded together. Shares are plain JSON, and `merge` adds those of all workers.
+
+Upstream: etcd's pkg/report.
 """
 
 from __future__ import annotations
@@ -20,9 +22,9 @@ from hdrh.histogram import HdrHistogram
 
 HIGHEST_US = 60_000_000
 DIGITS = 3
-MAX_ERROR_TEXTS = 100
+MAX_ERROR_MESSAGES = 100
 EARLY_S = 0.02
-"""A tick this much before a whole second counts as that of the second: timers have a resolution of a millisecond."""
+"""The tolerance for a tick that fires just before a whole second: timers have a resolution of a millisecond."""
 OTHER_ERRORS = "(other errors)"
 PERCENTILES = (("p50", 50.0), ("p90", 90.0), ("p99", 99.0), ("p99.9", 99.9), ("p99.99", 99.99))
 
@@ -46,7 +48,7 @@ class Recorder:
         self.begin()
 
     def begin(self) -> None:
-        """Ends the warm-up: drops everything counted so far."""
+        """Resets all counts at the end of the warm-up."""
         self.counts: Counter[int] = Counter()
         self.moved_bytes = 0
         self.operations = 0
@@ -54,21 +56,21 @@ class Recorder:
         self.errors = 0
         self.error_texts: Counter[str] = Counter()
         self.timeline: list[dict[str, Any]] = []
-        """A row for each tick. s: when it begins, in seconds; span_s: how long it is."""
+        """A row for each tick, with its start (`s`) and its duration (`span_s`) in seconds."""
         self._begun_s = self._ticked_s = self._now()
         self._histogram = new_histogram()
         self._second_errors = 0
 
-    def fail(self, text: str) -> None:
-        """Counts a failed operation. At most MAX_ERROR_TEXTS different messages are counted separately."""
+    def fail(self, message: str) -> None:
+        """Counts a failed operation. At most MAX_ERROR_MESSAGES different messages are counted separately."""
         self.errors += 1
         self._second_errors += 1
-        if text not in self.error_texts and len(self.error_texts) >= MAX_ERROR_TEXTS:
-            text = OTHER_ERRORS
-        self.error_texts[text] += 1
+        if message not in self.error_texts and len(self.error_texts) >= MAX_ERROR_MESSAGES:
+            message = OTHER_ERRORS
+        self.error_texts[message] += 1
 
     def tick(self) -> None:
-        """Call it once a second: adds the counts since the last call to the histogram."""
+        """Flushes the counts since the last call to the histogram and the timeline. Call it once a second."""
         counts, self.counts = self.counts, Counter()
         since_s, self._ticked_s = self._ticked_s, self._now()
         second = {
@@ -79,15 +81,15 @@ class Recorder:
         }
         self._second_errors = 0
         record = self._histogram.record_value
-        for latency_us, times in counts.items():
-            record(min(max(latency_us, 1), HIGHEST_US), times)
+        for latency_us, frequency in counts.items():
+            record(min(max(latency_us, 1), HIGHEST_US), frequency)
         second["ops"] = operations = sum(counts.values())
         self.operations += operations
         spread = {f"{name}_ms": latency_us / 1e3 for name, latency_us in percentiles_of(counts).items()}
         self.timeline.append({**second, **spread})
 
     def share(self) -> dict[str, Any]:
-        """The recorded data, for `merge`. Ends the current second."""
+        """Flushes the current second and returns the recorded data, for `merge`."""
         if self.counts or self._second_errors:
             self.tick()
         return {
@@ -115,15 +117,15 @@ def percentiles_of(counts: Mapping[Any, int]) -> dict[str, float]:
 def merge(shares: Sequence[Share]) -> dict[str, Any]:
     """Merges the shares of workers that ran at the same time into one, and adds `latency_ms`."""
     histogram = new_histogram()
-    texts: Counter[str] = Counter()
+    messages: Counter[str] = Counter()
     for share in shares:
-        if share["operations"]:  # an empty one would make the smallest value 0
+        if share["operations"]:  # an empty histogram would make the minimum 0
             histogram.decode_and_add(share["histogram"])
-        texts.update(share["error_texts"])
+        messages.update(share["error_texts"])
     return {
         "operations": sum(share["operations"] for share in shares),
         "errors": sum(share["errors"] for share in shares),
-        "error_texts": dict(texts),
+        "error_texts": dict(messages),
         "moved_bytes": sum(share["moved_bytes"] for share in shares),
         "timeline": _merge_timelines([share["timeline"] for share in shares]),
         "histogram": histogram.encode().decode("ascii"),
@@ -154,23 +156,23 @@ def _merge_timelines(timelines: Sequence[Sequence[Mapping[str, Any]]]) -> list[d
         for start, end in zip(starts, ends, strict=True)
     ]
     for row in rows:
-        place = bisect_right(starts, row["s"] + EARLY_S) - 1
-        given = dict.fromkeys(("ops", "errors"), 0)
+        index = bisect_right(starts, row["s"] + EARLY_S) - 1
+        assigned = dict.fromkeys(("ops", "errors"), 0)
         row_end_s = row["s"] + row["span_s"]
         while True:
-            is_last = place == len(starts) - 1 or ends[place] >= row_end_s
-            share = 1.0 if is_last else (ends[place] - row["s"]) / row["span_s"]
-            now = {name: round(row[name] * share) - given[name] for name in given}
-            _add(merged[place], row, **now)
-            given = {name: given[name] + now[name] for name in given}
+            is_last = index == len(starts) - 1 or ends[index] >= row_end_s
+            share = 1.0 if is_last else (ends[index] - row["s"]) / row["span_s"]
+            now = {name: round(row[name] * share) - assigned[name] for name in assigned}
+            _add(merged[index], row, **now)
+            assigned = {name: assigned[name] + now[name] for name in assigned}
             if is_last:
                 break
-            place += 1
+            index += 1
     return [{**row, **{name: round(row[name], 3) for name in ("p50_ms", "p99_ms", "max_ms")}} for row in merged]
 
 
 def _add(total: dict[str, Any], row: Mapping[str, Any], ops: int, errors: int) -> None:
-    """Adds a part of a worker's row."""
+    """Adds a portion of a worker's row to a merged row."""
     both = total["ops"] + ops
     if ops:
         for name in ("p50_ms", "p99_ms"):
@@ -192,7 +194,7 @@ def cells_of(histogram: Any) -> Iterator[tuple[float, int]]:
 
 
 def latencies_ms(histogram: Any) -> dict[str, float]:
-    """mean, min, percentiles, max and standard deviation of a histogram in µs; zeros if it is empty."""
+    """Returns the mean, min, stddev, percentiles and max of a histogram in ms, or zeros if it is empty."""
     if not histogram.get_total_count():
         return dict.fromkeys(("mean", "min", "stddev", *(name for name, _ in PERCENTILES), "max"), 0.0)
     cells = list(cells_of(histogram))

@@ -1,9 +1,9 @@
 """The result of a load test, merged from its workers. The JSON field names are stable, because scripts read them.
 
 throughput   operations per second over `duration_s` (for watches: delivered events per second)
-generator    CPU use of the workers, the time they waited for a CPU, and their longest delay, which latencies contain.
-             `saturated`: one was busy for more than SATURATED of the time, or waited for more than BUSY, because the host had
-             other work. The server may then be faster.
+generator    CPU use of the workers, their wait for a CPU, and their longest delay, included in latencies.
+             `saturated`: a worker was busy for more than SATURATED of the time, or waited for more than BUSY, because the host
+             had other work. The server may then be faster.
 machine      the generator's host, with its load average before and after the run. server_version: as the server reports it
 servers      CPU seconds and resident memory of the processes in plan.server_pids, while the run was measured
 interrupted  why the run stopped early; the other fields contain what was measured until then
@@ -75,13 +75,13 @@ def build_result(
 ) -> Result:
     """Merges the shares of the workers that finished. Without any, the result has only zeros.
 
-    servers: {"pid", "cpu_s", "rss_mb"} of each server process.
+    `servers` holds {"pid", "cpu_s", "rss_mb"} for each server process.
     """
     merged = merge(shares)
     operations = merged["operations"]
-    begun = min((share["begun_s"] for share in shares), default=0.0)
-    ended = max((share["ended_s"] for share in shares), default=0.0)
-    duration_s = max(ended - begun, 0.0)
+    start_s = min((share["begun_s"] for share in shares), default=0.0)
+    end_s = max((share["ended_s"] for share in shares), default=0.0)
+    duration_s = max(end_s - start_s, 0.0)
     watch = None
     merge_extras = getattr(module_of(plan.workload), "merge", None)
     if merge_extras is not None and shares:

@@ -1,9 +1,9 @@
 """Runs one worker's share of a load test.
 
-    run_share(plan, index, port):  prepare ─▶ "ready" ─▶ waits for "go" ─▶ warm-up ─▶ measured part ─▶ returns its share
+    run_share(plan, index, port):  prepare ─▶ "ready" ─▶ waits for "go" ─▶ warm-up ─▶ measurement ─▶ returns its share
 
-Messages to and from the run go through a Port, so the same function runs in a worker process (workers.py), on a Dask cluster
-(dask.py) and in tests.
+Messages to and from the coordinator go through a Port, so the same function runs in a worker process (workers.py), on a Dask
+cluster (dask.py) and in tests.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ LAG_SAMPLE_S = 0.02
 
 
 class Port(Protocol):
-    """Sends messages to the process that controls the run, and receives them."""
+    """A worker's message channel to the coordinator of the run."""
 
     def send(self, kind: str, data: Any = None) -> None:
         """Sends "ready", "progress" (operations and errors so far) or "broadcast" (a message for the other workers)."""
@@ -34,7 +34,7 @@ class Port(Protocol):
 
 
 async def run_share(plan: Plan, index: int, port: Port) -> dict[str, Any]:
-    """Runs worker `index` and returns its share as plain JSON. Raises LoadError, ConfigError if it cannot begin."""
+    """Runs worker `index` and returns its share as plain JSON. Raises LoadError or ConfigError if it cannot start."""
     recorder = Recorder()
     context = WorkerContext(plan, index, processes_of(plan), recorder, lambda data: port.send("broadcast", data))
     workload: BenchWorkload = module_of(plan.workload).make(context)
@@ -42,11 +42,11 @@ async def run_share(plan: Plan, index: int, port: Port) -> dict[str, Any]:
         await workload.prepare()
         port.send("ready")
         go: asyncio.Future[float] = asyncio.get_running_loop().create_future()
-        listening = asyncio.ensure_future(_listen(port, context, go))
+        listener = asyncio.ensure_future(_listen(port, context, go))
         try:
             return await _measure(workload, context, port, await go)
         finally:
-            listening.cancel()
+            listener.cancel()
     finally:
         await workload.close()
 
@@ -85,7 +85,7 @@ class Meter:
         self._waited_s = _waited_s()
 
     async def sample_lag(self) -> None:
-        """Runs until it is cancelled: measures by how much timers are late."""
+        """Samples the event loop lag until it is cancelled."""
         loop = asyncio.get_running_loop()
         while True:
             due_s = loop.time() + LAG_SAMPLE_S
@@ -119,13 +119,13 @@ async def _measure(workload: BenchWorkload, context: WorkerContext, port: Port, 
     warm_up_s = plan.warm_up_s if workload.is_timed else 0.0
     if not warm_up_s:
         workload.begin()
-    timing = asyncio.ensure_future(_keep_time(workload, context, port, meter, warm_up_s))
-    sampling = asyncio.ensure_future(meter.sample_lag())
+    timer_task = asyncio.ensure_future(_run_timer(workload, context, port, meter, warm_up_s))
+    sampler_task = asyncio.ensure_future(meter.sample_lag())
     try:
         await workload.run()
     finally:
-        timing.cancel()
-        sampling.cancel()
+        timer_task.cancel()
+        sampler_task.cancel()
     ended_s = context.now()
     return {
         **recorder.share(),
@@ -138,10 +138,10 @@ async def _measure(workload: BenchWorkload, context: WorkerContext, port: Port, 
     }
 
 
-async def _keep_time(
+async def _run_timer(
     workload: BenchWorkload, context: WorkerContext, port: Port, meter: Meter, warm_up_s: float
 ) -> None:
-    """Ends the warm-up and the run in time, ticks once a second, and stops the run if no responses arrive."""
+    """Times the warm-up and the run, ticks once a second, and interrupts the run if responses time out."""
     plan = context.plan
     recorder = context.recorder
     now = context.now
@@ -150,14 +150,12 @@ async def _keep_time(
         meter.begin()
         workload.begin()
     next_s = meter.begun_s
-    end_s = meter.begun_s + plan.limit_s if plan.limit_s and workload.is_timed else float("inf")
+    deadline = meter.begun_s + plan.limit_s if plan.limit_s and workload.is_timed else float("inf")
     done, responded_s = 0, now()
     while True:
-        next_s += TICK_S * max(
-            1, math.ceil((now() - next_s) / TICK_S)
-        )  # ticks that this process has missed are skipped
-        await asyncio.sleep(max(min(next_s, end_s) - now(), 0))
-        if now() >= end_s:
+        next_s += TICK_S * max(1, math.ceil((now() - next_s) / TICK_S))  # skips missed ticks
+        await asyncio.sleep(max(min(next_s, deadline) - now(), 0))
+        if now() >= deadline:
             context.stop.set()
             return
         recorder.tick()

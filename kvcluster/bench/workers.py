@@ -4,7 +4,7 @@
     print(result.throughput, result.latency_ms["p99"])
 
     spawned ──all ready──▶ go ──▶ running ──shares──▶ done
-       │ one fails: LoadError        │ Ctrl-C or a worker dies: "stop" to the others, and a Result with `interrupted`
+       │ one fails: LoadError        │ Ctrl-C or a worker dies: "stop" to all workers, and a Result with `interrupted`
 
 Even a single worker has its own process, so that the progress bar does not take CPU time from it. Workers exit with this process:
 each watches its pipe, and is killed if it does not exit.
@@ -37,13 +37,13 @@ from kvcluster.errors import KvClusterError
 from kvcluster.version import build_version
 
 PREPARE_S = 120.0
-"""How long the slowest worker may take to connect and write its keys, per million keys."""
+"""The timeout for the slowest worker to connect and write its keys, per million keys."""
 LEAD_S = 0.05
 """Delay between "go" and the start, so that all worker processes start together."""
 STOP_S = 10.0
-"""How long workers may take to return their shares after "stop"."""
+"""The timeout for workers to return their shares after "stop"."""
 START_METHOD = "forkserver" if "forkserver" in multiprocessing.get_all_start_methods() else "spawn"
-"""With a fork server, the imports of all workers together take half a second of CPU time; without (on Windows), those of each."""
+"""The multiprocessing start method. The imports cost 0.5 s of CPU: once with a fork server, otherwise per worker."""
 
 
 class BenchProgress(NamedTuple):
@@ -80,7 +80,7 @@ async def run_plan(plan: Plan, on_progress: OnProgress | None = None) -> Result:
         return await run.until_done(processes)
     finally:
         for worker in processes:
-            worker.end()
+            worker.shut_down()
 
 
 class Worker(ABC):
@@ -93,7 +93,7 @@ class Worker(ABC):
 
     @abstractmethod
     def send(self, kind: str, data: Any = None) -> None:
-        """Sends it a message, see worker.Port. Does nothing if it has exited."""
+        """Sends the worker a message (see worker.Port). Does nothing if it has exited."""
 
 
 class _ProcessWorker(Worker):
@@ -101,18 +101,18 @@ class _ProcessWorker(Worker):
 
     def __init__(self, plan: Plan, index: int) -> None:
         super().__init__()
-        context: Any = multiprocessing.get_context(START_METHOD)  # its type is known only for a literal
+        context: Any = multiprocessing.get_context(START_METHOD)  # the stubs type it only for a literal
         context.set_forkserver_preload([__name__])
-        self.pipe, theirs = context.Pipe()
-        self.process = context.Process(target=_main, args=(plan, index, theirs), daemon=True)
+        self.pipe, child_pipe = context.Pipe()
+        self.process = context.Process(target=_main, args=(plan, index, child_pipe), daemon=True)
         self.process.start()
-        theirs.close()
+        child_pipe.close()
 
     def send(self, kind: str, data: Any = None) -> None:
         with contextlib.suppress(OSError):
             self.pipe.send((kind, data))
 
-    def end(self) -> None:
+    def shut_down(self) -> None:
         if self.share is None:
             self.process.terminate()
         self.process.join(2)
@@ -122,7 +122,7 @@ class _ProcessWorker(Worker):
 
 
 def _report_exit(run: BenchRun, worker: _ProcessWorker) -> None:
-    """The worker's process has exited."""
+    """Reports a failure if the worker's process exited before it finished."""
     if not worker.is_over:
         worker.process.join(1)
         run.on_message(worker, "failed", f"a worker of the load tester exited (exit code {worker.process.exitcode})")
@@ -150,7 +150,7 @@ class BenchRun:
         self._start_s = 0.0
 
     async def until_done(self, workers: Sequence[Worker]) -> Result:
-        """See `run_plan`. The messages of the workers have to be passed to `on_message`."""
+        """Coordinates the run, as `run_plan` describes. The caller passes the workers' messages to `on_message`."""
         plan, self._workers = self._plan, workers
         started_at = datetime.datetime.now(datetime.UTC).isoformat(timespec="seconds")
         timeout_s = PREPARE_S * max(plan.key_space_size / 1e6, plan.streams * plan.watch_per_stream / 1e5, 1)
@@ -159,7 +159,7 @@ class BenchRun:
                 await self._until(lambda: all(worker.is_ready for worker in self._workers))
         except TimeoutError:
             raise LoadError(f"the workers were not ready within {timeout_s:.0f} s") from None
-        servers = _Servers(plan.server_pids if self._is_local else ())
+        servers = _ServerUsage(plan.server_pids if self._is_local else ())
         machine = describe_host() if self._is_local else {}
         server_version = await find_server_version(plan)
         await self._measure(servers)
@@ -176,16 +176,16 @@ class BenchRun:
             server_version=server_version,
         )
 
-    async def _measure(self, servers: _Servers) -> None:
+    async def _measure(self, servers: _ServerUsage) -> None:
         clock = time.perf_counter if self._plan.clock == "perf_counter" else time.time
         self._start_s = time.perf_counter() + self._lead_s
         for worker in self._workers:
             worker.send("go", clock() + self._lead_s)
-        beginning = self._loop.call_later(self._lead_s + self._plan.warm_up_s, servers.begin)
-        ticking = asyncio.ensure_future(self._tick())
+        warm_up_timer = self._loop.call_later(self._lead_s + self._plan.warm_up_s, servers.begin)
+        ticker = asyncio.ensure_future(self._tick())
         try:
             await self._until(self._is_over)
-            if self._failure is not None:  # the last worker to end was the one that failed
+            if self._failure is not None:  # the last worker to finish was the one that failed
                 raise LoadError(self._failure)
         except asyncio.CancelledError:
             self._interrupted = "stopped by the user"
@@ -195,8 +195,8 @@ class BenchRun:
         except LoadError as error:
             self._interrupted = str(error)
         finally:
-            ticking.cancel()
-            beginning.cancel()
+            ticker.cancel()
+            warm_up_timer.cancel()
         servers.end()
         if not self._is_over():
             for worker in self._workers:
@@ -230,7 +230,7 @@ class BenchRun:
             )
 
     def on_message(self, worker: Worker, kind: str, data: Any) -> None:
-        """Handles a worker's message: those of worker.Port, the final "share", or "failed" with the reason."""
+        """Handles a worker's message: a type of worker.Port, the final "share", or "failed" with the reason."""
         self._changed.set()
         if kind == "ready":
             worker.is_ready = True
@@ -248,8 +248,8 @@ class BenchRun:
             self._failure = data
 
 
-def receive_in_thread(pipe: Connection, on_message: Callable[[str, Any], object], on_end: Callable[[], object]) -> None:
-    """Calls on_message(kind, data) in this event loop for each message, and on_end() when the pipe ends; then closes the pipe.
+def receive_in_thread(pipe: Connection, on_message: Callable[[str, Any], object], on_eof: Callable[[], object]) -> None:
+    """Calls on_message(kind, data) in this event loop for each message, and on_eof() at EOF; then closes the pipe.
 
     Uses a thread, because a message may be larger than the pipe's buffer, and waiting for the rest would block the loop.
     """
@@ -261,15 +261,15 @@ def receive_in_thread(pipe: Connection, on_message: Callable[[str, Any], object]
                 while True:
                     loop.call_soon_threadsafe(on_message, *pipe.recv())
             except (EOFError, OSError):
-                loop.call_soon_threadsafe(on_end)
+                loop.call_soon_threadsafe(on_eof)
             finally:
                 pipe.close()
 
     threading.Thread(target=receive, daemon=True, name="pipe of a worker").start()
 
 
-class _Servers:
-    """CPU seconds and resident memory of these processes, from /proc; empty on systems without it."""
+class _ServerUsage:
+    """Measures the CPU time and resident memory of server processes from /proc, on systems that have it."""
 
     def __init__(self, pids: Sequence[int]) -> None:
         self._pids = pids
@@ -292,7 +292,7 @@ class _Servers:
 
 
 def _usage(pid: int) -> tuple[float, float] | None:
-    """(user and system CPU seconds of all threads, resident MB)."""
+    """Returns a process's (user and system CPU seconds, resident MB), or None if they cannot be read."""
     try:
         fields = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
         pages = int(Path(f"/proc/{pid}/statm").read_text().split()[1])

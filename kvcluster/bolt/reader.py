@@ -1,7 +1,7 @@
 """Reads a bbolt database: the items of its top-level buckets, in the order of their keys.
 
-writer.py describes the pages. The first two are meta pages: the valid one with the higher transaction number counts. A small
-bucket has no pages of its own: its only page is inside the value of its element.
+writer.py describes the pages. The first two are meta pages: the valid one with the higher transaction ID is used. A small
+bucket is inline: its only page is inside the value of its element.
 
 Upstream: go.etcd.io/bbolt.
 """
@@ -15,13 +15,13 @@ from kvcluster.bolt.writer import (
     BRANCH,
     BRANCH_ELEMENT,
     BUCKET,
-    BUCKET_HEAD,
+    BUCKET_HEADER,
     CHECKSUM,
     LEAF,
     LEAF_ELEMENT,
     MAGIC,
     META_BODY,
-    PAGE_HEAD,
+    PAGE_HEADER,
     VERSION,
     Item,
     fnv1a,
@@ -29,12 +29,12 @@ from kvcluster.bolt.writer import (
 
 MAX_DEPTH = 64
 PAGE_SIZES = (4096, 8192, 16384, 32768, 65536)
-_DAMAGE = (StructError, IndexError, OverflowError)
+_CORRUPTION_ERRORS = (StructError, IndexError, OverflowError)
 """The exceptions that a read beyond a page, or at an invalid offset, raises."""
 
 
 class BoltError(ValueError):
-    """The data is not a bbolt database, or is damaged."""
+    """The data is not a bbolt database, or is corrupt."""
 
 
 class BoltReader:
@@ -51,12 +51,12 @@ class BoltReader:
             self._buckets = {
                 key: value for flags, key, value in self._walk(self._page(root), {root: None}) if flags & BUCKET
             }
-        except _DAMAGE as error:
+        except _CORRUPTION_ERRORS as error:
             raise BoltError("the database is damaged") from error
 
     def _find_meta(self, at: int) -> tuple[int, int, int] | None:
-        """(transaction number, page size, root page) of the meta page at an offset, or None if it is not valid."""
-        begin = at + PAGE_HEAD.size
+        """Returns (transaction ID, page size, root page) of the meta page at an offset, or None if it is invalid."""
+        begin = at + PAGE_HEADER.size
         body = self._data[begin : begin + META_BODY.size]
         if len(self._data) < begin + META_BODY.size + CHECKSUM.size:
             return None
@@ -66,39 +66,41 @@ class BoltReader:
         return (transaction, page_bytes, root) if is_valid else None
 
     def items(self, bucket: bytes) -> Iterator[Item]:
-        """(key, value) of each item; nothing if there is no such bucket. Raises BoltError."""
-        head = self._buckets.get(bucket)
-        if head is None:
+        """Yields the (key, value) items of a bucket, or nothing if it does not exist. Raises BoltError."""
+        header = self._buckets.get(bucket)
+        if header is None:
             return
         try:
-            root, _ = BUCKET_HEAD.unpack_from(head)
-            page = self._page(root) if root else memoryview(head)[BUCKET_HEAD.size :]
+            root, _ = BUCKET_HEADER.unpack_from(header)
+            page = self._page(root) if root else memoryview(header)[BUCKET_HEADER.size :]
             for _, key, value in self._walk(page, {root: None}):
                 yield key, value
-        except _DAMAGE as error:
+        except _CORRUPTION_ERRORS as error:
             raise BoltError(f"the bucket {bucket.decode(errors='replace')} is damaged") from error
 
     def _page(self, number: int) -> memoryview:
         begin = number * self._page_bytes
-        _, _, _, overflow = PAGE_HEAD.unpack_from(self._data, begin)
+        _, _, _, overflow = PAGE_HEADER.unpack_from(self._data, begin)
         return memoryview(self._data)[begin : begin + (overflow + 1) * self._page_bytes]
 
     def _walk(self, page: memoryview, seen: dict[int, None], depth: int = 0) -> Iterator[tuple[int, bytes, bytes]]:
-        """(flags, key, value) of all leaf elements below a page. seen: numbers of the pages so far, because damaged ones may form
-        a cycle."""
-        _, flags, count, _ = PAGE_HEAD.unpack_from(page)
+        """Yields (flags, key, value) of all leaf elements below a page.
+
+        `seen` holds the IDs of the visited pages, because corrupt pages may form a cycle.
+        """
+        _, flags, count, _ = PAGE_HEADER.unpack_from(page)
         if flags & LEAF:
             for number in range(count):
-                at = PAGE_HEAD.size + number * LEAF_ELEMENT.size
-                kind, position, key_bytes, value_bytes = LEAF_ELEMENT.unpack_from(page, at)
+                at = PAGE_HEADER.size + number * LEAF_ELEMENT.size
+                element_flags, position, key_bytes, value_bytes = LEAF_ELEMENT.unpack_from(page, at)
                 key = at + position
                 value = key + key_bytes
                 if value + value_bytes > len(page):
                     raise IndexError("an item beyond its page")
-                yield kind, bytes(page[key:value]), bytes(page[value : value + value_bytes])
+                yield element_flags, bytes(page[key:value]), bytes(page[value : value + value_bytes])
         elif flags & BRANCH and depth < MAX_DEPTH:
             for number in range(count):
-                _, _, child = BRANCH_ELEMENT.unpack_from(page, PAGE_HEAD.size + number * BRANCH_ELEMENT.size)
+                _, _, child = BRANCH_ELEMENT.unpack_from(page, PAGE_HEADER.size + number * BRANCH_ELEMENT.size)
                 if child in seen:
                     raise IndexError("a page that is in two places")
                 seen[child] = None

@@ -25,10 +25,10 @@ BUCKET = 0x01
 NO_FREELIST = (1 << 64) - 1
 FIRST_PAGE = 2
 
-PAGE_HEAD = Struct("<QHHI")  # id, flags, count, overflow
+PAGE_HEADER = Struct("<QHHI")  # id, flags, count, overflow
 BRANCH_ELEMENT = Struct("<IIQ")  # position, key size, page
 LEAF_ELEMENT = Struct("<IIII")  # flags, position, key size, value size
-BUCKET_HEAD = Struct("<QQ")  # root page, sequence
+BUCKET_HEADER = Struct("<QQ")  # root page, sequence
 META_BODY = Struct("<IIIIQQQQQ")  # magic, version, page size, flags, root, sequence, freelist, pages, transaction
 CHECKSUM = Struct("<Q")
 
@@ -36,7 +36,7 @@ Item = tuple[bytes, bytes]
 
 
 def fnv1a(data: bytes) -> int:
-    """The 64-bit FNV-1a hash."""
+    """Returns the 64-bit FNV-1a hash."""
     value = 0xCBF29CE484222325
     for byte in data:
         value = (value ^ byte) * 0x100000001B3 & 0xFFFFFFFFFFFFFFFF
@@ -44,7 +44,10 @@ def fnv1a(data: bytes) -> int:
 
 
 class BoltWriter:
-    """Call `write` for each bucket, in the order of their names, then `finish`. The joined `chunks` are the file."""
+    """Builds a bbolt file in memory.
+
+    Call `write` for each bucket, in the order of their names, then `finish`. The joined `chunks` are the file.
+    """
 
     def __init__(self) -> None:
         self.chunks: list[bytes] = [b""]  # the meta pages; filled in by `finish`
@@ -63,10 +66,10 @@ class BoltWriter:
             items: Sorted by key, without duplicates. None makes this generator yield without writing.
         """
         root = yield from self._write_tree(None if item is None else (0, *item) for item in items)
-        self._buckets.append((name, BUCKET_HEAD.pack(root, 0)))
+        self._buckets.append((name, BUCKET_HEADER.pack(root, 0)))
 
     def finish(self) -> None:
-        tree = self._write_tree((BUCKET, name, head) for name, head in self._buckets)
+        tree = self._write_tree((BUCKET, name, header) for name, header in self._buckets)
         while True:
             try:
                 next(tree)
@@ -77,25 +80,25 @@ class BoltWriter:
         metas = []
         for number in range(FIRST_PAGE):
             body = META_BODY.pack(MAGIC, VERSION, PAGE_BYTES, 0, root, 0, NO_FREELIST, pages, number)
-            page = PAGE_HEAD.pack(number, META, 0, 0) + body + CHECKSUM.pack(fnv1a(body))
+            page = PAGE_HEADER.pack(number, META, 0, 0) + body + CHECKSUM.pack(fnv1a(body))
             metas.append(page.ljust(PAGE_BYTES, b"\0"))
         self.chunks[0] = b"".join(metas)
 
     def _write_tree(self, items: Iterable[tuple[int, bytes, bytes] | None]) -> Generator[None, None, int]:
-        """Returns the number of the root page."""
+        """Writes a B+tree bottom-up, and returns the ID of its root page."""
         level: list[tuple[bytes, int]] = []  # first key and page of each node
         node: list[tuple[int, bytes, bytes]] = []
-        size = PAGE_HEAD.size
+        size = PAGE_HEADER.size
         for item in items:
             if item is None:
                 yield
                 continue
-            weight = LEAF_ELEMENT.size + len(item[1]) + len(item[2])
-            if node and size + weight > PAGE_BYTES:
+            item_size = LEAF_ELEMENT.size + len(item[1]) + len(item[2])
+            if node and size + item_size > PAGE_BYTES:
                 level.append((node[0][1], self._add_leaf(node)))
-                node, size = [], PAGE_HEAD.size
+                node, size = [], PAGE_HEADER.size
             node.append(item)
-            size += weight
+            size += item_size
             yield
         if node or not level:
             level.append((node[0][1] if node else b"", self._add_leaf(node)))
@@ -105,38 +108,38 @@ class BoltWriter:
 
     def _branches(self, level: list[tuple[bytes, int]]) -> Generator[tuple[bytes, int], None, None]:
         node: list[tuple[bytes, int]] = []
-        size = PAGE_HEAD.size
+        size = PAGE_HEADER.size
         for child in level:
-            weight = BRANCH_ELEMENT.size + len(child[0])
-            if len(node) >= 2 and size + weight > PAGE_BYTES:
+            item_size = BRANCH_ELEMENT.size + len(child[0])
+            if len(node) >= 2 and size + item_size > PAGE_BYTES:
                 yield node[0][0], self._add_branch(node)
-                node, size = [], PAGE_HEAD.size
+                node, size = [], PAGE_HEADER.size
             node.append(child)
-            size += weight
+            size += item_size
         yield node[0][0], self._add_branch(node)
 
     def _add_leaf(self, node: list[tuple[int, bytes, bytes]]) -> int:
-        heads: list[bytes] = []
-        datas: list[bytes] = []
-        position = len(node) * LEAF_ELEMENT.size  # of the first item, from the first element
+        headers: list[bytes] = []
+        payloads: list[bytes] = []
+        position = len(node) * LEAF_ELEMENT.size  # the offset of the first item from the first element
         for number, (flags, key, value) in enumerate(node):
-            heads.append(LEAF_ELEMENT.pack(flags, position - number * LEAF_ELEMENT.size, len(key), len(value)))
-            datas += (key, value)
+            headers.append(LEAF_ELEMENT.pack(flags, position - number * LEAF_ELEMENT.size, len(key), len(value)))
+            payloads += (key, value)
             position += len(key) + len(value)
-        return self._add_page(LEAF, len(node), b"".join((*heads, *datas)))
+        return self._add_page(LEAF, len(node), b"".join((*headers, *payloads)))
 
     def _add_branch(self, node: list[tuple[bytes, int]]) -> int:
-        heads = []
+        headers = []
         position = len(node) * BRANCH_ELEMENT.size
         for number, (key, page) in enumerate(node):
-            heads.append(BRANCH_ELEMENT.pack(position - number * BRANCH_ELEMENT.size, len(key), page))
+            headers.append(BRANCH_ELEMENT.pack(position - number * BRANCH_ELEMENT.size, len(key), page))
             position += len(key)
-        return self._add_page(BRANCH, len(node), b"".join((*heads, *(key for key, _ in node))))
+        return self._add_page(BRANCH, len(node), b"".join((*headers, *(key for key, _ in node))))
 
     def _add_page(self, flags: int, count: int, body: bytes) -> int:
         page = self._next_page
-        pages = -(-(PAGE_HEAD.size + len(body)) // PAGE_BYTES)
+        pages = -(-(PAGE_HEADER.size + len(body)) // PAGE_BYTES)
         self._next_page += pages
-        head = PAGE_HEAD.pack(page, flags, count, pages - 1)
-        self.chunks.append((head + body).ljust(pages * PAGE_BYTES, b"\0"))
+        header = PAGE_HEADER.pack(page, flags, count, pages - 1)
+        self.chunks.append((header + body).ljust(pages * PAGE_BYTES, b"\0"))
         return page

@@ -1,11 +1,13 @@
 """The `kvcluster` command line: serve, up, status, down, snapshot, bench and the fault injection commands.
 
-app.py defines the commands, serving.py runs a member, and clusters.py, snapshots.py and bench.py implement the others.
+app.py defines the commands, serving.py runs a member, and clusters.py, snapshots.py and bench.py implement the rest.
 A usage error exits with code 2 and a failure with code 1, each with one line that says what to do. Ctrl-C and SIGTERM
 stop every command within two seconds.
 
 `serve` bypasses typer, because the imports of the other commands (typer, rich, cluster) would double a member's
 start-up time.
+
+Upstream: server/etcdmain and etcdutl.
 """
 
 from __future__ import annotations

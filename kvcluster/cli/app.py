@@ -18,13 +18,13 @@ app = typer.Typer(
 )
 
 
-def _served() -> str:
+def _etcd_version() -> str:
     from kvcluster.server import SERVER_VERSION  # lazy: few commands need the server
 
     return f"etcd {SERVER_VERSION}"
 
 
-add_version_flag(app, _served)
+add_version_flag(app, _etcd_version)
 
 
 @app.command(add_help_option=False, context_settings={"ignore_unknown_options": True, "allow_extra_args": True})

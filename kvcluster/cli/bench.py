@@ -3,7 +3,9 @@
 Each workload shows only the flags that affect it; names are those of etcd's `benchmark` where the meaning is the same. The load
 tester is imported only when a run begins, so that `kvcluster serve` starts fast.
 
-Exit codes: 0; 1 if the run was interrupted, had only errors, or --fail-if is true; 2 for invalid flags.
+Exit codes: 0 on success; 1 if the run was interrupted, had only errors, or --fail-if is true; 2 for invalid flags.
+
+Upstream: etcd's tools/benchmark/cmd.
 """
 
 from __future__ import annotations
@@ -25,7 +27,7 @@ bench = typer.Typer(
 )
 
 Flag = tuple[Any, Any, str]
-"""(type, default, help). The flag is named after the field of Plan, unless FLAG_NAMES has another name."""
+"""A flag's (type, default, help). It is named after the field of Plan, unless FLAG_NAMES overrides the name."""
 
 FLAG_NAMES = {
     "duration_s": "--duration",
@@ -131,23 +133,23 @@ OUTPUT: dict[str, Flag] = {
 }
 
 
-def _parameter(name: str, kind: Any, default: Any, text: str) -> inspect.Parameter:
+def _parameter(name: str, flag_type: Any, default: Any, help_text: str) -> inspect.Parameter:
     flag = FLAG_NAMES.get(name, f"--{name.replace('_', '-')}")
-    option = Annotated[kind, typer.Option(flag, help=text)]
+    option = Annotated[flag_type, typer.Option(flag, help=help_text)]
     return inspect.Parameter(name, inspect.Parameter.KEYWORD_ONLY, default=default, annotation=option)
 
 
-def _make_command(workload: str, text: str, fields: dict[str, Flag]) -> Callable[..., None]:
+def _make_command(workload: str, help_text: str, fields: dict[str, Flag]) -> Callable[..., None]:
     def command(**values: Any) -> None:
         raise typer.Exit(run_bench(workload, values))
 
     return with_parameters(
-        command, [_parameter(name, *flag) for name, flag in (fields | OUTPUT).items()], workload, text
+        command, [_parameter(name, *flag) for name, flag in (fields | OUTPUT).items()], workload, help_text
     )
 
 
-for _name, (_text, _fields) in WORKLOADS.items():
-    bench.command(_name)(_make_command(_name, _text, _fields))
+for _name, (_help, _fields) in WORKLOADS.items():
+    bench.command(_name)(_make_command(_name, _help, _fields))
 
 
 @bench.command("compare")
@@ -168,28 +170,28 @@ def compare_command(
 
 
 def run_bench(workload: str, values: dict[str, Any]) -> int:
-    """Runs a workload and returns the exit code. values: the fields of the plan, and those of OUTPUT."""
+    """Runs a workload and returns the exit code. `values` holds the fields of Plan and the flags in OUTPUT."""
     from kvcluster.bench import Plan
     from kvcluster.bench.report import parse_condition
 
     output = {name: values.pop(name) for name in OUTPUT}
     try:
-        conditions = [parse_condition(text) for text in output["fail_if"]]
-        endpoints = [part.strip() for part in values.pop("endpoints").split(",") if part.strip()]
+        conditions = [parse_condition(expression) for expression in output["fail_if"]]
+        endpoints = [url.strip() for url in values.pop("endpoints").split(",") if url.strip()]
         values.update(workload=workload, clock="time" if output["dask"] else "perf_counter")  # Plan validates them
         plan = Plan(endpoints=endpoints, server_pids=list(output["server_pid"] or ()), **values)
         _check_files(output)
     except ConfigError as error:
         return fail(str(error), 2)
 
-    def judge(result: Any) -> int:
+    def on_result(result: Any) -> int:
         code = _write(result.to_json(), output)
         failures = [failure for condition in conditions if (failure := condition.failure(result.to_json()))]
         for failure in failures:
             code = fail(failure, 1)
         return 1 if result.interrupted or (result.errors and not result.operations) else code
 
-    return _run(plan, output, judge)
+    return _run(plan, output, on_result)
 
 
 def _check_files(output: Mapping[str, Any]) -> None:
@@ -204,8 +206,8 @@ def _check_files(output: Mapping[str, Any]) -> None:
         check_plots()
 
 
-def _run(plan: Any, output: Mapping[str, Any], judge: Callable[[Any], int]) -> int:
-    """Runs a bench.Plan. `judge` maps its Result to the exit code."""
+def _run(plan: Any, output: Mapping[str, Any], on_result: Callable[[Any], int]) -> int:
+    """Runs a bench.Plan. `on_result` reports its Result and returns the exit code."""
     from kvcluster.bench import follow, run_on_dask, run_plan
 
     async def run() -> int:
@@ -214,7 +216,7 @@ def _run(plan: Any, output: Mapping[str, Any], judge: Callable[[Any], int]) -> i
                 result = await run_on_dask(plan, output["dask"], on_progress)
             else:
                 result = await run_plan(plan, on_progress)
-        return judge(result)
+        return on_result(result)
 
     return run_command(run, KvClusterError, OSError)
 

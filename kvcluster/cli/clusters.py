@@ -1,7 +1,7 @@
 """The commands for clusters of local processes: lifecycle, status, membership changes and fault injection.
 
 `up` starts the members in the background and records them in a state directory, where the other commands find them
-(kvcluster/cluster/processes.py). With --json, each command prints a JSON document instead of a sentence. A failure
+(kvcluster/cluster/processes.py). With --json, each command prints a JSON document instead of a message. A failure
 exits with code 1.
 """
 
@@ -35,11 +35,11 @@ from kvcluster.configuration.config import parse_duration
 from kvcluster.errors import ConfigError, KvClusterError
 from kvcluster.terminal import say
 
-FOLLOW_S = 0.1
+FOLLOW_POLL_S = 0.1
 INTERRUPTED = 130
-"""Exit code of shells for Ctrl-C."""
+"""The shell's exit code for Ctrl-C (SIGINT)."""
 TERMINATE_S = 10.0
-"""How long an interrupted `up` may take to stop the members: those that ignore SIGTERM are killed after 3 s."""
+"""The timeout for an interrupted `up` to stop the members. A member that ignores SIGTERM is killed after 3 s."""
 
 clusters = typer.Typer()
 
@@ -57,16 +57,16 @@ def _run(command: Callable[[], Awaitable[int]], stop_s: float = STOP_S) -> Never
 
 
 Done = tuple[str, Mapping[str, Any]]
-"""A command's result: a sentence, and a JSON document."""
+"""A command's result: a message, and a JSON document."""
 
 
 def _for_cluster(command: Callable[..., Awaitable[Done]]) -> Callable[..., None]:
-    """Decorator: makes a command of a function whose first parameter is the running cluster. It has --state-dir and --json."""
+    """Turns a function whose first parameter is the running cluster into a command with --state-dir and --json."""
 
     def run(state_dir: Path | None, json: bool, **values: Any) -> None:
         async def act() -> int:
-            sentence, document = await command(ProcessCluster.attach(state_dir), **values)
-            say(jsonlib.dumps(document) if json else sentence)
+            message, document = await command(ProcessCluster.attach(state_dir), **values)
+            say(jsonlib.dumps(document) if json else message)
             return 0
 
         _run(act)
@@ -125,7 +125,7 @@ def up(
     --quota-backend-bytes, --cert-file and --key-file. Without --data-dir the data is in memory.
     """
 
-    from kvcluster.cli.status import show_status  # lazy: few commands need the tables of rich
+    from kvcluster.cli.status import show_status  # imported lazily, because few commands need rich's tables
 
     async def command() -> int:
         try:
@@ -149,33 +149,33 @@ def up(
         else:
             cluster = incomplete
             started = await cluster.start_exited()
-            say(_say_started(started), file=sys.stderr if json else sys.stdout)
+            say(_describe_started(started), file=sys.stderr if json else sys.stdout)
         await show_status(cluster, as_json=json)
         if not json:
-            where = "" if state_dir is None else f" --state-dir {shlex.quote(str(state_dir))}"
+            state_dir_flag = "" if state_dir is None else f" --state-dir {shlex.quote(str(state_dir))}"
             lost = "" if cluster.data_dir else "; the data is in memory only"
             if from_snapshot and not flags["data-dir"]:
                 lost = "; changes are lost, and the snapshot stays as it is"
             say(_to_shell(cluster.environment()))
-            say(f"kvcluster down{where}   # stops it{lost}")
+            say(f"kvcluster down{state_dir_flag}   # stops it{lost}")
         return 0
 
     _run(command, TERMINATE_S)
 
 
 def _find_incomplete(state_dir: Path | None) -> ProcessCluster | None:
-    """The running cluster, if some of its members have exited."""
+    """Returns the running cluster if some of its members have exited, otherwise None."""
     alive = [is_alive(member.pid, member.started) for member in StateDir(state_dir or default_state_dir()).members()]
     return ProcessCluster.attach(state_dir) if any(alive) and not all(alive) else None
 
 
-def _say_started(replaced: Mapping[str, bool]) -> str:
-    """Describes a start. `replaced` says for each started member whether it was replaced."""
+def _describe_started(replaced: Mapping[str, bool]) -> str:
+    """Describes the started members. `replaced` maps each name to whether the member was replaced."""
     lost = [name for name, is_new in replaced.items() if is_new]
-    sentence = f"started {', '.join(replaced)}"
+    message = f"started {', '.join(replaced)}"
     if lost:
-        sentence += f"\n{', '.join(lost)} had lost the data: removed from the cluster, added as a learner, and promoted"
-    return sentence
+        message += f"\n{', '.join(lost)} had lost the data: removed from the cluster, added as a learner, and promoted"
+    return message
 
 
 @clusters.command()
@@ -189,7 +189,8 @@ def status(
     LAG: committed log entries that a member has not applied yet.
     """
 
-    from kvcluster.cli.status import show_status, watch_status  # lazy: few commands need the tables of rich
+    # imported lazily, because few commands need rich's tables
+    from kvcluster.cli.status import show_status, watch_status
 
     async def command() -> int:
         cluster = ProcessCluster.attach(state_dir)
@@ -206,7 +207,7 @@ async def env(
     cluster: ProcessCluster,
     name: Annotated[str, typer.Argument(metavar="NAME", help="Connect to this member only.")] = "",
 ) -> Done:
-    """Print what etcdctl needs to connect: eval "$(kvcluster env)"."""
+    """Print the environment variables for etcdctl: eval "$(kvcluster env)"."""
     variables = cluster.environment(name)
     return _to_shell(variables), variables
 
@@ -230,26 +231,26 @@ def logs(
         while members := cluster.members:
             for member in members:
                 if name in ("", member.name):
-                    text = _read_lines(member.log, seen.get(member.name, 0))
-                    seen[member.name] = seen.get(member.name, 0) + len(text)
-                    for line in text.decode(errors="replace").splitlines():
+                    data = _read_lines(member.log, seen.get(member.name, 0))
+                    seen[member.name] = seen.get(member.name, 0) + len(data)
+                    for line in data.decode(errors="replace").splitlines():
                         say(jsonlib.dumps({"member": member.name, "line": line}) if json else f"{member.name} {line}")
             if name and name not in seen:
                 cluster.member(name)  # raises an error that names the members
             if not follow:
                 break
-            await asyncio.sleep(FOLLOW_S)
+            await asyncio.sleep(FOLLOW_POLL_S)
         return 0
 
     _run(command)
 
 
 def _read_lines(path: str, offset: int) -> bytes:
-    """The whole lines of a file from that byte on."""
+    """Reads the complete lines of a file from a byte offset on."""
     with open(path, "rb") as file:
         file.seek(offset)
-        text = file.read()
-    return text[: text.rfind(b"\n") + 1]
+        data = file.read()
+    return data[: data.rfind(b"\n") + 1]
 
 
 @clusters.command()
@@ -268,7 +269,7 @@ def down(state_dir: StateDirOption = None, json: Json = False) -> None:
 
 
 async def _each(names: list[str], method: Callable[[str], Awaitable[None]], done: str) -> Done:
-    """Calls the method for each member. done: its past participle, for the output."""
+    """Calls the method for each member. `done` is the past participle for the output, such as "killed"."""
     for name in names:
         await method(name)
     return f"{done} {', '.join(names)}", {done: names}
@@ -288,7 +289,7 @@ async def stop(cluster: ProcessCluster, names: Names) -> Done:
 
 async def _start(names: list[str], method: Callable[[str], Awaitable[bool]]) -> Done:
     replaced = {name: await method(name) for name in names}
-    return _say_started(replaced), {"started": names, "replaced": [name for name in names if replaced[name]]}
+    return _describe_started(replaced), {"started": names, "replaced": [name for name in names if replaced[name]]}
 
 
 @_for_cluster
@@ -374,17 +375,17 @@ async def heal(cluster: ProcessCluster) -> Done:
     return "all members are connected", {"healed": True}
 
 
-def _parse_delay(text: str) -> float:
+def _parse_delay(argument: str) -> float:
     try:
-        return parse_duration("", text)
+        return parse_duration("", argument)
     except ConfigError:
-        raise typer.BadParameter(f'"{text}" is not a duration; expected for example 50ms or 1s') from None
+        raise typer.BadParameter(f'"{argument}" is not a duration; expected for example 50ms or 1s') from None
 
 
-def _parse_share(text: str) -> float:
-    if not re.fullmatch(r"\d+(\.\d+)?%", text) or float(text[:-1]) > 100:
-        raise typer.BadParameter(f'"{text}" is not a share; expected for example 10%')
-    return float(text[:-1]) / 100
+def _parse_percentage(argument: str) -> float:
+    if not re.fullmatch(r"\d+(\.\d+)?%", argument) or float(argument[:-1]) > 100:
+        raise typer.BadParameter(f'"{argument}" is not a share; expected for example 10%')
+    return float(argument[:-1]) / 100
 
 
 @_for_cluster
@@ -397,8 +398,8 @@ async def delay(
 ) -> Done:
     """Delay all messages from and to a member."""
     await cluster.faults.delay(name, time)
-    sentence = f"messages from and to {name} arrive {time * 1000:g} ms later"
-    return sentence, {"member": name, "delay_ms": time * 1000}
+    message = f"messages from and to {name} arrive {time * 1000:g} ms later"
+    return message, {"member": name, "delay_ms": time * 1000}
 
 
 @_for_cluster
@@ -406,7 +407,7 @@ async def drop(
     cluster: ProcessCluster,
     name: Name,
     share: Annotated[
-        float, typer.Argument(parser=_parse_share, metavar="SHARE", help="For example 10%; 0% stops the loss.")
+        float, typer.Argument(parser=_parse_percentage, metavar="SHARE", help="For example 10%; 0% stops the loss.")
     ],
 ) -> Done:
     """Drop a percentage of the messages from and to a member."""

@@ -19,27 +19,27 @@ from kvcluster.cli.flags import FLAGS, IGNORED, OFF, REJECTED, canonical, is_exp
 from kvcluster.errors import ConfigError
 from kvcluster.process.user_files import read_text_file
 
-_OF_BOTH = (
+_COMMON_TLS_KEYS = (
     "cert-file", "key-file", "client-cert-file", "client-key-file", "trusted-ca-file", "client-cert-auth", "auto-tls",
 )  # fmt: skip
 _SECTIONS = {
     "client-transport-security": {
-        **{key: key for key in _OF_BOTH},
+        **{key: key for key in _COMMON_TLS_KEYS},
         "crl-file": "client-crl-file",
         "allowed-cn": "peer-cert-allowed-cn",  # clients have no flag for it; both are rejected
         "allowed-hostname": "client-cert-allowed-hostname",
     },
     "peer-transport-security": {
-        **{key: f"peer-{key}" for key in (*_OF_BOTH, "crl-file", "skip-client-san-verification")},
+        **{key: f"peer-{key}" for key in (*_COMMON_TLS_KEYS, "crl-file", "skip-client-san-verification")},
         "allowed-cn": "peer-cert-allowed-cn",
         "allowed-hostname": "peer-cert-allowed-hostname",
     },
 }
-"""The keys of each section, and their flags."""
+"""Section → key → the name of the equivalent flag."""
 
 
 def read_config_file(path: str) -> tuple[dict[str, Any], list[str]]:
-    """Like flags.parse_flags, but from a file. Raises ConfigError, which names the file and the key."""
+    """Parses a configuration file into the result of flags.parse_flags. Raises ConfigError, with the file and key."""
     import yaml
 
     try:
@@ -54,39 +54,41 @@ def read_config_file(path: str) -> tuple[dict[str, Any], list[str]]:
         raise ConfigError(f"--config-file: {path} must contain keys and values")
     found: dict[str, Any] = {name: default for name, (default, _) in FLAGS.items()}
     ignored: list[str] = []
-    for where, name, value in _settings(path, document):
+    for location, name, value in _settings(path, document):
         if name in REJECTED:
-            if _text(where, value) not in OFF:
-                raise ConfigError(f"{where}: {REJECTED[name]}")
+            if _to_flag_value(location, value) not in OFF:
+                raise ConfigError(f"{location}: {REJECTED[name]}")
         elif name in IGNORED:
             ignored.append(name)
         elif name in FLAGS and name != "config-file":
             is_nanoseconds = name == "watch-progress-notify-interval" and isinstance(value, int)  # as in etcd's files
-            found[name] = parse_value(where, name, f"{value}ns" if is_nanoseconds else _text(where, value))
+            found[name] = parse_value(
+                location, name, f"{value}ns" if is_nanoseconds else _to_flag_value(location, value)
+            )
         else:
-            raise ConfigError(f"{where}: unknown key")
+            raise ConfigError(f"{location}: unknown key")
     return found, ignored
 
 
 def _settings(path: str, document: dict[Any, Any]) -> Iterator[tuple[str, str, Any]]:
     """Yields (location, flag name, value) for each setting, including those in sections. Raises ConfigError."""
     for key, value in sorted(document.items(), key=lambda item: is_experimental(str(item[0]))):
-        where = f"{path}: {key}"
+        location = f"{path}: {key}"
         if key not in _SECTIONS:
-            yield where, canonical(str(key)), value
+            yield location, canonical(str(key)), value
         elif not isinstance(value, dict):
-            raise ConfigError(f"{where}: expected keys and values")
+            raise ConfigError(f"{location}: expected keys and values")
         else:
             for inner, setting in value.items():
-                yield f"{where}.{inner}", _SECTIONS[key].get(inner, ""), setting
+                yield f"{location}.{inner}", _SECTIONS[key].get(inner, ""), setting
 
 
-def _text(where: str, value: Any) -> str:
-    """A scalar in the form of a flag's value; lists are joined by commas."""
+def _to_flag_value(location: str, value: Any) -> str:
+    """Converts a YAML scalar or list to a flag value. Lists are joined by commas."""
     if isinstance(value, bool):
         return "true" if value else "false"
     if isinstance(value, list) and all(isinstance(item, str | int) for item in value):
         return ",".join(map(str, value))
     if isinstance(value, str | int | float) or value is None:
         return "" if value is None else str(value)
-    raise ConfigError(f"{where}: expected a single value, not {type(value).__name__}")
+    raise ConfigError(f"{location}: expected a single value, not {type(value).__name__}")

@@ -1,11 +1,15 @@
-"""Parses the flags of `kvcluster serve`: etcd's names, in Go's syntax (upstream: server/etcdmain/config.go).
+"""Parses the flags of `kvcluster serve`: etcd's names, in Go's syntax.
 
     FLAGS     supported    default and help text; the default determines the type. Most are fields of ServerConfig
-    IGNORED   accepted     without effect; clients cannot notice it
-    REJECTED  an error     with the reason, because users who set such a flag rely on it; accepted if it turns something off
+    IGNORED   accepted     no effect, in a way that clients cannot observe
+    REJECTED  an error     with the reason, because users who set such a flag rely on it; accepted if it turns something
+              off
 
-A flag on the command line wins over its environment variable (ETCD_NAME for --name), which wins over the default. With
---config-file only the file counts, as in etcd. No library parser knows Go's syntax, and importing one would slow the start.
+A flag on the command line overrides its environment variable (ETCD_NAME for --name), which overrides the default. With
+--config-file only the file is used, as in etcd. No library parser supports Go's syntax, and importing one would slow
+the start.
+
+Upstream: server/etcdmain/config.go.
 """
 
 from __future__ import annotations
@@ -58,7 +62,7 @@ FLAGS: dict[str, tuple[Default, str]] = {
 }
 
 EXPERIMENTAL = "experimental-"
-"""Prefix of flags that etcd 3.6 has renamed: --experimental-NAME is the same as --NAME, and wins if both are given."""
+"""The prefix that etcd 3.6 dropped from some flags. --experimental-NAME is an alias of --NAME, and takes precedence."""
 
 _IGNORED_SWITCHES = """
     compact-hash-check-enabled initial-corrupt-check memory-mlock stop-grpc-service-on-defrag
@@ -81,7 +85,7 @@ _IGNORED_VALUES = """
     proxy-write-timeout
 """
 IGNORED = (_IGNORED_SWITCHES + _IGNORED_VALUES).split()
-"""Flags without effect. Some have one in etcd only together with a flag in REJECTED."""
+"""Flags that are accepted but have no effect. In etcd, some take effect only together with a flag in REJECTED."""
 
 _DISCOVERY = "discovery services are not supported; name the members in --initial-cluster"
 REJECTED: dict[str, str] = {
@@ -108,12 +112,12 @@ _TRUE, _FALSE = ("1", "t", "T", "true", "TRUE", "True"), ("0", "f", "F", "false"
 
 
 def variable_of(name: str) -> str:
-    """The environment variable of a flag, as in etcd: ETCD_LISTEN_CLIENT_URLS for --listen-client-urls."""
+    """Returns the environment variable of a flag, as in etcd: ETCD_LISTEN_CLIENT_URLS for --listen-client-urls."""
     return "ETCD_" + name.upper().replace("-", "_")
 
 
 def canonical(name: str) -> str:
-    """The name of a flag without the prefix that it had before etcd 3.6."""
+    """Returns the name of a flag without the prefix that it had before etcd 3.6."""
     short = name.removeprefix(EXPERIMENTAL)
     return short if short in FLAGS or short in IGNORED or short in REJECTED else name
 
@@ -122,52 +126,52 @@ def is_experimental(name: str) -> bool:
     return name.startswith(EXPERIMENTAL)
 
 
-def parse_value(where: str, name: str, text: str) -> Default:
-    """Parses a flag's value. `where` prefixes the error message. Raises ConfigError."""
+def parse_value(location: str, name: str, raw: str) -> Default:
+    """Parses a flag's value. `location` prefixes the error message. Raises ConfigError."""
     default = FLAGS[name][0]
     if isinstance(default, bool):
-        if text not in _TRUE and text not in _FALSE:
-            raise ConfigError(f'{where}: expected true or false, not "{text}"')
-        return text in _TRUE
+        if raw not in _TRUE and raw not in _FALSE:
+            raise ConfigError(f'{location}: expected true or false, not "{raw}"')
+        return raw in _TRUE
     if isinstance(default, int):
         try:
-            return int(text)
+            return int(raw)
         except ValueError:
-            raise ConfigError(f'{where}: expected a number, not "{text}"') from None
-    return text
+            raise ConfigError(f'{location}: expected a number, not "{raw}"') from None
+    return raw
 
 
 def parse_flags(arguments: Sequence[str], environment: Mapping[str, str]) -> tuple[dict[str, Any], list[str]]:
-    """Returns the values of all flags by name, and the names of given flags that are ignored. Raises ConfigError."""
-    found: dict[str, Any] = {name: default for name, (default, _) in FLAGS.items()}
+    """Parses flags and variables into (values by flag name, names of the ignored flags). Raises ConfigError."""
+    values: dict[str, Any] = {name: default for name, (default, _) in FLAGS.items()}
     ignored: list[str] = []
 
-    def add(where: str, name: str, text: str) -> None:
+    def add(location: str, name: str, raw: str) -> None:
         if name in FLAGS:
-            found[name] = parse_value(where, name, text)
-        elif name in IGNORED or text in OFF:
+            values[name] = parse_value(location, name, raw)
+        elif name in IGNORED or raw in OFF:
             ignored.append(name)
         else:
-            raise ConfigError(f"{where}: {REJECTED[name]}")
+            raise ConfigError(f"{location}: {REJECTED[name]}")
 
     given: list[tuple[str, str, str]] = []
     for name in (*FLAGS, *IGNORED, *REJECTED):
         for full in (name, EXPERIMENTAL + name):
-            if (text := environment.get(variable_of(full))) is not None:
-                given.append((variable_of(full), full, text))
-    left = iter(arguments)
-    for argument in left:
+            if (raw := environment.get(variable_of(full))) is not None:
+                given.append((variable_of(full), full, raw))
+    remaining = iter(arguments)
+    for argument in remaining:
         full, equals, value = _split(argument)
         name = canonical(full)
         if not equals:
             is_switch = name in _SWITCHES or (name in FLAGS and isinstance(FLAGS[name][0], bool))
-            value = "true" if is_switch else next(left, "\0")
+            value = "true" if is_switch else next(remaining, "\0")
             if value == "\0":
                 raise ConfigError(f"--{name} needs a value")
         given.append((f"--{name}", full, value))
-    for where, full, value in sorted(given, key=lambda flag: is_experimental(flag[1])):
-        add(where, canonical(full), value)
-    return found, list(dict.fromkeys(ignored))
+    for location, full, value in sorted(given, key=lambda flag: is_experimental(flag[1])):
+        add(location, canonical(full), value)
+    return values, list(dict.fromkeys(ignored))
 
 
 def _split(argument: str) -> tuple[str, str, str]:
@@ -191,9 +195,9 @@ def help_text() -> str:
         "A flag can also be set by an environment variable: --listen-client-urls by ETCD_LISTEN_CLIENT_URLS.",
         "",
     ]
-    for name, (default, text) in FLAGS.items():
+    for name, (default, description) in FLAGS.items():
         shown = str(default).lower() if isinstance(default, bool) else default
-        lines += [f"  --{name}" + (f" (default {shown})" if shown not in ("", "false") else ""), f"      {text}"]
+        lines += [f"  --{name}" + (f" (default {shown})" if shown not in ("", "false") else ""), f"      {description}"]
     lines += ["", "Accepted without effect:"]
     ignored = " ".join(f"--{name}" for name in IGNORED)
     lines += textwrap.wrap(ignored, 100, initial_indent="  ", subsequent_indent="  ", break_on_hyphens=False)

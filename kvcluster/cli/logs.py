@@ -1,4 +1,7 @@
-"""Sets up logging: readable lines, or one JSON object per line in etcd's format (--log-format=json)."""
+"""Sets up logging: readable lines, or one JSON object per line in etcd's format (--log-format=json).
+
+Upstream: server/embed/config_logging.go.
+"""
 
 from __future__ import annotations
 
@@ -28,11 +31,11 @@ class JsonFormatter(logging.Formatter):
 
     def format(self, record: logging.LogRecord) -> str:
         seconds = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(record.created))
-        place = record.pathname.partition("kvcluster/")[2] or record.filename
+        source_file = record.pathname.partition("kvcluster/")[2] or record.filename
         fields = {
             "level": _NAMES.get(record.levelname, record.levelname.lower()),
             "ts": f"{seconds}.{int(record.msecs):03d}Z",
-            "caller": f"{place}:{record.lineno}",
+            "caller": f"{source_file}:{record.lineno}",
             "msg": record.getMessage(),
         }
         if record.exc_info:

@@ -25,14 +25,14 @@ class UsageError(ValueError):
 
 def _new_loop() -> asyncio.AbstractEventLoop:
     try:
-        import uvloop  # lazy: not every command needs it
+        import uvloop  # imported lazily, because not every command needs it
     except ImportError:  # Windows, whose default loop lacks `add_reader`
         return asyncio.SelectorEventLoop()
     return uvloop.new_event_loop()
 
 
 async def _until_stopped(command: Callable[[], Awaitable[int]], stop_s: float) -> int:
-    """SIGINT and SIGTERM cancel the command. The process exits on a second signal, or if that takes longer than stop_s."""
+    """Runs the command until SIGINT or SIGTERM cancels it. Exits on a second signal, or `stop_s` after the first."""
     loop = asyncio.get_running_loop()
     task = asyncio.ensure_future(command())
     stopping = False
@@ -45,11 +45,11 @@ async def _until_stopped(command: Callable[[], Awaitable[int]], stop_s: float) -
         loop.call_later(stop_s, os._exit, 1)
         task.cancel()
 
-    for number in (signal.SIGINT, signal.SIGTERM):
+    for signum in (signal.SIGINT, signal.SIGTERM):
         try:
-            loop.add_signal_handler(number, stop)
+            loop.add_signal_handler(signum, stop)
         except NotImplementedError:  # Windows
-            signal.signal(number, lambda *_: loop.call_soon_threadsafe(stop))
+            signal.signal(signum, lambda *_: loop.call_soon_threadsafe(stop))
     try:
         return await task
     except asyncio.CancelledError:
@@ -68,34 +68,36 @@ def run_command(
 ) -> int:
     """Runs the command and returns its exit code.
 
-    errors: exceptions to print as one line instead of a traceback. error_code: the exit code for them.
+    Args:
+        *errors: The exception types to print as one line instead of a traceback.
+        error_code: The exit code for those exceptions.
     """
     allow_many_files()
     try:
         with asyncio.Runner(loop_factory=new_event_loop or _new_loop) as runner:
             code = runner.run(_until_stopped(command, stop_s))
-        return code if _is_output_read() else SIGPIPE_EXIT_CODE
+        return code if _is_stdout_open() else SIGPIPE_EXIT_CODE
     except UsageError as error:
         return fail(str(error), 2, prog)
     except errors as error:
-        if not _is_output_read() and isinstance(error, BrokenPipeError):
+        if not _is_stdout_open() and isinstance(error, BrokenPipeError):
             return SIGPIPE_EXIT_CODE
         return fail(str(error) or type(error).__name__, error_code, prog)
 
 
-def _is_output_read() -> bool:
-    """Returns False if nobody reads the output any more, such as `head` after its last line. That is not an error."""
+def _is_stdout_open() -> bool:
+    """Returns False if the reader of stdout has closed the pipe, as `head` does. That is not an error."""
     if not hasattr(select, "poll"):  # Windows
         return True
     output = select.poll()
     output.register(STDOUT, 0)
     if not output.poll(0):
         return True
-    os.dup2(os.open(os.devnull, os.O_WRONLY), STDOUT)  # for what is still in the buffer
+    os.dup2(os.open(os.devnull, os.O_WRONLY), STDOUT)  # discards the output that is still buffered
     return False
 
 
-def fail(text: str, code: int, prog: str = "kvcluster") -> int:
+def fail(message: str, code: int, prog: str = "kvcluster") -> int:
     """Prints the error to stderr and returns the exit code."""
-    say(f"{prog}: {text}", file=sys.stderr)
+    say(f"{prog}: {message}", file=sys.stderr)
     return code

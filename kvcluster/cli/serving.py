@@ -29,13 +29,15 @@ from kvcluster.terminal import say
 
 log = logging.getLogger("kvcluster")
 
-SWITCH_S = 0.0001
-"""How long the thread that writes the WAL waits for the GIL if the event loop is busy. Python's default, 5 ms, is longer
-than most fsyncs."""
+SWITCH_INTERVAL_S = 0.0001
+"""The GIL switch interval, which bounds how long the WAL thread waits for a busy event loop.
+
+Python's default, 5 ms, is longer than most fsyncs.
+"""
 
 
 def main_serve(arguments: Sequence[str]) -> int:
-    """Parses the flags and runs the member. Returns the exit code; 2 for a wrong flag."""
+    """Parses the flags and runs the member. Returns the exit code; 2 for an invalid flag."""
     if {"--help", "-help", "-h"} & set(arguments):
         say(help_text())
         return 0
@@ -44,11 +46,11 @@ def main_serve(arguments: Sequence[str]) -> int:
         return 0
     try:
         flags, ignored = parse_flags(arguments, os.environ)
-        overruled: list[str] = []
+        overridden: list[str] = []
         if flags["config-file"]:
             from kvcluster.cli.config_file import read_config_file
 
-            overruled = [argument for argument in arguments if "config-file" not in argument]
+            overridden = [argument for argument in arguments if "config-file" not in argument]
             flags, ignored = read_config_file(flags["config-file"])
         config = build_config(flags)
         compaction = build_compaction(flags)
@@ -57,7 +59,7 @@ def main_serve(arguments: Sequence[str]) -> int:
         return fail(str(error), 2)
     for flag in ignored:
         log.warning("--%s is accepted and ignored", flag)
-    if overruled:
+    if overridden:
         log.warning("--config-file is given: all other flags and ETCD_ variables are ignored")
     # Parsers of JSON logs stop at a line that is not JSON.
     announce = log.info if flags["log-format"] == "json" else partial(say, flush=True)
@@ -98,7 +100,7 @@ Compaction = Callable[[Server], Awaitable[None]]
 
 
 def build_compaction(flags: Mapping[str, Any]) -> Compaction | None:
-    """The automatic compaction to run, or None if the retention is 0. Raises ConfigError."""
+    """Builds the auto-compaction task, or returns None if the retention is 0. Raises ConfigError."""
     if flags["auto-compaction-mode"] == "periodic" and flags["auto-compaction-retention"] == "0":
         return None
     from kvcluster.cluster import build_compactor, run_compactor
@@ -114,7 +116,7 @@ async def _serve(config: ServerConfig, compaction: Compaction | None, announce: 
     server = Server(config)
     tasks: list[asyncio.Task[None]] = []
     if config.data_dir:
-        sys.setswitchinterval(SWITCH_S)
+        sys.setswitchinterval(SWITCH_INTERVAL_S)
     try:
         await server.start()
         if len(server.member.members()) > 1 and not (config.peer_secret_file or config.peer_tls.client_cert_auth):
@@ -131,7 +133,7 @@ async def _serve(config: ServerConfig, compaction: Compaction | None, announce: 
         if server.failed is None:
             await asyncio.Event().wait()
         else:
-            await asyncio.shield(server.failed)  # another member rejects this one: raises its reason
+            await asyncio.shield(server.failed)  # raises the reason if a peer rejects this member
         return 0
     finally:
         await cancel_tasks(tasks)
@@ -141,7 +143,7 @@ async def _serve(config: ServerConfig, compaction: Compaction | None, announce: 
 async def _report_ready(server: Server) -> None:
     await server.ready()
     member = server.member
-    # Tools wait for the first words, which are etcd's.
+    # Tools wait for the start of this message, which is etcd's.
     log.info(
         "ready to serve client requests: member %s (%x), leader %x, term %d",
         member.name,

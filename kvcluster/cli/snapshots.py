@@ -1,6 +1,8 @@
 """The commands `snapshot save`, `restore` and `status`, for files that etcdctl and etcdutl also read and write.
 
 They import the server only when they run, so that the other commands start faster.
+
+Upstream: etcdutl/snapshot and client/v3/snapshot.
 """
 
 from __future__ import annotations
@@ -56,8 +58,8 @@ def save(
 
         async with await connect(endpoints, user=name, password=password, tls=TlsConfig(cacert, cert, key)) as client:
             with open_private_file(file) as output:
-                async for piece in client.snapshot():
-                    output.write(piece)
+                async for chunk in client.snapshot():
+                    output.write(chunk)
                 output.flush()
                 os.fsync(output.fileno())
                 output.seek(0)
@@ -115,10 +117,10 @@ def status(
     async def command() -> None:
         from kvcluster.server import check_hash, describe_backup
 
-        found = describe_backup(check_hash(read_file(file), skip=skip_hash_check))
+        info = describe_backup(check_hash(read_file(file), skip=skip_hash_check))
         if json:
-            say(jsonlib.dumps(found._asdict()))
+            say(jsonlib.dumps(info._asdict()))
         else:
-            say(f"revision {found.revision}, {found.key_count} keys, {found.size_bytes / 1024:,.0f} kB")
+            say(f"revision {info.revision}, {info.key_count} keys, {info.size_bytes / 1024:,.0f} kB")
 
     _run(command)

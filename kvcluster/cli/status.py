@@ -1,4 +1,7 @@
-"""Prints the members of a cluster as a table or as JSON, once or continuously."""
+"""Prints the members of a cluster as a table or as JSON, once or continuously.
+
+Upstream: `etcdctl endpoint status`.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ from kvcluster.errors import NoLeaderError
 from kvcluster.links import Links
 from kvcluster.terminal import new_console, say
 
-WATCH_S = 0.5
+REFRESH_S = 0.5
 SHOWN_IN_STATE = ("the process has exited", "the process is paused", NoLeaderError.text)
 """Errors that the STATE column already shows, so they need no line below the table."""
 _STYLES = {"leader": "bold green", "follower": "green", "learner": "yellow"}
@@ -30,7 +33,7 @@ def to_json(rows: Sequence[MemberStatus]) -> str:
 
 
 def _draw(rows: Sequence[MemberStatus], links: Links | None) -> Group:
-    """A table that fits into 80 columns, and a line for each error, alarm and fault."""
+    """Renders a table that fits into 80 columns, and a line for each error, alarm and fault."""
     table = Table(box=SIMPLE_HEAD, pad_edge=False)
     for column in ("MEMBER", "STATE", "TERM", "REVISION", "LAG", "SIZE", "URL"):
         table.add_column(
@@ -40,26 +43,26 @@ def _draw(rows: Sequence[MemberStatus], links: Links | None) -> Group:
         numbers = [f"{row.term}", f"{row.revision}", f"{row.lag}", f"{row.db_size_bytes / 1024:,.0f} kB"]
         state = Text(row.state, _STYLES.get(row.state, "red"))
         table.add_row(row.name, state, *(numbers if row.id else [""] * 4), row.url)
-    wrong = [f"{row.name}: {row.error}" for row in rows if row.error and row.error not in SHOWN_IN_STATE]
-    wrong += describe_alarms(rows)
-    return Group(table, *map(Text, wrong + (_describe(links) if links else []) + _describe_quorum(rows)))
+    problems = [f"{row.name}: {row.error}" for row in rows if row.error and row.error not in SHOWN_IN_STATE]
+    problems += describe_alarms(rows)
+    return Group(table, *map(Text, problems + (_describe_faults(links) if links else []) + _describe_quorum(rows)))
 
 
 def _describe_quorum(rows: Sequence[MemberStatus]) -> list[str]:
-    """Explains what fails without a quorum or a leader. Empty if the cluster has both."""
+    """Explains what fails without a quorum or a leader. Returns no lines if the cluster has both."""
     voters = [row for row in rows if row.state != "learner"]
     responding, needed = sum(row.id != 0 for row in voters), len(voters) // 2 + 1
     if responding >= needed and any(row.leader for row in rows):
         return []
-    why = f"no quorum: {responding} of {len(voters)} members respond, {needed} are needed"
+    no_quorum = f"no quorum: {responding} of {len(voters)} members respond, {needed} are needed"
     return [
-        why if responding < needed else "no leader: the members are electing one, or cannot reach each other",
+        no_quorum if responding < needed else "no leader: the members are electing one, or cannot reach each other",
         "Meanwhile, writes, leases, locks and ordinary reads fail.",
         "What members already have can be read, but may be old: etcdctl get --consistency=s KEY",
     ]
 
 
-def _describe(links: Links) -> list[str]:
+def _describe_faults(links: Links) -> list[str]:
     sides: dict[int, list[str]] = defaultdict(list)
     for name, side in links.groups.items():
         sides[side].append(name)
@@ -84,7 +87,7 @@ async def show_status(cluster: ProcessCluster, *, as_json: bool) -> list[MemberS
 
 
 async def watch_status(cluster: ProcessCluster, *, as_json: bool) -> None:
-    """Keeps the table up to date until the cluster is stopped. as_json: prints a line for each change instead."""
+    """Refreshes the table until the cluster is stopped. With `as_json`, prints a line for each change instead."""
     if as_json:
         before = ""
         while True:
@@ -92,8 +95,8 @@ async def watch_status(cluster: ProcessCluster, *, as_json: bool) -> None:
             if now != before:
                 say(now, flush=True)
             before = now
-            await asyncio.sleep(WATCH_S)
+            await asyncio.sleep(REFRESH_S)
     with Live(console=new_console(), auto_refresh=False) as live:
         while True:
             live.update(_draw(await cluster.status(), cluster.faults.links), refresh=True)
-            await asyncio.sleep(WATCH_S)
+            await asyncio.sleep(REFRESH_S)

@@ -18,20 +18,20 @@ from kvcluster.terminal import say
 
 
 def _name_of(flag: str) -> str:
-    """The name of the function's parameter."""
+    """Returns the parameter name for a flag."""
     return flag.replace("-", "_")
 
 
 def reject_blank(argument: str) -> str:
-    """A parser for typer, which would read an empty path, such as an unset shell variable, as the current directory."""
+    """Rejects an empty argument, such as an unset shell variable, which typer would read as the current directory."""
     if not argument.strip():
         raise typer.BadParameter("must not be empty")
     return argument
 
 
 def _parameter(setting: Setting) -> inspect.Parameter:
-    """The parameter that typer turns into this flag."""
-    text, form, name, least, most, metavar, alias = setting.flag
+    """Builds the parameter that typer turns into the setting's flag."""
+    help_text, form, name, minimum, maximum, metavar, alias = setting.flag
     kind = str if form else setting.kind
     default = setting.default_text
     parser = None
@@ -42,14 +42,16 @@ def _parameter(setting: Setting) -> inspect.Parameter:
     is_switch = isinstance(default, bool) and not default
     both = f"--{name}/--no-{name}" if kind in (bool, bool | None) and not is_switch else f"--{name}"
     spellings = [both, f"--{alias}"] if alias else [both]
-    option = typer.Option(*spellings, help=text, metavar=metavar, min=None if form else least, max=most, parser=parser)
+    option = typer.Option(
+        *spellings, help=help_text, metavar=metavar, min=None if form else minimum, max=maximum, parser=parser
+    )
     return inspect.Parameter(
         _name_of(name), inspect.Parameter.KEYWORD_ONLY, default=default, annotation=Annotated[kind, option]
     )
 
 
 def with_flags(command: Callable[..., None]) -> Callable[..., None]:
-    """Decorator, below that of typer: replaces each parameter that is a configuration by the flags of its fields."""
+    """Replaces each configuration parameter of a command by the flags of its fields. Apply it below typer's decorator."""
     parameters = inspect.signature(command, eval_str=True).parameters
     configurations = {name: each.annotation for name, each in parameters.items() if hasattr(each.annotation, "_fields")}
 
@@ -73,11 +75,11 @@ def with_flags(command: Callable[..., None]) -> Callable[..., None]:
 
 
 def with_parameters(
-    command: Callable[..., None], parameters: Iterable[inspect.Parameter], name: str, text: str | None
+    command: Callable[..., None], parameters: Iterable[inspect.Parameter], name: str, help_text: str | None
 ) -> Callable[..., None]:
     """Gives a function the signature, name and help text that typer sees. It receives the parameters as keywords."""
     expanded = [parameter.replace(kind=inspect.Parameter.KEYWORD_ONLY) for parameter in parameters]
-    command.__name__, command.__doc__ = name, text
+    command.__name__, command.__doc__ = name, help_text
     command.__signature__ = inspect.Signature(expanded)  # type: ignore[attr-defined]
     command.__annotations__ = {parameter.name: parameter.annotation for parameter in expanded}
     return command
@@ -86,9 +88,9 @@ def with_parameters(
 def add_version_flag(app: typer.Typer, served: Callable[[], str]) -> None:
     """Adds --version to a CLI. `served` returns the name and version of the API that it implements."""
 
-    def show(is_wanted: bool) -> None:
-        if is_wanted:
-            import platform  # lazy: the imports would take a fifth of the time of --help
+    def show(is_set: bool) -> None:
+        if is_set:
+            import platform  # imported lazily, because it would take a fifth of the time of --help
 
             from kvcluster.version import build_version
 

@@ -64,9 +64,7 @@ class RpcSender:
     """Base class of the RPC method groups. A subclass provides the transport."""
 
     async def _call(self, path: str, payload: bytes, *, is_read: bool) -> bytes:
-        """Sends one request and returns the response, or raises the server's error. Reads (`is_read`) are safe to
-        retry.
-        """
+        """Sends one request and returns the response, or raises the server's error. Reads are safe to retry."""
         raise NotImplementedError
 
     async def _send(self, method: str, request: ProtoMessage | None = None, *, is_read: bool = False) -> bytes:
@@ -176,8 +174,8 @@ class AuthCalls(RpcSender):
 
     async def role_permissions(self, role: str) -> list[Permission]:
         """Returns the permissions of a role. Raises RoleNotFoundError."""
-        found = await self._read("Auth/RoleGet", pb.AuthRoleGetResponse, pb.AuthRoleGetRequest(role=role))
-        return [Permission(_PERMISSIONS[perm.permType], perm.key, perm.range_end) for perm in found.perm]
+        response = await self._read("Auth/RoleGet", pb.AuthRoleGetResponse, pb.AuthRoleGetRequest(role=role))
+        return [Permission(_PERMISSIONS[perm.permType], perm.key, perm.range_end) for perm in response.perm]
 
     async def role_grant(self, role: str, type: PermissionType, key: bytes, range_end: bytes = b"") -> None:
         """Grants a role READ, WRITE or READWRITE on a key range. Raises ValueError for any other type."""
@@ -205,8 +203,8 @@ class MaintenanceCalls(RpcSender):
 
     async def alarms(self) -> list[Alarm]:
         """Returns the active alarms of all members."""
-        found = await self._read("Maintenance/Alarm", pb.AlarmResponse)
-        return [Alarm(alarm.memberID, cast(AlarmType, pb.AlarmType.Name(alarm.alarm))) for alarm in found.alarms]
+        response = await self._read("Maintenance/Alarm", pb.AlarmResponse)
+        return [Alarm(alarm.memberID, cast(AlarmType, pb.AlarmType.Name(alarm.alarm))) for alarm in response.alarms]
 
     async def arm(self, alarm: Alarm) -> None:
         """Activates an alarm: with NOSPACE the cluster rejects writes, with CORRUPT also reads."""
@@ -225,8 +223,11 @@ class MaintenanceCalls(RpcSender):
         await self._send("Maintenance/Defragment")
 
     async def hash_kv(self, revision: int = 0) -> int:
-        """Returns the hash of the store up to a revision, equal on all members. Raises CompactedError,
-        FutureRevisionError.
+        """Returns the hash of the store up to a revision. It is equal on all members.
+
+        Raises:
+            CompactedError: The revision has been compacted.
+            FutureRevisionError: The revision does not exist yet.
         """
         return (await self._read("Maintenance/HashKV", pb.HashKVResponse, pb.HashKVRequest(revision=revision))).hash
 
@@ -239,8 +240,11 @@ class MemberCalls(RpcSender):
     """Adding, removing and changing members (etcd's Cluster service)."""
 
     async def member_add(self, peer_urls: list[str], *, is_learner: bool = False) -> MemberInfo:
-        """Adds a member, which has no name until it starts. Raises PeerUrlExistsError, UnhealthyClusterError and
-        others.
+        """Adds a member, which has no name until it starts.
+
+        Raises:
+            PeerUrlExistsError: Another member has one of the URLs.
+            UnhealthyClusterError: The cluster is not healthy enough for the change.
         """
         request = pb.MemberAddRequest(peerURLs=peer_urls, isLearner=is_learner)
         response = pb.MemberAddResponse.FromString(await self._send("Cluster/MemberAdd", request))

@@ -2,6 +2,8 @@
 
 RemoteClient sends over gRPC. EmbeddedClient calls the method table of an in-process member, and overrides the most
 frequent methods with faster ones. codec.py builds the requests and decodes the responses.
+
+Upstream: client/v3/kv.go and lease.go.
 """
 
 from __future__ import annotations
@@ -102,9 +104,9 @@ class UnaryCalls(AuthCalls, MaintenanceCalls, MemberCalls, KV, Lease):
     # -- the cluster ------------------------------------------------------------------------------------------------
 
     async def status(self) -> Status:
-        """Status of the member at the current endpoint."""
+        """Returns the status of the member at the current endpoint."""
         return codec.decode_status(await self._read("Maintenance/Status", pb.StatusResponse))
 
     async def members(self) -> list[MemberInfo]:
-        """Members as known to the member at the current endpoint; needs no quorum."""
+        """Returns the member list of the member at the current endpoint. It needs no quorum."""
         return codec.decode_members((await self._read("Cluster/MemberList", pb.MemberListResponse)).members)

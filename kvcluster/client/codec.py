@@ -1,7 +1,9 @@
 """Converts between the client's types (interface.py) and etcd's protobuf messages.
 
-build_*: arguments → request messages; they raise ValueError for invalid arguments. decode_*: response messages →
-results.
+The build_* functions turn arguments into request messages, and raise ValueError for invalid arguments. The decode_*
+functions turn response messages into results.
+
+Upstream: client/v3/op.go and compare.go.
 """
 
 from __future__ import annotations
@@ -49,7 +51,7 @@ _new_tuple = tuple.__new__
 
 
 def build_range(key: bytes, range_end: bytes, options: RangeOptions) -> pb.RangeRequest:
-    """Raises TypeError for an unknown option, and ValueError for an invalid value."""
+    """Builds a RangeRequest. Raises TypeError for an unknown option, and ValueError for an invalid value."""
     try:
         return pb.RangeRequest(key=key, range_end=range_end, **options)
     except ValueError:

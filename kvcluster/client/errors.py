@@ -11,7 +11,7 @@ from __future__ import annotations
 from kvcluster import errors
 from kvcluster.errors import ConnectionLostError, EtcdError, KvClusterError
 
-# gRPC status codes that mean something to a client (grpc/grpc: doc/statuscodes.md).
+# The gRPC status codes that the client handles (grpc/grpc: doc/statuscodes.md).
 CANCELLED = 1
 DEADLINE_EXCEEDED = 4
 RESOURCE_EXHAUSTED = 8
@@ -38,7 +38,7 @@ class ClientClosedError(errors.StoppedError):
     text = "the client is closed"
 
 
-_BY_TEXT: dict[str, type[EtcdError]] = {
+_BY_MESSAGE: dict[str, type[EtcdError]] = {
     cls.text: cls for cls in vars(errors).values() if isinstance(cls, type) and issubclass(cls, EtcdError) and cls.text
 }
 
@@ -47,10 +47,10 @@ _TIMEOUT_PREFIX = errors.RequestTimeoutError.text + ","
 
 
 def error_of(code: int, text: str) -> KvClusterError | TimeoutError:
-    """The error that a non-zero gRPC status stands for."""
-    named = _BY_TEXT.get(text)
-    if named is not None:
-        return named()
+    """Returns the exception for a non-zero gRPC status."""
+    error_class = _BY_MESSAGE.get(text)
+    if error_class is not None:
+        return error_class()
     if text.startswith(_TIMEOUT_PREFIX):
         return errors.RequestTimeoutError(text)
     if code == UNIMPLEMENTED:
@@ -65,14 +65,14 @@ def error_of(code: int, text: str) -> KvClusterError | TimeoutError:
 
 
 def error_of_reason(reason: str, compact_revision: int) -> EtcdError:
-    """The error for a cancelled watch, from WatchResponse.compact_revision and cancel_reason.
+    """Returns the exception for a cancelled watch, from WatchResponse.compact_revision and cancel_reason.
 
-    The reason is etcd's error message, or a whole gRPC error: "rpc error: code = … desc = (text)".
+    The reason is etcd's error message, or a whole gRPC error: "rpc error: code = … desc = (message)".
     """
     if compact_revision or reason == errors.CompactedError.text:
         return errors.CompactedError(compact_revision=compact_revision)
-    named = _BY_TEXT.get(reason.rpartition(" desc = ")[2])
-    return named() if named is not None else errors.WatchCanceledError(reason or None)
+    error_class = _BY_MESSAGE.get(reason.rpartition(" desc = ")[2])
+    return error_class() if error_class is not None else errors.WatchCanceledError(reason or None)
 
 
 TOKEN_ERRORS = (errors.InvalidAuthTokenError, errors.AuthOldRevisionError, errors.UserEmptyError)

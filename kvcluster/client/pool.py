@@ -3,6 +3,8 @@
 There is one connection per endpoint, opened on demand. All calls use the current endpoint. After a failure,
 `fail_over(channel)` moves on to the next endpoint, unless another call has already done so. Calls in flight on the old
 connection continue; it is closed with the pool or by the server.
+
+Upstream: client/v3/internal/resolver, with grpc-go's load balancer.
 """
 
 from __future__ import annotations
@@ -22,14 +24,14 @@ class ChannelPool:
     """The channels of one client. `len(pool)` is the number of endpoints."""
 
     def __init__(self, endpoints: Sequence[Endpoint], context: Any = None) -> None:
-        """The pool belongs to the current event loop. context: an ssl.SSLContext for https endpoints."""
+        """Creates a pool that is bound to the running event loop. `context` is an ssl.SSLContext for https endpoints."""
         self.loop = asyncio.get_running_loop()
         self.metadata: dict[str, str] = {}
-        """Sent with every call: the token."""
+        """The gRPC metadata of every call, which holds the auth token."""
         self._context = context
         self._endpoints = list(endpoints)
         self._channels: list[Channel | None] = [None] * len(self._endpoints)
-        self._leaving: list[Channel] = []
+        self._draining: list[Channel] = []
         self._connecting: dict[int, asyncio.Task[Channel]] = {}
         self._current = 0
         self._closed = False
@@ -43,10 +45,12 @@ class ChannelPool:
         return self._endpoints[self._current]
 
     async def acquire(self) -> Channel:
-        """A connected channel to the current endpoint.
+        """Returns a connected channel to the current endpoint.
 
-        Raises ConnectionLostError (nothing was sent) if it cannot be reached; the next endpoint is then the current
-        one. Raises ClientClosedError after close, WrongLoopError in another event loop than the client was made in.
+        Raises:
+            ConnectionLostError: The endpoint is unreachable. Nothing was sent, and the next endpoint is now current.
+            ClientClosedError: The pool is closed.
+            WrongLoopError: The pool was created in another event loop.
         """
         if asyncio.get_running_loop() is not self.loop:
             raise WrongLoopError
@@ -80,9 +84,9 @@ class ChannelPool:
         if self._closed:
             channel.close()
             return
-        before = self._channels[index]
-        if before is not None:  # the server sent GOAWAY; calls in flight may still complete there
-            self._leaving = [leaving for leaving in (*self._leaving, before) if not leaving.is_closed]
+        previous = self._channels[index]
+        if previous is not None:  # the server sent GOAWAY; calls in flight may still complete there
+            self._draining = [draining for draining in (*self._draining, previous) if not draining.is_closed]
         self._channels[index] = channel
 
     def fail_over(self, channel: Channel) -> None:
@@ -98,8 +102,8 @@ class ChannelPool:
         """Closes all connections; calls in flight fail. Idempotent."""
         self._closed = True
         await cancel_tasks(self._connecting.values())
-        for channel in (*self._channels, *self._leaving):
+        for channel in (*self._channels, *self._draining):
             if channel is not None:
                 channel.close()
-        self._leaving.clear()
+        self._draining.clear()
         self._channels = [None] * len(self._endpoints)

@@ -1,11 +1,11 @@
 """A bounded queue of watch events, with backpressure from the reading task to the connection.
 
 `put` always accepts a batch, and returns False once the limit is reached: then the producer must pause (the remote client cancels
-the watcher on its stream, the embedded one tells the watch hub) until `on_drained` is called. So an unread watcher uses at
+the watcher on its stream, the embedded one notifies the watch hub) until `on_drained` is called. So an unread watcher uses at
 most the limit plus one batch of memory, and no event is lost.
 
-One reader at a time. After `fail` the reader gets the queued batches, then the error on every further call. After `close` it gets
-nothing more.
+Only one task may read at a time. After `fail` the reader gets the queued batches, then the error on every further call. After
+`close` it gets nothing more.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ MAX_QUEUED_BYTES = 8 * 1024 * 1024
 """The queued bytes of one watcher at which backpressure begins."""
 
 MAX_QUEUED_BATCHES = 4096
-"""Limit of the queued batches: many small ones cost more than their bytes."""
+"""The limit on queued batches, because many small ones cost more than their bytes."""
 
 
 class WatchQueue(Generic[T]):
-    """Batches for one reader. `on_drained` is called from `get` when a full queue is half empty again."""
+    """A single-consumer queue of batches. `get` calls `on_drained` when a full queue is half empty again."""
 
     __slots__ = ("_items", "_size_bytes", "_max_bytes", "_max_batches", "_is_full", "_waiter", "_error", "_closed",
                  "_on_drained")  # fmt: skip
@@ -57,7 +57,7 @@ class WatchQueue(Generic[T]):
         return self._closed or self._error is not None
 
     def put(self, item: T, size_bytes: int) -> bool:
-        """Adds a batch. False: pause until `on_drained`. Does nothing after `fail` or `close`."""
+        """Adds a batch. Returns False if the producer must pause until `on_drained`. A no-op after `fail` or `close`."""
         if self.is_over:
             return True
         self._items.append((item, size_bytes))
@@ -68,13 +68,13 @@ class WatchQueue(Generic[T]):
         return not self._is_full
 
     def fail(self, error: BaseException) -> None:
-        """Ends the queue: the reader gets `error` after the queued batches. Only the first call counts."""
+        """Fails the queue: the reader gets `error` after the queued batches. Later calls have no effect."""
         if self._error is None:
             self._error = error
         self._wake()
 
     def close(self) -> None:
-        """Ends the iteration at once and drops the queued batches."""
+        """Stops the iteration immediately and drops the queued batches."""
         self._closed = True
         self._items.clear()
         self._size_bytes = 0
@@ -82,7 +82,10 @@ class WatchQueue(Generic[T]):
         self._wake()
 
     async def get(self) -> T:
-        """The next batch. Raises StopAsyncIteration after close, the error after fail, RuntimeError for a second reader."""
+        """Waits for the next batch and returns it.
+
+        Raises StopAsyncIteration after `close`, the error after `fail`, and RuntimeError for a concurrent reader.
+        """
         while not self._items:
             if self._closed:
                 raise StopAsyncIteration

@@ -1,4 +1,4 @@
-"""The gRPC client for any etcd v3 server, with failover and retries (upstream: client/v3).
+"""The gRPC client for any etcd v3 server, with failover and retries.
 
     async with await connect("http://127.0.0.1:2379,http://127.0.0.1:22379") as client:
         await client.put(b"k", b"v")
@@ -6,6 +6,8 @@
 All calls go to one endpoint, the current one; if it fails, the next one becomes current. Reads are then retried, writes only if
 they certainly did not happen (retry.py, errors.py); for a write that may have happened an error is raised. Watches resume by
 themselves (watch.py). A client belongs to one event loop; in another one its calls raise WrongLoopError.
+
+Upstream: client/v3/client.go.
 """
 
 from __future__ import annotations
@@ -24,7 +26,7 @@ from kvcluster.client.retry import call_with_retry
 from kvcluster.client.watch import WatchSession
 from kvcluster.errors import AuthNotEnabledError
 
-_PATH = "/etcdserverpb.Maintenance/Snapshot"
+_SNAPSHOT = "/etcdserverpb.Maintenance/Snapshot"
 
 _AUTHENTICATE = "/etcdserverpb.Auth/Authenticate"
 
@@ -59,7 +61,7 @@ async def connect(
     Raises:
         ConfigError: An endpoint or a file is invalid.
         ConnectionLostError: No endpoint accepted a connection in time.
-        AuthFailedError: The user name or password is wrong.
+        AuthFailedError: The user name or password is incorrect.
     """
     parsed = parse_endpoints(endpoints)
     context = None
@@ -69,7 +71,7 @@ async def connect(
         context = build_grpc_client_context(**(tls or TlsConfig())._asdict())
     client = RemoteClient(ChannelPool(parsed, context), timeout_s=timeout_s, user=user, password=password)
     try:
-        await call_with_retry(client._pool, _nothing, is_read=True, timeout_s=timeout_s)
+        await call_with_retry(client._pool, _noop, is_read=True, timeout_s=timeout_s)
         if user:
             await client._log_in()
     except BaseException:
@@ -78,12 +80,12 @@ async def connect(
     return client
 
 
-async def _nothing(channel: Channel) -> None:
+async def _noop(channel: Channel) -> None:
     """Does nothing: `connect` only needs the connection."""
 
 
 class RemoteClient(UnaryCalls, Watch):
-    """interface.Client over gRPC. Created by `connect`; an async context manager that closes the client.
+    """An etcd client over gRPC. Create it with `connect`. As an async context manager, it closes itself on exit.
 
     Example:
 
@@ -130,7 +132,7 @@ class RemoteClient(UnaryCalls, Watch):
         return await call_with_retry(self._pool, attempt, is_read=is_read, timeout_s=self.timeout_s)
 
     async def _log_in(self) -> None:
-        """Gets a new token; none if authentication is disabled."""
+        """Fetches a new auth token, unless authentication is disabled."""
         self._pool.metadata.pop("token", None)
         try:
             self._pool.metadata["token"] = await self.authenticate(self._user, self._password)
@@ -139,8 +141,8 @@ class RemoteClient(UnaryCalls, Watch):
 
     async def snapshot(self) -> AsyncIterator[bytes]:
         """Streams a snapshot of the store, as a file for `snapshot restore`. Raises EtcdError, ConnectionLostError."""
-        async for piece in receive_snapshot(await self._pool.acquire()):
-            yield piece
+        async for chunk in receive_snapshot(await self._pool.acquire()):
+            yield chunk
 
     async def watch(
         self,
@@ -154,8 +156,8 @@ class RemoteClient(UnaryCalls, Watch):
         return await self._watches.open(key, range_end, start_revision, prev_kv, progress_notify, self.timeout_s)
 
 
-class _Pieces:
-    """Queues the received pieces, and how the stream ended (a channel's StreamReceiver)."""
+class _ChunkReceiver:
+    """A StreamReceiver that queues a snapshot's chunks, followed by the stream's error or None."""
 
     def __init__(self) -> None:
         self.queue: asyncio.Queue[bytes | Exception | None] = asyncio.Queue()
@@ -168,24 +170,24 @@ class _Pieces:
 
 
 async def receive_snapshot(channel: Channel) -> AsyncIterator[bytes]:
-    """Yields the pieces of the file, whose last 32 bytes are the SHA-256 of the rest. Raises EtcdError, ConnectionLostError.
+    """Yields the chunks of a snapshot, whose last 32 bytes are the SHA-256 of the rest. Raises EtcdError, ConnectionLostError.
 
-    At most one flow-control window of unread pieces is in memory: the server may only send more when all have been read.
+    At most one flow-control window of unread chunks is in memory: the server may only send more when all have been read.
     """
-    pieces = _Pieces()
-    stream = channel.open_stream(_PATH, pieces, {})
+    receiver = _ChunkReceiver()
+    stream = channel.open_stream(_SNAPSHOT, receiver, {})
     stream.send(b"")
     stream.half_close()
     try:
         while True:
-            if pieces.queue.empty():
+            if receiver.queue.empty():
                 stream.release()
                 stream.hold()
-            piece = await pieces.queue.get()
-            if not isinstance(piece, bytes):
+            chunk = await receiver.queue.get()
+            if not isinstance(chunk, bytes):
                 break
-            yield piece
-        if piece is not None:
-            raise piece
+            yield chunk
+        if chunk is not None:
+            raise chunk
     finally:
         stream.cancel()

@@ -40,7 +40,7 @@ class Backoff:
         self._failures = 0
 
     async def wait(self) -> None:
-        """Call it after each failure; sleeps if all endpoints have been tried."""
+        """Records a failure, and sleeps if all endpoints have been tried."""
         self._failures += 1
         rounds, rest = divmod(self._failures, self._round)
         if not rest:
@@ -54,25 +54,25 @@ async def call_with_retry(
 
     Raises the error of the last attempt, or TimeoutError if `timeout_s` expires before any attempt has failed.
     """
-    last: Exception | None = None
+    last_error: Exception | None = None
     backoff = Backoff(len(pool))
-    share_s = timeout_s / min(len(pool), 3) if is_read and len(pool) > 1 else None
+    attempt_timeout_s = timeout_s / min(len(pool), 3) if is_read and len(pool) > 1 else None
     try:
         async with asyncio.timeout(timeout_s):
             while True:
                 channel: Channel | None = None
                 try:
                     channel = await pool.acquire()
-                    async with asyncio.timeout(share_s):
+                    async with asyncio.timeout(attempt_timeout_s):
                         return await attempt(channel)
                 except Exception as error:
                     if not (isinstance(error, TimeoutError) and is_read) and not is_retryable(error, is_read=is_read):
                         raise
-                    last = error
+                    last_error = error
                     if channel is not None:
                         pool.fail_over(channel)
                 await backoff.wait()
     except TimeoutError:
-        if last is not None and not isinstance(last, TimeoutError):
-            raise last from None
+        if last_error is not None and not isinstance(last_error, TimeoutError):
+            raise last_error from None
         raise

@@ -1,4 +1,4 @@
-"""Multiplexes the client's watchers on one gRPC stream, and resumes them on failover (upstream: client/v3/watch.go).
+"""Multiplexes the client's watchers on one gRPC stream, and resumes them on failover.
 
     open --> WAITING --stream opens: create request--> CREATING --created--> LIVE --events--> queue --> reader
                ^  ^                                                              |
@@ -8,18 +8,20 @@
 
     any --close / rejected / compacted--> OVER
 
-As etcd promises, events come in order, complete, without duplicates, and revisions are never split. This needs one number per
+As etcd promises, events arrive in order, complete, without duplicates, and revisions are never split. This needs one number per
 watcher: `next_revision`, the revision after the last event delivered (or after that of a progress notification or, for a watch
 from "now", of the server's confirmation). Every new create request starts from it, on any member; a member that is behind makes
-the watch wait. If that revision has been compacted, the watch ends with CompactedError.
+the watch wait. If that revision has been compacted, the watch fails with CompactedError.
 
 A slow reader does not delay other watchers of the stream. When its queue is full, its watcher is cancelled on the server, and
-created again from `next_revision` when the reader has made room. The server then reads from its history; if that has been
-compacted meanwhile, the watch ends with CompactedError.
+created again from `next_revision` when the reader has drained it. The server then reads from its history; if that has been
+compacted meanwhile, the watch fails with CompactedError.
 
 A progress request (WatchProgressRequest) concerns the whole stream, and the server responds only if all its watchers have caught
 up. So it is retried every PROGRESS_RETRY_S until it succeeds, as in kube-apiserver. etcd before 3.5.8 may respond too early
 (etcd#15220).
+
+Upstream: client/v3/watch.go.
 """
 
 from __future__ import annotations
@@ -59,7 +61,7 @@ log = logging.getLogger(__name__)
 
 PATH = "/etcdserverpb.Watch/Watch"
 METADATA = {"hasleader": "true"}
-"""A member without a leader then ends the stream, and the watches move to another member."""
+"""The require-leader metadata: a member without a leader closes the stream, and the watches fail over."""
 
 PROGRESS_RETRY_S = 0.1
 
@@ -77,7 +79,7 @@ class RemoteWatcher(Watcher):
         self._request = pb.WatchCreateRequest(key=key, range_end=range_end, prev_kv=prev_kv, progress_notify=notify)
         self.next_revision = start_revision
         self.wants_progress = False
-        self.watch_id: int | None = None  # on the current stream, while live
+        self.watch_id: int | None = None  # its ID on the current stream, while it is live
         self.created: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.queue: WatchQueue[WatchBatch] = WatchQueue(lambda: session.enroll(self))
 
@@ -89,7 +91,7 @@ class RemoteWatcher(Watcher):
 
     async def request_progress(self) -> None:
         self.wants_progress = True
-        self._session.ask_progress()
+        self._session.send_progress_request()
 
     async def close(self) -> None:
         self.queue.close()
@@ -102,7 +104,7 @@ class RemoteWatcher(Watcher):
         return pb.WatchRequest(create_request=self._request).SerializeToString()
 
     def on_created(self, revision: int) -> None:
-        """The server has created the watch, at `revision`."""
+        """Handles the server's confirmation of the watch at `revision`."""
         if not self.next_revision:
             self.next_revision = revision + 1
         if not self.created.done():
@@ -139,7 +141,7 @@ class _Stream:
         self.channel = channel
         self.live: dict[int, RemoteWatcher] = {}
         self.pending: deque[RemoteWatcher] = deque()
-        self.ended: asyncio.Future[Exception | None] = asyncio.get_running_loop().create_future()
+        self.closed: asyncio.Future[Exception | None] = asyncio.get_running_loop().create_future()
         self._stream: ClientStream = channel.open_stream(PATH, self, METADATA)
 
     def create(self, watcher: RemoteWatcher) -> None:
@@ -157,7 +159,7 @@ class _Stream:
         request = pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=watch_id))
         self._stream.send(request.SerializeToString())
 
-    def ask_progress(self) -> None:
+    def send_progress_request(self) -> None:
         self._stream.send(_PROGRESS_REQUEST)
 
     def close(self) -> None:
@@ -179,8 +181,8 @@ class _Stream:
             self._on_progress(response)
 
     def on_end(self, error: Exception | None) -> None:
-        if not self.ended.done():
-            self.ended.set_result(error)
+        if not self.closed.done():
+            self.closed.set_result(error)
 
     def _on_created(self, response: pb.WatchResponse) -> None:
         watcher = self.pending.popleft()
@@ -200,7 +202,9 @@ class _Stream:
             self._session.reset_backoff()
 
     def _on_canceled(self, response: pb.WatchResponse) -> None:
-        """The watch was compacted, or the server cancelled it. Responses to our own cancel requests match no watcher."""
+        """Handles a compaction or a cancellation by the server. Responses to the client's cancel requests match no
+        watcher.
+        """
         watcher = self.live.pop(response.watch_id, None)
         if watcher is None:
             return
@@ -222,14 +226,14 @@ class _Stream:
             watchers = [watcher for watcher in self.live.values() if watcher.wants_progress]
         for watcher in watchers:
             if not watcher.on_progress(response.header.revision):
-                self.cancel(watcher)  # as above
+                self.cancel(watcher)  # until the reader drains the queue
 
 
 _RESUMABLE = (ConnectionLostError, UnavailableError, NoLeaderError, LeaderChangedError, StoppedError, TimeoutError)
 
 
 def _is_resumable(error: Exception | None) -> bool:
-    """Whether the watches can continue on another stream after this end (clientv3 resumes on Unavailable and Internal)."""
+    """Whether the watches can resume on another stream after this error (clientv3: on Unavailable and Internal)."""
     if error is None or isinstance(error, (*_RESUMABLE, WatchCanceledError)):
         return True
     return isinstance(error, RpcError) and error.code == INTERNAL
@@ -239,7 +243,7 @@ class WatchSession:
     """All watches of one client. While there are any, a task keeps a stream open for them."""
 
     def __init__(self, pool: ChannelPool, log_in: Callable[[], Awaitable[None]] | None = None) -> None:
-        """log_in: gets a new token for the pool, for clients with a password."""
+        """Creates a session. For a client with a password, `log_in` fetches a new token for the pool."""
         self.log_in = log_in
         self._pool = pool
         self._watchers: dict[RemoteWatcher, None] = {}
@@ -252,7 +256,9 @@ class WatchSession:
     async def open(
         self, key: bytes, range_end: bytes, start_revision: int, prev_kv: bool, notify: bool, timeout_s: float
     ) -> RemoteWatcher:
-        """Returns once the server has confirmed the watch. Raises the server's error, or that of the last failed connection."""
+        """Opens a watch and waits for the server's confirmation. Raises the server's error, or the last connection
+        error.
+        """
         if asyncio.get_running_loop() is not self._pool.loop:
             raise WrongLoopError
         watcher = RemoteWatcher(self, key, range_end, start_revision, prev_kv, notify)
@@ -279,13 +285,13 @@ class WatchSession:
             self._task = asyncio.get_running_loop().create_task(self._run(), name="kvcluster watches")
 
     def drop(self, watcher: RemoteWatcher) -> None:
-        """The reader has closed the watcher."""
+        """Removes a watcher that its reader has closed."""
         self._watchers.pop(watcher, None)
         if self._stream is not None:
             self._stream.cancel(watcher)
 
     def fail(self, watcher: RemoteWatcher, error: Exception) -> None:
-        """Ends the watch with an error."""
+        """Removes a watcher and fails it with an error."""
         self._watchers.pop(watcher, None)
         watcher.fail(error)
 
@@ -293,7 +299,7 @@ class WatchSession:
         """Resets the backoff, because a watch was confirmed."""
         self._backoff = Backoff(len(self._pool))
 
-    def ask_progress(self) -> None:
+    def send_progress_request(self) -> None:
         """Sends a progress request, and retries until no watcher waits for a progress notification."""
         if self._progress_timer is not None:
             self._progress_timer.cancel()
@@ -301,11 +307,11 @@ class WatchSession:
         if not any(watcher.wants_progress for watcher in self._watchers):
             return
         if self._stream is not None:
-            self._stream.ask_progress()
-        self._progress_timer = asyncio.get_running_loop().call_later(PROGRESS_RETRY_S, self.ask_progress)
+            self._stream.send_progress_request()
+        self._progress_timer = asyncio.get_running_loop().call_later(PROGRESS_RETRY_S, self.send_progress_request)
 
     async def _run(self) -> None:
-        """Opens one stream after the other, while there are watchers."""
+        """Opens a stream, and reopens it after a failure, as long as there are watchers."""
         error: Exception | None = None
         while self._watchers:
             channel: Channel | None = None
@@ -329,13 +335,13 @@ class WatchSession:
                 self._fail_all(error)
 
     async def _serve(self, stream: _Stream) -> Exception | None:
-        """Requests every waiting watcher on the stream. Returns why the stream ended."""
+        """Creates every waiting watcher on the stream. Returns the error that closed the stream, or None."""
         self._stream = stream
         try:
             for watcher in self._watchers:
                 if not watcher.queue.is_full:
                     stream.create(watcher)
-            return await stream.ended
+            return await stream.closed
         finally:
             self._stream = None
             stream.close()

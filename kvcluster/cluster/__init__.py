@@ -2,6 +2,8 @@
 
 `Cluster` runs in a background thread, `AsyncCluster` in the caller's event loop, and `ProcessCluster` as local
 processes. They are imported lazily, because stopping a cluster of processes needs none of them.
+
+Upstream: etcd's tests/framework.
 """
 
 from __future__ import annotations

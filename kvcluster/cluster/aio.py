@@ -2,7 +2,7 @@
 
     async with AsyncCluster(members=3) as cluster:
         client = cluster.client()                # uses the leader; client(member=1) uses one member
-        url = await cluster.listen()             # a gRPC port of member 0, for etcdctl and others
+        url = await cluster.listen()             # a gRPC port of member 0, for etcdctl and other clients
         await cluster.faults.lose_leader()       # faults.py: crashes, partitions, a full quota
         await cluster.snapshots.reset()          # snapshots.py: back to an earlier state
 
@@ -14,8 +14,10 @@ replays the log and catches up. Ports opened by `listen` are opened again with t
 An AsyncCluster belongs to the event loop that started it; elsewhere it and its clients raise WrongLoopError. `Cluster`
 (sync.py) can be used from every thread and event loop.
 
-A client that uses the leader moves its watches away from a stopped member at once, and from a member that has known no leader for
-3 election timeouts as soon as another one has a leader (etcd ends such streams too: require-leader).
+A client that uses the leader moves its watches away from a stopped member at once, and from a member that has had no leader for
+3 election timeouts as soon as another one has a leader (etcd closes such streams too: require-leader).
+
+Upstream: etcd's tests/framework/integration.
 """
 
 from __future__ import annotations
@@ -35,7 +37,7 @@ from kvcluster.cluster.faults import ClusterFaults
 from kvcluster.cluster.local_members import LocalMember, LocalMembers, MemberRef
 from kvcluster.cluster.replacement import promote
 from kvcluster.cluster.snapshots import Snapshots
-from kvcluster.cluster.status import MemberStatus, ask_status, with_lags
+from kvcluster.cluster.status import MemberStatus, query_status, with_lags
 from kvcluster.configuration.config import TlsFiles
 from kvcluster.embedded import EmbeddedClient
 from kvcluster.errors import ConfigError, StoppedError
@@ -47,7 +49,7 @@ from kvcluster.server import Driver
 from kvcluster.timing.virtual_clock import Time, find_clock
 
 MAX_MEMBERS = 9
-READY_S = 10.0
+READY_TIMEOUT_S = 10.0
 LEADERLESS_ELECTIONS = 3
 
 
@@ -85,7 +87,7 @@ class AsyncCluster:
             time: "real", or "manual" so that leases expire only through `advance` and `expire`. AsyncCluster accepts
                 only "real" or the VirtualClock of its event loop.
             seed: The seed for member IDs and elections. None means random.
-            port: The client port of the first member; 0 means any free port. The others get free ports. With None,
+            port: The client port of the first member; 0 means any free port. The rest get free ports. With None,
                 AsyncCluster opens no ports until `listen`, and Cluster opens free ones.
             tick_ms: The Raft tick interval in milliseconds. The defaults elect a leader within half a second, even on a
                 slow host, because all members slow down together.
@@ -123,16 +125,16 @@ class AsyncCluster:
                 )  # fmt: skip
             except ValueError as cause:
                 raise ConfigError(str(cause)) from cause
-            # No snapshots are encoded while it runs. What a restart needs is written when a member is stopped.
+            # No snapshots are encoded while a member runs. The state for a restart is written when it is stopped.
             self._members.add(config, MemoryStorage(voters=ids))
-        self._leading = self._members[0]
+        self._last_leader = self._members[0]
         """The last known leader, which clients try first."""
         self._clients: weakref.WeakSet[EmbeddedClient] = weakref.WeakSet()
         self._ticked: asyncio.Future[None] | None = None
         self._was_started = False
-        self._collector = GcTuner(max_young=MAX_YOUNG_EMBEDDED) if tune_gc else None
+        self._gc_tuner = GcTuner(max_young=MAX_YOUNG_EMBEDDED) if tune_gc else None
         self.faults = LocalFaults(self, self._members)
-        self.snapshots = Snapshots(self, self._members, self._clients, self._collector)
+        self.snapshots = Snapshots(self, self._members, self._clients, self._gc_tuner)
 
     async def __aenter__(self) -> AsyncCluster:
         await self.start()
@@ -141,10 +143,10 @@ class AsyncCluster:
     async def __aexit__(self, *_: object) -> None:
         await self.stop()
 
-    # -- lifecycle--------------------------------------------------------------------------------------------------
+    # -- lifecycle -------------------------------------------------------------------------------------------------
 
     async def start(self) -> None:
-        """Starts all members, and returns once they have a leader and know each other's names.
+        """Starts all members, and returns once they have a leader and have published their names.
 
         Raises:
             TimeoutError: The cluster did not become ready.
@@ -154,13 +156,13 @@ class AsyncCluster:
             raise RuntimeError("a cluster can be started only once; create another one")
         self._was_started = True
         try:
-            if self._collector is not None:
-                self._collector.start()
+            if self._gc_tuner is not None:
+                self._gc_tuner.start()
             drivers = [self._members.start(member) for member in self._members]
-            drivers[0].member.campaign()  # no need to wait for an election timeout: all members are here
-            async with asyncio.timeout(READY_S):
+            drivers[0].member.campaign()  # skips the election timeout, because all members have started
+            async with asyncio.timeout(READY_TIMEOUT_S):
                 for driver in drivers:
-                    await driver.until(partial(_knows_all, driver.member))
+                    await driver.until(partial(_is_ready, driver.member))
                 await self.wait_leader()
             await self.snapshots.set_baseline()
             if self._port is not None:
@@ -180,8 +182,8 @@ class AsyncCluster:
             member.ports.release()
         for client in list(self._clients):
             client.fail_watches(StoppedError())
-        if self._collector is not None:
-            self._collector.stop()
+        if self._gc_tuner is not None:
+            self._gc_tuner.stop()
 
     async def stop_member(self, member: MemberRef) -> None:
         """Stops one member and keeps its storage. Its pending calls fail with "server stopped".
@@ -234,8 +236,9 @@ class AsyncCluster:
         await self.start_member(member)
 
     def _tick(self, member: LocalMember) -> None:
-        """Runs at every tick of a member. Moves its watchers if it has known no leader for too long, and another member has
-        one."""
+        """Runs at every tick of a member. Moves its watchers if it has been leaderless for too long and a leader
+        exists.
+        """
         self._wake_waiters()
         driver = member.driver
         if driver is None or driver.member.leader:
@@ -294,7 +297,7 @@ class AsyncCluster:
             url = member.ports.opened[0][0] if member.ports.opened else ""
             row = MemberStatus(member.name, os.getpid(), url, driver is not None, state)
             responses.append(
-                (row._replace(error=state), 0) if state else await ask_status(self.client(member.name), row)
+                (row._replace(error=state), 0) if state else await query_status(self.client(member.name), row)
             )
         return with_lags(responses)
 
@@ -326,7 +329,7 @@ class AsyncCluster:
                 self._ticked = asyncio.get_running_loop().create_future()
             await asyncio.shield(self._ticked)
             number = self._find_followed_leader()
-        self._leading = self._members[number]  # a partitioned old leader may not know yet that it was deposed
+        self._last_leader = self._members[number]  # a partitioned old leader may still claim leadership
         return number
 
     def _find_followed_leader(self) -> int | None:
@@ -340,7 +343,7 @@ class AsyncCluster:
         return number if sum(member.leader == id for member in running) > len(self) // 2 else None
 
     def _wake_waiters(self) -> None:
-        """A member has ticked or stopped."""
+        """Wakes the callers of `wait_leader` after a member has ticked or stopped."""
         if self._ticked is not None and not self._ticked.done():
             self._ticked.set_result(None)
 
@@ -354,13 +357,13 @@ class AsyncCluster:
                 StoppedError and watches wait. By default the client follows the leader, and works while any member
                 runs.
         """
-        find = self._find_leading if member is None else partial(_find_running, self._members[member])
+        find = self._find_leader if member is None else partial(_find_running, self._members[member])
         client = EmbeddedClient(find, timeout_s=self._timeout_s, progress_interval_s=self._progress_interval_s)
         self._clients.add(client)
         return client
 
-    def _find_leading(self) -> Driver:
-        driver = self._leading.driver
+    def _find_leader(self) -> Driver:
+        driver = self._last_leader.driver
         if driver is not None and not driver.is_paused:  # the usual case; runs for every call
             member = driver.member
             if member.leader == member.id:
@@ -368,7 +371,7 @@ class AsyncCluster:
         number = self.leader()
         for found in self._members if number is None else [self._members[number]]:
             if found.driver is not None and not found.driver.is_paused:
-                self._leading = found
+                self._last_leader = found
                 return found.driver
         raise StoppedError
 
@@ -444,11 +447,11 @@ class AsyncCluster:
         number = len(self._members.all)
         name = f"m{number}"
         id = (await self.client().member_add([_peer_url(name)], is_learner=True)).id
-        leading = self._find_leading().member
+        leading = self._find_leader().member
         records = tuple(record._replace(name=name) if record.id == id else record for record in leading.members())
         config = replace(first.config, id=id, members=records, joins_cluster_id=leading.cluster_id)
         driver = self._members.start(self._members.add(config, MemoryStorage()))
-        async with asyncio.timeout(READY_S):
+        async with asyncio.timeout(READY_TIMEOUT_S):
             await driver.until(lambda: id in driver.member.membership.members)
         if first.ports.opened:
             await self.listen(number, tls=first.ports.opened[0][1])
@@ -465,7 +468,7 @@ class AsyncCluster:
         Raises:
             TimeoutError: It did not catch up in time.
         """
-        async with asyncio.timeout(READY_S):
+        async with asyncio.timeout(READY_TIMEOUT_S):
             await promote(self.client(), self._members[member].config.id)
 
     async def remove_member(self, member: MemberRef) -> None:
@@ -503,12 +506,12 @@ class AsyncCluster:
             BadLeaderTransfereeError: That member cannot lead.
             RequestTimeoutError: The transfer timed out.
         """
-        before = self._members[await self.wait_leader()]
+        old_leader = self._members[await self.wait_leader()]
         if member is None:
-            member = next((each.name for each in self._members if each is not before and _can_lead(each)), None)
+            member = next((each.name for each in self._members if each is not old_leader and _can_lead(each)), None)
             if member is None:
                 raise ValueError("no other member can lead")
-        await self.client(before.name).move_leader(self._members[member].config.id)
+        await self.client(old_leader.name).move_leader(self._members[member].config.id)
         return self._members.number(member)
 
 
@@ -568,14 +571,14 @@ def _find_running(member: LocalMember) -> Driver:
     return member.driver
 
 
-def _knows_all(member: Member) -> bool:
+def _is_ready(member: Member) -> bool:
     return bool(member.leader) and all(record.name for record in member.members())
 
 
 def _peer_url(name: str) -> str:
-    """The peer URL that identifies a member. Nobody listens there: messages are passed in memory."""
+    """Returns the peer URL that identifies a member. Nothing listens there: messages are passed in memory."""
     return f"http://{name}:2380"
 
 
 def _ignore(applied: Applied) -> None:
-    """Does nothing: a record that could not be replicated now is replicated at the next election."""
+    """Ignores the result: a record that was not replicated now is replicated at the next election."""

@@ -13,8 +13,9 @@ from kvcluster.process.child import child_command
 
 
 class Children:
-    """The child processes. With `exit_with_parent` they exit with this process, even if it is killed; otherwise they
-    outlive it.
+    """The child processes of a cluster.
+
+    With `exit_with_parent` they exit with this process, even if it is killed. Otherwise they outlive it.
     """
 
     def __init__(self) -> None:
@@ -22,9 +23,9 @@ class Children:
         self._by_name: dict[str, subprocess.Popen[bytes]] = {}
 
     def run(self, process: MemberProcess, *arguments: str) -> MemberProcess:
-        """Starts `python -m ARGUMENTS`, with output to the log of `process`. Returns it with its pid.
+        """Starts `python -m ARGUMENTS`, with output to the log of `process`. Returns `process` with its PID.
 
-        The last process of that name must have exited, and is reaped.
+        The previous process of that name must have exited, and is reaped.
         """
         if self.exit_with_parent:
             command, stdin = child_command(*arguments), subprocess.PIPE
@@ -32,7 +33,8 @@ class Children:
             command, stdin = [sys.executable, "-m", *arguments], subprocess.DEVNULL
         with Path(process.log).open("ab") as out:
             child = subprocess.Popen(command, stdin=stdin, stdout=out, stderr=out, start_new_session=True)
-        threading.Thread(target=child.wait, daemon=True).start()  # until then it looks alive on systems without /proc
+        # without /proc, a zombie looks alive until it is reaped
+        threading.Thread(target=child.wait, daemon=True).start()
         self._reap(process.name)
         self._by_name[process.name] = child
         return process._replace(pid=child.pid, started=start_of(child.pid))

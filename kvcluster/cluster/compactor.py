@@ -1,10 +1,12 @@
-"""Auto-compaction: --auto-compaction-mode and --auto-compaction-retention (upstream: api/v3compactor).
+"""Auto-compaction: --auto-compaction-mode and --auto-compaction-retention.
 
     revision   keeps the last `retention` revisions; checked every INTERVAL_S
     periodic   keeps the revisions of the last retention period; checked every tenth of the period, at least every 6 minutes
 
-Every member runs one, and only the leader's compacts. `Compactor` decides, without a clock; `run_compactor` asks it regularly. In
-mode periodic a new leader starts without a record of past revisions, so it compacts late rather than early (as etcd).
+Every member runs one, and only the leader's compacts. `Compactor` decides, without a clock; `run_compactor` polls it. In
+periodic mode a new leader starts without a record of past revisions, so it compacts late rather than early (as etcd).
+
+Upstream: server/etcdserver/api/v3compactor.
 """
 
 from __future__ import annotations
@@ -35,7 +37,7 @@ class Compactor:
         self.interval_s = INTERVAL_S if mode == "revision" else min(retention, 3600.0) / 10
 
     def due(self, now_s: float, revision: int) -> int | None:
-        """The revision to compact at, or None. now_s must never decrease."""
+        """Returns the revision to compact at, or None. `now_s` must be monotonic."""
         if self._mode == "revision":
             target = revision - int(self._retention)
         else:
@@ -49,18 +51,18 @@ class Compactor:
         return target
 
     def retry(self) -> None:
-        """Lets `due` return a revision again although nothing was written since. To be called after a failed compaction."""
+        """Lets `due` return the same revision again. Call it after a failed compaction."""
         self._done = 0
 
-    def forget(self) -> None:
-        """Forgets the recorded revisions. To be called while this member is not the leader."""
+    def clear(self) -> None:
+        """Clears the recorded revisions. Call it while this member is not the leader."""
         self._seen.clear()
 
 
 def build_compactor(mode: str, retention: str) -> Compactor | None:
-    """Builds it from the values of the flags; None if the retention is 0 (off). Raises ConfigError.
+    """Builds a Compactor from the flag values, or returns None if the retention is 0 (off). Raises ConfigError.
 
-    In mode periodic a number without a unit means hours (as in etcd).
+    In periodic mode a number without a unit means hours (as in etcd).
     """
     if mode not in MODES:
         raise ConfigError(f'--auto-compaction-mode: "{mode}" is not one of {", ".join(MODES)}')
@@ -74,12 +76,12 @@ def build_compactor(mode: str, retention: str) -> Compactor | None:
 
 
 async def run_compactor(compactor: Compactor, member: Member, client: EmbeddedClient) -> None:
-    """Compacts regularly until cancelled."""
+    """Compacts periodically until cancelled."""
     loop = asyncio.get_running_loop()
     while True:
         await asyncio.sleep(compactor.interval_s)
         if not member.is_leader:
-            compactor.forget()
+            compactor.clear()
             continue
         revision = compactor.due(loop.time(), member.store.revision)
         if revision is None:

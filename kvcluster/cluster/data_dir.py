@@ -49,7 +49,7 @@ def hold(data_dir: Path) -> Iterator[None]:
 
 
 def read_member_specs(data_dir: Path) -> list[MemberSpec]:
-    """The members in members.json; empty if there is none. Raises ClusterError for a corrupt file."""
+    """Reads the members from members.json, or none if it is missing. Raises ClusterError for a corrupt file."""
     file = data_dir / MEMBERS
     try:
         return [MemberSpec(**row) for row in json.loads(file.read_text())]
@@ -68,15 +68,15 @@ def write_member_specs(data_dir: Path, specs: Sequence[MemberSpec]) -> None:
 
 
 def find_members(data_dir: Path) -> dict[str, str]:
-    """The members that have a directory, by name, and the peer URLs that the others know."""
-    from kvcluster.server import find_peer_url  # lazy: few starts need it
+    """Returns the advertised peer URL of each member that has a directory, by name."""
+    from kvcluster.server import find_peer_url  # imported lazily, because few starts need it
 
     names = ["m0", *sorted(path.name for path in data_dir.iterdir() if path.is_dir())]
     return {name: url for name in names if (url := find_peer_url(dir_of(data_dir, name)))}
 
 
 def dir_of(data_dir: Path, name: str) -> Path:
-    """Where a member keeps its data. If that is the data directory itself, the member is called m0."""
+    """Returns a member's directory. A member that uses the data directory itself is called m0."""
     return data_dir if name == "m0" and (data_dir / MEMBER_FILE).exists() else data_dir / name
 
 
@@ -87,5 +87,5 @@ def has_data(data_dir: Path, name: str) -> bool:
 
 
 def data_dir_of(member_dir: Path) -> Path:
-    """The data directory of the cluster whose first member keeps its data in `member_dir`."""
+    """Returns the data directory of the cluster whose first member has the directory `member_dir`."""
     return member_dir if (member_dir / MEMBERS).exists() else member_dir.parent

@@ -1,10 +1,12 @@
-"""Fault injection for every kind of cluster: crashes, pauses, partitions, latency, packet loss and a full quota.
+"""Fault injection for every cluster class: crashes, pauses, partitions, latency, packet loss and a full quota.
 
     await cluster.faults.partition("m0", "m1,m2")       # m0 is isolated
     await cluster.faults.lose_leader()
     await cluster.faults.heal()
 
 An AsyncCluster also accepts member numbers: partition([0], [1, 2]). `Cluster` has the same methods as blocking calls.
+
+Upstream: the failure cases of etcd's tests/functional.
 """
 
 from __future__ import annotations
@@ -18,11 +20,11 @@ from kvcluster.client import Alarm, UnaryCalls
 from kvcluster.links import Links, find_sides
 
 Id = TypeVar("Id", bound=int | str)
-"""How a cluster identifies its members in results. As arguments, all clusters accept names."""
+"""The type of a member's identifier in results. As arguments, all clusters accept names."""
 
 
 class HasLeader(Protocol[Id]):
-    """The part of a cluster's interface that fault injection needs."""
+    """The subset of a cluster's interface that fault injection needs."""
 
     async def wait_leader(self, *, other_than: Id | None = None) -> Id: ...
 
@@ -51,20 +53,20 @@ class ClusterFaults(ABC, Generic[Id]):
         """Resumes a paused member."""
 
     async def lose_leader(self) -> Id:
-        """Forces a failover: isolates the leader until the others have elected a new one.
+        """Forces a failover: isolates the leader until the other members have elected a new one.
 
         Returns:
             The new leader.
 
         Raises:
-            ValueError: The cluster has fewer than three members, so the others would have no quorum.
+            ValueError: The cluster has fewer than three members, so the rest would have no quorum.
         """
         if len(self._names()) < 3:
             raise ValueError("a cluster needs three members to elect another leader")
-        before = await self._cluster.wait_leader()
-        await self.partition(before)
+        old_leader = await self._cluster.wait_leader()
+        await self.partition(old_leader)
         try:
-            return await self._cluster.wait_leader(other_than=before)
+            return await self._cluster.wait_leader(other_than=old_leader)
         finally:
             await self.heal()
 
@@ -160,15 +162,15 @@ class ClusterFaults(ABC, Generic[Id]):
         async with self._client() as client:
             await client.revoke(lease)
 
-    # -- what differs between kinds of clusters -----------------------------------------------------------------------
+    # -- implemented by each cluster class ----------------------------------------------------------------------------
 
     @abstractmethod
     def _names(self) -> Sequence[str]:
-        """The names of all members."""
+        """Returns the names of all members."""
 
     @abstractmethod
     def _name(self, member: Id | str) -> str:
-        """Raises ValueError or ClusterError if there is no such member."""
+        """Returns a member's name. Raises ValueError or ClusterError if there is no such member."""
 
     @abstractmethod
     def _changed_links(self) -> AbstractAsyncContextManager[Links]:

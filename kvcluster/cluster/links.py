@@ -1,6 +1,8 @@
 """Injects network faults between member processes, through the peer proxy (kvcluster/peer/proxy.py).
 
 links.wanted.json ──SIGHUP──▶ the proxy applies it, and renames it ──▶ links.json
+
+Upstream: etcd's pkg/proxy.
 """
 
 from __future__ import annotations
@@ -21,8 +23,7 @@ POLL_S = 0.01
 
 
 async def wait_applied(directory: StateDir, proxy: MemberProcess) -> None:
-    """Returns when the proxy has applied the wanted links. Raises ClusterError if it does not in time; PortTaken if it found a
-    port in use."""
+    """Waits until the proxy has applied links.wanted.json. Raises ClusterError on timeout, or PortTaken."""
     try:
         async with asyncio.timeout(APPLY_TIMEOUT_S):
             while directory.wanted_links_file.exists():
@@ -35,7 +36,7 @@ async def wait_applied(directory: StateDir, proxy: MemberProcess) -> None:
 
 @asynccontextmanager
 async def changed_links(directory: StateDir) -> AsyncIterator[Links]:
-    """Lets the caller change the links, and then waits until the proxy has applied them. Raises ClusterError without a proxy."""
+    """Yields the links for editing, then waits until the proxy has applied them. Raises ClusterError without a proxy."""
     proxy = directory.proxy()
     if proxy is None:
         raise ClusterError("links between members can only be changed in a cluster started with: kvcluster up --faults")

@@ -26,7 +26,7 @@ from kvcluster.server import ClientListener, Driver
 from kvcluster.timing.virtual_clock import VirtualClock
 
 ROUNDING_TICKS = 1e-6
-"""Added before rounding down, because a clock that was moved to a tick may be slightly before it (floats)."""
+"""The tolerance for float error: a clock that was advanced to a tick may be slightly before it."""
 
 MemberRef = int | str
 """A member's number, or its name: m0, m1, …"""
@@ -68,11 +68,11 @@ class ClientPorts:
         for url, _ in self.opened:
             address = urlsplit(url)
             if address.hostname:  # not a unix socket
-                holding = socket.socket(socket.AF_INET6 if ":" in address.hostname else socket.AF_INET)
-                self._held.append(holding)
-                holding.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-                with suppress(OSError):  # another process was faster
-                    holding.bind((address.hostname, address.port))
+                placeholder = socket.socket(socket.AF_INET6 if ":" in address.hostname else socket.AF_INET)
+                self._held.append(placeholder)
+                placeholder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                with suppress(OSError):  # another process bound it first
+                    placeholder.bind((address.hostname, address.port))
 
     def release(self) -> None:
         while self._held:
@@ -80,7 +80,7 @@ class ClientPorts:
 
 
 class LeaseTime:
-    """A Follower of the clock: the leases of a running member follow it, while raft uses the real time."""
+    """A clock Follower that drives a member's leases by the virtual clock, while Raft uses real time."""
 
     def __init__(self, clock: VirtualClock, driver: Driver) -> None:
         self._clock = clock
@@ -93,7 +93,7 @@ class LeaseTime:
         return int(self._clock.monotonic_s() / self._tick_s + ROUNDING_TICKS)
 
     def _take_ticks(self) -> int:
-        """How many ticks have passed since the last call."""
+        """Returns the number of ticks since the last call."""
         before, self._passed_ticks = self._passed_ticks, self._now_ticks()
         return self._passed_ticks - before
 
@@ -123,7 +123,7 @@ class LocalMember:
         self.lease_time: LeaseTime | None = None
         self.starts = 0
         self.leaderless_ticks = 0
-        """How long it has known no leader."""
+        """The number of ticks that it has been without a leader."""
 
     @property
     def running(self) -> Driver:
@@ -154,7 +154,7 @@ class LocalMembers:
         on_tick: Callable[[LocalMember], object],
     ) -> None:
         self.all: list[LocalMember] = []
-        """By number. The numbers and names of removed members are not used again."""
+        """All members, by number. The numbers and names of removed members are not reused."""
         self.network = MemoryNetwork()
         self.is_over = False
         """Whether the cluster was stopped permanently."""
@@ -183,7 +183,7 @@ class LocalMembers:
         return number
 
     def check_loop(self) -> None:
-        """Raises WrongLoopError in an event loop in which a call would hang."""
+        """Raises WrongLoopError if it is called outside the members' event loop, where a call would hang."""
         if self._loop is not None and asyncio.get_running_loop() is not self._loop:
             raise WrongLoopError
 

@@ -26,9 +26,9 @@ OFFSETS = (0, 20000, 30000, 40000, 50000)
 """Offsets of the members' client ports from the base port: 2379, 22379, 32379, as in etcd's Procfile. Peer ports are one
 above."""
 CHOSEN_PORTS = range(10_000, 32_768)
-"""Below the ephemeral port range, because a restarted member needs its previous port."""
-FREED_S = 1.0
-"""How long the ports of killed members may stay in use, until the kernel has terminated all their threads."""
+"""The range for automatically chosen ports. It is below the ephemeral range, because a restart needs the same port."""
+PORT_RELEASE_TIMEOUT_S = 1.0
+"""The timeout for the ports of killed members to become free, while the kernel terminates their threads."""
 
 
 class MemberPlanner:
@@ -65,7 +65,7 @@ class MemberPlanner:
     # -- members that are not started yet -----------------------------------------------------------------------------
 
     def new(self, count: int) -> list[MemberSpec]:
-        """The members of a new cluster. Raises ClusterError for a port in use."""
+        """Plans the members of a new cluster. Raises ClusterError for a port in use."""
         wanted = [self.base_port + offset if self.base_port else 0 for offset in OFFSETS[:count]]
         ports = self._find_ports([port for client in wanted for port in (client, client and client + 1)])
         specs = []
@@ -82,11 +82,12 @@ class MemberPlanner:
         return spec, self._url("http", listen_port) if has_proxy else spec.peer_url
 
     def restore(self, snapshot: Path, count: int) -> None:
-        """Creates the data of the members of a new cluster from a backup (kvcluster/server/restoring.py).
+        """Restores a backup into the member directories of a new cluster (kvcluster/server/restoring.py).
 
-        Raises ClusterError for a directory with data, CorruptSnapshotError and OSError; then nothing is left.
+        Raises ClusterError for a directory with data, CorruptSnapshotError or OSError. A failed restore leaves no
+        files.
         """
-        from kvcluster.server import check_hash, restore_snapshot  # lazy: few starts need it
+        from kvcluster.server import check_hash, restore_snapshot  # imported lazily, because few starts need it
 
         assert self.data_dir is not None
         if any(self.data_dir.iterdir()):
@@ -110,7 +111,7 @@ class MemberPlanner:
             raise
 
     def load(self) -> list[MemberSpec]:
-        """The members whose data is in the data directory; empty for a new cluster. Raises ClusterError for a corrupt file."""
+        """Returns the members in the data directory, or none for a new cluster. Raises ClusterError for a corrupt file."""
         if self.data_dir is None:
             return []
         specs = read_member_specs(self.data_dir)
@@ -124,7 +125,7 @@ class MemberPlanner:
         return [spec._replace(client_urls=self._choose_ports(number)) for number, spec in enumerate(specs)]
 
     def find_lost(self, specs: Sequence[MemberSpec]) -> set[str]:
-        """Returns the members that lost their data. Raises ClusterError if the others have no quorum to replace them.
+        """Returns the members that lost their data. Raises ClusterError if the rest have no quorum to replace them.
 
         As voters with an empty log, they could elect a leader that lacks acknowledged writes.
         """
@@ -138,7 +139,7 @@ class MemberPlanner:
         return lost
 
     def plan(self, spec: MemberSpec, listen_peer_url: str, cluster: str, state: str) -> MemberProcess:
-        """The member with all its flags. cluster, state: --initial-cluster and --initial-cluster-state."""
+        """Returns a member with all its flags. `cluster` and `state` set --initial-cluster and --initial-cluster-state."""
         urls = ",".join(spec.client_urls)
         flags = {
             **self.flags,
@@ -178,7 +179,7 @@ class MemberPlanner:
     # -- ports --------------------------------------------------------------------------------------------------------
 
     def free_peer_urls(self, count: int) -> list[str]:
-        """URLs on which members can listen behind the proxy between them."""
+        """Returns listen peer URLs on free ports, for members behind the peer proxy."""
         return [self._url("http", port) for port in self._find_ports([0] * count)]
 
     async def wait_free(self, specs: Sequence[MemberSpec]) -> None:
@@ -188,7 +189,7 @@ class MemberPlanner:
         """
         urls = [urlsplit(url) for spec in specs for url in (*spec.client_urls, spec.peer_url)]
         hint = f"the cluster in {self.data_dir} needs it. Is it running already?"
-        deadline_s = time.monotonic() + FREED_S
+        deadline_s = time.monotonic() + PORT_RELEASE_TIMEOUT_S
         while True:
             try:
                 self._find_ports([url.port for url in urls if url.port], hint)
@@ -200,8 +201,8 @@ class MemberPlanner:
 
     def _find_ports(self, wanted: Sequence[int], hint: str = "choose others with --base-port") -> list[int]:
         """Checks that the ports are free, and chooses those that are 0. Raises ClusterError for a port in use, with the hint."""
-        others = iter(SystemRandom().sample(CHOSEN_PORTS, 100 * len(wanted)))
-        return [self._find_port([port] if port else islice(others, 100), hint) for port in wanted]
+        candidates = iter(SystemRandom().sample(CHOSEN_PORTS, 100 * len(wanted)))
+        return [self._find_port([port] if port else islice(candidates, 100), hint) for port in wanted]
 
     def _find_port(self, ports: Iterable[int], hint: str) -> int:
         """Returns the first free port. If there is none, raises ClusterError for the last one."""
@@ -214,7 +215,7 @@ class MemberPlanner:
         raise error
 
     def _choose_ports(self, number: int) -> list[str]:
-        """The client URLs that were given for a member, with free ports instead of 0."""
+        """Returns the configured client URLs of a member, with port 0 replaced by free ports."""
         return [
             f"{url.removesuffix(':0')}:{self._find_ports([0])[0]}" if url.endswith(":0") else url
             for url in self._client_urls[number]
@@ -227,7 +228,7 @@ class MemberPlanner:
         return self._with_scheme(self._url("http", port))
 
     def _with_scheme(self, client_url: str) -> str:
-        """The URL with https if the members serve TLS now, and else with http."""
+        """Returns the URL with the scheme https if the members serve TLS, otherwise with http."""
         is_tls = self.flags.get("cert-file") or self.flags.get("auto-tls") == "true"
         scheme, rest = client_url.split(":", 1)
         return client_url if scheme == "unix" else f"{'https' if is_tls else 'http'}:{rest}"

@@ -8,7 +8,9 @@ The state directory (state.py) belongs to one cluster at a time: while any of it
 rejected. It lists the members, so several processes can manage one cluster through `ProcessCluster.attach`.
 
 With a data directory, members restart with their data and identity. Without one, a member that exits loses its log and
-its vote, and the others reject its old identity. `start_member` then replaces it with a new member.
+its vote, and its peers reject its old identity. `start_member` then replaces it with a new member.
+
+Upstream: etcd's tests/framework/e2e.
 """
 
 from __future__ import annotations
@@ -30,7 +32,7 @@ from kvcluster.cluster.readiness import PortTaken, failure_of, until_following, 
 from kvcluster.cluster.replacement import add_learner, find_member_id, promote, remove_member_at
 from kvcluster.cluster.signals import POLL_S, is_running, kill_processes, send, terminate_processes
 from kvcluster.cluster.state import ClusterError, MemberProcess, StateDir, default_state_dir, is_paused
-from kvcluster.cluster.status import ASK_S, MemberStatus, client_tls, cluster_status, etcdctl_environment
+from kvcluster.cluster.status import QUERY_TIMEOUT_S, MemberStatus, client_tls, cluster_status, etcdctl_environment
 from kvcluster.errors import ConfigError, KvClusterError
 from kvcluster.links import Links
 from kvcluster.process.private_dir import write_private_file
@@ -115,7 +117,7 @@ class ProcessCluster:
         self._children = Children()
         self._has_proxy = faults
         self._ready_s = ready_s
-        self._is_ours = False
+        self._owns_state_dir = False
         """Whether `stop` may terminate the processes in the state directory."""
         self.faults = ProcessFaults(self, self._directory)
         if faults and self._planner.peer_scheme == "https":
@@ -134,7 +136,7 @@ class ProcessCluster:
         """
         cluster = cls(state_dir=state_dir, ready_s=ready_s)
         first = cluster._directory.check_members()[0]
-        cluster._is_ours = True
+        cluster._owns_state_dir = True
         cluster._has_proxy = cluster._directory.proxy() is not None
         cluster._planner = MemberPlanner(
             cluster._directory,
@@ -154,7 +156,7 @@ class ProcessCluster:
     @property
     def members(self) -> list[MemberProcess]:
         """The processes of all members, including exited ones. Empty before `start` and after `stop`."""
-        return self._directory.members() if self._is_ours else []
+        return self._directory.members() if self._owns_state_dir else []
 
     def is_running(self, name: str) -> bool:
         """Returns whether the process of the member `name` is running."""
@@ -177,7 +179,7 @@ class ProcessCluster:
                 return member
         raise ClusterError(f"there is no member {name}; there are: {', '.join(each.name for each in self.members)}")
 
-    # -- lifecycle----------------------------------------------------------------------------------------------------
+    # -- lifecycle ---------------------------------------------------------------------------------------------------
 
     async def start(self, *, exit_with_parent: bool = False) -> None:
         """Starts the members, and returns once they have a leader and all respond.
@@ -188,12 +190,12 @@ class ProcessCluster:
         Raises:
             ClusterError: The start failed. No process is left running.
         """
-        left = self._directory.claim()
-        self._is_ours = True
+        stale_proxy = self._directory.claim()
+        self._owns_state_dir = True
         self._children.exit_with_parent = exit_with_parent
         try:
-            if left is not None:
-                await kill_processes([left])
+            if stale_proxy is not None:
+                await kill_processes([stale_proxy])
             self._directory.write_secret()
             with nullcontext() if self.data_dir is None else hold(self.data_dir):
                 await self._try_start()
@@ -217,10 +219,10 @@ class ProcessCluster:
 
     async def stop(self) -> None:
         """Terminates all members, including those added later, and releases the state directory. Idempotent."""
-        if self._is_ours:
+        if self._owns_state_dir:
             await self._terminate_all()
             self._directory.clear()
-            self._is_ours = False
+            self._owns_state_dir = False
 
     @property
     def data_dir(self) -> Path | None:
@@ -235,7 +237,7 @@ class ProcessCluster:
         self._children.reap_all()
 
     async def _start_members(self, specs: Sequence[MemberSpec]) -> None:
-        self._planner.save(specs)  # all at once, so that a start that is interrupted forgets none
+        self._planner.save(specs)  # all at once, so that an interrupted start loses none
         listening = {spec.name: spec.peer_url for spec in specs}
         if self._has_proxy:
             listening = dict(zip(listening, self._planner.free_peer_urls(len(specs)), strict=True))
@@ -252,21 +254,21 @@ class ProcessCluster:
                 self._spawn(member)
         if self._has_proxy:
             await wait_applied(self._directory, proxy)
-        await self._wait_started(can_miss_some=any(spec.has_data for spec in specs))
+        await self._wait_started(allow_exited=any(spec.has_data for spec in specs))
         for member in planned:
             if member.name in lost:
                 await self._replace(member, is_learner=member.name in await self._learners())
         self._planner.save_members(self.members)
 
-    async def _wait_started(self, *, can_miss_some: bool) -> None:
-        """Waits until the members are ready. With `can_miss_some`, a quorum is enough if the others have exited."""
+    async def _wait_started(self, *, allow_exited: bool) -> None:
+        """Waits until the members are ready. With `allow_exited`, a quorum is enough if the rest have exited."""
         try:
             await wait_ready(self.members, self._ready_s, self.wait_exited)
         except PortTaken:
             raise
         except ClusterError:
             running = [member for member in self.members if is_running(member)]
-            if not can_miss_some or not len(self.members) > len(running) > len(self.members) // 2:
+            if not allow_exited or not len(self.members) > len(running) > len(self.members) // 2:
                 raise
             await wait_ready(running, self._ready_s, self.wait_exited)
 
@@ -291,7 +293,7 @@ class ProcessCluster:
         """Starts a member that has exited.
 
         With its data on disk, or as the only member, it keeps its identity. Otherwise a new member with the same name
-        and addresses replaces it, and catches up from the others.
+        and addresses replaces it, and catches up from its peers.
 
         Args:
             name: The member's name.
@@ -325,7 +327,7 @@ class ProcessCluster:
         return {name: await self.start_member(name) for name in exited if name not in besides}
 
     def _must_replace(self, name: str) -> bool:
-        """Returns whether an exited member must be replaced: its data is lost, and the others know its old identity."""
+        """Whether an exited member must be replaced: its data is lost, and its peers still have its old identity."""
         return len(self.members) > 1 and not self._planner.has_data(name)
 
     async def _learners(self) -> set[str]:
@@ -345,16 +347,16 @@ class ProcessCluster:
 
     def _check_replaceable(self, member: MemberProcess, learners: Collection[str]) -> None:
         """Raises ClusterError if too few other members run to replace this one, or if there are too many learners."""
-        others, voters = self._count_votes(learners, besides=member.name)
-        if others <= voters // 2:
+        other_votes, voters = self._count_votes(learners, besides=member.name)
+        if other_votes <= voters // 2:
             lost = "would lose" if is_running(member) else "has lost"
             raise ClusterError(
-                f"member {member.name} {lost} its data{'' if self.data_dir else ', which is only in memory'}, and {others} of "
+                f"member {member.name} {lost} its data{'' if self.data_dir else ', which is only in memory'}, and {other_votes} of "
                 f"{voters} members are too few to replace it. For a new cluster: kvcluster down, kvcluster up"
             )
-        others_learning = sorted(set(learners) - {member.name})
-        if len(others_learning) >= int(self._planner.flags.get("max-learners", 1)):
-            names = " ".join(others_learning)
+        other_learners = sorted(set(learners) - {member.name})
+        if len(other_learners) >= int(self._planner.flags.get("max-learners", 1)):
+            names = " ".join(other_learners)
             raise ClusterError(
                 f"member {member.name} cannot be replaced now: its successor has to join as a learner, and the cluster "
                 f"accepts no more of them. First run: kvcluster promote {names} (or: kvcluster remove {names})"
@@ -369,7 +371,7 @@ class ProcessCluster:
             raise failure_of(member, f"was not replaced within {self._ready_s:g} s") from None
 
     async def _join(self, client: RemoteClient, member: MemberProcess, *, is_learner: bool) -> None:
-        """Adds a member to the cluster and starts it. Returns when it can vote, or, as a learner, when it knows the leader.
+        """Adds a member to the cluster and starts it. Returns when it is a voter or, as a learner, has a leader.
 
         If that fails, removes it again, because the cluster accepts only a few learners.
         """
@@ -377,9 +379,9 @@ class ProcessCluster:
         try:
             await self._try_join(client, member, is_learner=is_learner)
         except BaseException:
-            await self._expel(member)
+            await self._remove_and_terminate(member)
             if is_new:
-                await self._forget(member.name)
+                await self._unregister(member.name)
             raise
 
     async def _try_join(self, client: RemoteClient, member: MemberProcess, *, is_learner: bool) -> None:
@@ -488,10 +490,10 @@ class ProcessCluster:
         leader = await self.wait_leader()
         if leader == name:
             return name
-        able = [row for row in await self.status() if row.state == "follower" and name in ("", row.name)]
-        if not able:
+        candidates = [row for row in await self.status() if row.state == "follower" and name in ("", row.name)]
+        if not candidates:
             raise ClusterError(f"{f'member {name}' if name else 'no other member'} cannot lead: see kvcluster status")
-        target = max(able, key=lambda row: row.index)
+        target = max(candidates, key=lambda row: row.index)
         async with await _connect([self.member(leader)]) as client:
             await client.move_leader(target.id)
         return target.name
@@ -549,10 +551,10 @@ class ProcessCluster:
             raise ClusterError(f"member {name} is the only one")
         if await self.wait_leader() == name:
             await self.move_leader()
-        await self._expel(member)
-        await self._forget(name)
+        await self._remove_and_terminate(member)
+        await self._unregister(name)
 
-    async def _expel(self, member: MemberProcess) -> None:
+    async def _remove_and_terminate(self, member: MemberProcess) -> None:
         """Removes a member from the cluster, and terminates its process."""
         try:
             async with asyncio.timeout(self._ready_s), await _connect(self.members, besides=member.name) as client:
@@ -563,8 +565,8 @@ class ProcessCluster:
             ) from None
         await terminate_processes([each for each in self.members if each.name == member.name])
 
-    async def _forget(self, name: str) -> None:
-        """Removes an exited member from the state and data directories' member lists."""
+    async def _unregister(self, name: str) -> None:
+        """Removes an exited member from the member lists of the state directory and the data directory."""
         self._directory.remove(name)
         self._planner.save_members(self.members)
         if self._has_proxy:
@@ -583,7 +585,7 @@ class ProcessFaults(ClusterFaults[str]):
 
     @property
     def links(self) -> Links | None:
-        """Which links between members are cut, slow or lossy. None if they cannot be changed."""
+        """The current network faults: partitions, delays and losses. None if there is no peer proxy."""
         return None if self._directory.proxy() is None else Links.from_json(self._directory.links_file.read_text())
 
     async def kill(self, member: str) -> None:
@@ -615,10 +617,12 @@ class ProcessFaults(ClusterFaults[str]):
 
 async def _connect(members: Sequence[MemberProcess], *, besides: str = "") -> RemoteClient:
     """Returns a client of the responsive members. Raises ClusterError if there are none."""
-    able = [member for member in members if member.name != besides and _is_responsive(member)]
-    if not able:
+    candidates = [member for member in members if member.name != besides and _is_responsive(member)]
+    if not candidates:
         raise ClusterError("no other member is running")
-    return await connect([member.client_url for member in able], timeout_s=ASK_S, tls=client_tls(able[0].flags))
+    return await connect(
+        [member.client_url for member in candidates], timeout_s=QUERY_TIMEOUT_S, tls=client_tls(candidates[0].flags)
+    )
 
 
 def _is_responsive(member: MemberProcess) -> bool:
@@ -626,16 +630,16 @@ def _is_responsive(member: MemberProcess) -> bool:
 
 
 def _check_running(member: MemberProcess) -> MemberProcess:
-    """Raises ClusterError if the member has exited."""
+    """Returns the member. Raises ClusterError if it has exited."""
     if not is_running(member):
         raise ClusterError(f"member {member.name} is not running")
     return member
 
 
 def _parse(arguments: Sequence[str]) -> dict[str, str]:
-    """Flags in Go's syntax (-name, --name=value, --name value, --switch), by name.
+    """Parses flags in Go's syntax (-name, --name=value, --name value, --switch) into values by name.
 
-    Paths of files become absolute, because a member may be started again from another directory.
+    File paths become absolute, because a member may be restarted from another directory.
     """
     flags: dict[str, str] = {}
     name = ""

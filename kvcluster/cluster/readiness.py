@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 from kvcluster.client import connect
 from kvcluster.cluster.signals import POLL_S, is_running
 from kvcluster.cluster.state import ClusterError, MemberProcess
-from kvcluster.cluster.status import ASK_S, client_tls
+from kvcluster.cluster.status import QUERY_TIMEOUT_S, client_tls
 from kvcluster.configuration.config import find_socket_path
 from kvcluster.errors import KvClusterError, NoLeaderError
 from kvcluster.process.tasks import cancel_tasks
@@ -23,8 +23,8 @@ class PortTaken(ClusterError):
     """Another process took a port after it was checked and before the member opened it."""
 
 
-def failure_of(process: MemberProcess, what: str) -> ClusterError:
-    """The error for a problem with a member or the proxy, with the tail of its log."""
+def failure_of(process: MemberProcess, problem: str) -> ClusterError:
+    """Builds the error for a failed member or proxy, with the tail of its log."""
     try:
         lines = Path(process.log).read_text(errors="replace").splitlines()[-5:]
     except OSError:
@@ -32,47 +32,48 @@ def failure_of(process: MemberProcess, what: str) -> ClusterError:
     details = "".join(f"\n  {line}" for line in lines)
     cls = PortTaken if any("in use" in line for line in lines) else ClusterError
     name = "the proxy between the members" if process.name == "proxy" else f"member {process.name}"
-    return cls(f"{name} {what}{':' if details else ''}{details}")
+    return cls(f"{name} {problem}{':' if details else ''}{details}")
 
 
 async def wait_ready(
-    members: Sequence[MemberProcess], limit_s: float, wait_exited: Callable[[str], Awaitable[int]]
+    members: Sequence[MemberProcess], timeout_s: float, wait_exited: Callable[[str], Awaitable[int]]
 ) -> None:
     """Waits until all members are healthy. Polls them in parallel, and checks that their processes are running.
 
     `wait_exited(name)` returns a member's exit code. Raises ClusterError with the tail of the log if a member exits or
     times out, and PortTaken if its port was in use.
     """
-    problems: dict[str, str] = {}
-    asking = {asyncio.ensure_future(_until_ready(member, problems)): member for member in members}
+    last_errors: dict[str, str] = {}
+    probes = {asyncio.ensure_future(_until_ready(member, last_errors)): member for member in members}
     try:
-        async with asyncio.timeout(limit_s):
-            while waiting := [task for task in asking if not task.done()]:
+        async with asyncio.timeout(timeout_s):
+            while waiting := [task for task in probes if not task.done()]:
                 for member in members:
                     if not is_running(member):
                         raise failure_of(member, f"exited with code {await wait_exited(member.name)}")
                 await asyncio.wait(waiting, timeout=POLL_S, return_when=asyncio.FIRST_COMPLETED)
     except TimeoutError:
-        late = [member for task, member in asking.items() if not task.done()]
+        late = [member for task, member in probes.items() if not task.done()]
         names = ", ".join(member.name for member in late)
-        details = problems.get(late[0].name, "no connection")
+        details = last_errors.get(late[0].name, "no connection")
         if late[0].flags.get("client-cert-auth") == "true":
             details += "; with --client-cert-auth the certificate in --cert-file must be valid for clients, too"
-        raise failure_of(late[0], f"not ready within {limit_s:g} s (waiting for {names}; {details})") from None
+        raise failure_of(late[0], f"not ready within {timeout_s:g} s (waiting for {names}; {details})") from None
     finally:
-        await cancel_tasks(asking)
+        await cancel_tasks(probes)
 
 
-async def _until_ready(member: MemberProcess, problems: dict[str, str]) -> None:
-    """Returns when the member serves a linearizable read, so knows a leader: the check of `etcdctl endpoint health`. Learners
-    reject such reads, and only have to know the leader.
+async def _until_ready(member: MemberProcess, last_errors: dict[str, str]) -> None:
+    """Waits until the member serves a linearizable read, like `etcdctl endpoint health`.
 
-    problems: gets the last error, by the member's name.
+    Learners reject such reads, and only need a leader. The last error is stored in `last_errors` under the member's name.
     """
     while True:
         await _until_serving(member)
         try:
-            async with await connect(member.client_url, timeout_s=ASK_S, tls=client_tls(member.flags)) as client:
+            async with await connect(
+                member.client_url, timeout_s=QUERY_TIMEOUT_S, tls=client_tls(member.flags)
+            ) as client:
                 status = await client.status()
                 if not status.is_learner:
                     await client.get(b"health")
@@ -80,12 +81,12 @@ async def _until_ready(member: MemberProcess, problems: dict[str, str]) -> None:
                     raise NoLeaderError
                 return
         except (OSError, KvClusterError) as error:
-            problems[member.name] = str(error) or type(error).__name__
+            last_errors[member.name] = str(error) or type(error).__name__
             await asyncio.sleep(PROBE_INTERVAL_S)
 
 
 async def until_following(member: MemberProcess) -> None:
-    """Returns when the member knows a leader. Learners serve no linearizable reads."""
+    """Waits until the member has a leader. This is the check for learners, which serve no linearizable reads."""
     await _until_serving(member)
     async with await connect(member.client_url, tls=client_tls(member.flags)) as client:
         while True:
@@ -95,7 +96,7 @@ async def until_following(member: MemberProcess) -> None:
 
 
 async def _until_serving(member: MemberProcess) -> None:
-    """Returns when the member accepts connections. Polls quickly, whereas `connect` would back off."""
+    """Waits until the member accepts connections. Polls quickly, whereas `connect` would back off."""
     path, address = find_socket_path(member.client_url), urlsplit(member.client_url)
     while True:
         try:

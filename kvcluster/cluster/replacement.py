@@ -23,7 +23,7 @@ BACKOFF_S = 0.03
 
 
 async def find_member_id(client: UnaryCalls, peer_url: str) -> int | None:
-    """The id of the member with that peer URL."""
+    """Returns the ID of the member with that peer URL, or None."""
     while True:
         try:
             return next((member.id for member in await client.members() if peer_url in member.peer_urls), None)
@@ -57,7 +57,7 @@ async def add_learner(client: UnaryCalls, peer_url: str) -> int:
 
 
 async def promote(client: UnaryCalls, id: int) -> None:
-    """Makes the learner a voter as soon as it has caught up with the leader."""
+    """Promotes the learner to a voter as soon as it has caught up with the leader."""
     while True:
         try:
             await client.member_promote(id)

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from kvcluster.cluster.state import ClusterError, MemberProcess, StateDir, is_alive
 
 GRACE_S = 3.0
-KILLED_S = 3.0
+KILL_TIMEOUT_S = 3.0
 POLL_S = 0.03
 
 
@@ -19,11 +19,11 @@ def is_running(process: MemberProcess) -> bool:
     return bool(process.pid) and is_alive(process.pid, process.started)
 
 
-def send(process: MemberProcess, number: signal.Signals) -> None:
-    """Does nothing if the process has exited. Raises ClusterError if it belongs to another user."""
+def send(process: MemberProcess, signum: signal.Signals) -> None:
+    """Sends a signal to the process, unless it has exited. Raises ClusterError if it belongs to another user."""
     try:
         if is_running(process):
-            os.kill(process.pid, number)
+            os.kill(process.pid, signum)
     except ProcessLookupError:
         pass  # it has exited meanwhile
     except PermissionError as cause:
@@ -43,14 +43,14 @@ async def kill_processes(processes: Sequence[MemberProcess]) -> None:
     """Kills the processes with SIGKILL. Raises ClusterError if one survives."""
     for process in processes:
         send(process, signal.SIGKILL)
-    if not await _wait_exited(processes, KILLED_S):
-        left = ", ".join(str(process.pid) for process in processes if is_running(process))
-        raise ClusterError(f"pid {left} cannot be terminated")
+    if not await _wait_exited(processes, KILL_TIMEOUT_S):
+        survivors = ", ".join(str(process.pid) for process in processes if is_running(process))
+        raise ClusterError(f"pid {survivors} cannot be terminated")
 
 
-async def _wait_exited(processes: Sequence[MemberProcess], limit_s: float) -> bool:
+async def _wait_exited(processes: Sequence[MemberProcess], timeout_s: float) -> bool:
     """Returns whether all have exited within that time. It polls, because only the parent is notified of an exit."""
-    deadline_s = time.monotonic() + limit_s
+    deadline_s = time.monotonic() + timeout_s
     while any(map(is_running, processes)):
         if time.monotonic() > deadline_s:
             return False
@@ -63,10 +63,10 @@ async def terminate_cluster(directory: StateDir, grace_s: float = GRACE_S) -> in
 
     `grace_s` is the grace period. Raises ClusterError if there is no cluster, or if a process cannot be terminated.
     """
-    living = [member for member in directory.check_members() if is_running(member)]
+    running = [member for member in directory.check_members() if is_running(member)]
     proxy = directory.proxy()
-    await terminate_processes(living, grace_s)
+    await terminate_processes(running, grace_s)
     if proxy is not None:  # after the members: a leader transfers leadership through it
         await kill_processes([proxy])
     directory.clear()
-    return len(living)
+    return len(running)

@@ -14,8 +14,11 @@ from kvcluster.raft import MemoryStorage, Snapshot, chunks_of
 
 MAX_FROZEN_BYTES = 64 << 20
 MEMBER_BYTES = 512 << 10
-"""Each `restore` replaces the members, whose objects the garbage collector may no longer visit (see GcTuner). They are
-collected when the replaced ones take about MAX_FROZEN_BYTES: the size of their data, and MEMBER_BYTES each."""
+"""The estimated size of a member without its data.
+
+Each `restore` replaces the members, whose objects may be frozen (see GcTuner). They are collected when the replaced
+members add up to about MAX_FROZEN_BYTES.
+"""
 
 
 class Snapshots:
@@ -23,7 +26,7 @@ class Snapshots:
 
     Args:
         clients: The embedded clients, whose watches fail on `restore`.
-        collector: The GC tuner, or None if no objects are frozen.
+        gc_tuner: The GC tuner, or None if no objects are frozen.
     """
 
     def __init__(
@@ -31,14 +34,14 @@ class Snapshots:
         cluster: HasLeader[int],
         members: LocalMembers,
         clients: Collection[EmbeddedClient],
-        collector: GcTuner | None,
+        gc_tuner: GcTuner | None,
     ) -> None:
         self._cluster = cluster
         self._members = members
         self._clients = clients
-        self._collector = collector
+        self._gc_tuner = gc_tuner
         self._frozen_bytes = 0
-        self._first: Snapshot | None = None
+        self._baseline: Snapshot | None = None
 
     async def create(self) -> Snapshot:
         """Takes a snapshot of the whole state for `restore`: keys, history, revision, leases and users."""
@@ -66,25 +69,25 @@ class Snapshots:
         self._members.network.links.heal()
         for client in list(self._clients):
             client.fail_watches(CompactedError())
-        known = {*snapshot.conf_state.voters, *snapshot.conf_state.learners}
+        member_ids = {*snapshot.conf_state.voters, *snapshot.conf_state.learners}
         for member in self._members.all:
-            member.is_removed = member.config.id not in known
+            member.is_removed = member.config.id not in member_ids
         for member in self._members:
             member.storage = MemoryStorage.from_snapshot(snapshot)
             self._members.start(member)
         self._frozen_bytes += len(self._members) * (MEMBER_BYTES + sum(map(len, chunks_of(snapshot.data))))
-        if self._collector is not None and self._frozen_bytes > MAX_FROZEN_BYTES:
+        if self._gc_tuner is not None and self._frozen_bytes > MAX_FROZEN_BYTES:
             self._frozen_bytes = 0
-            self._collector.collect_frozen()
+            self._gc_tuner.collect_frozen()
         next(iter(self._members)).running.member.campaign()
         await self._cluster.wait_leader()
         for member in self._members:
             await member.reopen_ports()
 
     async def load(self, backup: bytes) -> None:
-        """Replaces the state by that of a backup in etcd's format, on all members (kvcluster.server.check_hash reads the file).
+        """Restores a backup in etcd's format on all members. Read the file with kvcluster.server.check_hash.
 
-        Raises CorruptSnapshotError; then nothing has changed.
+        Raises CorruptSnapshotError, without changing anything.
         """
         leader = self._members[await self._cluster.wait_leader()].running.member
         data = convert_backup(backup, tuple(leader.members()))
@@ -92,9 +95,9 @@ class Snapshots:
 
     async def reset(self) -> None:
         """Restores the baseline: by default, the empty store after the start."""
-        assert self._first is not None, "the cluster is not started"
-        await self.restore(self._first)
+        assert self._baseline is not None, "the cluster is not started"
+        await self.restore(self._baseline)
 
     async def set_baseline(self) -> None:
         """Makes the current state the one that `reset` restores."""
-        self._first = await self.create()
+        self._baseline = await self.create()

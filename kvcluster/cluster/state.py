@@ -34,7 +34,9 @@ class ClusterError(KvClusterError):
 class MemberProcess(NamedTuple):
     """One member's process, as in cluster.json.
 
-    started: identifies its start time; "" if the system does not tell. flags: of `kvcluster serve`, by name.
+    Attributes:
+        started: Its start time, or "" if the system does not report it.
+        flags: Its flags of `kvcluster serve`, by name.
     """
 
     name: str
@@ -47,7 +49,7 @@ class MemberProcess(NamedTuple):
 
 
 def default_state_dir() -> Path:
-    """$XDG_STATE_HOME/kvcluster, or ~/.local/state/kvcluster."""
+    """Returns $XDG_STATE_HOME/kvcluster, or ~/.local/state/kvcluster."""
     home = os.environ.get("XDG_STATE_HOME")
     return (Path(home) if home else Path.home() / ".local" / "state") / "kvcluster"
 
@@ -60,14 +62,14 @@ class StateDir:
         self._up, self._down = up, down
         self._file = path / "cluster.json"
         self.ready_file = path / "ready.json"
-        """What `apiserver up --json` has printed; a store alone has no such file."""
+        """The saved output of `apiserver up --json`. A store without an API server has no such file."""
         self.secret_file = path / "peer-secret"
         """The secret that members authenticate to each other with; only this user can read the file."""
         self.restored_dir = path / "restored"
         """The data of members that were started from a snapshot without a data directory."""
         self.links_file = path / "links.json"
         self.wanted_links_file = path / "links.wanted.json"
-        """The faults of the links between members, and those that the proxy has to apply next (links.py)."""
+        """The network faults that the proxy must apply next. `links_file` has the current ones (links.py)."""
 
     def claim(self) -> MemberProcess | None:
         """Claims the directory for a new cluster. Raises ClusterError while another cluster runs in it.
@@ -83,25 +85,25 @@ class StateDir:
             raise ClusterError(f"state directory {self.path}: {cause.strerror}") from cause
 
     def _claim_file(self) -> MemberProcess | None:
-        left: MemberProcess | None = None
+        stale_proxy: MemberProcess | None = None
         if not self._file.exists():
             self._check_unused()
         for _ in range(2):
             try:
                 with self._file.open("x") as file:
                     json.dump({"starting": os.getpid(), "started": start_of(os.getpid()), "members": []}, file)
-                shutil.rmtree(self.restored_dir, ignore_errors=True)  # left over, too
-                return left
+                shutil.rmtree(self.restored_dir, ignore_errors=True)  # it is stale too
+                return stale_proxy
             except FileExistsError:
                 members, proxy = self.members(), self.proxy()
-                living = [process for process in members if is_alive(process.pid, process.started)]
+                running = [process for process in members if is_alive(process.pid, process.started)]
                 if proxy is not None and is_alive(proxy.pid, proxy.started):
                     if members:
-                        left = proxy
+                        stale_proxy = proxy
                     else:  # another command is starting the members
-                        living.append(proxy)
-                if living:
-                    pids = ", ".join(f"{member.name} pid {member.pid}" for member in living)
+                        running.append(proxy)
+                if running:
+                    pids = ", ".join(f"{member.name} pid {member.pid}" for member in running)
                     raise ClusterError(f"a cluster is running already ({pids}); stop it with: {self._down}") from None
                 starter, started = self.starter()
                 if starter and starter != os.getpid() and is_alive(starter, started):
@@ -116,7 +118,7 @@ class StateDir:
                 raise ClusterError(f"{path} exists and belongs to no cluster; move it, or name another --state-dir")
 
     def starter(self) -> tuple[int, str]:
-        """pid and start time of the process that is starting a cluster here; pid 0 if there is none."""
+        """Returns the PID and start time of the process that is starting a cluster here. The PID is 0 if there is none."""
         state = self._read()
         return int(state.get("starting", 0)), str(state.get("started", ""))
 
@@ -132,7 +134,7 @@ class StateDir:
         return state
 
     def members(self) -> list[MemberProcess]:
-        """The members in cluster.json; empty if there is no cluster. Raises ClusterError for a corrupt file."""
+        """Returns the members in cluster.json, or none if there is no cluster. Raises ClusterError for a corrupt file."""
         try:
             members = [MemberProcess(**row) for row in self._read().get("members", [])]
         except TypeError:
@@ -142,14 +144,14 @@ class StateDir:
         return members
 
     def check_members(self) -> list[MemberProcess]:
-        """The members. Raises ClusterError if there is no cluster."""
+        """Returns the members. Raises ClusterError if there is no cluster."""
         members = self.members()
         if not members:
             raise ClusterError(f"no cluster is running (nothing in {self.path}); start one with: {self._up}")
         return members
 
     def proxy(self) -> MemberProcess | None:
-        """The process that the links between the members go through, if there is one."""
+        """Returns the peer proxy's process, or None."""
         row = self._read().get("proxy")
         return MemberProcess(**row) if row else None
 
@@ -170,7 +172,7 @@ class StateDir:
             self.write([member for member in self.members() if member.name != name], self.proxy())
 
     def locked(self) -> AbstractContextManager[None]:
-        """Prevents other commands from changing the files meanwhile."""
+        """Returns the directory's file lock, which excludes other commands."""
         return locked(self.path)
 
     def write_secret(self) -> None:
@@ -181,9 +183,13 @@ class StateDir:
         """Removes the files of the cluster, and the directory if it is then empty."""
         logs = [path for pattern in LOGS for path in self.path.glob(pattern)]
         files = [self.secret_file, self.ready_file, self.links_file, self.wanted_links_file, self._file]
-        drafts = [draft for file in files for draft in drafts_of(file)]
+        temp_files = [temp_file for file in files for temp_file in drafts_of(file)]
         shutil.rmtree(self.restored_dir, ignore_errors=True)
-        for path in (*logs, *drafts, *files):  # cluster.json goes last: it says that the others are ours
+        for path in (
+            *logs,
+            *temp_files,
+            *files,
+        ):  # cluster.json is removed last, because it proves ownership of the rest
             path.unlink(missing_ok=True)
         try:
             self.path.rmdir()
@@ -217,17 +223,17 @@ def is_alive(pid: int, started: str) -> bool:
 
 
 def start_of(pid: int) -> str:
-    """A process's start time as the system counts it; "zombie" if it has exited, "" if there is no /proc."""
-    fields = _fields_of(pid)
+    """Returns a process's start time from /proc, "zombie" if it has exited, or "" if there is no /proc."""
+    fields = _read_stat(pid)
     return "" if not fields else "zombie" if fields[0] in "ZX" else fields[19]
 
 
 def is_paused(pid: int) -> bool:
     """Whether a signal has stopped the process. False if there is no /proc."""
-    return _fields_of(pid)[:1] == ["T"]
+    return _read_stat(pid)[:1] == ["T"]
 
 
-def _fields_of(pid: int) -> list[str]:
+def _read_stat(pid: int) -> list[str]:
     """Returns the fields of /proc/PID/stat from the process state on. Empty if there are none."""
     try:
         return Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()

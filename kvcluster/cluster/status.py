@@ -1,4 +1,7 @@
-"""Member status for `kvcluster status`, and the connection settings for clients."""
+"""Member status for `kvcluster status`, and the connection settings for clients.
+
+Upstream: `etcdctl endpoint status`.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,7 @@ from kvcluster.cluster.signals import is_running
 from kvcluster.cluster.state import MemberProcess, StateDir, is_paused
 from kvcluster.errors import KvClusterError
 
-ASK_S = 2.0
+QUERY_TIMEOUT_S = 2.0
 _ALARM = re.compile(r"memberID:\d+ alarm:(\w+) ")
 _DISK_ERROR = re.compile(r"(?:^|; )disk: ([^;]+)")
 _ADVICE = {
@@ -42,7 +45,7 @@ class MemberStatus(NamedTuple):
     is_leader: bool = False
     leader: int = 0
     term: int = 0
-    index: int = 0  # type: ignore[assignment]  # the field's word; shadows tuple.index
+    index: int = 0  # type: ignore[assignment]  # Raft's name for it; shadows tuple.index
     lag: int = 0
     revision: int = 0
     db_size_bytes: int = 0
@@ -66,8 +69,8 @@ def describe_disks(rows: Sequence[MemberStatus]) -> list[str]:
 
 
 async def cluster_status(directory: StateDir) -> list[MemberStatus]:
-    """Asks each member for its status. Raises ClusterError if there is no cluster."""
-    return with_lags(await asyncio.gather(*(_ask(member) for member in directory.check_members())))
+    """Queries the status of each member. Raises ClusterError if there is no cluster."""
+    return with_lags(await asyncio.gather(*(_query(member) for member in directory.check_members())))
 
 
 def with_lags(responses: Sequence[tuple[MemberStatus, int]]) -> list[MemberStatus]:
@@ -76,28 +79,28 @@ def with_lags(responses: Sequence[tuple[MemberStatus, int]]) -> list[MemberStatu
     return [row._replace(lag=max(newest - applied, 0)) if row.id else row for row, applied in responses]
 
 
-async def _ask(member: MemberProcess) -> tuple[MemberStatus, int]:
+async def _query(member: MemberProcess) -> tuple[MemberStatus, int]:
     base = MemberStatus(member.name, member.pid, member.client_url, True, "no response")
     if not is_running(member):
         return base._replace(alive=False, state="exited", error=_fatal_error(member) or "the process has exited"), 0
     if is_paused(member.pid):
         return base._replace(state="paused", error="the process is paused"), 0
-    return await _ask_at([member.client_url], client_tls(member.flags), base)
+    return await _query_urls([member.client_url], client_tls(member.flags), base)
 
 
 async def client_status(client: Client, tls: TlsConfig = TlsConfig()) -> list[MemberStatus]:
-    """Asks each member that a client of the cluster knows for its status, at the URLs that it advertises. pid is 0."""
+    """Queries the status of each member in the client's member list, at its advertised URLs. The PIDs are 0."""
     rows = [
         (member.client_urls, MemberStatus(member.name, 0, ",".join(member.client_urls), True, "no response"))
         for member in sorted(await client.members(), key=lambda member: member.name)
     ]
-    return with_lags(await asyncio.gather(*(_ask_at(urls, tls, base) for urls, base in rows)))
+    return with_lags(await asyncio.gather(*(_query_urls(urls, tls, base) for urls, base in rows)))
 
 
-async def _ask_at(urls: Sequence[str], tls: TlsConfig, base: MemberStatus) -> tuple[MemberStatus, int]:
+async def _query_urls(urls: Sequence[str], tls: TlsConfig, base: MemberStatus) -> tuple[MemberStatus, int]:
     try:
-        async with await connect(urls, timeout_s=ASK_S, tls=tls) as client:
-            return await ask_status(client, base)
+        async with await connect(urls, timeout_s=QUERY_TIMEOUT_S, tls=tls) as client:
+            return await query_status(client, base)
     except (OSError, KvClusterError) as error:
         return base._replace(error=str(error) or "no response"), 0
 
@@ -111,7 +114,7 @@ def _fatal_error(member: MemberProcess) -> str:
     return last.removeprefix("kvcluster: ") if last.startswith("kvcluster: ") else ""
 
 
-async def ask_status(client: UnaryCalls, base: MemberStatus) -> tuple[MemberStatus, int]:
+async def query_status(client: UnaryCalls, base: MemberStatus) -> tuple[MemberStatus, int]:
     """Returns a member's status and applied index. `base` holds the fields that are known without a response."""
     status = await client.status()
     is_leader = status.leader == status.member_id
@@ -127,9 +130,10 @@ async def ask_status(client: UnaryCalls, base: MemberStatus) -> tuple[MemberStat
 
 
 def client_tls(flags: Mapping[str, str]) -> TlsConfig:
-    """What a client needs to connect to a member with these flags.
+    """Returns the TLS settings for a client of a member with these flags.
 
-    If a client certificate is required, it is the member's own. Without --trusted-ca-file a member's certificate is not checked.
+    If a client certificate is required, the member's own is used. Without --trusted-ca-file the member's certificate is
+    not verified.
     """
     ca_file = flags.get("trusted-ca-file", "")
     needs_own = flags.get("client-cert-auth") == "true"
@@ -138,7 +142,7 @@ def client_tls(flags: Mapping[str, str]) -> TlsConfig:
 
 
 def etcdctl_environment(members: Sequence[MemberProcess]) -> dict[str, str]:
-    """The variables with which etcdctl connects to these members."""
+    """Returns the environment variables that point etcdctl at these members."""
     found = {"ETCDCTL_ENDPOINTS": ",".join(member.client_url for member in members)}
     if members[0].client_url.startswith("https:"):
         tls = client_tls(members[0].flags)

@@ -21,7 +21,7 @@ S = TypeVar("S")
 def with_arguments_of(
     source: Callable[P, object],
 ) -> Callable[[Callable[Concatenate[S, ...], None]], Callable[Concatenate[S, P], None]]:
-    """Gives an `__init__` the arguments and the documentation of another class. It may read some, and passes the others on."""
+    """Gives an `__init__` the signature and docstring of another class, to which it forwards its arguments."""
 
     def decorate(function: Callable[Concatenate[S, ...], None]) -> Callable[Concatenate[S, P], None]:
         @functools.wraps(source.__init__)
@@ -38,7 +38,7 @@ def with_arguments_of(
 
 
 def list_arguments(function: Callable[..., Any]) -> dict[str, Any]:
-    """The types of a function's arguments by name, also of those that a TypedDict describes.
+    """Returns the types of a function's arguments by name, including those that a TypedDict describes.
 
     Raises TypeError for a function that accepts any name, and for one without a signature.
     """
@@ -57,22 +57,22 @@ def list_arguments(function: Callable[..., Any]) -> dict[str, Any]:
 def check_call(
     function: Callable[..., object], arguments: Sequence[object], options: Mapping[str, object], title: str = ""
 ) -> None:
-    """Raises a TypeError that says what is wrong with the arguments of a call; does nothing if they fit.
+    """Validates the arguments of a call, and raises a descriptive TypeError if they do not match the signature.
 
-    For calls that have failed with a TypeError, whose message often names an inner function.
-    `title` replaces the function's name in the new message.
+    Call it after a TypeError, whose message often names an inner function. `title` replaces the function's name in the
+    new message.
     """
     try:
-        known = list_arguments(function)
-    except (NameError, TypeError, ValueError):  # any name is allowed, or the arguments cannot be found out
+        accepted = list_arguments(function)
+    except (NameError, TypeError, ValueError):  # any name is allowed, or the signature cannot be inspected
         return
     title = title or f"{function.__name__}()"
     for name in options:
-        if name not in known:
-            from difflib import get_close_matches  # lazy: few calls are wrong
+        if name not in accepted:
+            from difflib import get_close_matches  # imported lazily, because few calls are invalid
 
-            near = get_close_matches(name, known, n=1)
-            hint = f"did you mean {near[0]!r}?" if near else f"it has {', '.join(known) or 'none'}"
+            matches = get_close_matches(name, accepted, n=1)
+            hint = f"did you mean {matches[0]!r}?" if matches else f"it has {', '.join(accepted) or 'none'}"
             raise TypeError(f"{title} has no argument {name!r}; {hint}") from None
     try:
         inspect.signature(function).bind(*arguments, **options)

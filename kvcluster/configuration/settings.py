@@ -1,7 +1,7 @@
 """Command-line flags declared as configuration fields, with the type, default and help text in one place.
 
     class ServerConfig(NamedTuple):
-        max_events: Annotated[int, Flag("Most events that are kept.")] = 50_000
+        max_events: Annotated[int, Flag("Maximum number of events to keep.")] = 50_000
         audit: AuditConfig = AuditConfig()
 
     settings_of(ServerConfig)        every flag, with those of AuditConfig, for parsers and help texts
@@ -9,6 +9,8 @@
     arguments_of(config)             the command line that gives another process this configuration
 
 A configuration is a class that can be created without arguments. Fields without a Flag are for callers in Python only.
+
+Upstream: etcd's pkg/flags.
 """
 
 from __future__ import annotations
@@ -27,9 +29,9 @@ class Form(NamedTuple):
     """The parser and the formatter of a flag's value."""
 
     parse: Callable[[str, str], Any]
-    """Returns the value for a flag's name and argument. Raises ConfigError, which names the flag."""
+    """The parser, which takes a flag's name and argument. It raises ConfigError, which names the flag."""
     write: Callable[[Any], str]
-    """Returns a string that `parse` reads as this value."""
+    """The formatter, the inverse of `parse`."""
 
 
 class Flag(NamedTuple):
@@ -37,7 +39,7 @@ class Flag(NamedTuple):
 
     help: str
     form: Form | None = None
-    """For a value that is not a string, number or boolean. A tuple without a form is a repeatable flag."""
+    """The parser and formatter, unless the value is a string, number or boolean. A tuple without them is repeatable."""
     name: str = ""
     """The name without leading dashes. The default is derived from the field: max-events for max_events."""
     min: int | None = None
@@ -64,12 +66,12 @@ class Setting(NamedTuple):
         """Converts what the argument parser has returned to the field's value. Raises ConfigError."""
         name = self.flag.name
         form = self.flag.form
-        least = self.flag.min
+        minimum = self.flag.min
         if form is None:
             return tuple(given) if get_origin(self.kind) is tuple else given
         value = form.parse(name, given)
-        if least is not None and value < least:
-            raise ConfigError(f"--{name}: {given} is less than {form.write(least)}")
+        if minimum is not None and value < minimum:
+            raise ConfigError(f"--{name}: {given} is less than {form.write(minimum)}")
         return int(value) if self.kind is int else value
 
     def arguments(self, value: Any) -> list[str]:
@@ -83,7 +85,7 @@ class Setting(NamedTuple):
 
 @cache
 def _fields_of(config: Callable[[], Any]) -> dict[str, Setting | type]:
-    """The fields of a configuration that have flags, or are configurations themselves."""
+    """Returns the fields of a configuration that have flags, or are configurations themselves."""
     found: dict[str, Setting | type] = {}
     defaults = config()
     for field, kind in get_type_hints(config, include_extras=True).items():
@@ -96,7 +98,7 @@ def _fields_of(config: Callable[[], Any]) -> dict[str, Setting | type]:
 
 
 def settings_of(config: type) -> dict[str, Setting]:
-    """All settings of a configuration, by the names of their flags."""
+    """Returns all settings of a configuration, by flag name."""
     found: dict[str, Setting] = {}
     for each in _fields_of(config).values():
         found |= {each.flag.name: each} if isinstance(each, Setting) else settings_of(each)
@@ -104,7 +106,7 @@ def settings_of(config: type) -> dict[str, Setting]:
 
 
 def build(config: Callable[..., T], values: Mapping[str, Any]) -> T:
-    """The configuration for these values, by the names of their flags. Raises ConfigError."""
+    """Builds a configuration from values by flag name. Raises ConfigError."""
     fields: dict[str, Any] = {}
     for field, each in _fields_of(config).items():
         if not isinstance(each, Setting):
@@ -115,7 +117,7 @@ def build(config: Callable[..., T], values: Mapping[str, Any]) -> T:
 
 
 def arguments_of(config: Any) -> list[str]:
-    """The flags that give another process this configuration. Defaults are left out."""
+    """Returns the flags that give another process this configuration. Defaults are omitted."""
     found: list[str] = []
     kind: Callable[..., Any] = type(config)
     for field, each in _fields_of(kind).items():
@@ -128,39 +130,39 @@ def arguments_of(config: Any) -> list[str]:
 
 
 def show_changes(config: Any) -> str:
-    """The `repr` of a NamedTuple without the fields that have their defaults."""
+    """Returns the `repr` of a NamedTuple without the fields that have their defaults."""
     changed = {name: value for name, value in config._asdict().items() if value != config._field_defaults.get(name)}
     return f"{type(config).__name__}({', '.join(f'{name}={value!r}' for name, value in changed.items())})"
 
 
-def split_list(text: str) -> tuple[str, ...]:
+def split_list(argument: str) -> tuple[str, ...]:
     """Splits a comma-separated list, and drops spaces and empty items."""
-    return tuple(part.strip() for part in text.split(",") if part.strip())
+    return tuple(item.strip() for item in argument.split(",") if item.strip())
 
 
-_PARTS = re.compile(r"(\d+(?:\.\d+)?)(ns|us|ms|s|m|h)")
+_DURATION_COMPONENT = re.compile(r"(\d+(?:\.\d+)?)(ns|us|ms|s|m|h)")
 _UNITS_S = {"ns": 1e-9, "us": 1e-6, "ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0}
 
 
-def parse_duration(flag: str, text: str) -> float:
-    """Seconds of "1h30m", "500ms" or "10s" (Go's syntax; 0 needs no unit). Raises ConfigError naming the flag."""
-    parts = _PARTS.findall(text)
-    if text == "0":
+def parse_duration(flag: str, argument: str) -> float:
+    """Parses a Go duration such as "1h30m" or "500ms" into seconds. 0 needs no unit. Raises ConfigError."""
+    components = _DURATION_COMPONENT.findall(argument)
+    if argument == "0":
         return 0.0
-    if not parts or "".join(number + unit for number, unit in parts) != text:
-        raise ConfigError(f'--{flag}: "{text}" is not a duration; expected for example 500ms, 10s, 5m or 1h30m')
-    return sum(float(number) * _UNITS_S[unit] for number, unit in parts)
+    if not components or "".join(number + unit for number, unit in components) != argument:
+        raise ConfigError(f'--{flag}: "{argument}" is not a duration; expected for example 500ms, 10s, 5m or 1h30m')
+    return sum(float(number) * _UNITS_S[unit] for number, unit in components)
 
 
 def write_duration(seconds: float) -> str:
-    """The duration as Go writes it, such as 1h0m0s."""
+    """Formats a duration as Go does, such as 1h0m0s."""
     minutes, seconds = divmod(seconds, 60)
     hours, minutes = divmod(int(minutes), 60)
     rest = f"{seconds:f}".rstrip("0").rstrip(".")
     return (f"{hours}h" if hours else "") + (f"{minutes}m" if hours or minutes else "") + f"{rest}s"
 
 
-LIST = Form(lambda _, text: split_list(text), ",".join)
+LIST = Form(lambda _, argument: split_list(argument), ",".join)
 """A comma-separated list of strings."""
 DURATION = Form(parse_duration, write_duration)
-"""Seconds, written like 1h30m."""
+"""A duration in seconds, written like 1h30m."""

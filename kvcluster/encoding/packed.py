@@ -1,8 +1,9 @@
 """In-memory compression of rarely read values, in groups.
 
-Versions of one object, and objects of one kind, are similar: together they need a tenth of their memory, and 7 µs each. One alone
-would need more than a third, and 30 µs. Reading one decompresses its group, in 50 µs, or 150 µs if they are large; the last
-groups stay decompressed. A group stays in memory as long as one of its values is used.
+Versions of one object, and objects of one kind, are similar: compressed together they shrink to a tenth, in 7 µs each.
+Alone, a value would shrink to no less than a third, in 30 µs. Reading one decompresses its group, in 50 µs, or 150 µs
+if the values are large; an LRU cache holds the decompressed groups. A group stays in memory as long as one of its
+values is referenced.
 """
 
 from __future__ import annotations
@@ -17,16 +18,16 @@ from zlib import compress, crc32, decompress
 
 GROUP: Final = 16
 GROUP_BYTES: Final = 64 * 1024
-"""A group is compressed when it has this many values, or this total size."""
+"""A group is compressed when it has GROUP values, or this total size."""
 MIN_BYTES: Final = 512
-"""Smaller values are not worth it."""
+"""The minimum size of a value that is worth compressing."""
 MAX_BYTES: Final = 16 * 1024
-"""Larger ones would take too long, and deflate compares a value only with the 32 kB before it."""
+"""The maximum size of a value to compress. Larger ones would take too long, and deflate's window is only 32 kB."""
 SKIPPED_VALUES: Final = 1600
 """After an incompressible group, this many values are skipped."""
-OPEN_GROUPS: Final = 32
+CACHED_GROUPS: Final = 32
 
-_open = lru_cache(OPEN_GROUPS)(decompress)
+_decompress_cached = lru_cache(CACHED_GROUPS)(decompress)
 
 
 class Packed:
@@ -44,11 +45,11 @@ class Packed:
         return self._end - self._begin
 
     def unpack(self) -> bytes:
-        return _open(self._group)[self._begin : self._end]
+        return _decompress_cached(self._group)[self._begin : self._end]
 
 
 class Record(Protocol):
-    """Has a value, and lets it be replaced by its compressed form. size_bytes: the length of the value."""
+    """A record whose value can be replaced by its compressed form. `size_bytes` is the length of the value."""
 
     @property
     def value(self) -> bytes: ...
@@ -79,7 +80,7 @@ class Packer(Generic[AnyRecord]):
     def __init__(self, plain_bytes: int = 0, share: Callable[[AnyRecord, Packed], object] | None = None) -> None:
         self._plain_bytes = plain_bytes
         self._share = share
-        self._plain: deque[tuple[ref[AnyRecord], int]] = deque()  # with the sizes of their values
+        self._plain: deque[tuple[ref[AnyRecord], int]] = deque()  # the records, with the sizes of their values
         self._size_bytes = 0
         self._old: list[AnyRecord] = []
         self._old_bytes = 0
@@ -92,7 +93,7 @@ class Packer(Generic[AnyRecord]):
         self._size_bytes = self._old_bytes = 0
 
     def add(self, record: AnyRecord) -> None:
-        """The record's value is compressed later, unless it was already."""
+        """Queues a record for later compression, unless it is already compressed."""
         if not self._plain_bytes:
             self._collect(record)
             return
@@ -106,7 +107,7 @@ class Packer(Generic[AnyRecord]):
                 self._collect(oldest)
 
     def _collect(self, record: AnyRecord) -> None:
-        """Compresses the value as soon as there are enough others."""
+        """Adds a record to the pending group, and compresses the group when it is full."""
         if self._skip:
             self._skip -= 1
         elif MIN_BYTES <= record.size_bytes <= MAX_BYTES and not record.is_packed:
@@ -120,12 +121,12 @@ class Packer(Generic[AnyRecord]):
         self._old = []
         self._old_bytes = 0
         values = [record.value for record in records]
-        begins = list(accumulate(map(len, values), initial=0))
+        offsets = list(accumulate(map(len, values), initial=0))
         group = compress(b"".join(values), 1)
-        if 2 * len(group) > begins[-1]:
+        if 2 * len(group) > offsets[-1]:
             self._skip = SKIPPED_VALUES
             return
-        for record, value, begin in zip(records, values, begins, strict=False):
+        for record, value, begin in zip(records, values, offsets, strict=False):
             packed = Packed(value, group, begin)
             if self._share is not None:
                 self._share(record, packed)

@@ -1,4 +1,7 @@
-"""Protobuf varints: seven bits per byte, the lowest first; all bytes but the last have the high bit set."""
+"""Protobuf varints: seven bits per byte, the lowest first; all bytes but the last have the high bit set.
+
+Upstream: google.golang.org/protobuf/encoding/protowire.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +29,10 @@ def encode_varint(number: int) -> bytes:
 
 
 def read_varint(data: bytes, at: int) -> tuple[int, int]:
-    """(unsigned 64-bit number, position after it). Raises OverflowError, or IndexError at the end of the data."""
+    """Decodes the unsigned 64-bit varint at an offset. Returns (number, next offset).
+
+    Raises OverflowError, or IndexError at the end of the data.
+    """
     byte = data[at]
     if byte < 0x80:
         return byte, at + 1

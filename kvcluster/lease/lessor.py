@@ -14,8 +14,8 @@ There are two kinds of state:
 So renewals need no log entry, and after a change of leader leases last longer, never shorter (as in etcd). The member calls
 `tick()` once per tick of 1 / ticks_per_second seconds.
 
-The expiry queue is a heap with ONE entry for each lease. A renewal changes only the lease's expiry; an entry that comes up too
-early is pushed back. Entries of revoked leases are dropped when they come up, or when they are more than half of the heap. So
+The expiry queue is a heap with ONE entry for each lease. A renewal changes only the lease's expiry; an entry that is due too
+early is pushed back. Entries of revoked leases are dropped when they are due, or when they are more than half of the heap. So
 neither renewals nor revoked leases make the heap grow.
 
 Invariants (`check_invariants`): each key belongs to at most one lease; a primary has exactly one live heap entry per lease, not
@@ -34,7 +34,7 @@ from kvcluster.lease.snapshot import decode_snapshot, encode_snapshot
 # lease.MaxLeaseTTL, in seconds: about 285 years.
 MAX_TTL_S: Final = 9_000_000_000
 
-# If a lease that was listed as expired still exists after this time, it is listed again (etcd: leaseRevokeRetry).
+# The interval after which an expired lease that still exists is listed again (etcd: leaseRevokeRetry).
 RETRY_S: Final = 3
 
 # The minimum number of stale entries before the heap is cleaned up.
@@ -42,7 +42,7 @@ _DEAD_ENTRIES_MIN: Final = 64
 
 
 class Lease:
-    """One lease; read only. `expiry_tick` is None on a follower: it does not expire."""
+    """One lease, read-only for callers. `expiry_tick` is None on a follower, where leases do not expire."""
 
     __slots__ = ("id", "ttl_s", "expiry_tick", "_keys", "_order")
 
@@ -133,10 +133,10 @@ class Lessor:
     def attach(self, key: bytes, id: int) -> None:
         """Attaches a key to a lease, and detaches it from its former one. Raises LeaseNotFoundError."""
         lease = self.get(id)
-        before = self._lease_of.get(key)
-        if before is not lease:
-            if before is not None:
-                del before._keys[key]
+        previous = self._lease_of.get(key)
+        if previous is not lease:
+            if previous is not None:
+                del previous._keys[key]
             self._lease_of[key] = lease
             lease._keys[key] = None
 
@@ -150,7 +150,7 @@ class Lessor:
     # -- on the leader only -----------------------------------------------------------------------------------------
 
     def promote(self, extend_ticks: int = 0) -> None:
-        """Called when this member becomes the leader: every lease gets its full TTL plus `extend_ticks` (an election timeout)."""
+        """Starts expiry on a new leader: every lease gets its full TTL plus `extend_ticks` (an election timeout)."""
         self.is_primary = True
         self._heap = []
         for lease in self._leases.values():
@@ -160,22 +160,22 @@ class Lessor:
         heapify(self._heap)
 
     def demote(self) -> None:
-        """Called when this member is not the leader any more: no lease expires here."""
+        """Stops expiry when this member loses leadership."""
         self.is_primary = False
         self._heap = []
         for lease in self._leases.values():
             lease.expiry_tick = None
 
     def tick(self, ticks: int = 1) -> None:
-        """Advances the time."""
+        """Advances the logical clock."""
         self.now_ticks += ticks
 
     def next_due_ticks(self) -> int | None:
-        """Number of ticks until a lease may expire, at the earliest; None if none can, as on a follower."""
+        """Returns the ticks until the earliest possible expiry, or None if no lease can expire, as on a follower."""
         return self._heap[0][0] - self.now_ticks if self._heap else None
 
     def renew(self, id: int) -> int:
-        """Starts the TTL again. Returns it in seconds.
+        """Renews a lease, and returns its TTL in seconds.
 
         Raises NotLeaderError on a follower, LeaseNotFoundError for an unknown lease and for one that has expired: its revocation
         cannot be stopped (etcd responds with TTL 0).
@@ -189,7 +189,7 @@ class Lessor:
         return lease.ttl_s
 
     def expired(self, limit: int = 500) -> list[int]:
-        """Ids of up to `limit` expired leases, earliest first; always empty on a follower.
+        """Returns the IDs of up to `limit` expired leases, earliest first; always empty on a follower.
 
         The caller proposes their revocation. A listed lease is listed again after RETRY_S if it still exists, because the
         proposal may have been lost.
@@ -212,37 +212,39 @@ class Lessor:
     # -- reads ------------------------------------------------------------------------------------------------------
 
     def find(self, id: int) -> Lease | None:
-        """The lease, or None."""
+        """Returns a lease by ID, or None."""
         return self._leases.get(id)
 
     def get(self, id: int) -> Lease:
-        """The lease. Raises LeaseNotFoundError."""
+        """Returns a lease by ID. Raises LeaseNotFoundError."""
         lease = self._leases.get(id)
         if lease is None:
             raise LeaseNotFoundError
         return lease
 
     def lease_of(self, key: bytes) -> int:
-        """The id of the lease that the key is attached to; 0 for none."""
+        """Returns the ID of the lease that the key is attached to, or 0."""
         lease = self._lease_of.get(key)
         return 0 if lease is None else lease.id
 
     def remaining_s(self, id: int) -> int:
-        """Remaining whole seconds, 0 after the expiry; on a follower the full TTL. Raises LeaseNotFoundError."""
+        """Returns the remaining TTL in whole seconds, or the full TTL on a follower. Raises LeaseNotFoundError."""
         lease = self.get(id)
         if lease.expiry_tick is None:
             return lease.ttl_s
         begun_ticks = min(self._slack_ticks, 1)  # as in etcd, less than the TTL is left right after the grant
-        left_ticks = lease.expiry_tick - self._slack_ticks - self.now_ticks - begun_ticks
-        return max(0, int(left_ticks // self._ticks_per_second))
+        remaining_ticks = lease.expiry_tick - self._slack_ticks - self.now_ticks - begun_ticks
+        return max(0, int(remaining_ticks // self._ticks_per_second))
 
     def is_expired(self, id: int) -> bool:
         """Whether the lease has expired and is not revoked yet. Raises LeaseNotFoundError."""
         return self._is_expired(self.get(id))
 
     def leases(self) -> list[Lease]:
-        """All leases, the next to expire first; in the order of their grants if the expiry is equal or unknown. A snapshot has
-        them in the order of their ids."""
+        """Returns all leases, the next to expire first.
+
+        Leases with an equal or unknown expiry are in grant order, or in ID order if they were restored from a snapshot.
+        """
         return sorted(self._leases.values(), key=lambda lease: lease.expiry_tick or 0)
 
     def __len__(self) -> int:
@@ -251,14 +253,14 @@ class Lessor:
     # -- snapshots --------------------------------------------------------------------------------------------------
 
     def snapshot(self) -> bytes:
-        """The replicated state as bytes with a checksum: leases by id, each with its sorted keys."""
+        """Encodes the replicated state with a checksum: leases by ID, each with its sorted keys."""
         by_id = sorted(self._leases.values(), key=lambda lease: lease.id)
         return encode_snapshot([(lease.id, lease.ttl_s, lease.keys) for lease in by_id])
 
     def restore(self, snapshot: bytes) -> None:
-        """Replaces the content by that of a snapshot. On a primary every TTL starts again.
+        """Restores a snapshot. On a primary every TTL restarts.
 
-        Raises CorruptSnapshotError; nothing has changed then.
+        Raises CorruptSnapshotError, without changing anything.
         """
         records = decode_snapshot(snapshot)
         self._leases, self._lease_of = {}, {}
@@ -276,7 +278,7 @@ class Lessor:
     # -- helpers ----------------------------------------------------------------------------------------------------
 
     def _expiry_of(self, lease: Lease) -> int:
-        """The tick at which the lease expires if its TTL starts now."""
+        """Returns the tick at which the lease expires if its TTL starts now."""
         return self.now_ticks + ceil(lease.ttl_s * self._ticks_per_second) + self._slack_ticks
 
     def _is_expired(self, lease: Lease) -> bool:
@@ -289,7 +291,7 @@ class Lessor:
             heapify(self._heap)
 
     def check_invariants(self) -> None:
-        """For tests: raises AssertionError if an invariant is broken."""
+        """Raises AssertionError if an invariant is violated. It is meant for tests."""
         attached = {key: lease for lease in self._leases.values() for key in lease._keys}
         assert attached == self._lease_of
         assert len(attached) == sum(len(lease._keys) for lease in self._leases.values())

@@ -7,7 +7,9 @@ Layout, little endian (version 1):
              length u32 | key
 
 Expiry times are not written, because only the leader has them (lessor.py). The decoder checks everything, and raises
-CorruptSnapshotError for any damage.
+CorruptSnapshotError for any corruption.
+
+Upstream: the lease bucket in server/storage/schema/lease.go.
 """
 
 from __future__ import annotations
@@ -32,17 +34,17 @@ LeaseRecord = tuple[int, int, list[bytes]]
 
 def encode_snapshot(leases: Sequence[LeaseRecord]) -> bytes:
     """Encodes leases, each given as (id, ttl_s, keys), in this order."""
-    parts = [_COUNT.pack(len(leases))]
+    chunks = [_COUNT.pack(len(leases))]
     for id, ttl_s, keys in leases:
-        parts.append(_LEASE.pack(id, ttl_s, len(keys)))
+        chunks.append(_LEASE.pack(id, ttl_s, len(keys)))
         for key in keys:
-            parts += (_LENGTH.pack(len(key)), key)
-    body = b"".join(parts)
+            chunks += (_LENGTH.pack(len(key)), key)
+    body = b"".join(chunks)
     return _HEADER.pack(_MAGIC, _VERSION, 0, crc32(body), len(body)) + body
 
 
 def decode_snapshot(snapshot: bytes) -> list[LeaseRecord]:
-    """Returns the argument of encode_snapshot. Raises CorruptSnapshotError."""
+    """Decodes the output of `encode_snapshot`. Raises CorruptSnapshotError."""
     if len(snapshot) < _HEADER.size:
         raise CorruptSnapshotError(f"corrupt lease snapshot: {len(snapshot)} bytes are less than a header")
     magic, version, _, checksum, length = _HEADER.unpack_from(snapshot)

@@ -6,6 +6,8 @@ classes are built from a checked-in descriptor set in a separate pool, so kvclus
 Messages of all packages have their short names here (`pb.PutRequest`, `pb.KeyValue`, `pb.LockRequest`); no name occurs twice.
 Enum values are attributes of their message (`pb.Event.DELETE`, `pb.Compare.EQUAL`); the only top-level enum is `pb.AlarmType`.
 Sources: proto/*.proto, compiled by `make proto`. Types: __init__.pyi.
+
+Upstream: api/etcdserverpb, api/mvccpb and api/authpb in etcd; k8s.io/cri-api.
 """
 
 from collections.abc import Callable, Iterator
@@ -44,8 +46,10 @@ _pool, _class_of = _open_pool()
 
 
 def _files() -> Iterator[bytes]:
-    """The files of the descriptor set, which consists only of repeated field 1. Parsed by hand, because importing protobuf's
-    descriptor_pb2 takes longer than loading all these messages."""
+    """Yields the serialized files of the descriptor set, which consists only of repeated field 1.
+
+    It is parsed by hand, because importing protobuf's descriptor_pb2 takes longer than loading all these messages.
+    """
     at = 0
     while at < len(DESCRIPTOR_SET):
         assert DESCRIPTOR_SET[at] == 0x0A

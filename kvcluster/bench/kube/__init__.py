@@ -1,6 +1,6 @@
 """Load tests of Kubernetes API servers, over HTTP/1.1 with aiohttp.
 
-api          addresses, credentials, errors; one request
+api          the HTTP client: addresses, credentials, errors
 objects      the resources that can be written, and the objects of a run
 lines        parses the lines of a watch, once for all informers
 informers    list and watch, and count the events

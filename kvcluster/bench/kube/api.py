@@ -1,4 +1,4 @@
-"""HTTP client of the load tester for API servers: credentials, and errors with the likely cause."""
+"""The load tester's HTTP client for API servers: loads credentials, and reports errors with their likely cause."""
 
 from __future__ import annotations
 
@@ -16,15 +16,15 @@ from kvcluster.security.trust import build_client_context, load_ca_bundle
 
 CONNECT_TIMEOUT_S = 5.0
 READ_BUFFER_BYTES = 1024 * 1024
-PROBLEMS = (aiohttp.ClientError, TimeoutError, OSError)
+TRANSPORT_ERRORS = (aiohttp.ClientError, TimeoutError, OSError)
 """Exceptions of a request that got no response."""
 
 
 class Rejected(LoadError):
     """A response with a status of 400 or above."""
 
-    def __init__(self, status: int, text: str) -> None:
-        super().__init__(text)
+    def __init__(self, status: int, message: str) -> None:
+        super().__init__(message)
         self.status = status
 
 
@@ -74,10 +74,10 @@ class Api:
                 headers={"Content-Type": content_type} if body is not None else None,
             ) as response:  # fmt: skip
                 payload = await response.read()
-        except PROBLEMS as error:
+        except TRANSPORT_ERRORS as error:
             raise LoadError(unreachable(url, error)) from error
         if response.status >= 400:
-            raise Rejected(response.status, f"{method} {path}: {error_text(response.status, payload)}")
+            raise Rejected(response.status, f"{method} {path}: {error_message(response.status, payload)}")
         try:
             return dict(json.loads(payload))
         except (ValueError, TypeError):
@@ -90,8 +90,8 @@ class Api:
         try:
             response = await self._session.get(url + path, timeout=timeout)
             if response.status >= 400:
-                raise Rejected(response.status, f"GET {path}: {error_text(response.status, await response.read())}")
-        except PROBLEMS as error:
+                raise Rejected(response.status, f"GET {path}: {error_message(response.status, await response.read())}")
+        except TRANSPORT_ERRORS as error:
             raise LoadError(unreachable(url, error)) from error
         return response
 
@@ -113,8 +113,8 @@ def unreachable(url: str, error: BaseException) -> str:
     return f"{url}: {str(error) or type(error).__name__}"
 
 
-def error_text(status: int, payload: bytes) -> str:
-    """The error message for a response: its HTTP status, and the message of the Status object or the beginning of the body."""
+def error_message(status: int, payload: bytes) -> str:
+    """Formats an error response: its HTTP status, and the message of the Status object or the start of the body."""
     try:
         message = json.loads(payload)["message"]
     except (ValueError, KeyError, TypeError):

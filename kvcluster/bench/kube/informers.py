@@ -4,6 +4,8 @@
                         └─ the connection breaks: the run is interrupted
 
 If that version has been compacted (410), the informer does not relist: the missed events are counted as lost.
+
+Upstream: the Reflector in client-go's tools/cache/reflector.go.
 """
 
 from __future__ import annotations
@@ -12,22 +14,22 @@ import asyncio
 from typing import Any
 
 from kvcluster.bench.connections import LoadError
-from kvcluster.bench.kube.api import PROBLEMS, Api, unreachable
+from kvcluster.bench.kube.api import TRANSPORT_ERRORS, Api, unreachable
 from kvcluster.bench.kube.lines import bookmark_of, make_receiver, parse_line
 from kvcluster.bench.kube.objects import collection_path
-from kvcluster.bench.watching import BatchMemo, EventReader, Watchers, WriteReport
+from kvcluster.bench.watching import BatchCache, EventReader, Watchers, WriteReport
 from kvcluster.bench.workloads import WorkerContext
 from kvcluster.process.tasks import cancel_tasks
 
 
 class Informers(EventReader):
-    """The informers of one worker. Each counts as one stream. numbers: their numbers among all informers of the run."""
+    """The informers of one worker, each counted as one stream. `numbers` are their indexes within the whole run."""
 
     def __init__(self, context: WorkerContext, numbers: range) -> None:
         plan = context.plan
         super().__init__(context, watchers=len(numbers), streams=len(numbers))
         since_ns = context.now_ns()
-        self.memo = BatchMemo(lambda line: self.deliveries.enter(parse_line(line, since_ns)))
+        self.cache = BatchCache(lambda line: self.deliveries.enter(parse_line(line, since_ns)))
         self._numbers = numbers
         self._path = collection_path(plan.resource, plan.namespace)
         self._watchers = Watchers(len(numbers), lambda number: lambda key: True)
@@ -37,7 +39,7 @@ class Informers(EventReader):
         self._api: Api | None = None
 
     async def prepare(self) -> None:
-        """Returns when all informers watch. Raises LoadError."""
+        """Starts the informers and returns when all their watches are open. Raises LoadError."""
         api = self._api = Api(self._context.plan)
         for number in range(1, len(self._numbers) + 1):
             listed = await api.request("GET", self._path, server=self._server(number))
@@ -68,19 +70,19 @@ class Informers(EventReader):
                 response = await api.open_watch(self._watch_path(number), server=self._server(number))
         except LoadError as error:
             self._context.interrupt(str(error))
-        except PROBLEMS as error:
+        except TRANSPORT_ERRORS as error:
             self._context.interrupt(f"a watch broke off: {unreachable(str(response.url.origin()), error)}")
         finally:
             response.close()
 
     def _receiver(self, number: int) -> Any:
-        def on_other(line: bytes) -> None:
+        def on_non_event(line: bytes) -> None:
             try:
                 self._versions[number] = bookmark_of(line)
             except ValueError as error:
                 self._context.recorder.fail(f"a watch failed: {error}")
 
-        return make_receiver(self.memo, self.deliveries, self._watchers, number, on_other)
+        return make_receiver(self.cache, self.deliveries, self._watchers, number, on_non_event)
 
     def _expected(self, written: WriteReport) -> int:
         return len(self._numbers) * (written.puts - len(written.failed))

@@ -11,31 +11,31 @@ import json
 from collections.abc import Callable
 
 from kvcluster.bench.kube.objects import STAMP
-from kvcluster.bench.watching import Batch, BatchMemo, Deliveries, Watchers, read_stamp_text
+from kvcluster.bench.watching import Batch, BatchCache, Deliveries, Watchers, read_stamp_text
 
 EVENTS = ("ADDED", "MODIFIED", "DELETED")
 
 
 def make_receiver(
-    memo: BatchMemo, deliveries: Deliveries, watchers: Watchers, number: int, on_other: Callable[[bytes], object]
+    cache: BatchCache, deliveries: Deliveries, watchers: Watchers, number: int, on_non_event: Callable[[bytes], object]
 ) -> Callable[[bytes], None]:
     """Returns the callback for the bytes that informer `number` receives, in arbitrary chunks.
 
-    `on_other` gets the lines that are not events.
+    `on_non_event` is called with the lines that are not events.
     """
-    rest = b""
-    find, deliver = memo.find, deliveries.deliver
+    partial_line = b""
+    find, deliver = cache.find, deliveries.deliver
 
     def on_data(data: bytes) -> None:
-        nonlocal rest
+        nonlocal partial_line
         lines = data.split(b"\n")
-        if rest:
-            lines[0] = rest + lines[0]
-        rest = lines.pop()
+        if partial_line:
+            lines[0] = partial_line + lines[0]
+        partial_line = lines.pop()
         for line in lines:
             batch = find(line)
             if batch is None:
-                on_other(line)
+                on_non_event(line)
             else:
                 deliver(watchers, number, batch)
         deliveries.end_turn()
@@ -65,12 +65,12 @@ def parse_line(line: bytes, since_ns: int) -> Batch | None:
 
 
 def bookmark_of(line: bytes) -> str:
-    """The resourceVersion of a bookmark. Raises ValueError, with the text of the line, if it is something else."""
+    """Returns the resourceVersion of a bookmark line. Raises ValueError, describing the line, for any other line."""
     try:
         event = json.loads(line)
         if event["type"] == "BOOKMARK":
             return str(event["object"]["metadata"]["resourceVersion"])
-        text = event["object"].get("message", "") if event["type"] == "ERROR" else ""
+        message = event["object"].get("message", "") if event["type"] == "ERROR" else ""
     except (ValueError, KeyError, TypeError, AttributeError):
-        text = ""
-    raise ValueError(text or f"not an event: {line[:200]!r}")
+        message = ""
+    raise ValueError(message or f"not an event: {line[:200]!r}")

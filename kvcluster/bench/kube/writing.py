@@ -18,7 +18,7 @@ from kvcluster.bench.workloads import BenchWorkload, WorkerContext
 from kvcluster.process.tasks import Tasks, cancel_tasks
 
 MERGE_PATCH = "application/merge-patch+json"
-GONE_POLL_S = 0.05
+DELETE_POLL_S = 0.05
 
 
 class ObjectWriter(BenchWorkload):
@@ -47,7 +47,7 @@ class ObjectWriter(BenchWorkload):
         await self._clear(self._api)
 
     async def _create_service_account(self, api: Api) -> None:
-        """Pods need the namespace's service account `default`, which a controller creates with delay, if one runs."""
+        """Creates the `default` ServiceAccount, which pods need. A controller would create it only later, if at all."""
         account = {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "default"}}
         try:
             await api.request("POST", f"/api/v1/namespaces/{self._context.plan.namespace}/serviceaccounts", account)
@@ -58,11 +58,11 @@ class ObjectWriter(BenchWorkload):
     async def _clear(self, api: Api) -> None:
         """Deletes all objects. Returns when they are gone, which may take time (finalizers, running pods)."""
         await api.request("DELETE", f"{self._path}?{SELECTOR}&gracePeriodSeconds=0")
-        end_s = self._context.now() + self._context.plan.timeout_s
-        while (await api.request("GET", f"{self._path}?{SELECTOR}")).get("items"):  # noqa: ASYNC110 - the server's, not ours
-            if self._context.now() > end_s:
+        deadline = self._context.now() + self._context.plan.timeout_s
+        while (await api.request("GET", f"{self._path}?{SELECTOR}")).get("items"):  # noqa: ASYNC110 - polls the server
+            if self._context.now() > deadline:
                 raise LoadError(f"{self._path}: objects of an earlier run could not be deleted")
-            await asyncio.sleep(GONE_POLL_S)
+            await asyncio.sleep(DELETE_POLL_S)
 
     async def run(self) -> None:
         await self._writer.run(self._readers)
@@ -74,10 +74,10 @@ class ObjectWriter(BenchWorkload):
     async def _send(self, number: int, stamp_ns: int, done: Done) -> None:
         api, plan = self._api, self._context.plan
         assert api is not None
-        place = number % plan.objects
-        name = object_name(place)
+        index = number % plan.objects
+        name = object_name(index)
         try:
-            async with self._locks[place]:
+            async with self._locks[index]:
                 verb = verb_of(number, plan.objects)
                 if verb == "create":
                     body = build_object(plan.resource, name, stamp_ns, number, plan.val_size)

@@ -2,6 +2,8 @@
 
 Every function takes the result as JSON (Result.to_json(), or a file written by --json), so old files can be shown too. Plots need
 matplotlib.
+
+Upstream: etcd's pkg/report.
 """
 
 from kvcluster.bench.report.compare import compare, compare_text

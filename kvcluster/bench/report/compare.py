@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 from kvcluster.bench.report.metrics import METRICS, metrics_of, show
 
 SAME = 0.02
-"""Ratios this close to 1 count as equal: runs of the same server differ by more than that."""
+"""The tolerance within which a ratio counts as 1: runs of the same server differ by more than that."""
 
 Runs = Sequence[Mapping[str, Any]]
 
@@ -31,8 +31,11 @@ class Spread(NamedTuple):
 
 
 class Row(NamedTuple):
-    """One compared metric. `ratio` is median b / median a, or None if a is 0. `verdict` is better, worse, same or
-    empty.
+    """One compared metric.
+
+    Attributes:
+        ratio: Median b / median a, or None if a is 0.
+        verdict: "better", "worse", "same" or empty.
     """
 
     name: str
@@ -63,14 +66,14 @@ def _judge(name: str, a: Spread, b: Spread) -> tuple[float | None, str]:
     ratio = b.median / a.median if a.median else (1.0 if not b.median else None)
     if not better:
         return ratio, ""
-    is_apart = b.lowest > a.highest or b.highest < a.lowest
-    if not is_apart or (ratio is not None and abs(ratio - 1) <= SAME):
+    is_disjoint = b.lowest > a.highest or b.highest < a.lowest
+    if not is_disjoint or (ratio is not None and abs(ratio - 1) <= SAME):
         return ratio, "same"
     return ratio, "better" if (b.median > a.median) == (better == "more") else "worse"
 
 
 def compare_text(a: Runs, b: Runs, name_a: str, name_b: str) -> str:
-    """The comparison as a table; ends with a newline."""
+    """Formats the comparison as a table, with a trailing newline."""
     cells = [("metric", name_a, name_b, "ratio", "")]
     for row in compare(a, b):
         metric = METRICS[row.name]

@@ -32,11 +32,11 @@ td.n { text-align: right; font-variant-numeric: tabular-nums; }
 
 
 def build_html(result: Mapping[str, Any]) -> str:
-    """The whole page. Raises PlotsMissingError."""
+    """Renders the HTML report. Raises PlotsMissingError."""
     title = f"kvcluster bench {result['workload']}"
     plan = result.get("plan", {})
     servers = ", ".join(plan.get("endpoints", [])) or str(plan.get("kubeconfig", ""))
-    parts = [
+    fragments = [
         "<!doctype html>",
         '<html lang="en"><head><meta charset="utf-8">',
         '<meta name="viewport" content="width=device-width, initial-scale=1">',
@@ -46,10 +46,10 @@ def build_html(result: Mapping[str, Any]) -> str:
         f"· {escape(str(result.get('tool', '')))}</p>",
     ]
     if result.get("interrupted"):
-        parts.append(
+        fragments.append(
             f'<p class="bad">Interrupted: {escape(result["interrupted"])}. What follows was measured until then.</p>'
         )
-    parts += ['<div class="cards">', *(_card(*card) for card in _cards(result)), "</div>"]
+    fragments += ['<div class="cards">', *(_card(*card) for card in _cards(result)), "</div>"]
     generator = result.get("generator", {})
     notes = describe_environment(result)
     if "longest_delay_ms" in generator:
@@ -57,18 +57,18 @@ def build_html(result: Mapping[str, Any]) -> str:
         notes.append(f"Longest delay of the load generator itself: {delay}. Latencies contain it.")
     if generator.get("saturated"):
         notes.append("The generator was saturated: the server may be faster than this.")
-    parts += [f'<p class="note">{escape(note)}</p>' for note in notes]
-    parts += ['<h2>Over time</h2><div class="plots">', *draw_svgs(result), "</div>"]
-    parts += ["<h2>Metrics</h2>", _metrics(result)]
+    fragments += [f'<p class="note">{escape(note)}</p>' for note in notes]
+    fragments += ['<h2>Over time</h2><div class="plots">', *draw_svgs(result), "</div>"]
+    fragments += ["<h2>Metrics</h2>", _metrics(result)]
     if watch := result.get("watch"):
-        parts += ["<h2>Deliveries</h2>", _deliveries(watch)]
+        fragments += ["<h2>Deliveries</h2>", _deliveries(watch)]
     if result["errors"]:
         rows = sorted(result.get("error_texts", {}).items(), key=lambda item: -item[1])
-        parts += ["<h2>Errors</h2>", _table([(escape(text), f"{count:,}") for text, count in rows])]
+        fragments += ["<h2>Errors</h2>", _table([(escape(text), f"{count:,}") for text, count in rows])]
     if plan:
-        parts += ["<h2>Plan</h2>", _table([(escape(name), escape(_value(value))) for name, value in plan.items()])]
-    parts.append("</body></html>")
-    return "\n".join(parts) + "\n"
+        fragments += ["<h2>Plan</h2>", _table([(escape(name), escape(_value(value))) for name, value in plan.items()])]
+    fragments.append("</body></html>")
+    return "\n".join(fragments) + "\n"
 
 
 def _cards(result: Mapping[str, Any]) -> list[tuple[str, str]]:

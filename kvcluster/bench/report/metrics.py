@@ -31,7 +31,7 @@ _OPERATORS: dict[str, Callable[[float, float], bool]] = {
 _PATTERN = re.compile(r"\s*([A-Za-z][\w.]*)\s*(>=|<=|==|!=|>|<)\s*([-+]?\d+(?:\.\d*)?(?:[eE][-+]?\d+)?)\s*")
 
 LATENCIES = ("mean", "p50", "p90", "p99", "p99.9", "p99.99", "max")
-NEEDED = ("workload", "throughput", "unit", "latency_ms", "errors", "duration_s")
+REQUIRED_FIELDS = ("workload", "throughput", "unit", "latency_ms", "errors", "duration_s")
 
 
 class Metric(NamedTuple):
@@ -62,7 +62,7 @@ METRICS: dict[str, Metric] = {
 
 
 def metrics_of(result: Mapping[str, Any]) -> dict[str, float]:
-    """The metrics of this result, in the order of METRICS."""
+    """Returns the metrics of a result, in the order of METRICS."""
     found: dict[str, float] = {
         "throughput": result["throughput"],
         "mb_per_s": result.get("mb_per_s", 0.0),
@@ -86,10 +86,10 @@ def metrics_of(result: Mapping[str, Any]) -> dict[str, float]:
 def describe_environment(result: Mapping[str, Any]) -> list[str]:
     """Returns report lines for the server's version, the host and its load. Old files yield fewer."""
     lines = [f"Server version: {result['server_version']}"] if result.get("server_version") else []
-    if machine := result.get("machine"):
-        loads = [f"{load:g}" for load in machine["load"] if load is not None]
+    if host := result.get("machine"):
+        loads = [f"{load:g}" for load in host["load"] if load is not None]
         load = f", load average {' before and '.join(loads)} after the run" if len(loads) == 2 else ""
-        lines.append(f"Machine: {machine['cpus']} CPUs{load}, {machine['system']}, Python {machine['python']}")
+        lines.append(f"Machine: {host['cpus']} CPUs{load}, {host['system']}, Python {host['python']}")
     return lines
 
 
@@ -101,7 +101,9 @@ def read_result(path: Path) -> dict[str, Any]:
         raise ConfigError(f"{path}: {error.strerror or error}") from error
     except ValueError as error:
         raise ConfigError(f"{path}: not JSON: {error}") from error
-    missing = [name for name in NEEDED if name not in result] if isinstance(result, dict) else list(NEEDED)
+    missing = (
+        [name for name in REQUIRED_FIELDS if name not in result] if isinstance(result, dict) else list(REQUIRED_FIELDS)
+    )
     if missing:
         raise ConfigError(f"{path}: not a result of `kvcluster bench`: {', '.join(missing)} missing")
     return result
@@ -154,16 +156,18 @@ class FailCondition(NamedTuple):
         return f"{self.metric} {self.comparison} {self.number:g}"
 
 
-def parse_condition(text: str) -> FailCondition:
+def parse_condition(expression: str) -> FailCondition:
     """Parses a condition such as "p99_ms > 20". Raises FailConditionError."""
-    found = _PATTERN.fullmatch(text)
+    found = _PATTERN.fullmatch(expression)
     if found is None:
         raise FailConditionError(
-            f"--fail-if {text!r}: expected a metric, a comparison and a number, as in 'p99_ms > 20'"
+            f"--fail-if {expression!r}: expected a metric, a comparison and a number, as in 'p99_ms > 20'"
         )
     metric, comparison, number = found.groups()
     if metric not in METRICS:
-        raise FailConditionError(f"--fail-if {text!r}: unknown metric {metric!r}; expected one of {', '.join(METRICS)}")
+        raise FailConditionError(
+            f"--fail-if {expression!r}: unknown metric {metric!r}; expected one of {', '.join(METRICS)}"
+        )
     return FailCondition(metric, comparison, float(number))
 
 

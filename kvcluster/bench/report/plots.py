@@ -52,23 +52,23 @@ def _thousands(axes: Any) -> None:
 
 
 def _timeline(result: Mapping[str, Any]) -> list[Mapping[str, Any]]:
-    """The timeline without a last row of less than a second. Old files have no span_s."""
+    """Returns the timeline without a last row of less than a second. Old files have no span_s."""
     timeline: list[Mapping[str, Any]] = [{"span_s": 1.0, **row} for row in result["timeline"]]
     return timeline[:-1] if len(timeline) > 2 and timeline[-1]["span_s"] < 0.99 else timeline
 
 
-def _middles(timeline: list[Mapping[str, Any]]) -> list[float]:
+def _midpoints(timeline: list[Mapping[str, Any]]) -> list[float]:
     return [row["s"] + row["span_s"] / 2 for row in timeline]
 
 
 def _rates(timeline: list[Mapping[str, Any]], name: str) -> list[float]:
-    """The count `name` per second."""
+    """Returns the column `name` as rates per second."""
     return [row[name] / max(row["span_s"], 0.001) for row in timeline]
 
 
 def plot_throughput(axes: Any, result: Mapping[str, Any]) -> None:
     timeline = _timeline(result)
-    seconds, rates = _middles(timeline), _rates(timeline, "ops")
+    seconds, rates = _midpoints(timeline), _rates(timeline, "ops")
     axes.plot(seconds, rates, color=BLUE, marker="o", markersize=3, label=result["unit"])
     if any(row["errors"] for row in timeline):
         axes.plot(seconds, _rates(timeline, "errors"), color=RED, marker="x", markersize=4, label="errors")
@@ -83,7 +83,7 @@ def plot_throughput(axes: Any, result: Mapping[str, Any]) -> None:
 
 def plot_latency(axes: Any, result: Mapping[str, Any]) -> None:
     timeline = _timeline(result)
-    seconds = _middles(timeline)
+    seconds = _midpoints(timeline)
     for name, color in (("p50_ms", BLUE), ("p99_ms", ORANGE), ("max_ms", RED)):
         values = [max(row[name], 1e-3) for row in timeline]
         axes.plot(seconds, values, color=color, marker="o", markersize=3, label=name.removesuffix("_ms"))
@@ -99,10 +99,10 @@ def plot_percentiles(axes: Any, result: Mapping[str, Any]) -> None:
     histogram = decode_histogram(result["histogram"])
     total = histogram.get_total_count()
     percents = [percent for percent in PERCENTILES if total * (100 - percent) >= 100 or percent == 0]
-    places = [100 / (100 - percent) for percent in percents]
+    positions = [100 / (100 - percent) for percent in percents]
     values_us = histogram.get_percentile_to_value_dict(percents)
     values = [max(values_us[percent] / 1e3, 1e-3) for percent in percents]
-    axes.plot(places, values, color=BLUE, marker="o", markersize=3)
+    axes.plot(positions, values, color=BLUE, marker="o", markersize=3)
     axes.set_xscale("log")
     ticks = [percent for percent in TICKS if percent <= percents[-1]]
     axes.set_xticks([100 / (100 - percent) for percent in ticks], [f"{percent:g} %" for percent in ticks])
@@ -110,7 +110,7 @@ def plot_percentiles(axes: Any, result: Mapping[str, Any]) -> None:
     axes.set_yscale("log")
     _log_numbers(axes)
     axes.set_title("latency by percentile, ms", loc="left")
-    axes.set_xlabel("share of all operations that are not slower")
+    axes.set_xlabel("percentile")
 
 
 def _log_numbers(axes: Any) -> None:
@@ -126,7 +126,7 @@ PLOTS: tuple[Callable[[Any, Mapping[str, Any]], None], ...] = (plot_throughput, 
 
 
 def _plots_of(result: Mapping[str, Any]) -> list[Callable[[Any, Mapping[str, Any]], None]]:
-    """The plots for which the result has data."""
+    """Returns the plot functions for which the result has data."""
     if not result.get("timeline") or not any(row["ops"] for row in result["timeline"]):
         return []
     return [plot for plot in PLOTS if plot is not plot_percentiles or result.get("histogram")]
@@ -154,7 +154,7 @@ def draw_png(result: Mapping[str, Any], path: Path) -> None:
 def draw_svgs(result: Mapping[str, Any]) -> list[str]:
     """Returns each plot as an <svg> element. Raises PlotsMissingError."""
     pyplot = _pyplot()
-    pictures = []
+    svgs = []
     for plot in _plots_of(result):
         figure, axes = pyplot.subplots(figsize=(6.4, 3.4))
         plot(axes, result)
@@ -163,8 +163,8 @@ def draw_svgs(result: Mapping[str, Any]) -> list[str]:
         figure.savefig(out, format="svg", transparent=True)
         pyplot.close(figure)
         text = out.getvalue()
-        pictures.append(text[text.index("<svg") :])
-    return pictures
+        svgs.append(text[text.index("<svg") :])
+    return svgs
 
 
 def _headline(result: Mapping[str, Any]) -> str:

@@ -1,4 +1,7 @@
-"""The terminal report of a result, laid out like etcd's `benchmark`: summary, histogram, distribution, errors."""
+"""The terminal report of a result, laid out like etcd's `benchmark`: summary, histogram, distribution, errors.
+
+Upstream: etcd's pkg/report.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ WATCH_METRICS = ("puts_per_s", "fan_out", "events_per_response", "skew_p99_ms", 
 
 
 def build_text(result: Mapping[str, Any]) -> str:
-    """The report, a few dozen lines; ends with a newline."""
+    """Formats the report: a few dozen lines, with a trailing newline."""
     latency = result["latency_ms"]
     lines = []
     if result.get("interrupted"):
@@ -50,11 +53,11 @@ def build_text(result: Mapping[str, Any]) -> str:
                 )
             ),
         ]
-    lines += _machines(result)
+    lines += _resource_usage(result)
     if result["errors"]:
         lines += ["", "Error distribution:"]
-        texts = sorted(result.get("error_texts", {}).items(), key=lambda item: -item[1])
-        lines += [f"  [{count}]\t{text}" for text, count in texts]
+        errors = sorted(result.get("error_texts", {}).items(), key=lambda item: -item[1])
+        lines += [f"  [{count}]\t{message}" for message, count in errors]
     return "\n".join(lines) + "\n"
 
 
@@ -86,7 +89,7 @@ def _histogram(histogram: Any) -> list[str]:
     return lines
 
 
-def _machines(result: Mapping[str, Any]) -> list[str]:
+def _resource_usage(result: Mapping[str, Any]) -> list[str]:
     lines = ["", *describe_environment(result)]
     if generator := result.get("generator"):
         share = f"{generator['cpu_share']:.0%} of a core in the busiest of {generator['workers']} workers"

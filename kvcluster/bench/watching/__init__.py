@@ -1,16 +1,19 @@
 """Watch benchmarks: one writer, many watchers, and checks for delivery latency, loss, duplicates and order.
 
-stamp        time and number of a write, at the beginning of the value
-selection    which keys are watched and written, and how many events are expected
+stamp        the timestamp and sequence number that prefix each value
+selection    the watched and written keys, and the expected event counts
 batch        the events of a payload, parsed once for all watchers that receive it
 payload      decodes WatchResponses without protobuf, for speed
-deliveries   counts latencies, lag, spread, and lost, duplicate or reordered events
-phases       writer and readers agree on warm-up and end
-writer, reader     the two sides of a run
+deliveries   measures latency, lag and skew; counts lost, duplicate and reordered events
+phases       synchronizes the warm-up and the measurement between writer and readers
+writer       sends the puts
+reader       runs the watchers
 metrics      merges the shares into the "watch" block of a result
+
+Upstream: etcd's tools/benchmark/cmd/watch.go.
 """
 
-from kvcluster.bench.watching.batch import Batch, BatchMemo
+from kvcluster.bench.watching.batch import Batch, BatchCache
 from kvcluster.bench.watching.deliveries import Deliveries, Watchers
 from kvcluster.bench.watching.metrics import merge, share_of
 from kvcluster.bench.watching.phases import WriteReport, follow, wait_readers

@@ -1,6 +1,6 @@
 """The events of one payload, parsed once for all watchers that receive the same bytes.
 
-`BatchMemo` caches bytes → Batch in two generations: when the new one is full it replaces the old one. So memory is bounded, and
+`BatchCache` caches bytes → Batch in two generations: when the new one is full it replaces the old one. So memory is bounded, and
 recently used batches stay.
 """
 
@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-MEMO_ENTRIES = 2048
-MEMO_BYTES = 8 * 1024 * 1024
+MAX_CACHE_ENTRIES = 2048
+MAX_CACHE_BYTES = 8 * 1024 * 1024
 
 
 class Batch:
-    """The events of one payload. `pending`: number of deliveries in the current turn, counted by deliveries.py."""
+    """The events of one payload. `pending` counts its deliveries in the current turn (deliveries.py)."""
 
     __slots__ = ("first", "last", "count", "revisions", "keys", "stamps", "size_bytes", "pending", "sampled")
 
@@ -23,27 +23,27 @@ class Batch:
         self.revisions = revisions
         self.keys = keys
         self.stamps = stamps
-        """When each event was written, in nanoseconds of the run's clock."""
+        """The write time of each event, in nanoseconds of the run's clock."""
         self.size_bytes = size_bytes
         self.count = len(revisions)
         is_ascending = all(map(int.__lt__, revisions, revisions[1:]))
         self.first = revisions[0] if revisions and is_ascending else 0
-        """First revision; 0 (older than any) if the batch needs the slow check."""
+        """The first revision, or 0 (older than any) if the batch must take the slow path."""
         self.last = max(revisions, default=0)
         self.pending = 0
         self.sampled: Sequence[int] = ()
         """The revisions for which the spread over the watchers is measured."""
 
 
-class BatchMemo:
-    """`find(body)` returns the body's Batch, and parses it if it is not cached. `parses`: number of bodies that were parsed."""
+class BatchCache:
+    """A bounded cache of parsed batches, keyed by body. `parses` counts the cache misses."""
 
     def __init__(
         self,
         parse: Callable[[bytes], Batch | None],
         *,
-        max_entries: int = MEMO_ENTRIES,
-        max_bytes: int = MEMO_BYTES,
+        max_entries: int = MAX_CACHE_ENTRIES,
+        max_bytes: int = MAX_CACHE_BYTES,
     ) -> None:
         self.parses = 0
         self._parse = parse
@@ -54,7 +54,10 @@ class BatchMemo:
         self._young_bytes = 0
 
     def find(self, body: bytes) -> Batch | None:
-        """Returns None if the body does not consist of events only; the caller then decodes the whole payload."""
+        """Returns the body's Batch, parsing it on a cache miss.
+
+        Returns None if the body holds anything but events; the caller then decodes the whole payload.
+        """
         batch = self._young.get(body)
         if batch is None:
             batch = self._old.get(body)
@@ -63,10 +66,10 @@ class BatchMemo:
                 batch = self._parse(body)
                 if batch is None:
                     return None
-            self._remember(body, batch)
+            self._insert(body, batch)
         return batch
 
-    def _remember(self, body: bytes, batch: Batch) -> None:
+    def _insert(self, body: bytes, batch: Batch) -> None:
         if len(self._young) >= self._max_entries or self._young_bytes > self._max_bytes:
             self._old = self._young
             self._young = {}

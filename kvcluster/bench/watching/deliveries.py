@@ -6,7 +6,7 @@
 
     receiver ─▶ lasts / counts / batch.pending ─▶ end_turn() ─▶ recorder.counts, lags, spreads
 
-All events of a turn count as received when its first message was read, not when the load tester got to them.
+All events of a turn count as received when its first message was read, not when the load tester processed them.
 
 An event that is not newer than the watcher's last one is late. It is a duplicate if the watcher already has all its events up to
 there; otherwise it fills a gap and counts as out of order. Both take a slow path, because they should never happen.
@@ -53,16 +53,16 @@ class Deliveries:
         self.begin()
 
     def begin(self) -> None:
-        """Ends the warm-up: measures from now on. Duplicate and out-of-order events stay counted."""
+        """Resets the measurements at the end of the warm-up. Duplicate and out-of-order events stay counted."""
         self.responses = 0
         self.events = 0
         self.first_seen_ns = self.last_seen_ns = 0
         self.lags: dict[int, int] = {}
-        """How many revisions a watcher was behind the highest one after a response → how often."""
+        """The lag histogram: revisions that a watcher was behind the highest one after a response → count."""
         self.spreads: dict[int, list[int]] = {}
-        """For each sampled revision: time of the first and last delivery, and the number of deliveries."""
+        """Sampled revision → time of the first delivery, time of the last, and number of deliveries."""
         self.sampling = 1
-        """Revisions divisible by this number are sampled; it doubles when there are too many samples."""
+        """The sampling interval: revisions divisible by it are sampled. It doubles when there are too many samples."""
 
     def enter(self, batch: Batch | None) -> Batch | None:
         """Registers the events of a batch that was just parsed."""
@@ -70,13 +70,13 @@ class Deliveries:
             return batch
         self.high = max(self.high, batch.last)
         for key, revision in zip(batch.keys, batch.revisions, strict=True):
-            known = self._revisions_of.get(key)
-            if known is None:
+            seen = self._revisions_of.get(key)
+            if seen is None:
                 self._revisions_of[key] = array("q", (revision,))
-            elif revision > known[-1]:
-                known.append(revision)
-            elif known[bisect_left(known, revision)] != revision:
-                insort(known, revision)
+            elif revision > seen[-1]:
+                seen.append(revision)
+            elif seen[bisect_left(seen, revision)] != revision:
+                insort(seen, revision)
         sampling = self.sampling
         batch.sampled = [revision for revision in batch.revisions if not revision % sampling]
         return batch
@@ -90,7 +90,7 @@ class Deliveries:
             last = watchers.lasts[number]
             if revision > last:
                 watchers.lasts[number] = revision
-            elif watchers.counts[number] >= self._known(watchers.selects(number), last):
+            elif watchers.counts[number] >= self._count_seen(watchers.selects(number), last):
                 self.duplicates += 1
                 continue
             else:
@@ -98,9 +98,9 @@ class Deliveries:
             watchers.counts[number] += 1
         return batch.count > 0
 
-    def _known(self, selects: Callable[[bytes], bool], last: int) -> int:
-        """Number of events up to revision `last` that this process knows of and the watcher should have."""
-        return sum(bisect_right(known, last) for key, known in self._revisions_of.items() if selects(key))
+    def _count_seen(self, selects: Callable[[bytes], bool], last: int) -> int:
+        """Counts the events up to revision `last` that this process has seen and that match the predicate."""
+        return sum(bisect_right(seen, last) for key, seen in self._revisions_of.items() if selects(key))
 
     def touch(self, batch: Batch) -> None:
         """Registers the first delivery of a batch in this turn."""

@@ -19,7 +19,7 @@ COUNTERS = ("watchers", "streams", "delivered", "responses", "expected", "lost",
 
 
 def share_of(deliveries: Deliveries) -> dict[str, Any]:
-    """The counts of a reader. The caller adds watchers, streams, expected and lost."""
+    """Returns the counts of a reader. The caller adds watchers, streams, expected and lost."""
     return {
         "delivered": deliveries.events,
         "responses": deliveries.responses,
@@ -50,7 +50,7 @@ def merge(shares: Sequence[Share]) -> dict[str, Any]:
 
 
 def _span_s(shares: Sequence[Share], first: str, last: str) -> float:
-    """Seconds from the earliest `first` to the latest `last` of all shares; 0 if either is missing."""
+    """Returns the seconds from the earliest `first` to the latest `last` of all shares, or 0 if either is missing."""
     firsts = [share[first] for share in shares if share.get(first)]
     lasts = [share[last] for share in shares if share.get(last)]
     return max(max(lasts) - min(firsts), 0) / 1e9 if firsts and lasts else 0.0
@@ -62,8 +62,8 @@ def _skews_ms(shares: Sequence[Share]) -> Counter[float]:
     for share in shares:
         for revision, first, last, count in share.get("spreads", ()):
             if not revision % sampling:
-                known = merged.get(revision, (first, last, 0))
-                merged[revision] = (min(known[0], first), max(known[1], last), known[2] + count)
+                previous = merged.get(revision, (first, last, 0))
+                merged[revision] = (min(previous[0], first), max(previous[1], last), previous[2] + count)
     return Counter((last - first) / 1e6 for first, last, count in merged.values() if count > 1)
 
 

@@ -4,7 +4,7 @@
                                   └── body: the same bytes for every watcher that receives these events
 
 Field numbers are those of etcd's rpc.proto. Protobuf parses each body once; after that a delivery costs a slice, a comparison and
-the watcher's counters. Messages of any other shape go to `on_other` unchanged (watch id 0, which is not encoded; created,
+the watcher's counters. Messages of any other shape are passed to `fallback` unchanged (watch id 0, which is not encoded; created,
 canceled or compacted; other field orders).
 """
 
@@ -13,32 +13,32 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from kvcluster import pb
-from kvcluster.bench.watching.batch import Batch, BatchMemo
+from kvcluster.bench.watching.batch import Batch, BatchCache
 from kvcluster.bench.watching.deliveries import Deliveries, Watchers
 from kvcluster.bench.watching.stamp import read_stamp
 
 
 def make_receiver(
-    memo: BatchMemo, deliveries: Deliveries, watchers: Watchers, on_other: Callable[[bytes], object]
+    cache: BatchCache, deliveries: Deliveries, watchers: Watchers, fallback: Callable[[bytes], object]
 ) -> Callable[[bytes], None]:
-    """Returns the function to call with each message of a watch stream. A watch id is the watcher's number in `watchers`.
+    """Returns the callback for each message of a watch stream. A watch id is the watcher's number in `watchers`.
 
     It runs for every delivery, so it is one closure, and calls no function if the previous watcher received the same events.
     """
     lasts = watchers.lasts
     counts = watchers.counts
-    find = memo.find
+    find = cache.find
     late, touch = deliveries.late, deliveries.touch
     last_body, last_batch = b"\xff", Batch((), (), ())  # no real body begins like this
 
     def on_message(payload: bytes) -> None:
         nonlocal last_body, last_batch
         try:
-            # A length above 127 has two bytes: then the checks below fail, and on_other decodes the message.
+            # A length above 127 has two bytes: then the checks below fail, and `fallback` decodes the message.
             at = payload[1] + 2
             watch_id = payload[at + 1]
             if payload[at] != 0x10 or payload[1] > 0x7F or payload[0] != 0x0A:
-                on_other(payload)
+                fallback(payload)
                 return
             if watch_id < 0x80:
                 body = payload[at + 2 :]
@@ -46,18 +46,18 @@ def make_receiver(
                 watch_id = watch_id & 0x7F | payload[at + 2] << 7
                 body = payload[at + 3 :]
             else:
-                on_other(payload)
+                fallback(payload)
                 return
             last_of_watcher = lasts[watch_id]
         except IndexError:
-            on_other(payload)
+            fallback(payload)
             return
         if body == last_body:
             batch = last_batch
         else:
             found = find(body)
             if found is None:
-                on_other(payload)
+                fallback(payload)
                 return
             batch = found
             last_batch = found
@@ -76,7 +76,7 @@ def make_receiver(
 
 
 def parse_body(body: bytes) -> Batch | None:
-    """The events of a body, or None if there are none or it contains anything else."""
+    """Parses the events of a body. Returns None if there are none, or if it contains anything else."""
     try:
         response = pb.WatchResponse.FromString(body)
     except Exception:  # google.protobuf's DecodeError
@@ -86,7 +86,7 @@ def parse_body(body: bytes) -> Batch | None:
 
 
 def batch_of(response: pb.WatchResponse, size_bytes: int) -> Batch:
-    """The events of this run in a response, without others (deletions, values without a stamp)."""
+    """Returns the events of this run in a response. Skips deletions and values without a stamp."""
     revisions, keys, stamps = [], [], []
     for event in response.events:
         stamp = read_stamp(event.kv.value)

@@ -3,9 +3,9 @@
     reader    reports "ready" ─▶ receives the warm-up ─▶ resets its metrics ─▶ reports "ready" ─▶ receives the measured phase
     writer    waits for all readers ─▶ writes the warm-up ─▶ waits for all readers ─▶ writes the measured phase
 
-After each phase the writer reports what it has written. A reader waits for these events until none has come for QUIET_S.
+After each phase the writer reports what it has written. A reader waits for these events until none has arrived for QUIET_S.
 
-So nothing of the warm-up is measured, not even its late deliveries. Without a warm-up, its steps are left out.
+So nothing of the warm-up is measured, not even its late deliveries. Without a warm-up, its steps are skipped.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ from kvcluster.bench.watching.deliveries import Deliveries
 from kvcluster.bench.workloads import WorkerContext
 
 QUIET_S = 5.0
-"""If nothing has come for this long after the last put, the missing events count as lost."""
+"""The quiet period: if no event arrives for this long after the last put, the missing events count as lost."""
 STOPPED_QUIET_S = 1.0
-"""The quiet period if the run was stopped or a server is gone."""
+"""The quiet period if the run was stopped or a server is down."""
 POLL_S = 0.01
 
 
 class WriteReport(NamedTuple):
-    """The writer made puts 0..puts-1 since the run began; `failed` of them may have had no effect."""
+    """The writer's progress: it has made puts 0..puts-1, of which those in `failed` may have had no effect."""
 
     puts: int
     failed: Sequence[int]
@@ -38,7 +38,7 @@ def report_written(context: WorkerContext, written: WriteReport) -> None:
 
 
 async def wait_readers(context: WorkerContext, readers: int) -> None:
-    """For the writer: waits until all readers are ready for the next phase, or the run is stopped."""
+    """Blocks the writer until all readers are ready for the next phase, or the run is stopped."""
     ready: set[int] = set()
     while len(ready) < readers:
         message = await _receive(context, None)
@@ -54,9 +54,14 @@ async def follow(
     missing: Callable[[WriteReport], int],
     reset: Callable[[WriteReport], object],
 ) -> WriteReport | None:
-    """Runs a reader to its end. Returns what was written in total, or None if the run was stopped before the writer reported it.
+    """Runs a reader through all phases.
 
-    missing(written): number of events still expected. reset(written): called at the end of the warm-up.
+    Args:
+        missing: Returns the number of events still expected.
+        reset: Called at the end of the warm-up.
+
+    Returns:
+        The writer's final report, or None if the run was stopped before it arrived.
     """
     try:
         while True:
@@ -82,8 +87,10 @@ async def _receive_written(context: WorkerContext) -> WriteReport | None:
 
 
 async def _receive(context: WorkerContext, grace_s: float | None) -> Any:
-    """Returns the next message of another worker. After the run was stopped, waits only grace_s (None: not at all) and then
-    returns None."""
+    """Returns the next message from another worker.
+
+    Once the run is stopped, it waits at most `grace_s` (not at all if None) and then returns None.
+    """
     receiving = asyncio.ensure_future(context.inbox.get())
     stopping = asyncio.ensure_future(context.stop.wait())
     try:
@@ -97,7 +104,7 @@ async def _receive(context: WorkerContext, grace_s: float | None) -> Any:
 
 
 async def _settle(context: WorkerContext, deliveries: Deliveries, missing: Callable[[], int]) -> None:
-    """Waits until no event is missing, or none has come for a while. The measured time ends with the last delivery."""
+    """Waits until no event is missing, or for the quiet period. The measurement stops at the last delivery."""
     loop = asyncio.get_running_loop()
     seen, since_s = -1, loop.time()
     while missing():

@@ -12,7 +12,7 @@ from typing import Any
 
 from kvcluster import pb
 from kvcluster.bench.connections import LoadError, open_channels
-from kvcluster.bench.watching.batch import BatchMemo
+from kvcluster.bench.watching.batch import BatchCache
 from kvcluster.bench.watching.deliveries import Deliveries, Watchers
 from kvcluster.bench.watching.metrics import share_of
 from kvcluster.bench.watching.payload import batch_of, make_receiver, parse_body
@@ -26,7 +26,7 @@ WATCH = "/etcdserverpb.Watch/Watch"
 
 
 class EventReader(BenchWorkload):
-    """Base class of readers, of any kind of server. watchers, streams: how many this process has."""
+    """Base class of readers for etcd and Kubernetes. `watchers` and `streams` are the counts in this process."""
 
     def __init__(self, context: WorkerContext, *, watchers: int, streams: int) -> None:
         self.deliveries = Deliveries(context.recorder, context.now_ns)
@@ -34,15 +34,15 @@ class EventReader(BenchWorkload):
         self._sizes = {"watchers": watchers, "streams": streams}
         self._written: WriteReport | None = None
         self._before = WriteReport(0, (), False)
-        """What was written during the warm-up."""
+        """The writer's report for the warm-up."""
 
     @abstractmethod
     def _expected(self, written: WriteReport) -> int:
-        """The number of events that all watchers together should have received."""
+        """Returns the number of events that all watchers together should have received."""
 
     @abstractmethod
     def _missing(self, written: WriteReport) -> int:
-        """The number of events that watchers should have received and have not."""
+        """Returns the number of expected events that have not been received."""
 
     async def run(self) -> None:
         self._written = await follow(self._context, self.deliveries, self._missing, self._reset)
@@ -53,7 +53,9 @@ class EventReader(BenchWorkload):
         self.deliveries.begin()
 
     def extra(self) -> dict[str, Any]:
-        """This worker's part of the metrics (metrics.py). After an aborted run, "expected" is the number of events that came."""
+        """Returns this worker's metrics (metrics.py). After an aborted run, "expected" is the number of events
+        received.
+        """
         written, expected = self._written, self.deliveries.events
         if written is not None:
             expected = self._expected(written) - self._expected(self._before)
@@ -75,7 +77,7 @@ class Reader(EventReader):
         offset: int = 0,
     ) -> None:
         super().__init__(context, watchers=len(streams) * per_stream, streams=len(streams))
-        self._memo = BatchMemo(lambda body: self.deliveries.enter(parse_body(body)))
+        self._cache = BatchCache(lambda body: self.deliveries.enter(parse_body(body)))
         self._selection = selection
         self._streams = streams
         self._per_stream = per_stream
@@ -87,14 +89,14 @@ class Reader(EventReader):
         self._ready: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     async def prepare(self) -> None:
-        """Returns when every watcher is confirmed. Raises LoadError."""
+        """Creates the watchers and returns when the server has confirmed all of them. Raises LoadError."""
         plan = self._context.plan
         self._channels = await open_channels(plan.endpoints, self._conns, offset=self._offset)
         for channel in self._channels:
             channel.after_read = self.deliveries.end_turn
             channel.on_lost = self._stop
-        for place, stream in enumerate(self._streams):
-            self._open_stream(self._channels[place % self._conns], stream)
+        for index, stream in enumerate(self._streams):
+            self._open_stream(self._channels[index % self._conns], stream)
         try:
             async with asyncio.timeout(max(plan.timeout_s, len(self._streams) * self._per_stream / 1000)):
                 await self._ready
@@ -107,11 +109,11 @@ class Reader(EventReader):
         watchers = Watchers(self._per_stream, lambda number: self._selection.selects(first + number - 1))
         self._watchers.append(watchers)
 
-        def on_other(payload: bytes) -> None:
-            self._on_other(watchers, payload)
+        def fallback(payload: bytes) -> None:
+            self._on_slow_path(watchers, payload)
 
-        on_message = make_receiver(self._memo, self.deliveries, watchers, on_other)
-        call = channel.connection.open_stream(WATCH, on_message, self._end)
+        on_message = make_receiver(self._cache, self.deliveries, watchers, fallback)
+        call = channel.connection.open_stream(WATCH, on_message, self._on_stream_closed)
         for number in range(1, self._per_stream + 1):
             key, range_end = self._selection.watch(first + number - 1)
             create = pb.WatchCreateRequest(
@@ -120,7 +122,7 @@ class Reader(EventReader):
             )  # fmt: skip
             call.send(pb.WatchRequest(create_request=create).SerializeToString())
 
-    def _on_other(self, watchers: Watchers, payload: bytes) -> None:
+    def _on_slow_path(self, watchers: Watchers, payload: bytes) -> None:
         """Handles messages that the fast path does not: confirmations, cancellations, progress, unusually shaped events."""
         response = pb.WatchResponse.FromString(payload)
         if response.canceled:
@@ -138,21 +140,21 @@ class Reader(EventReader):
             else:
                 self._context.recorder.fail(f"events for watcher {response.watch_id}, which was never created")
 
-    def _report_error(self, text: str) -> None:
-        """Reports a problem: it aborts the setup, or counts as an error during the run."""
+    def _report_error(self, message: str) -> None:
+        """Reports an error, which aborts the setup, or is counted during the run."""
         if self._ready.done():
-            self._context.recorder.fail(text)
+            self._context.recorder.fail(message)
         else:
-            self._ready.set_exception(LoadError(text))
+            self._ready.set_exception(LoadError(message))
 
-    def _end(self, outcome: Outcome) -> None:
+    def _on_stream_closed(self, outcome: Outcome) -> None:
         self._stop(f"a watch stream ended: {outcome.text} (code {outcome.code})")
 
-    def _stop(self, text: str) -> None:
+    def _stop(self, message: str) -> None:
         if self._ready.done():
-            self._context.interrupt(text)
+            self._context.interrupt(message)
         else:
-            self._ready.set_exception(LoadError(text))
+            self._ready.set_exception(LoadError(message))
 
     def _missing(self, written: WriteReport) -> int:
         expect = self._selection.expected(written.puts, written.failed)

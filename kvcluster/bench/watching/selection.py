@@ -5,8 +5,8 @@
     key           key i, modulo the number of keys
     overlapping   half of the keys, from key i modulo their number (fewer at the end), so neighbouring ranges overlap
 
-The writer writes the keys in turn: put number n goes to key n modulo their number. So the expected events follow from the number
-of puts and from those that failed.
+The writer writes the keys round-robin: put number n goes to key n modulo their number. So the expected events follow from the
+number of puts and from those that failed.
 """
 
 from __future__ import annotations
@@ -27,21 +27,21 @@ class KeySelection:
         self._width = max(width, len(str(keys - 1)))
 
     def key(self, put: int) -> bytes:
-        """The key of put number `put`."""
+        """Returns the key of put number `put`."""
         return self._key(put % self.keys)
 
     def _key(self, number: int) -> bytes:
         return b"%s%0*d" % (self.prefix, self._width, number)
 
     def watch(self, watcher: int) -> tuple[bytes, bytes]:
-        """(key, range_end) of a watch request."""
+        """Returns the (key, range_end) of a watcher's request."""
         if self._watched == "prefix":
             return self.prefix, prefix_end(self.prefix)
         start, stop = self._span(watcher)
         return self._key(start), b"" if self._watched == "key" else self._key(stop - 1) + b"\0"
 
     def _span(self, watcher: int) -> tuple[int, int]:
-        """The numbers of the first key and of the key after the last."""
+        """Returns the half-open range of key numbers that a watcher watches."""
         start = watcher % self.keys
         if self._watched == "prefix":
             return 0, self.keys
@@ -50,14 +50,14 @@ class KeySelection:
         return start, min(start + max(self.keys // 2, 1), self.keys)
 
     def selects(self, watcher: int) -> Callable[[bytes], bool]:
-        """A predicate: whether `watcher` watches a key."""
+        """Returns a predicate that is true for the keys that `watcher` watches."""
         key, range_end = self.watch(watcher)
         if not range_end:
             return lambda candidate: candidate == key
         return lambda candidate: key <= candidate < range_end
 
     def expected(self, puts: int, failed: Sequence[int]) -> Callable[[int], int]:
-        """Returns a function watcher → number of events it must have, after puts 0..puts-1 of which `failed` did not succeed."""
+        """Returns a function watcher → expected event count, after puts 0..puts-1 except those in `failed`."""
         whole, rest = divmod(puts, self.keys)
         written = [whole + (number < rest) for number in range(self.keys)]
         for put in failed:

@@ -2,7 +2,7 @@
 
     | written_ns, 8 bytes | number, 8 bytes | padding |        big endian; number counts from 0
 
-A value is never shorter than the stamp, however small --val-size is. For HTTP the stamp is text: "written_ns number".
+A value is never shorter than the stamp, however small --val-size is. For HTTP the stamp is a string: "written_ns number".
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ STAMP_BYTES = _STAMP.size
 
 
 def stamp_value(written_ns: int, number: int, size_bytes: int) -> bytes:
-    """A value of `size_bytes`, but at least as long as the stamp."""
+    """Builds a stamped value, padded to `size_bytes`."""
     return _STAMP.pack(written_ns, number).ljust(size_bytes, b"x")
 
 
 def read_stamp(value: bytes) -> tuple[int, int] | None:
-    """Returns (written_ns, number), or None if the value has no stamp."""
+    """Parses a value's stamp into (written_ns, number). Returns None if it has none."""
     if len(value) < STAMP_BYTES:
         return None
     return _STAMP.unpack_from(value)
@@ -30,7 +30,7 @@ def stamp_text(written_ns: int, number: int) -> str:
 
 
 def read_stamp_text(text: object) -> tuple[int, int] | None:
-    """Returns (written_ns, number), or None if it is not a stamp."""
+    """Parses a stamp string into (written_ns, number). Returns None if it is invalid."""
     if not isinstance(text, str):
         return None
     written, _, number = text.partition(" ")

@@ -1,4 +1,4 @@
-"""The writer of watch tests: numbers its puts, adds a time stamp to each, and records which of them failed.
+"""The writer of watch benchmarks: numbers its puts, adds a timestamp to each, and records which of them failed.
 
     closed loop   `clients` callers, each with one put in flight; the stamp is the time of sending
     open loop     put i is due at start + i / rate; the stamp is that time, so the latencies show when a server stalls
@@ -21,17 +21,17 @@ Done = Callable[[str | None], None]
 Write = Callable[[int, int, Done], object]
 
 MAX_IN_FLIGHT = 10_000
-"""Limit of an open loop: puts that are due beyond it are not sent, and count as failed."""
+"""The open loop's limit on puts in flight. Puts that are due beyond it are not sent, and count as failed."""
 NOT_SENT = f"not sent: {MAX_IN_FLIGHT} puts are in flight"
 MIN_TIMER_S = 0.001
-STOPPED_S = 1.0
-"""How long to wait for responses after the run was stopped."""
+STOP_GRACE_S = 1.0
+"""The grace period for responses after the run was stopped."""
 
 
 class StampedWriter:
     def __init__(self, context: WorkerContext, write: Write) -> None:
         self.first_put_ns = self.last_put_ns = 0
-        """In the current phase: the stamp of the first put, and the time of the last response."""
+        """The stamp of the first put, and the time of the last response, in the current phase."""
         self.puts = 0
         """Number of puts since the run began."""
         self.failed: list[int] = []
@@ -39,13 +39,13 @@ class StampedWriter:
         self._write = write
         self._in_flight: set[int] = set()
         self._limit = 0
-        self._end_s = float("inf")
+        self._deadline = float("inf")
         self._timer: asyncio.TimerHandle | None = None
         self._finished = asyncio.Event()
         self._phase_puts = self._phase_failed = 0
 
     async def run(self, readers: int) -> None:
-        """Writes the warm-up and then the measured part (phases.py)."""
+        """Writes the warm-up phase and then the measured phase (phases.py)."""
         context, plan = self._context, self._context.plan
         await wait_readers(context, readers)
         if plan.warm_up_s:
@@ -56,16 +56,16 @@ class StampedWriter:
         report_written(context, WriteReport(self.puts, self.failed, True))
 
     def share(self) -> dict[str, Any]:
-        """The metrics of the last phase (metrics.py)."""
+        """Returns the metrics of the last phase (metrics.py)."""
         puts = self.puts - self._phase_puts - (len(self.failed) - self._phase_failed)
         return {"puts": puts, "first_put_ns": self.first_put_ns, "last_put_ns": self.last_put_ns}
 
     async def _write_phase(self, total: int, seconds: float) -> None:
-        """Makes `total` puts; if 0, as many as are possible in `seconds`."""
+        """Sends `total` puts or, if that is 0, as many as possible in `seconds`."""
         context, plan = self._context, self._context.plan
         self._phase_puts, self._phase_failed = self.puts, len(self.failed)
         self._limit = self.puts + total if total else 2**63
-        self._end_s = context.now() + seconds if not total else float("inf")
+        self._deadline = context.now() + seconds if not total else float("inf")
         self.first_put_ns = self.last_put_ns = 0
         self._finished.clear()
         if plan.put_rate:
@@ -82,7 +82,7 @@ class StampedWriter:
 
     def _is_over(self) -> bool:
         context = self._context
-        return self.puts >= self._limit or context.stop.is_set() or context.now() >= self._end_s
+        return self.puts >= self._limit or context.stop.is_set() or context.now() >= self._deadline
 
     def _call(self) -> None:
         """Runs one caller of the closed loop: one put after the other."""
@@ -92,13 +92,13 @@ class StampedWriter:
             self._send(self._context.now_ns(), self._call)
 
     def _send_due(self, start_ns: int, first: int) -> None:
-        """Open loop: sends all puts that are due, then sets a timer."""
+        """Runs the open loop: sends all puts that are due, then sets a timer."""
         context, rate = self._context, self._context.plan.put_rate
         while not self._is_over():
             due_ns = start_ns + int((self.puts - first) / rate * 1e9)
             delay_s = (due_ns - context.now_ns()) / 1e9
             if delay_s > 0:
-                delay_s = min(max(delay_s, MIN_TIMER_S), max(self._end_s - context.now(), MIN_TIMER_S))
+                delay_s = min(max(delay_s, MIN_TIMER_S), max(self._deadline - context.now(), MIN_TIMER_S))
                 self._timer = asyncio.get_running_loop().call_later(delay_s, self._send_due, start_ns, first)
                 return
             if len(self._in_flight) < MAX_IN_FLIGHT:
@@ -108,27 +108,27 @@ class StampedWriter:
                 self.puts += 1
         self._check_finished()
 
-    def _send(self, stamp_ns: int, following: Callable[[], None]) -> None:
+    def _send(self, stamp_ns: int, callback: Callable[[], None]) -> None:
         number = self.puts
         self.puts += 1
         self.first_put_ns = self.first_put_ns or stamp_ns
         self._in_flight.add(number)
-        self._write(number, stamp_ns, partial(self._done, number, following))
+        self._write(number, stamp_ns, partial(self._done, number, callback))
 
-    def _done(self, number: int, following: Callable[[], None], error: str | None) -> None:
+    def _done(self, number: int, callback: Callable[[], None], error: str | None) -> None:
         if number not in self._in_flight:  # it was counted as failed already
             return
         self._in_flight.remove(number)
         if error is None:
             self.last_put_ns = self._context.now_ns()
-            following()
+            callback()
         else:
             self._fail(number, error)
-            asyncio.get_running_loop().call_soon(following)  # not directly: a put that fails at once would recurse
+            asyncio.get_running_loop().call_soon(callback)  # not directly: a put that fails at once would recurse
 
-    def _fail(self, number: int, text: str) -> None:
+    def _fail(self, number: int, message: str) -> None:
         self.failed.append(number)
-        self._context.recorder.fail(text)
+        self._context.recorder.fail(message)
 
     def _check_finished(self) -> None:
         if not self._in_flight and self._is_over():
@@ -141,13 +141,13 @@ class StampedWriter:
         stopping = asyncio.ensure_future(context.stop.wait())
         try:
             while not finishing.done() and not stopping.done():
-                asked = set(self._in_flight)
+                pending = set(self._in_flight)
                 await asyncio.wait((finishing, stopping), timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
-                if not finishing.done() and not stopping.done() and asked & self._in_flight:
+                if not finishing.done() and not stopping.done() and pending & self._in_flight:
                     context.interrupt(f"no response for {timeout_s:g} s")
                     break
             if self._in_flight:
-                await asyncio.wait((finishing,), timeout=STOPPED_S)
+                await asyncio.wait((finishing,), timeout=STOP_GRACE_S)
         finally:
             finishing.cancel()
             stopping.cancel()

@@ -1,12 +1,14 @@
 """The workloads: one module each, named like the workload, and imported on use.
 
-Each worker process creates the workload from a Context and calls:
+Each worker process creates the workload from a WorkerContext and calls:
 
     make(context) ─▶ prepare() ─▶ ready ─▶ [go] ─▶ run() ─▶ extra() ─▶ close()
                      connects, writes keys          until it is finished, or context.stop is set
 
 The module may also define `processes(plan)`, the number of worker processes (default: plan.workers), and `merge(shares)`, which
 combines the results of `extra()` from all workers into the "watch" block of the result.
+
+Upstream: etcd's tools/benchmark/cmd.
 """
 
 from __future__ import annotations
@@ -24,7 +26,10 @@ from kvcluster.bench.recorder import Recorder
 
 
 class WorkerContext:
-    """Passed to a workload. broadcast(data) sends plain values to all other workers of the run; theirs arrive in `inbox`."""
+    """A workload's environment in one worker.
+
+    `broadcast(data)` sends plain values to all other workers of the run. Their broadcasts arrive in `inbox`.
+    """
 
     def __init__(
         self, plan: Plan, index: int, processes: int, recorder: Recorder, broadcast: Callable[[Any], object]
@@ -38,11 +43,11 @@ class WorkerContext:
         self.stop = asyncio.Event()
         self.interrupted: str | None = None
         self.now: Callable[[], float] = time.perf_counter if plan.clock == "perf_counter" else time.time
-        """Seconds; the same clock for all workers of the run."""
+        """The clock that all workers of the run share, in seconds."""
         self.now_ns: Callable[[], int] = time.perf_counter_ns if plan.clock == "perf_counter" else time.time_ns
 
     def interrupt(self, reason: str) -> None:
-        """Ends the run early; the result contains what was measured until now."""
+        """Stops the run early; the result contains what was measured until now."""
         if self.interrupted is None:
             self.interrupted = reason
         self.stop.set()
@@ -54,7 +59,7 @@ class BenchWorkload(ABC):
     unit = "events"
     """Name of the operations, in the plural: "puts"."""
     is_timed = False
-    """Whether the plan's warm-up and duration apply to it. If not, it ends by itself, as watch tests do (watching/phases.py)."""
+    """Whether the plan's warm-up and duration apply. If not, the workload stops by itself (watching/phases.py)."""
 
     @abstractmethod
     async def prepare(self) -> None:
@@ -64,11 +69,11 @@ class BenchWorkload(ABC):
     async def run(self) -> None: ...
 
     def begin(self) -> None:
-        """Called at the end of the warm-up, when the recorder has just been emptied."""
+        """Starts the measurement. Called at the end of the warm-up, after the recorder was reset."""
         return
 
     def extra(self) -> dict[str, Any]:
-        """Data to add to the recorder's share, as plain JSON."""
+        """Returns data to add to the recorder's share, as plain JSON."""
         return {}
 
     @abstractmethod
@@ -76,7 +81,7 @@ class BenchWorkload(ABC):
 
 
 def module_of(workload: str) -> ModuleType:
-    """The workload's module, which has `make(context) -> BenchWorkload`. workload: as in a Plan."""
+    """Imports the module of a Plan's workload, which defines `make(context) -> BenchWorkload`."""
     return importlib.import_module(f"kvcluster.bench.workloads.{workload.replace('-', '_')}")
 
 

@@ -10,13 +10,13 @@ from kvcluster.bench.kube import Informers, ObjectWriter
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.watching import merge
 from kvcluster.bench.workloads import BenchWorkload, WorkerContext
-from kvcluster.bench.workloads.watch import part
+from kvcluster.bench.workloads.watch import shard_range
 
 __all__ = ["make", "merge", "processes"]
 
 
 def processes(plan: Plan) -> int:
-    """Number of processes: the readers (at most one per informer) and, last, the writer."""
+    """Returns the number of processes: the readers (at most one per informer) and, last, the writer."""
     return min(plan.workers, plan.informers) + 1
 
 
@@ -24,4 +24,4 @@ def make(context: WorkerContext) -> BenchWorkload:
     readers = context.processes - 1
     if context.index == readers:
         return ObjectWriter(context, readers)
-    return Informers(context, part(context.plan.informers, readers, context.index))
+    return Informers(context, shard_range(context.plan.informers, readers, context.index))

@@ -1,7 +1,9 @@
 """The `lease` workload: keep-alives of many leases, over one LeaseKeepAlive stream for each connection.
 
-The server responds in order, so a response belongs to the oldest open request of its stream. Each worker grants its share of the
-leases before the run and revokes them after it.
+The server responds in order, so a response belongs to the oldest pending request of its stream. Each worker grants its share of
+the leases before the run and revokes them after it.
+
+Upstream: etcd's tools/benchmark/cmd/lease.go.
 """
 
 from __future__ import annotations
@@ -34,7 +36,7 @@ class KeepAliveConnection:
     def __init__(self, connection: ClientConnection) -> None:
         self._waiting: deque[Any] = deque()
         self._error: Outcome | None = None
-        self._stream = connection.open_stream(KEEP_ALIVE, self._on_message, self._end)
+        self._stream = connection.open_stream(KEEP_ALIVE, self._on_message, self._on_stream_closed)
 
     @property
     def is_closed(self) -> bool:
@@ -51,7 +53,7 @@ class KeepAliveConnection:
         if self._waiting:
             self._waiting.popleft()(OK._replace(payload=payload))
 
-    def _end(self, outcome: Outcome) -> None:
+    def _on_stream_closed(self, outcome: Outcome) -> None:
         self._error = outcome._replace(code=outcome.code or 14, text=outcome.text or "the stream ended", was_sent=False)
         waiting, self._waiting = self._waiting, deque()
         for done in waiting:

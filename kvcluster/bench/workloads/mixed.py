@@ -1,4 +1,7 @@
-"""The `mixed` workload: ranges (read_ratio of the requests) and puts, in random order by the seed."""
+"""The `mixed` workload: ranges (read_ratio of the requests) and puts, in seeded random order.
+
+Upstream: etcd's tools/benchmark/cmd/txn_mixed.go.
+"""
 
 from __future__ import annotations
 
@@ -19,5 +22,5 @@ def make(context: WorkerContext) -> BenchWorkload:
         (RANGE, range_) if rng.random() < plan.read_ratio else (PUT, put)
         for range_, put in zip(range_requests(plan, context.index), puts, strict=True)
     ]
-    following = cycle(requests).__next__
-    return Unary(context, "requests", lambda caller: following(), fill=fill_requests(plan))
+    next_request = cycle(requests).__next__
+    return Unary(context, "requests", lambda caller: next_request(), fill=fill_requests(plan))

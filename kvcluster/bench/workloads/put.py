@@ -1,4 +1,7 @@
-"""The `put` workload: puts of val_size bytes to key_space_size keys."""
+"""The `put` workload: puts of val_size bytes to key_space_size keys.
+
+Upstream: etcd's tools/benchmark/cmd/put.go.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +12,7 @@ from kvcluster.bench.workloads.unary import PUT, Unary, key_numbers, make_key, p
 def make(context: WorkerContext) -> BenchWorkload:
     plan = context.plan
     template = put_template(plan)
-    if plan.sequential_keys:  # perhaps millions, so each request is built when it is sent
+    if plan.sequential_keys:  # there may be millions of keys, so requests are built on demand
         start = context.index * plan.key_space_size // plan.workers
         number = start - 1
 

@@ -1,4 +1,7 @@
-"""The `range` workload: reads one key, or a prefix with range_keys keys; linearizable or serializable."""
+"""The `range` workload: reads one key, or a prefix with range_keys keys; linearizable or serializable.
+
+Upstream: etcd's tools/benchmark/cmd/range.go.
+"""
 
 from __future__ import annotations
 
@@ -33,13 +36,12 @@ def range_requests(plan: Plan, index: int) -> list[bytes]:
 
 
 def fill_requests(plan: Plan) -> Iterator[bytes]:
-    """Puts of all keys, once each."""
+    """Returns one put request for each key."""
     template = put_template(plan)
     return (template.fill(make_key(plan, number)) for number in range(plan.key_space_size))
 
 
 def _check_found(caller: int, payload: bytes) -> str | None:
-    """Checks that the response contains pairs (field 2 after the header), without parsing it, which would take longer than the
-    read."""
+    """Checks that the response has kvs (field 2, after the header). Parsing it would take longer than the read."""
     at = payload[1] + 2
     return None if payload[at : at + 1] == b"\x12" else "a response without the key"

@@ -1,4 +1,7 @@
-"""The `txn` workload: `create` puts keys that do not exist yet; `cas` does a compare-and-swap on each caller's key."""
+"""The `txn` workload: `create` puts keys that do not exist yet; `cas` does a compare-and-swap on each caller's key.
+
+Upstream: etcd's tools/benchmark/cmd/txn_put.go.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,7 @@ from kvcluster.bench.workloads.unary import TXN, Template, Unary, make_key, make
 
 CREATE_REVISION, MOD_REVISION = pb.Compare.CREATE, pb.Compare.MOD
 SUCCEEDED = b"\x10\x01"
-"""TxnResponse.succeeded = true, after the header."""
+"""The encoding of TxnResponse.succeeded = true, which follows the header."""
 
 
 def make(context: WorkerContext) -> BenchWorkload:
@@ -58,11 +61,11 @@ def _make_cas(context: WorkerContext) -> BenchWorkload:
 
     def source(caller: int) -> tuple[str, bytes]:
         key = b"%s/%d" % (make_key(plan, caller % plan.key_space_size), context.index)
-        known = revisions.get(caller)
-        if known is None:  # the caller's first put replaces any value
+        revision = revisions.get(caller)
+        if revision is None:  # the caller's first put replaces any value
             put = pb.RequestOp(request_put=pb.PutRequest(key=key, value=value))
             return TXN, pb.TxnRequest(success=[put]).SerializeToString()
-        return TXN, build_put_if(key, value, MOD_REVISION, known)
+        return TXN, build_put_if(key, value, MOD_REVISION, revision)
 
     def check(caller: int, payload: bytes) -> str | None:
         response = pb.TxnResponse.FromString(payload)

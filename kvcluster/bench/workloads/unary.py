@@ -1,7 +1,7 @@
 """Runs every workload that consists of unary requests; each workload only supplies the requests and a check.
 
-`source(caller number)` returns the path and the bytes of the next request. `check(caller number, response)` returns what is wrong
-with a response, or None.
+`source(caller number)` returns the path and the bytes of the next request. `check(caller number, response)` returns an error
+message for an invalid response, or None.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ PUT = "/etcdserverpb.KV/Put"
 RANGE = "/etcdserverpb.KV/Range"
 TXN = "/etcdserverpb.KV/Txn"
 RING = 16_384
-"""Number of requests that are built before the run and sent in turn."""
+"""Number of requests that are built before the run and sent round-robin."""
 FILL_AHEAD = 256
 
 
@@ -62,7 +62,7 @@ class Unary(BenchWorkload):
             await fill(self._channels[0].connection, self._fill)
 
     def connections(self) -> Sequence[UnaryConnection]:
-        """One for each channel, in order: what the requests are sent on."""
+        """Returns the connections that requests are sent on, one for each channel, in order."""
         return [channel.connection for channel in self._channels]
 
     async def run(self) -> None:
@@ -111,12 +111,12 @@ async def until_either(*events: Any) -> None:
 async def fill(connection: UnaryConnection, requests: Iterable[bytes], path: str = PUT) -> None:
     """Sends each request once, FILL_AHEAD at a time. Raises LoadError for the first that fails."""
     finished: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-    left = iter(requests)
+    remaining = iter(requests)
     in_flight = 0
 
     def send() -> None:
         nonlocal in_flight
-        request = next(left, None)
+        request = next(remaining, None)
         if request is not None:
             in_flight += 1
             connection.call_unary(path, request, done)
@@ -155,13 +155,13 @@ async def call_and_wait(channel: Channel, path: str, request: bytes, timeout_s: 
 
 
 def make_key(plan: Plan, number: int) -> bytes:
-    """`prefix` and a number, padded with zeros to key_size."""
+    """Builds a key from plan.prefix and a number, zero-padded to key_size."""
     prefix = plan.prefix.encode()
     return b"%s%0*d" % (prefix, max(plan.key_size - len(prefix), len(str(plan.key_space_size - 1))), number)
 
 
 def key_numbers(plan: Plan, index: int, count: int) -> list[int]:
-    """Numbers of the keys that a worker's requests use: in order from its own start, or random by the seed."""
+    """Returns the key numbers for a worker's requests: sequential from its own offset, or seeded random."""
     if plan.sequential_keys:
         start = index * plan.key_space_size // plan.workers
         return [(start + number) % plan.key_space_size for number in range(count)]
@@ -178,28 +178,28 @@ class Template:
 
     def __init__(self, build: Callable[[bytes], bytes], key_bytes: int) -> None:
         sample = b"\x01" * key_bytes
-        self._pieces = build(sample).split(sample)
-        if len(self._pieces) < 2:
+        self._chunks = build(sample).split(sample)
+        if len(self._chunks) < 2:
             raise ValueError("the request does not contain its key")
 
     def fill(self, key: bytes) -> bytes:
-        return key.join(self._pieces)
+        return key.join(self._chunks)
 
 
 def put_template(plan: Plan) -> Template:
-    """The template of puts, which all have the same value."""
+    """Returns the template of puts, which all have the same value."""
     value = make_value(plan)
     return Template(lambda key: pb.PutRequest(key=key, value=value).SerializeToString(), len(make_key(plan, 0)))
 
 
 def ring_of(path: str, requests: Iterable[bytes]) -> Source:
-    """A source that cycles through the requests, shared by all callers."""
-    following = cycle([(path, request) for request in requests]).__next__
-    return lambda caller: following()
+    """Returns a source that cycles through the requests, shared by all callers."""
+    next_request = cycle([(path, request) for request in requests]).__next__
+    return lambda caller: next_request()
 
 
 def ring_size(plan: Plan) -> int:
-    """Number of requests to build. Sequential keys need one request for each key."""
+    """Returns the number of requests to build. Sequential keys need one request for each key."""
     if plan.sequential_keys:
         return plan.key_space_size
     return min(plan.total or RING, RING)

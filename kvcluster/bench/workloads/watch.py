@@ -1,7 +1,9 @@
 """The `watch` workload: one process writes, plan.workers processes hold streams × watch_per_stream watchers.
 
-Each value begins with the time of writing (watching/stamp.py). Every delivery is checked and its latency counted; the "watch"
+Each value begins with its write time (watching/stamp.py). Every delivery is checked and its latency counted; the "watch"
 block of the result is built by watching/metrics.py.
+
+Upstream: etcd's tools/benchmark/cmd/watch.go.
 """
 
 from __future__ import annotations
@@ -21,13 +23,13 @@ __all__ = ["make", "make_side", "merge", "processes"]
 
 
 def processes(plan: Plan) -> int:
-    """Number of processes: the readers (at most one per stream) and, last, the writer."""
+    """Returns the number of processes: the readers (at most one per stream) and, last, the writer."""
     return min(plan.workers, plan.streams) + 1
 
 
-def part(amount: int, parts: int, index: int) -> range:
-    """The numbers below `amount` that belong to part `index` of `parts`."""
-    return range(index * amount // parts, (index + 1) * amount // parts)
+def shard_range(amount: int, shards: int, index: int) -> range:
+    """Splits range(amount) into `shards` contiguous ranges, and returns the one at `index`."""
+    return range(index * amount // shards, (index + 1) * amount // shards)
 
 
 def make(context: WorkerContext) -> BenchWorkload:
@@ -38,13 +40,13 @@ def make(context: WorkerContext) -> BenchWorkload:
 
 
 def make_side(context: WorkerContext, selection: KeySelection, per_stream: int) -> BenchWorkload:
-    """This process's workload: reading or, in the last process, writing."""
+    """Returns this process's workload: a reader or, in the last process, the writer."""
     plan, readers = context.plan, context.processes - 1
     if context.index == readers:
         return WriterWorkload(context, selection, readers)
-    conns = part(plan.conns, readers, context.index)
+    conns = shard_range(plan.conns, readers, context.index)
     return Reader(
-        context, selection, streams=part(plan.streams, readers, context.index), per_stream=per_stream,
+        context, selection, streams=shard_range(plan.streams, readers, context.index), per_stream=per_stream,
         conns=max(len(conns), 1), offset=conns.start,
     )  # fmt: skip
 

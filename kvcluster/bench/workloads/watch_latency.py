@@ -2,6 +2,8 @@
 
 It sends one put at a time, or put_rate puts per second. Uses the writer and readers of `watch`. The latency counts from
 sending the put; in etcd's `benchmark watch-latency` it counts from the put's response.
+
+Upstream: etcd's tools/benchmark/cmd/watch_latency.go.
 """
 
 from __future__ import annotations

@@ -16,7 +16,7 @@ from kvcluster.bench import BenchProgress, LoadError, Plan, run_plan
 from kvcluster.bench.kube.lines import bookmark_of, make_receiver, parse_line
 from kvcluster.bench.kube.objects import STAMP, verb_of
 from kvcluster.bench.recorder import Recorder
-from kvcluster.bench.watching import BatchMemo, Deliveries, Watchers, stamp_text
+from kvcluster.bench.watching import BatchCache, Deliveries, Watchers, stamp_text
 from tests.waiting import WAIT_S
 
 SMALL = Plan(
@@ -38,7 +38,7 @@ class Informers:
     def __init__(self) -> None:
         self.recorder = Recorder()
         self.deliveries = Deliveries(self.recorder, lambda: 9 * MS)
-        self.memo = BatchMemo(lambda body: self.deliveries.enter(parse_line(body, MS)))
+        self.memo = BatchCache(lambda body: self.deliveries.enter(parse_line(body, MS)))
         self.watchers = Watchers(3, lambda number: lambda key: True)
         self.others: list[bytes] = []
         self.receive = [

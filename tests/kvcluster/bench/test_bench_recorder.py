@@ -7,7 +7,7 @@ import json
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kvcluster.bench.recorder import HIGHEST_US, MAX_ERROR_TEXTS, OTHER_ERRORS, Recorder, decode_histogram, merge
+from kvcluster.bench.recorder import HIGHEST_US, MAX_ERROR_MESSAGES, OTHER_ERRORS, Recorder, decode_histogram, merge
 
 LATENCIES = st.lists(st.integers(1, HIGHEST_US), max_size=200)
 
@@ -82,9 +82,9 @@ def test_warm_up_is_not_counted():
 
 def test_number_of_different_error_messages_is_limited():
     recorder = Recorder()
-    for number in range(MAX_ERROR_TEXTS + 50):
+    for number in range(MAX_ERROR_MESSAGES + 50):
         recorder.fail(f"error {number}")
-    assert recorder.errors == MAX_ERROR_TEXTS + 50
+    assert recorder.errors == MAX_ERROR_MESSAGES + 50
     assert recorder.error_texts[OTHER_ERRORS] == 50
 
 

@@ -6,7 +6,7 @@ import json
 
 from kvcluster import pb
 from kvcluster.bench.recorder import Recorder
-from kvcluster.bench.watching.batch import BatchMemo
+from kvcluster.bench.watching.batch import BatchCache
 from kvcluster.bench.watching.deliveries import MAX_SAMPLED_REVISIONS, Deliveries, Watchers
 from kvcluster.bench.watching.metrics import merge, share_of
 from kvcluster.bench.watching.payload import batch_of, make_receiver, parse_body
@@ -35,7 +35,7 @@ class Reader:
         self.recorder = Recorder()
         self.deliveries = Deliveries(self.recorder, lambda: self.now_ns)
         self.watchers = Watchers(watchers, lambda number: selection.selects(number - 1))
-        self.memo = BatchMemo(lambda body: self.deliveries.enter(parse_body(body)))
+        self.memo = BatchCache(lambda body: self.deliveries.enter(parse_body(body)))
         self.others: list[bytes] = []
         self.receive = make_receiver(self.memo, self.deliveries, self.watchers, self.others.append)
 
@@ -71,7 +71,7 @@ def test_batch_memo_drops_the_oldest_entries():
         parsed.append(body)
         return parse_body(body)
 
-    memo = BatchMemo(parse, max_entries=2)
+    memo = BatchCache(parse, max_entries=2)
     bodies = [response(1, revision)[len(response(1)) :] for revision in range(2, 8)]
     for body in bodies:
         assert memo.find(body) is memo.find(body)

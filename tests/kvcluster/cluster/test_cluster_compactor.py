@@ -32,7 +32,7 @@ def test_a_new_leader_starts_without_old_revisions():
     compactor = build_compactor("periodic", "10m")
     assert compactor is not None
     compactor.due(0, 100)
-    compactor.forget()
+    compactor.clear()
     assert compactor.due(600, 200) is None
     assert compactor.due(1200, 300) == 200
 

@@ -17,7 +17,7 @@ from tests.kvcluster.member.network import Network, Results, put
 
 SMALL = st.integers(0, 12)
 """Terms and indexes close to those of the members, so that more messages are valid."""
-OPERATIONS = [*range(ops.PUT, ops.ALARM + 1), *sorted(ops.OF_AUTH), ops.DOWNGRADE, ops.MEMBERSHIP]
+OPERATIONS = [*range(ops.PUT, ops.ALARM + 1), *sorted(ops.AUTH_OPS), ops.DOWNGRADE, ops.MEMBERSHIP]
 NUMBER = st.one_of(SMALL, SMALL, st.integers(0, 2**64 - 1))
 DATA = st.one_of(
     st.binary(max_size=40),

@@ -75,7 +75,7 @@ class LeaderRequests:
         self._unsent: dict[int, None] = {}
 
     def __len__(self) -> int:
-        """Number of requests without a response."""
+        """Returns the number of requests without a response."""
         return len(self._pending)
 
     def renew(self, lease: int, done: ResponseCallback) -> None:

@@ -85,8 +85,8 @@ from kvcluster.raft import (
 from kvcluster.watch import WatchHub
 
 LEASE_SLACK_TICKS: Final = 2
-"""Leases last this much longer than their TTL, so that they never expire early: one tick because a lease may begin in the middle of
-a tick, and one because a busy process may count a tick late."""
+"""Leases last this much longer than their TTL, so that they never expire early: one tick because a lease may begin in the middle
+of a tick, and one because a busy process may count a tick late."""
 
 MAX_FORWARDED: Final = 1_000
 """Limit of decoded requests that other members have forwarded. Beyond it all are dropped, and decoded again when applied."""

@@ -4,8 +4,8 @@
               └──────────────────┴─────── expire ──▶ timed out
 
 The data of an entry is: op (1 byte), run (8 bytes: this member in this incarnation), number (8 bytes), the client's request. The
-first three, its header, identify the request that `find` returns. A request that timed out may still be committed, which is why its
-error is a timeout and not a rejection (etcd: "request timed out").
+first three, its header, identify the request that `find` returns. A request that timed out may still be committed, which is why
+its error is a timeout and not a rejection (etcd: "request timed out").
 
 Upstream: pkg/wait and pkg/idutil."""
 

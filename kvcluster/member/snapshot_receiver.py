@@ -34,8 +34,8 @@ class SnapshotReceiver:
         self._decoded: tuple[int, StateDecoder] | None = None
 
     def on_message(self, message: Message) -> None:
-        """Starts decoding, unless a newer snapshot is being decoded. If the same one arrives again, perhaps from a new leader, the
-        new message replaces the old one."""
+        """Starts decoding, unless a newer snapshot is being decoded. If the same one arrives again, perhaps from a new leader,
+        the new message replaces the old one."""
         snapshot = message.snapshot
         assert snapshot is not None
         if self._message is None or snapshot.index > self._index:

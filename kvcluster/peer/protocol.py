@@ -20,8 +20,8 @@ each start of a member that keeps its log in memory. If a member returns with an
 Under its old identity it could cause two leaders in a term or the loss of acknowledged writes, so both sides reject the
 connection.
 
-The dialer uses the newest protocol version that both sides support, and sends nothing if there is none. A WELCOME without versions
-means version 1. Rules for changes, which make rolling upgrades possible (docs/store.md):
+The dialer uses the newest protocol version that both sides support, and sends nothing if there is none. A WELCOME without
+versions means version 1. Rules for changes, which make rolling upgrades possible (docs/store.md):
 
 - The handshake never changes, except that a WELCOME may get more bytes at its end.
 - A new message that members can do without has a first byte of FIRST_OPTIONAL_KIND or more. Members skip unknown ones.

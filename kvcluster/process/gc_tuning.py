@@ -10,7 +10,7 @@ reference cycle: reference counting frees them. Visiting them costs 50 ns each, 
 
 The price: a cycle that becomes garbage after it was frozen is not freed before the server stops. Only objects that exist while a
 store grows by some ten thousand records are frozen; a small server freezes nothing except what existed at its start. Connections,
-calls and watchers, which are short-lived, break their own cycles when they close (ServerConnection.dismantle); a test checks this.
+calls and watchers, which are short-lived, break their own cycles when they close (ServerConnection.dismantle); a test checks it.
 
 The collector belongs to the process, and freezing affects all of its objects. So only our own commands use this module, and
 embedded clusters with `tune_gc=True`. The last one that stops restores the thresholds and unfreezes everything.

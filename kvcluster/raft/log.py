@@ -94,8 +94,8 @@ class RaftLog:
     def find_conflict_by_term(self, index: int, term: int) -> tuple[int, int]:
         """Returns the newest (index, term) at or below `index` whose term is at most `term`. Later entries cannot match.
 
-        The rejection of an append contains it, so that the leader skips a whole term per round trip instead of one entry (Raft 5.3). The
-        term is 0 if it is not known: compacted, or index 0.
+        The rejection of an append contains it, so that the leader skips a whole term per round trip instead of one entry
+        (Raft 5.3). The term is 0 if it is not known: compacted, or index 0.
         """
         while index > 0:
             try:

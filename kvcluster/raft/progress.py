@@ -7,8 +7,8 @@
       └───────────────────────────────┘
 
 PROBE: it is unknown where its log differs from the leader's. One append is sent at a time, the next after an append or heartbeat
-response. REPLICATE: the logs match. Appends are sent without waiting for responses (pipelining), and `next` advances when they are
-sent. SNAPSHOT: nothing is sent until the snapshot has arrived or has timed out.
+response. REPLICATE: the logs match. Appends are sent without waiting for responses (pipelining), and `next` advances when they
+are sent. SNAPSHOT: nothing is sent until the snapshot has arrived or has timed out.
 
 Invariant: 0 <= match < next. The member has confirmed `match`, which never decreases within a leader's term; `next` is an
 estimate, and may decrease.

@@ -1,10 +1,12 @@
-"""The Auth service: users, roles, permissions, and tokens in exchange for passwords (upstream: v3rpc/auth.go).
+"""The Auth service: users, roles, permissions, and tokens in exchange for passwords.
 
-Changes go through the log, but passwords do not: they are hashed or compared first, on threads (`offload`), because bcrypt is
-slow on purpose. Reads wait for a read barrier.
+Changes go through the log, but passwords do not: they are hashed or compared first, on threads (`offload`), because
+bcrypt is slow on purpose. Reads wait for a read barrier.
 
     Authenticate: barrier ─▶ the user's hash ─▶ compare (offload) ─▶ has the auth data changed? ─no─▶ token
                      ▲────────────────────────────────────────────────────yes──┘
+
+Upstream: server/etcdserver/api/v3rpc/auth.go.
 """
 
 from __future__ import annotations
@@ -60,20 +62,20 @@ class AuthService:
         self._password_work = PasswordWork(offload)
 
     def handlers(self) -> dict[bytes, UnaryHandler]:
-        """All methods of the service: path → handler."""
+        """Returns the handlers of the service, by method path."""
         handlers = {
             **{
                 name: decoding(self._member, message, partial(self._change, op))
                 for name, (message, op) in _CHANGES.items()
             },
             "Authenticate": decoding(self._member, pb.AuthenticateRequest, self._authenticate),
-            "AuthStatus": self._read_handler(pb.AuthStatusRequest, self._need_admin, self._status),
+            "AuthStatus": self._read_handler(pb.AuthStatusRequest, self._require_admin, self._status),
             "UserAdd": decoding(self._member, pb.AuthUserAddRequest, self._user_add),
             "UserChangePassword": decoding(self._member, pb.AuthUserChangePasswordRequest, self._change_password),
-            "UserGet": self._read_handler(pb.AuthUserGetRequest, self._need_that_user, self._user_get),
-            "UserList": self._read_handler(pb.AuthUserListRequest, self._need_admin, self._user_list),
-            "RoleGet": self._read_handler(pb.AuthRoleGetRequest, self._need_that_role, self._role_get),
-            "RoleList": self._read_handler(pb.AuthRoleListRequest, self._need_admin, self._role_list),
+            "UserGet": self._read_handler(pb.AuthUserGetRequest, self._require_user_or_admin, self._user_get),
+            "UserList": self._read_handler(pb.AuthUserListRequest, self._require_admin, self._user_list),
+            "RoleGet": self._read_handler(pb.AuthRoleGetRequest, self._require_role_or_admin, self._role_get),
+            "RoleList": self._read_handler(pb.AuthRoleListRequest, self._require_admin, self._role_list),
         }
         return {f"/etcdserverpb.Auth/{name}".encode(): handler for name, handler in handlers.items()}
 
@@ -102,14 +104,14 @@ class AuthService:
             request.hashedPassword = hashed
             self._change(op, call, request)
 
-        def hash_it() -> None:
+        def start_hashing() -> None:
             if no_password:
                 propose("")
             else:
                 self._password_work.run(call, lambda: hash_password(password, self._bcrypt_cost), propose)
 
         # Checked before hashing too, and not only when the change is applied: only administrators may cause that work.
-        self._authorizer.check(call, self._auth.check_admin, hash_it)
+        self._authorizer.check(call, self._auth.check_admin, start_hashing)
 
     # ---- tokens ----
 
@@ -129,17 +131,17 @@ class AuthService:
             return
         revision, password = self._auth.revision, request.password
 
-        def compared(is_right: bool) -> None:
-            if not is_right:
+        def compared(matches: bool) -> None:
+            if not matches:
                 call.fail(*status_of(AuthFailedError()))
             elif revision != self._auth.revision:
                 self._compare(call, request, None)
             else:
-                self._give_token(call, request.name, revision)
+                self._issue_token(call, request.name, revision)
 
         self._password_work.run(call, lambda: check_password(password, hashed), compared)
 
-    def _give_token(self, call: ServiceCall, name: str, revision: int) -> None:
+    def _issue_token(self, call: ServiceCall, name: str, revision: int) -> None:
         tokens = self._tokens
         if isinstance(tokens, JwtTokens):
             token = tokens.sign(name, revision)
@@ -162,16 +164,16 @@ class AuthService:
     # ---- reads ----
 
     def _read_handler(
-        self, message: Any, need: Callable[[AuthInfo, Any], None], read: Callable[[Any], bytes]
+        self, message: Any, authorize: Callable[[AuthInfo, Any], None], read: Callable[[Any], bytes]
     ) -> UnaryHandler:
-        """Builds a handler that waits for a barrier and replies with read(request), if need(user, request) does not raise."""
+        """Builds a handler that waits for a barrier and replies with read(request), unless `authorize` raises."""
 
         def respond(call: ServiceCall, request: Any, error: EtcdError | None) -> None:
             try:
                 if error is not None:
                     raise error
                 if self._auth.is_enabled:
-                    need(self._authorizer.who(call), request)
+                    authorize(self._authorizer.who(call), request)
                 body = read(request)
             except EtcdError as rejection:
                 call.fail(*status_of(rejection))
@@ -183,14 +185,14 @@ class AuthService:
 
         return decoding(self._member, message, handle)
 
-    def _need_admin(self, who: AuthInfo, request: Any) -> None:
+    def _require_admin(self, who: AuthInfo, request: Any) -> None:
         self._auth.check_admin(who)
 
-    def _need_that_user(self, who: AuthInfo, request: pb.AuthUserGetRequest) -> None:
+    def _require_user_or_admin(self, who: AuthInfo, request: pb.AuthUserGetRequest) -> None:
         if who.user != request.name or not who.user:
             self._auth.check_admin(who)
 
-    def _need_that_role(self, who: AuthInfo, request: pb.AuthRoleGetRequest) -> None:
+    def _require_role_or_admin(self, who: AuthInfo, request: pb.AuthRoleGetRequest) -> None:
         try:
             self._auth.check_admin(who)
         except PermissionDeniedError:

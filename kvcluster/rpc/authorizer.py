@@ -6,7 +6,8 @@
 
 Changes carry the user into the log, and are authorized when applied (kvcluster/apply/auth.py). Reads, and calls that concern only
 this member, are authorized here. A simple token may not have reached this member yet: the call then waits for it.
-"""
+
+Upstream: AuthInfoFromCtx in server/etcdserver/v3_server.go."""
 
 from __future__ import annotations
 
@@ -29,11 +30,11 @@ def token_of(call: ServiceCall) -> str | None:
     token = metadata.get("token")
     if token is None:
         token = metadata.get("authorization")
-        token = None if token is None else _text(token).removeprefix("Bearer ")
-    return None if token is None else _text(token)
+        token = None if token is None else _as_str(token).removeprefix("Bearer ")
+    return None if token is None else _as_str(token)
 
 
-def _text(value: str | bytes) -> str:
+def _as_str(value: str | bytes) -> str:
     return value if isinstance(value, str) else value.decode("latin-1")
 
 
@@ -45,7 +46,7 @@ class RpcAuthorizer:
         trusts_callers: Calls without credentials come from the server itself.
     """
 
-    __slots__ = ("auth", "_member", "_tokens", "_use_common_name", "_unnamed")
+    __slots__ = ("auth", "_member", "_tokens", "_use_common_name", "_anonymous")
 
     def __init__(
         self, member: Member, tokens: Tokens, *, use_common_name: bool = False, trusts_callers: bool = False
@@ -54,10 +55,10 @@ class RpcAuthorizer:
         self._member = member
         self._tokens = tokens
         self._use_common_name = use_common_name
-        self._unnamed = SYSTEM if trusts_callers else NOBODY
+        self._anonymous = SYSTEM if trusts_callers else NOBODY
 
     def who(self, call: ServiceCall) -> AuthInfo:
-        """The user of a call. Raises InvalidAuthTokenError."""
+        """Returns the user of a call. Raises InvalidAuthTokenError."""
         token = token_of(call)
         if token is not None:
             found = self._tokens.find(token)
@@ -66,11 +67,11 @@ class RpcAuthorizer:
             return found
         if self._use_common_name and call.common_name and GATEWAY_METADATA_KEY not in call.metadata:
             return AuthInfo(call.common_name, self.auth.revision)
-        return self._unnamed
+        return self._anonymous
 
     def resolve(self, call: ServiceCall, then: Callable[[AuthInfo], object]) -> None:
         """Calls then(user), at once or when this member has the token; if the token is invalid, the call fails. `then` is not
-        called if the call ends first."""
+        called if the call is cancelled first."""
         token = token_of(call)
         if token is not None and self._tokens.must_wait_for(token):
             self._member.read_barrier(lambda error: self._resolve(call, then, error) if call.is_active else None)
@@ -90,7 +91,7 @@ class RpcAuthorizer:
     def propose(
         self, call: ServiceCall, op: int, payload: bytes, done: Callable[[Applied], object], parsed: Any = None
     ) -> None:
-        """Like Member.propose, with the user of the call."""
+        """Calls Member.propose with the user of the call."""
         if self.auth.is_enabled:
             self.resolve(call, lambda who: self._member.propose(op, payload, done, parsed, who))
         else:

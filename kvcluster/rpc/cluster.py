@@ -1,10 +1,11 @@
-"""The Cluster service: lists, adds, removes, updates and promotes members (upstream: v3rpc/member.go).
+"""The Cluster service: lists, adds, removes, updates and promotes members.
 
 As in etcd, its response headers have no revision.
 
 A change is checked after a read barrier, built by kvcluster/member/membership.py, and proposed. If another change was applied
 first, it is checked again.
-"""
+
+Upstream: server/etcdserver/api/v3rpc/member.go."""
 
 from __future__ import annotations
 
@@ -19,7 +20,7 @@ from kvcluster.rpc.status import status_of
 from kvcluster.wire import ServiceCall
 
 MAX_ATTEMPTS: Final = 10
-"""Attempts of one change, if others are always applied first."""
+"""Limit of attempts for a change that keeps conflicting with other changes."""
 
 
 class ClusterService:
@@ -59,7 +60,7 @@ class ClusterService:
             done(None)
 
     def _members(self, response_class: Any = pb.MemberListResponse) -> Any:
-        """A response that contains all members."""
+        """Builds a response that contains all members."""
         return response_class(
             members=[
                 pb.Member(
@@ -74,7 +75,7 @@ class ClusterService:
         )
 
     def _names(self) -> dict[int, str]:
-        """Names of the members that have started, or count as such."""
+        """Returns the names by id. A member that has not started, and does not count as started, has an empty one."""
         unnamed = "" if self._is_strict else "not started"
         return {record.id: record.name or unnamed for record in self._member.members()}
 
@@ -125,7 +126,7 @@ class ClusterService:
         )
 
     def member_promote(self, call: ServiceCall, request: pb.MemberPromoteRequest) -> None:
-        """Asks the leader, because only it knows whether the learner has caught up."""
+        """Promotes a learner, after querying the leader whether it has caught up."""
         member = self._member
 
         def on_result(result: LeaseResponse | EtcdError) -> None:

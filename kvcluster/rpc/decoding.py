@@ -1,4 +1,7 @@
-"""Decodes requests; a malformed one fails the call with the error that grpc-go returns."""
+"""Decodes requests; a malformed one fails the call with the error that grpc-go returns.
+
+Upstream: server/etcdserver/api/v3rpc/codec.go and interceptor.go.
+"""
 
 from __future__ import annotations
 
@@ -13,11 +16,11 @@ from kvcluster.rpc.status import status_of
 from kvcluster.wire import ServiceCall, codes
 
 UnaryHandler = Callable[[ServiceCall, bytes], None]
-"""handler(call, payload)"""
+"""The handler of a unary RPC, called with the call and its payload."""
 
 
 def decode(message_class: Any, payload: bytes, call: ServiceCall) -> Any:
-    """Decodes a message of a stream. Returns None if it was invalid and the call has been ended."""
+    """Decodes a message of a stream. Returns None after failing the call if the message is invalid."""
     try:
         return message_class.FromString(payload)
     except DecodeError as error:
@@ -26,7 +29,7 @@ def decode(message_class: Any, payload: bytes, call: ServiceCall) -> Any:
 
 
 def decode_unary(parse: Callable[[bytes], Any], payload: bytes, call: ServiceCall, member: Member) -> Any:
-    """Decodes a unary request. Returns None if the call has been failed: invalid request, or no leader (see lacks_leader)."""
+    """Decodes a unary request. Fails the call and returns None if the request is invalid, or if `lacks_leader`."""
     try:
         request = parse(payload)
     except DecodeError as error:
@@ -50,7 +53,7 @@ def decoding(member: Member, message_class: Any, handler: Callable[[ServiceCall,
 
 
 def lacks_leader(call: ServiceCall, member: Member) -> bool:
-    """Whether the client requires a leader (metadata `hasleader: true`) and this member knows none.
+    """Returns whether the client requires a leader (metadata `hasleader: true`) and this member has none.
 
     As in etcd this applies to every call, serializable reads included (v3rpc/interceptor.go).
     """

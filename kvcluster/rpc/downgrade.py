@@ -3,7 +3,7 @@
 In etcd, members then write the older storage format. Here the store is in memory, so the target is only stored and shown in
 Status.
 
-Upstream: Downgrade in v3rpc/maintenance.go, and server/etcdserver/version.
+Upstream: Downgrade in server/etcdserver/api/v3rpc/maintenance.go, and server/etcdserver/version.
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ from kvcluster.wire import ServiceCall
 _VERSION: Final = re.compile(r"([0-9]{1,18})\.([0-9]{1,18})(?:\.([0-9]{1,18})(?:[-+][0-9A-Za-z.+-]+)?)?")
 
 
-def check_target(text: str) -> str:
+def check_target(version: str) -> str:
     """Normalizes a target version: "3.5" → "3.5.0".
 
     Raises WrongDowngradeVersionFormatError or InvalidDowngradeTargetVersionError.
     """
-    match = _VERSION.fullmatch(text)
+    match = _VERSION.fullmatch(version)
     if match is None:
         raise WrongDowngradeVersionFormatError
     major, minor = int(match[1]), int(match[2])
@@ -60,7 +60,7 @@ class DowngradeHandler:
         try:
             if error is not None:
                 raise error
-            wanted = self._wanted(request, target)
+            wanted = self._new_target(request, target)
         except EtcdError as rejection:
             call.fail(*status_of(rejection))
             return
@@ -70,8 +70,8 @@ class DowngradeHandler:
             payload = pb.DowngradeRequest(action=request.action, version=wanted).SerializeToString()
             member.propose(ops.DOWNGRADE, payload, lambda applied: self._respond(call, applied))
 
-    def _wanted(self, request: pb.DowngradeRequest, target: str) -> str | None:
-        """The target to store, "" to clear it, or None to change nothing."""
+    def _new_target(self, request: pb.DowngradeRequest, target: str) -> str | None:
+        """Returns the target to store, "" to clear it, or None to change nothing."""
         match request.action:
             case pb.DowngradeRequest.VALIDATE | pb.DowngradeRequest.ENABLE:
                 wanted = check_target(request.version)

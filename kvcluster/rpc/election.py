@@ -19,8 +19,8 @@ NOT_LEADER: Final = "election: not leader"
 NO_LEADER_KEY: Final = '"leader" field must be provided'
 
 
-def _if_still(leader: pb.LeaderKey, op: pb.RequestOp) -> pb.TxnRequest:
-    """A transaction that runs `op` only if the leader's key is still that of its campaign."""
+def _if_still_candidate(leader: pb.LeaderKey, op: pb.RequestOp) -> pb.TxnRequest:
+    """Builds a transaction that runs `op` only if the leader's key is still that of its campaign."""
     return pb.TxnRequest(
         compare=[
             pb.Compare(key=leader.key, target=pb.Compare.CREATE, result=pb.Compare.EQUAL, create_revision=leader.rev)
@@ -40,28 +40,28 @@ class ElectionService:
     # ---- candidates ----
 
     async def campaign(self, session: RecipeSession, request: pb.CampaignRequest) -> None:
-        """Replies when the candidate has become the leader."""
+        """Enqueues the candidate, and replies when it has become the leader."""
         await session.use_lease(request.lease)
         key = own_key(request.name, session.lease)
         response = await session.txn_that_creates(key, create_if_missing(key, request.value, session.lease))
         revision = response.header.revision
         leader = pb.LeaderKey(name=request.name, key=key, rev=revision, lease=session.lease)
         if not response.succeeded:
-            (standing,) = response.responses[0].response_range.kvs
-            leader.rev = standing.create_revision
-            if standing.value != request.value:
+            (existing,) = response.responses[0].response_range.kvs
+            leader.rev = existing.create_revision
+            if existing.value != request.value:
                 await self._put(session, leader, request.value)
         try:
             await session.wait_deleted(*prefix_of(request.name), leader.rev - 1)
         except BaseException:
             delete = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key))
-            session.send_off(ops.TXN, _if_still(leader, delete))
+            session.propose_detached(ops.TXN, _if_still_candidate(leader, delete))
             raise
         session.call.reply(self._member.header(revision), pb.CampaignResponse(leader=leader).SerializeToString())
 
     async def _put(self, session: RecipeSession, leader: pb.LeaderKey, value: bytes) -> int:
         put = pb.RequestOp(request_put=pb.PutRequest(key=leader.key, value=value, lease=session.lease))
-        response = await session.txn(_if_still(leader, put))
+        response = await session.txn(_if_still_candidate(leader, put))
         if not response.succeeded:
             raise RecipeError(NOT_LEADER)
         return int(response.header.revision)
@@ -77,7 +77,7 @@ class ElectionService:
         """Gives up the leadership or the candidacy. Succeeds even if the candidate has lost it already."""
         _check_leader_key(request)
         delete = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=request.leader.key))
-        response = await session.txn(_if_still(request.leader, delete))
+        response = await session.txn(_if_still_candidate(request.leader, delete))
         session.call.reply(self._member.header(response.header.revision))
 
     # ---- observers ----
@@ -125,7 +125,7 @@ class ElectionService:
             queue.close()
 
     async def _send_leader(self, session: RecipeSession, kv: Any, revision: int) -> None:
-        await session.room()
+        await session.wait_writable()
         response = pb.LeaderResponse(kv=kv)
         session.call.send(self._member.header(revision), response.SerializeToString())
 
@@ -149,7 +149,7 @@ class ObserveStream:
             self._recipes.start(self._call, lambda session: self._service.observe(session, request), is_stream=True)
 
     def on_half_close(self) -> None:
-        """Nothing to do: the single request has been received."""
+        """Does nothing: the single request has been received."""
 
     def on_cancel(self) -> None:
         self._recipes.cancel(self._call)

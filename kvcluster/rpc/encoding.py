@@ -1,4 +1,7 @@
-"""Splits concatenated events without the protobuf library."""
+"""Splits concatenated watch events into fragments, without the protobuf library.
+
+Upstream: sendFragments in server/etcdserver/api/v3rpc/watch.go.
+"""
 
 from __future__ import annotations
 
@@ -7,14 +10,14 @@ from kvcluster.encoding.varints import read_varint
 
 def split_events(events: bytes, max_bytes: int) -> list[bytes]:
     """Splits concatenated events (each: tag 11, length, Event) into fragments of up to `max_bytes`, but at least one event."""
-    parts: list[bytes] = []
-    begin = at = 0
-    while at < len(events):
-        length, next_at = read_varint(events, at + 1)
-        end = next_at + length
-        if end - begin > max_bytes and at > begin:
-            parts.append(events[begin:at])
-            begin = at
-        at = end
-    parts.append(events[begin:])
-    return parts
+    fragments: list[bytes] = []
+    begin = offset = 0
+    while offset < len(events):
+        length, next_offset = read_varint(events, offset + 1)
+        end = next_offset + length
+        if end - begin > max_bytes and offset > begin:
+            fragments.append(events[begin:offset])
+            begin = offset
+        offset = end
+    fragments.append(events[begin:])
+    return fragments

@@ -4,11 +4,11 @@ A request of fifty bytes may read the whole store, and one packet may contain a 
 run here:
 
     run(call, work, cost) ──budget left──▶ work()
-                          └─none left────▶ waits ──step, once per turn──▶ work(), unless the call has ended
+                          └─none left────▶ waits ──step, once per turn──▶ work(), unless the call is cancelled
 
 Work is counted in bytes and keys, never in time. The next client served is the one with the lowest total cost after its next
-request (fair queuing), so a small request overtakes the large ones of all other clients. Every PATIENT_TURNS turns, the
-one that has waited longest comes first, so that new clients with small requests cannot starve it. A single request is never
+request (fair queuing), so a small request overtakes the large ones of all other clients. Every AGING_TURNS turns, the
+one that has waited longest is served first, so that new clients with small requests cannot starve it. A single request is never
 divided: a turn takes as long as the budget and its largest request.
 """
 
@@ -31,16 +31,16 @@ log = logging.getLogger(__name__)
 
 TURN_COST: Final = 512 * 1024
 """Budget of a turn, equal to ten to twenty milliseconds."""
-PATIENT_TURNS: Final = 16
+AGING_TURNS: Final = 16
 KEY_COST: Final = 64
 """Cost of each key that is read, whether or not it is in the response."""
-MAX_REMEMBERED: Final = 1000
+MAX_IDLE_CLIENTS: Final = 1000
 """The maximum number of idle clients whose cost is tracked. Beyond it, irrelevant entries are evicted."""
 
 Work = Callable[[], object]
-"""Replies to the call, and reports its cost to `spend`."""
+"""A callback that replies to the call, and reports its cost to `spend`."""
 Cost = Callable[[], int]
-"""Estimates the cost of work that has to wait."""
+"""A callback that estimates the cost of work that has to wait."""
 
 
 class FairQueue:
@@ -50,11 +50,11 @@ class FairQueue:
 
     def __init__(self, member: Member) -> None:
         self.left = TURN_COST
-        """What is left of the budget. At 0 or below, everything that can wait must go through `run`."""
+        """The remaining budget. At 0 or below, everything that can wait must go through `run`."""
         self._limit = member.config.max_pending_requests
         self._waiting: dict[str, deque[tuple[ServiceCall, Work, int]]] = {}
         self._order: list[tuple[int, int, str]] = []
-        """Heap of the waiting clients: (cost so far and of the next request, a number that keeps equal ones in order, client)."""
+        """Heap of the waiting clients: (cost including the next request, sequence number as tie-breaker, client)."""
         self._number = 0
         self._turns = 0
         self._spent: dict[str, int] = {}
@@ -85,16 +85,16 @@ class FairQueue:
         """Charges a cost to the running work: bytes of its response, and KEY_COST for each key that it reads."""
         self.left -= cost
         if self.left <= 0:
-            self._plan_step()
+            self._schedule_step()
 
-    def _plan_step(self) -> None:
+    def _schedule_step(self) -> None:
         """Schedules a step for the next turn, which has a new budget."""
         if not self._is_due:
             self._is_due = True
-            self._member.chores.append(self.step)
+            self._member.deferred_calls.append(self.step)
 
     def pace(self, handler: UnaryHandler, cost: Callable[[], int]) -> UnaryHandler:
-        """Wraps the handler of an RPC that always reads much, so that it runs through this queue."""
+        """Wraps the handler of an RPC that is always expensive, so that it runs through this queue."""
 
         def paced(call: ServiceCall, payload: bytes) -> None:
             def work() -> None:
@@ -115,7 +115,7 @@ class FairQueue:
         self._is_due = False
         self.left = TURN_COST
         self._turns += 1
-        if self._order and self._turns % PATIENT_TURNS == 0:
+        if self._order and self._turns % AGING_TURNS == 0:
             oldest = min(self._order, key=itemgetter(1))
             self._order.remove(oldest)
             self._order.append((-1, *oldest[1:]))
@@ -139,8 +139,8 @@ class FairQueue:
             self._spent.clear()
             self._start = 0
             return
-        self._plan_step()
-        if len(self._spent) > 2 * len(self._order) + MAX_REMEMBERED:
+        self._schedule_step()
+        if len(self._spent) > 2 * len(self._order) + MAX_IDLE_CLIENTS:
             self._spent = {client: spent for client, spent in self._spent.items() if spent > self._start}
 
 

@@ -1,6 +1,8 @@
 """The gRPC health service (grpc.health.v1), for load balancers.
 
-As in etcd it knows only the empty service name, which stands for the whole server, and always reports SERVING.
+As in etcd it supports only the empty service name, which stands for the whole server, and always reports SERVING.
+
+Upstream: google.golang.org/grpc/health.
 """
 
 from __future__ import annotations
@@ -26,7 +28,7 @@ def check(call: ServiceCall, payload: bytes) -> None:
 
 
 class WatchHealth:
-    """Sends the status once; it does not change while the stream is open."""
+    """The stream of Health.Watch. It sends the status once, which does not change while the stream is open."""
 
     def __init__(self, call: ServiceCall) -> None:
         self._call = call

@@ -1,7 +1,9 @@
-"""The KV service: Range, Put, DeleteRange, Txn, Compact (upstream: v3rpc/key.go).
+"""The KV service: Range, Put, DeleteRange, Txn, Compact.
 
-A response consists of the member's header for the revision and the body that kvcluster.apply encoded. Writes go through the log;
-reads wait for a read barrier, unless the client asks for a serializable one.
+A response consists of the member's header for the revision and the body that kvcluster.apply encoded. Writes go through
+the log; reads wait for a read barrier, unless the client requests a serializable one.
+
+Upstream: server/etcdserver/api/v3rpc/key.go.
 """
 
 from __future__ import annotations
@@ -46,25 +48,25 @@ SMALL_BYTES: Final = 4096
 class KvService:
     """The handlers of the KV RPCs. `max_txn_ops` is etcd's --max-txn-ops; `range_times` records multi-key reads."""
 
-    __slots__ = ("range_times", "_member", "_auth", "_authorizer", "_max_txn_ops", "_quota", "_large")
+    __slots__ = ("range_times", "_member", "_auth", "_authorizer", "_max_txn_ops", "_quota", "_fair_queue")
 
     def __init__(
-        self, member: Member, authorizer: RpcAuthorizer, max_txn_ops: int, quota: Quota, large: FairQueue
+        self, member: Member, authorizer: RpcAuthorizer, max_txn_ops: int, quota: Quota, fair_queue: FairQueue
     ) -> None:
-        """Creates the service. `large` queues range reads and the transactions that contain them."""
+        """Creates the service. `fair_queue` queues range reads and the transactions that contain them."""
         self._member = member
         self._auth = member.auth
         self._authorizer = authorizer
         self._max_txn_ops = max_txn_ops
         self._quota = quota
-        self._large = large
+        self._fair_queue = fair_queue
         self.range_times = Histogram(READ_LIMITS_S)
 
     def _respond(self, call: ServiceCall, applied: Applied) -> None:
         if applied.error is None:
             size = len(applied.body)
             if size > SMALL_BYTES:
-                self._large.spend(size)
+                self._fair_queue.spend(size)
             call.reply(self._member.header(applied.revision), applied.body)
         else:
             call.fail(*status_of(applied.error))
@@ -132,14 +134,16 @@ class KvService:
             size += len(piece)
         if request.range_end:
             self.range_times.add(perf_counter() - begun_s)
-            self._large.spend(self._range_cost(request) + size)
+            self._fair_queue.spend(self._range_cost(request) + size)
         elif size > SMALL_BYTES:
-            self._large.spend(size)
+            self._fair_queue.spend(size)
         call.reply(self._member.header(revision), *pieces)
 
     def _range_cost(self, request: KeyRead | pb.RangeRequest) -> int:
-        """Cost of the keys that a read visits. A limit reduces it only if nothing is sorted, filtered or read at an old
-        revision."""
+        """Returns the cost of the keys that a read visits.
+
+        A limit reduces it only if nothing is sorted, filtered or read at an old revision.
+        """
         is_current = not request.revision
         if request.count_only and is_current:
             return KEY_COST
@@ -149,7 +153,7 @@ class KvService:
         return KEY_COST * (count + 1)
 
     def _txn_cost(self, plan: TxnPlan) -> int:
-        """Cost of the ranges that a transaction may read; 0 if it reads only single keys. Both branches often read the same."""
+        """Returns the cost of the ranges that a transaction may read, or 0. Consecutive equal ranges count once."""
         cost = 0
         counted = None
         for request in plan.ranges:
@@ -182,8 +186,8 @@ class KvService:
         """Responds now, or when it is this client's turn. `error` is that of the read barrier."""
         if error is not None:
             call.fail(*status_of(error))
-        elif cost is not None or self._large.left <= 0:
-            self._large.run(call, respond, cost or (lambda: KEY_COST))
+        elif cost is not None or self._fair_queue.left <= 0:
+            self._fair_queue.run(call, respond, cost or (lambda: KEY_COST))
         else:
             respond()
 
@@ -193,7 +197,7 @@ class KvService:
 
         def respond() -> None:
             applied = self._member.applier.read_txn(plan)
-            self._large.spend(self._txn_cost(plan))
+            self._fair_queue.spend(self._txn_cost(plan))
             self._respond(call, applied)
 
         self._read(call, respond, is_serializable(plan), check, lambda: self._txn_cost(plan))
@@ -222,10 +226,10 @@ class KvService:
         cost = self._txn_cost(plan)
 
         def propose() -> None:
-            self._large.spend(cost)
+            self._fair_queue.spend(cost)
             self._propose(call, ops.TXN, payload, plan)
 
-        self._large.run(call, propose, lambda: cost)
+        self._fair_queue.run(call, propose, lambda: cost)
 
     def compact(self, call: ServiceCall, payload: bytes) -> None:
         request = decode_unary(pb.CompactionRequest.FromString, payload, call, self._member)

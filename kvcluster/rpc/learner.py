@@ -1,6 +1,6 @@
 """Restricts a learner to the RPCs that etcd allows it: Status, serializable reads, snapshots and health checks.
 
-Upstream: v3rpc/interceptor.go.
+Upstream: server/etcdserver/api/v3rpc/interceptor.go.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _RANGE: Final = b"/etcdserverpb.KV/Range"
 
 
 def restrict(methods: Mapping[bytes, RpcMethod]) -> dict[bytes, RpcMethod]:
-    """The method table of a learner."""
+    """Returns the method table of a learner."""
     return {path: method if path.startswith(_ALLOWED) else _rejected(path, method) for path, method in methods.items()}
 
 

@@ -1,4 +1,7 @@
-"""The Lease service: grant, revoke, keep-alive, time to live, and the list of leases (upstream: v3rpc/lease.go)."""
+"""The Lease service: grant, revoke, keep-alive, time to live, and the list of leases.
+
+Upstream: server/etcdserver/api/v3rpc/lease.go.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +30,7 @@ class LeaseService:
         self._needing_leader: dict[KeepAliveStream, None] = {}
 
     def grant(self, call: ServiceCall, payload: bytes) -> None:
-        """For ID 0 the member chooses an id before the request enters the log, so that all members apply the same one."""
+        """Grants a lease. For ID 0 it chooses an id before proposing, so that all members apply the same one."""
         request = decode_unary(pb.LeaseGrantRequest.FromString, payload, call, self._member)
         if request is None:
             return
@@ -40,7 +43,7 @@ class LeaseService:
         self._authorizer.change(call, ops.LEASE_GRANT, payload, request)
 
     def revoke(self, call: ServiceCall, payload: bytes) -> None:
-        """Requires a user who may write the keys of the lease. (etcd lets anybody revoke a lease without keys.)"""
+        """Revokes a lease, for a user who may write its keys. (etcd lets anyone revoke a lease without keys.)"""
         request = decode_unary(pb.LeaseRevokeRequest.FromString, payload, call, self._member)
         if request is not None:
             authorizer = self._authorizer
@@ -58,10 +61,10 @@ class LeaseService:
             self._needing_leader[stream] = None
         return stream
 
-    def end_without_leader(self) -> None:
-        """The leader is lost: ends the streams whose clients require one."""
+    def close_without_leader(self) -> None:
+        """Closes the streams whose clients require a leader. Called when the leader is lost."""
         for stream in list(self._needing_leader):
-            stream.end(NoLeaderError())
+            stream.close(NoLeaderError())
 
     def time_to_live(self, call: ServiceCall, request: pb.LeaseTimeToLiveRequest) -> None:
         def on_result(result: LeaseResponse | EtcdError) -> None:
@@ -73,7 +76,7 @@ class LeaseService:
                 ID=request.ID, TTL=result.ttl_s, grantedTTL=result.granted_ttl_s, keys=keys
             )
             body = response.SerializeToString()
-            # Checked now, because the leader may know of keys that were attached a moment ago.
+            # Checked now, because the leader may have keys that were attached a moment ago.
             authorizer.check(
                 call,
                 lambda who: self._check_readable(who, keys),
@@ -88,12 +91,12 @@ class LeaseService:
         )
 
     def _check_readable(self, who: AuthInfo, keys: Iterable[bytes]) -> None:
-        """The keys of a lease are shown only to users who may read them."""
+        """Raises an error unless the user may read all of these keys of a lease."""
         for key in keys:
             self._authorizer.auth.check_range(who, key)
 
     def leases(self, call: ServiceCall, request: pb.LeaseLeasesRequest) -> None:
-        """Lists the leases that this member knows, in the order in which they expire."""
+        """Lists the leases in this member's state, in order of expiry."""
         self._authorizer.check(call, self._check_all_readable, lambda: self._list(call))
 
     def _check_all_readable(self, who: AuthInfo) -> None:
@@ -108,11 +111,13 @@ class LeaseService:
 
 
 class KeepAliveStream:
-    """Replies to each request in order. Renewals are asked for at once, without waiting for earlier ones: a client renews all its
-    leases on one stream, and a response from the leader may take as long as a write.
+    """A LeaseKeepAlive stream, which replies to its requests in order.
 
-    The header is taken before the renewal, so a successful response never has a revision at or after the lease's expiry. More
-    requests without a response than the member's `max_pending_requests` end the stream.
+    Renewals are pipelined: a client renews all its leases on one stream, and a response from the leader may take as
+    long as a write.
+
+    The header is taken before the renewal, so a successful response never has a revision at or after the lease's
+    expiry. The stream is closed if more than the member's `max_pending_requests` are pending.
     """
 
     __slots__ = ("_call", "_member", "_authorizer", "_group", "_renewals", "_is_half_closed")
@@ -137,7 +142,7 @@ class KeepAliveStream:
             self.on_cancel()
             return
         if len(self._renewals) >= self._member.config.max_pending_requests:
-            self.end(TooManyRequestsError())
+            self.close(TooManyRequestsError())
             return
         renewal = _Renewal(request.ID, self._member.header(self._member.store.revision))
         self._renewals.append(renewal)
@@ -156,7 +161,7 @@ class KeepAliveStream:
         renewals = self._renewals
         while renewals and (first := renewals[0].result) is not None:
             if isinstance(first, EtcdError):
-                self.end(first)
+                self.close(first)
                 return
             renewal = renewals.popleft()
             response = pb.LeaseKeepAliveResponse(ID=renewal.lease, TTL=first.ttl_s)
@@ -168,7 +173,7 @@ class KeepAliveStream:
             self._group.pop(self, None)
             self._call.finish()
 
-    def end(self, error: EtcdError) -> None:
+    def close(self, error: EtcdError) -> None:
         self.on_cancel()
         self._call.finish(*status_of(error))
 
@@ -181,7 +186,7 @@ class KeepAliveStream:
         self._renewals.clear()
 
     def on_drain(self) -> None:
-        """Nothing to do: responses are small."""
+        """Does nothing: responses are small."""
 
 
 class _Renewal:

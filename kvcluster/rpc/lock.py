@@ -16,7 +16,7 @@ SESSION_EXPIRED: Final = "mutex: session is expired"
 
 
 def prefix_of(name: bytes) -> tuple[bytes, bytes]:
-    """(key, range_end) of all keys in the queue of a name."""
+    """Returns (key, range_end) of all keys in the queue of a name."""
     return name + b"/", name + b"0"
 
 
@@ -25,14 +25,14 @@ def own_key(name: bytes, lease: int) -> bytes:
 
 
 def oldest(prefix: bytes, end: bytes) -> pb.RangeRequest:
-    """Reads the first key in the queue."""
+    """Builds the request that reads the first key in the queue."""
     return pb.RangeRequest(
         key=prefix, range_end=end, limit=1, sort_target=pb.RangeRequest.CREATE, sort_order=pb.RangeRequest.ASCEND
     )
 
 
 def create_if_missing(key: bytes, value: bytes, lease: int) -> pb.TxnRequest:
-    """Puts the key if it does not exist, otherwise reads it."""
+    """Builds a transaction that puts the key if it does not exist, and otherwise reads it."""
     return pb.TxnRequest(
         compare=[pb.Compare(key=key, target=pb.Compare.CREATE, result=pb.Compare.EQUAL, create_revision=0)],
         success=[pb.RequestOp(request_put=pb.PutRequest(key=key, value=value, lease=lease))],
@@ -73,7 +73,7 @@ class LockService:
             await session.wait_deleted(prefix, end, own_revision - 1)
             found = await session.range(pb.RangeRequest(key=key))
         except BaseException:
-            session.send_off(ops.DELETE_RANGE, pb.DeleteRangeRequest(key=key))
+            session.propose_detached(ops.DELETE_RANGE, pb.DeleteRangeRequest(key=key))
             raise
         if not found.kvs:
             raise RecipeError(SESSION_EXPIRED)

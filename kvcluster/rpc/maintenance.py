@@ -1,6 +1,8 @@
-"""The Maintenance service: Status, Alarm, Hash, HashKV, MoveLeader, Defragment (upstream: v3rpc/maintenance.go).
+"""The Maintenance service: Status, Alarm, Hash, HashKV, MoveLeader, Defragment.
 
 Snapshot and Downgrade have their own modules.
+
+Upstream: server/etcdserver/api/v3rpc/maintenance.go.
 """
 
 from __future__ import annotations
@@ -52,13 +54,13 @@ class MaintenanceService:
         self._reply(call, response.SerializeToString())
 
     def alarm(self, call: ServiceCall, request: pb.AlarmRequest) -> None:
-        """Listing waits for a read barrier; activating and disarming go through the log."""
+        """Lists alarms after a read barrier, or activates or disarms one through the log."""
         if request.alarm not in pb.AlarmType.values():
             call.fail(codes.INVALID_ARGUMENT, f"etcdserver: unknown alarm type {request.alarm}")
             return
         member = self._member
 
-        def list_them(error: EtcdError | None) -> None:
+        def list_alarms(error: EtcdError | None) -> None:
             if error is None:
                 alarms = member.applier.state.alarms
                 self._reply(call, alarms_body([each for each in alarms if request.alarm in (0, each[0])]))
@@ -67,7 +69,7 @@ class MaintenanceService:
 
         if request.action == pb.AlarmRequest.GET:
             self._authorizer.check(
-                call, self._authorizer.auth.check_authenticated, lambda: member.read_barrier(list_them)
+                call, self._authorizer.auth.check_authenticated, lambda: member.read_barrier(list_alarms)
             )
         else:
             payload = request.SerializeToString()
@@ -80,7 +82,7 @@ class MaintenanceService:
             )
 
     def move_leader(self, call: ServiceCall, request: pb.MoveLeaderRequest) -> None:
-        """The response has no header, as in etcd."""
+        """Transfers the leadership. The response has no header, as in etcd."""
 
         def done(error: EtcdError | None) -> None:
             if error is None:
@@ -98,7 +100,7 @@ class MaintenanceService:
         self._reply(call, pb.HashResponse(hash=self._member.store.hash()).SerializeToString())
 
     def hash_kv(self, call: ServiceCall, request: pb.HashKVRequest) -> None:
-        """For the compacted revision the response is the same as before its compaction, as in etcd."""
+        """Hashes the store at a revision. As in etcd, compacting at that revision does not change the response."""
         store = self._member.store
         try:
             value = store.hash_at(request.revision)

@@ -1,7 +1,8 @@
 """Builds the table of all gRPC methods (path → handler) that the transports serve.
 
 `RpcServices.methods` is the table. Call `tick` with every tick of the member.
-"""
+
+Upstream: server/etcdserver/api/v3rpc/grpc.go."""
 
 from __future__ import annotations
 
@@ -85,23 +86,23 @@ class RpcServices:
         auth: AuthOptions = AuthOptions(),  # noqa: B008 - an immutable value
         # Runs slow functions, such as the check of a password.
         offload: Offload = run_inline,
-        # Whether calls without a token come from the server itself.
+        # Whether calls without a token count as calls of the server itself.
         trusts_callers: bool = False,
         # Returns for how many seconds this member has been connected to another one; 0: not connected.
         up_s: Callable[[int], float] = lambda member: math.inf,
-        # Whether changes of members that endanger the quorum are rejected (etcd's --strict-reconfig-check).
+        # Whether membership changes that endanger the quorum are rejected (etcd's --strict-reconfig-check).
         strict_reconfig_check: bool = True,
         max_learners: int = 1,
     ) -> None:
-        """Raises ConfigError for invalid token keys."""
+        """Creates the services. Raises ConfigError for invalid token keys."""
         self.quota_bytes = quota_bytes
         self._tokens = build_tokens(member, auth.token, auth.token_ttl_s)
         authorizer = RpcAuthorizer(
             member, self._tokens, use_common_name=auth.use_common_name, trusts_callers=trusts_callers
         )
         self._quota = Quota(member, authorizer, quota_bytes)
-        large = FairQueue(member)
-        kv = KvService(member, authorizer, max_txn_ops, self._quota, large)
+        fair_queue = FairQueue(member)
+        kv = KvService(member, authorizer, max_txn_ops, self._quota, fair_queue)
         self.range_times = kv.range_times
         lease = self._lease = LeaseService(member, authorizer, self._quota)
         users = AuthService(member, authorizer, self._tokens, bcrypt_cost=auth.bcrypt_cost, offload=offload)
@@ -127,7 +128,7 @@ class RpcServices:
             b"/etcdserverpb.Lease/LeaseGrant": lease.grant,
             b"/etcdserverpb.Lease/LeaseRevoke": lease.revoke,
             b"/etcdserverpb.Lease/LeaseTimeToLive": decoded(pb.LeaseTimeToLiveRequest, lease.time_to_live),
-            b"/etcdserverpb.Lease/LeaseLeases": large.pace(
+            b"/etcdserverpb.Lease/LeaseLeases": fair_queue.pace(
                 decoded(pb.LeaseLeasesRequest, lease.leases), lambda: KEY_COST * len(member.lessor)
             ),
             b"/etcdserverpb.Cluster/MemberAdd": decoded(pb.MemberAddRequest, cluster.member_add),
@@ -139,10 +140,10 @@ class RpcServices:
             b"/etcdserverpb.Maintenance/Alarm": decoded(pb.AlarmRequest, maintenance.alarm),
             b"/etcdserverpb.Maintenance/MoveLeader": decoded(pb.MoveLeaderRequest, maintenance.move_leader),
             b"/etcdserverpb.Maintenance/Defragment": decoded(pb.DefragmentRequest, maintenance.defragment),
-            b"/etcdserverpb.Maintenance/Hash": large.pace(
+            b"/etcdserverpb.Maintenance/Hash": fair_queue.pace(
                 decoded(pb.HashRequest, maintenance.hash), lambda: member.store.size_bytes
             ),
-            b"/etcdserverpb.Maintenance/HashKV": large.pace(
+            b"/etcdserverpb.Maintenance/HashKV": fair_queue.pace(
                 decoded(pb.HashKVRequest, maintenance.hash_kv), lambda: member.store.size_bytes
             ),
             b"/etcdserverpb.Maintenance/Downgrade": decoded(pb.DowngradeRequest, DowngradeHandler(member)),
@@ -156,7 +157,7 @@ class RpcServices:
         for path, check in _GUARDS.items():
             handlers[path] = authorizer.guard(check, handlers[path])
         streams = {
-            b"/etcdserverpb.KV/RangeStream": lambda call: RangeStream(call, member, authorizer, large),
+            b"/etcdserverpb.KV/RangeStream": lambda call: RangeStream(call, member, authorizer, fair_queue),
             b"/etcdserverpb.Maintenance/Snapshot": lambda call: SnapshotStream(call, member, authorizer),
             b"/v3electionpb.Election/Observe": lambda call: ObserveStream(call, election, self._recipes),
         }
@@ -168,7 +169,7 @@ class RpcServices:
             b"/etcdserverpb.Watch/Watch": RpcMethod(BIDI, self.watch.watch),
             b"/etcdserverpb.Lease/LeaseKeepAlive": RpcMethod(BIDI, lease.keep_alive),
         }
-        """Path → method."""
+        """The methods by path."""
         self._member = member
         self._leaderless_ticks = 0
         self._unrestricted = dict(self.methods)
@@ -183,11 +184,13 @@ class RpcServices:
             self.methods.update(restrict(self._unrestricted) if self._is_restricted else self._unrestricted)
 
     def tick(self) -> None:
-        """After three election timeouts without a leader, streams whose clients require one end, as in etcd."""
+        """Ticks the services. As in etcd, streams that require a leader close after three election timeouts without
+        one.
+        """
         self._leaderless_ticks = 0 if self._member.leader else self._leaderless_ticks + 1
         if self._leaderless_ticks >= 3 * self._member.config.election_ticks:
-            self._lease.end_without_leader()
-            self.watch.end_without_leader()
+            self._lease.close_without_leader()
+            self.watch.close_without_leader()
         self._quota.tick()
         self._tokens.tick()
         self._recipes.tick()

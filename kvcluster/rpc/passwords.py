@@ -1,8 +1,9 @@
 """Hashes and checks passwords with bcrypt. Hashes have etcd's format: base64 of bcrypt's hash string.
 
 bcrypt is slow on purpose, so clients could use it to overload the server. It runs on a few threads; clients take turns, each has
-at most one thread, and calls that have ended are skipped.
-"""
+at most one thread, and cancelled calls are skipped.
+
+Upstream: CheckPassword in server/auth/store.go."""
 
 from __future__ import annotations
 
@@ -22,7 +23,7 @@ DEFAULT_COST: Final = 10
 """etcd's --bcrypt-cost: 2**10 rounds, about 50 ms of CPU time."""
 
 MAX_PASSWORD_BYTES: Final = 72
-"""bcrypt ignores the rest of a longer password."""
+"""Limit of a password's length. bcrypt ignores the rest of a longer one."""
 
 MAX_CONCURRENT: Final = 2
 """Number of threads that hash or compare."""
@@ -35,7 +36,7 @@ returned, or raises its exception."""
 
 
 def run_inline(work: Callable[[], Any], then: Callable[[Callable[[], Any]], object]) -> None:
-    """The simplest Offload: runs the work at once."""
+    """Runs the work at once. This is the simplest Offload."""
     then(work)
 
 
@@ -48,8 +49,8 @@ def check_length(password: str) -> None:
 def hash_password(password: str, cost: int) -> str:
     import bcrypt
 
-    text = bcrypt.hashpw(password.encode()[:MAX_PASSWORD_BYTES], bcrypt.gensalt(cost))
-    return base64.b64encode(text).decode()
+    bcrypt_hash = bcrypt.hashpw(password.encode()[:MAX_PASSWORD_BYTES], bcrypt.gensalt(cost))
+    return base64.b64encode(bcrypt_hash).decode()
 
 
 def check_password(password: str, hashed: bytes) -> bool:
@@ -60,14 +61,14 @@ def check_password(password: str, hashed: bytes) -> bool:
     import bcrypt
 
     try:
-        text = base64.b64decode(hashed, validate=True)
-        return bool(bcrypt.checkpw(password.encode()[:MAX_PASSWORD_BYTES], text))
+        bcrypt_hash = base64.b64decode(hashed, validate=True)
+        return bool(bcrypt.checkpw(password.encode()[:MAX_PASSWORD_BYTES], bcrypt_hash))
     except (binascii.Error, ValueError):
         return False
 
 
 def unknown_hash(cost: int) -> bytes:
-    """A hash that no password matches. Comparing with it takes as long as for an existing user."""
+    """Returns a dummy hash that no password matches. Comparing with it takes as long as for an existing user."""
     return base64.b64encode(b"$2b$%02d$" % cost + b"." * 53)
 
 
@@ -81,8 +82,10 @@ class PasswordWork:
         self._waiting: dict[str, deque[tuple[ServiceCall, Callable[[], Any], Callable[[Any], object]]]] = {}
 
     def run(self, call: ServiceCall, work: Callable[[], Any], then: Callable[[Any], object]) -> None:
-        """Calls then(work()) later, or neither if `call` has ended by then. Fails the call if its client has too many waiting, or
-        if one of the two functions raises an exception."""
+        """Calls then(work()) later, or neither if `call` was cancelled meanwhile.
+
+        Fails the call if its client has too many waiting, or if one of the two functions raises an exception.
+        """
         waiting = self._waiting.setdefault(call.peer, deque())
         if len(waiting) >= MAX_WAITING:
             call.fail(*status_of(TooManyRequestsError()))

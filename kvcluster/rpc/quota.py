@@ -1,9 +1,11 @@
-"""The storage quota (--quota-backend-bytes): rejects writes that exceed it or the disk, and raises the NOSPACE alarm.
+"""The storage quota (--quota-backend-bytes): rejects writes that exceed it or the disk, and raises NOSPACE.
 
-As in etcd each member checks this before a request enters the log, so requests in flight may exceed the limit slightly. Those
-that come through members with a higher limit or none activate the alarm once they are applied. The alarm stays active until an
-administrator disarms it, unless a full disk has raised it (server/disk_writer.py).
-Costs are etcd's (server/storage/quota.go): the most that an entry may add.
+As in etcd each member checks this before a request enters the log, so requests in flight may exceed the limit slightly.
+Requests through members with a higher limit or none activate the alarm once they are applied. The alarm stays active
+until an administrator disarms it, unless a full disk has raised it (server/disk_writer.py). Costs are etcd's: the most
+that an entry may add.
+
+Upstream: server/storage/quota.go.
 """
 
 from __future__ import annotations
@@ -19,7 +21,7 @@ from kvcluster.wire import ServiceCall
 LEASE_COST_BYTES: Final = 64
 PUT_COST_BYTES: Final = 256
 UNLIMITED_BYTES: Final = 2**62
-PARTS: Final = 8
+ALLOWANCE_DIVISOR: Final = 8
 """The allowance is the free space divided by this number."""
 
 
@@ -46,8 +48,10 @@ class Quota:
         self._put_count = 0
 
     def tick(self) -> None:
-        """Also activates the alarm if keys were put since the last tick and the store is above the limit. Without new keys it
-        stays as the administrator has left it."""
+        """Resets the allowance, and activates the alarm if keys were put since the last tick and the store is full.
+
+        Without new keys the alarm stays as the administrator has left it.
+        """
         member = self._member
         if self._limit_bytes or not member.has_disk_space:
             self.allowance_bytes = 0
@@ -56,11 +60,11 @@ class Quota:
             member.raise_no_space()
 
     def is_exceeded_by(self, cost_bytes: int) -> bool:
-        """Whether a write would exceed the available space. Writes without cost never do."""
+        """Returns whether a write would exceed the available space. Writes without cost never do."""
         member = self._member
-        room = (self._limit_bytes or UNLIMITED_BYTES) - member.store.size_bytes
-        if not cost_bytes or (cost_bytes < room and member.has_disk_space):
-            self.allowance_bytes = max(room - cost_bytes, 0) // PARTS
+        free_bytes = (self._limit_bytes or UNLIMITED_BYTES) - member.store.size_bytes
+        if not cost_bytes or (cost_bytes < free_bytes and member.has_disk_space):
+            self.allowance_bytes = max(free_bytes - cost_bytes, 0) // ALLOWANCE_DIVISOR
             return False
         return True
 
@@ -80,7 +84,7 @@ def put_cost(request: PutFields) -> int:
 
 
 def txn_cost(plan: TxnPlan) -> int:
-    """The cost of the more expensive branch."""
+    """Returns the cost of the more expensive branch."""
     return max(_branch_cost(plan.success), _branch_cost(plan.failure))
 
 

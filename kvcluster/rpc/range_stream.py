@@ -1,9 +1,9 @@
 """KV.RangeStream (etcd 3.7): streams a Range response in chunks at one revision, with bounded memory.
 
-    barrier ─▶ fix the revision ─▶ chunk, chunk, …  while the client's buffer has room ─▶ header, more, count ─▶ end
+    barrier ─▶ pin the revision ─▶ chunk, chunk, …  until the client's buffer is full ─▶ header, more, count ─▶ end
 
 The first chunk has FIRST_KEYS keys; later ones grow or shrink towards half of the largest request size. If the revision is
-compacted before the end, the stream ends with that error.
+compacted before the end, the stream fails with that error.
 """
 
 from __future__ import annotations
@@ -26,14 +26,14 @@ MAX_KEYS: Final = 10_000
 class RangeStream:
     """One stream (wire's StreamHandler)."""
 
-    def __init__(self, call: ServiceCall, member: Member, authorizer: RpcAuthorizer, large: FairQueue) -> None:
+    def __init__(self, call: ServiceCall, member: Member, authorizer: RpcAuthorizer, fair_queue: FairQueue) -> None:
         self._call = call
         self._member = member
         self._authorizer = authorizer
-        self._large = large
+        self._fair_queue = fair_queue
         self._request: pb.RangeRequest | None = None
         self._key = b""
-        self._left = 0
+        self._remaining = 0
         self._count = 0
         self._chunk_keys = FIRST_KEYS
         self._is_reading = False
@@ -65,15 +65,15 @@ class RangeStream:
             self._authorizer.check(
                 self._call,
                 lambda who: self._authorizer.auth.check_range(who, request.key, request.range_end),
-                lambda: self._large.run(self._call, lambda: self._start(request)),
+                lambda: self._fair_queue.run(self._call, lambda: self._start(request)),
             )
 
     def _start(self, request: pb.RangeRequest) -> None:
-        """Fixes the revision and starts reading."""
+        """Pins the revision and starts reading."""
         store = self._member.store
         self._request = request
         self._key = request.key
-        self._left = max(request.limit, 0)
+        self._remaining = max(request.limit, 0)
         try:
             self._count = store.range(request.key, request.range_end, revision=request.revision, count_only=True).count
         except EtcdError as error:
@@ -92,7 +92,7 @@ class RangeStream:
         request = self._request
         assert request is not None
         while self._is_reading and self._call.is_active and self._call.buffered_bytes <= HIGH_WATER_BYTES:
-            wanted = min(self._chunk_keys, self._left) if self._left else self._chunk_keys
+            wanted = min(self._chunk_keys, self._remaining) if self._remaining else self._chunk_keys
             chunk = pb.RangeRequest(
                 key=self._key, range_end=request.range_end, revision=request.revision, limit=wanted,
                 keys_only=request.keys_only,
@@ -102,7 +102,7 @@ class RangeStream:
                 self._is_reading = False
                 self._call.finish(*status_of(applied.error))
                 return
-            self._large.spend(KEY_COST * wanted + len(applied.body))
+            self._fair_queue.spend(KEY_COST * wanted + len(applied.body))
             self._send(pb.RangeResponse.FromString(applied.body), len(applied.body))
 
     def _send(self, found: pb.RangeResponse, size_bytes: int) -> None:
@@ -111,9 +111,9 @@ class RangeStream:
             self._chunk_keys = max(self._chunk_keys // 2, 1)
         elif size_bytes * 2 <= target_bytes:
             self._chunk_keys = min(self._chunk_keys * 2, MAX_KEYS)
-        if self._left:
-            self._left -= len(found.kvs)
-        is_last = not found.more or (not self._left and self._request is not None and self._request.limit > 0)
+        if self._remaining:
+            self._remaining -= len(found.kvs)
+        is_last = not found.more or (not self._remaining and self._request is not None and self._request.limit > 0)
         if found.kvs:
             self._key = found.kvs[-1].key + b"\x00"
             message = pb.RangeStreamResponse(range_response=pb.RangeResponse(kvs=found.kvs))
@@ -141,7 +141,7 @@ class RangeStream:
 
 
 def _rejection(request: pb.RangeRequest) -> str:
-    """etcd's error message for requests that cannot be streamed."""
+    """Returns etcd's error message if the request cannot be streamed, or an empty string."""
     if request.sort_target != pb.RangeRequest.KEY or request.sort_order == pb.RangeRequest.DESCEND:
         return "RangeStream does not support custom sort orders"
     if has_filters(request):

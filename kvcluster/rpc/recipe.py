@@ -5,8 +5,9 @@ operation of the member, whose callback resumes the coroutine. So no thread or e
 simulator. (etcd runs a client inside the server for this.)
 
     Session ──run──▶ step ──result──▶ step … ──▶ the call completes
-                       └──the call has ended──▶ CallCancelled is raised in the recipe
-"""
+                       └──the call is cancelled──▶ CallCancelled is raised in the recipe
+
+Upstream: client/v3/concurrency."""
 
 from __future__ import annotations
 
@@ -27,14 +28,14 @@ from kvcluster.wire import HIGH_WATER_BYTES, ServiceCall, codes
 SESSION_TTL_S: Final = 60
 """TTL of the lease that is granted if the client gives none (default of etcd's clientv3/concurrency)."""
 
-MAX_ARRIVED: Final = 100
+MAX_BUFFERED: Final = 100
 """Limit of deliveries that a recipe has not read yet; the hub keeps the rest."""
 
 Outcome = Callable[[Any, Exception | None], None]
 
 
 class CallCancelled(Exception):
-    """The client's call has ended: the recipe must clean up."""
+    """Raised in a recipe when the client's call is cancelled, so that it can clean up."""
 
 
 class RecipeError(EtcdError):
@@ -42,7 +43,7 @@ class RecipeError(EtcdError):
 
 
 class RecipeStep:
-    """`await RecipeStep(start)` calls start(outcome), which starts an operation and eventually calls outcome(value, error)."""
+    """An awaitable step. Awaiting it calls start(outcome), which eventually calls outcome(value, error)."""
 
     def __init__(self, start: Callable[[Outcome], object]) -> None:
         self.start = start
@@ -55,33 +56,33 @@ class EventQueue:
     """Receives the hub's events for one key or prefix: `await queue.next()` returns the events of the next delivery.
 
     An EventReceiver must not call the hub, but a resumed recipe may: it could remove a watcher from the list that the hub is
-    iterating over, and the next watcher would miss its event. So the recipe is resumed later in the turn (Member.chores).
+    iterating over, and the next watcher would miss its event. So the recipe is resumed later in the turn (Member.deferred_calls).
     """
 
     def __init__(self, recipes: Recipes, key: bytes, range_end: bytes, start_revision: int) -> None:
         self._member = recipes.member
         self._waiting: Outcome | None = None
         self._is_scheduled = False
-        self._arrived: deque[bytes] = deque()
+        self._buffered: deque[bytes] = deque()
         self._is_full = False
         self._error: EtcdError | None = None
         self._subscription: Subscription | None = None
         self._subscription = self._member.hub.subscribe(key, range_end, start_revision, receiver=self)
 
     def next(self) -> RecipeStep:
-        """The next events, at least one. Raises CompactedError."""
+        """Returns a step that yields the next events, at least one, or raises CompactedError."""
 
         def start(outcome: Outcome) -> None:
             self._waiting = outcome
-            self.hand_over()
+            self.dispatch()
 
         return RecipeStep(start)
 
     def deliver(self, subscription: Subscription, revision: int, events: bytes, count: int) -> bool:
-        if len(self._arrived) >= MAX_ARRIVED:
+        if len(self._buffered) >= MAX_BUFFERED:
             self._is_full = True
             return False
-        self._arrived.append(events)
+        self._buffered.append(events)
         self._schedule()
         return True
 
@@ -93,18 +94,18 @@ class EventQueue:
     def _schedule(self) -> None:
         if self._waiting is not None and not self._is_scheduled:
             self._is_scheduled = True
-            self._member.chores.append(self.hand_over)
+            self._member.deferred_calls.append(self.dispatch)
 
-    def hand_over(self) -> None:
+    def dispatch(self) -> None:
         """Passes the received events to the recipe, if it waits for them."""
         self._is_scheduled = False
-        if self._waiting is None or not (self._arrived or self._error):
+        if self._waiting is None or not (self._buffered or self._error):
             return
         waiting, self._waiting = self._waiting, None
-        if not self._arrived:
+        if not self._buffered:
             waiting(None, self._error)
             return
-        events = self._arrived.popleft()
+        events = self._buffered.popleft()
         if self._is_full and self._subscription is not None:
             self._is_full = False
             self._member.hub.resume(self._subscription)
@@ -131,7 +132,7 @@ class RecipeSession:
         self._renew_tick = 0
         self._outcomes: list[tuple[Any, BaseException | None]] = []
         self._is_stepping = False
-        self._waits_for_room: Outcome | None = None
+        self._writable_waiter: Outcome | None = None
 
     # ---- running ----
 
@@ -140,7 +141,7 @@ class RecipeSession:
         self._resume(None, None)
 
     def _resume(self, value: Any, error: BaseException | None) -> None:
-        """Resumes the recipe with the result of its step. Steps that end at once are handled in this loop, not recursively."""
+        """Resumes the recipe with its step's result. Synchronous steps are handled in a loop, not recursively."""
         self._outcomes.append((value, error))
         if self._is_stepping:
             return
@@ -154,34 +155,34 @@ class RecipeSession:
     def _send(
         self, coroutine: Coroutine[RecipeStep, Any, None], value: Any, error: BaseException | None
     ) -> RecipeStep | None:
-        """Resumes the coroutine. Returns its next step, or None at its end."""
+        """Resumes the coroutine. Returns its next step, or None if it has finished."""
         try:
             return coroutine.throw(error) if error is not None else coroutine.send(value)
         except (StopIteration, CallCancelled):
-            self._end()
+            self._finish()
         except EtcdError as rejection:
-            self._end()
+            self._finish()
             # In etcd the recipe is a client inside the server, so errors reach the caller without their gRPC code.
             self.call.fail(codes.UNKNOWN, str(rejection))
-        except Exception as bug:  # in the recipe
-            self._end()
+        except Exception as bug:  # a bug in the recipe
+            self._finish()
             self.call.fail(*status_of(InternalError(bug)))
             raise
         return None
 
-    def _end(self) -> None:
+    def _finish(self) -> None:
         self._coroutine = None
-        self._recipes.forget(self)
-        self.call.when_cancelled(_nothing)
+        self._recipes.unregister(self)
+        self.call.when_cancelled(_noop)
 
     def cancel(self) -> None:
-        """The call has ended: raises CallCancelled in the recipe."""
+        """Raises CallCancelled in the recipe."""
         self._resume(None, CallCancelled())
 
     def tick(self) -> None:
-        waiting = self._waits_for_room
+        waiting = self._writable_waiter
         if waiting is not None and self.call.buffered_bytes <= HIGH_WATER_BYTES:
-            self._waits_for_room = None
+            self._writable_waiter = None
             waiting(None, None)
         if self.lease and self.member.now_tick >= self._renew_tick:
             lease = self.member.lessor.find(self.lease)
@@ -203,23 +204,23 @@ class RecipeSession:
     # ---- steps ----
 
     def txn(self, request: pb.TxnRequest) -> RecipeStep:
-        """Returns a pb.TxnResponse whose header has the revision. Raises EmptyKeyError."""
+        """Runs a transaction. The step yields a pb.TxnResponse whose header has the revision. Raises EmptyKeyError."""
         if not all(compare.key for compare in request.compare):
             raise EmptyKeyError
         return self._propose(ops.TXN, request, pb.TxnResponse)
 
     async def txn_that_creates(self, key: bytes, request: pb.TxnRequest) -> pb.TxnResponse:
-        """Like `txn`, for requests that succeed if they create the key. If the call ends first, the key is deleted again."""
+        """Runs a transaction that succeeds if it creates `key`. If the call is cancelled meanwhile, deletes the key."""
         try:
             return await self.txn(request)
         except CallCancelled:
             response = await RecipeStep(lambda outcome: None)  # the response of the transaction resumes the recipe
             if response.succeeded:
-                self.send_off(ops.DELETE_RANGE, pb.DeleteRangeRequest(key=key))
+                self.propose_detached(ops.DELETE_RANGE, pb.DeleteRangeRequest(key=key))
             raise
 
     def delete(self, key: bytes) -> RecipeStep:
-        """Returns a pb.DeleteRangeResponse. Raises EmptyKeyError."""
+        """Deletes a key. The step yields a pb.DeleteRangeResponse. Raises EmptyKeyError."""
         if not key:
             raise EmptyKeyError
         return self._propose(ops.DELETE_RANGE, pb.DeleteRangeRequest(key=key), pb.DeleteRangeResponse)
@@ -238,12 +239,12 @@ class RecipeSession:
 
         return RecipeStep(start)
 
-    def send_off(self, op: int, request: Any) -> None:
-        """Proposes a request without waiting for it, to clean up after a call that has ended."""
+    def propose_detached(self, op: int, request: Any) -> None:
+        """Proposes a request without waiting for it, to clean up after a cancelled call."""
         self.member.propose(op, request.SerializeToString(), lambda applied: None, None, self._who())
 
     def range(self, request: pb.RangeRequest) -> RecipeStep:
-        """Returns a pb.RangeResponse; linearizable."""
+        """Runs a linearizable read. The step yields a pb.RangeResponse."""
 
         def start(outcome: Outcome) -> None:
             def done(error: EtcdError | None) -> None:
@@ -269,19 +270,19 @@ class RecipeSession:
         """Watches a key or range that the user was allowed to read before. Call `close` on the result."""
         return EventQueue(self._recipes, key, range_end, start_revision)
 
-    def room(self) -> RecipeStep:
-        """Waits until the client's send buffer has room (backpressure). It is checked on every tick."""
+    def wait_writable(self) -> RecipeStep:
+        """Waits until the client's send buffer has drained (backpressure). It is checked on every tick."""
 
         def start(outcome: Outcome) -> None:
             if self.call.buffered_bytes <= HIGH_WATER_BYTES:
                 outcome(None, None)
             else:
-                self._waits_for_room = outcome
+                self._writable_waiter = outcome
 
         return RecipeStep(start)
 
     async def use_lease(self, lease: int) -> None:
-        """Keeps the lease alive until the call completes. 0: grants a new one with SESSION_TTL_S."""
+        """Keeps the lease alive until the call completes. For 0 it grants a new one with SESSION_TTL_S."""
         if not lease:
             lease = self.member.new_lease_id()
             request = pb.LeaseGrantRequest(ID=lease, TTL=SESSION_TTL_S)
@@ -291,12 +292,12 @@ class RecipeSession:
     async def wait_deleted(self, prefix: bytes, prefix_end: bytes, max_create_revision: int) -> None:
         """Waits until no key with the prefix has a create revision up to the given one. Watches only the newest of them, so that
         a deletion wakes only the next one in the queue."""
-        youngest = pb.RangeRequest(
+        newest = pb.RangeRequest(
             key=prefix, range_end=prefix_end, max_create_revision=max_create_revision, limit=1,
             sort_target=pb.RangeRequest.CREATE, sort_order=pb.RangeRequest.DESCEND,
         )  # fmt: skip
         while True:
-            found = await self.range(youngest)
+            found = await self.range(newest)
             if not found.kvs:
                 return
             queue = self.events(found.kvs[0].key, b"", found.header.revision)
@@ -309,7 +310,7 @@ class RecipeSession:
                 queue.close()
 
 
-def _nothing() -> None: ...
+def _noop() -> None: ...
 
 
 class Recipes:
@@ -327,7 +328,7 @@ class Recipes:
         *,
         is_stream: bool = False,
     ) -> None:
-        """Runs recipe(session) for a call, with the call's user. If it is a stream, its handler must call `cancel` at its end."""
+        """Runs recipe(session) for a call, with the call's user. The handler of a stream must call `cancel` on close."""
 
         def begin(who: AuthInfo) -> None:
             session = self._sessions[call] = RecipeSession(self, call, who)
@@ -353,7 +354,7 @@ class Recipes:
         if session is not None:
             session.cancel()
 
-    def forget(self, session: RecipeSession) -> None:
+    def unregister(self, session: RecipeSession) -> None:
         self._sessions.pop(session.call, None)
 
     def tick(self) -> None:

@@ -1,4 +1,7 @@
-"""gRPC server reflection (v1 and v1alpha), so that grpcurl and similar tools work without .proto files."""
+"""gRPC server reflection (v1 and v1alpha), so that grpcurl and similar tools work without .proto files.
+
+Upstream: google.golang.org/grpc/reflection.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,7 @@ _ALPHA: Final = "grpc.reflection.v1alpha.ServerReflection"
 
 @cache
 def _files_by_symbol() -> dict[str, Any]:
-    """Full name of every service, method, message, field, enum and value → its file."""
+    """Maps the full name of every service, method, message, field, enum and value to its file."""
     found: dict[str, Any] = {}
 
     def add_message(message: Any, file: Any) -> None:
@@ -63,7 +66,7 @@ class ReflectionStream:
         getattr(self, f"_{kind}")(response, getattr(request, kind))
         self._call.send(response.SerializeToString())
 
-    def _list_services(self, response: Any, text: str) -> None:
+    def _list_services(self, response: Any, content: str) -> None:
         response.list_services_response.service.extend(pb.ServiceResponse(name=name) for name in _services())
 
     def _file_by_filename(self, response: Any, name: str) -> None:
@@ -77,7 +80,7 @@ class ReflectionStream:
         self._reject(response, extension.containing_type)
 
     def _all_extension_numbers_of_type(self, response: Any, name: str) -> None:
-        """Always empty: etcd's messages have no extensions."""
+        """Responds with an empty list, because etcd's messages have no extensions."""
         if name in self._symbols:
             response.all_extension_numbers_response.base_type_name = name
         else:

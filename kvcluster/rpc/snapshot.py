@@ -1,10 +1,10 @@
 """Maintenance.Snapshot: streams the store as a bbolt file, followed by its SHA-256.
 
-    request ─▶ the member builds the file in the background ─▶ pieces, while the client's buffer has room ─▶ checksum ─▶ end
+    request ─▶ the member builds the file in the background ─▶ pieces, until the client's buffer is full ─▶ checksum ─▶ end
 
 The pieces have no header; each contains the number of remaining bytes and the storage version, as the file does.
 
-Upstream: v3rpc/maintenance.go.
+Upstream: server/etcdserver/api/v3rpc/maintenance.go.
 """
 
 from __future__ import annotations
@@ -41,15 +41,15 @@ class SnapshotStream:
     def _begin(self) -> None:
         member = self._member
         self._backup = Backup(member.applier.state, member.applied_index, member.applied_term)
-        member.chores.append(self._write)
+        member.deferred_calls.append(self._write)
 
     def _write(self) -> None:
-        """Writes a part of the file, in the background, and begins to send it when it is complete."""
+        """Writes the next items of the file in the background, and starts sending once the file is complete."""
         backup = self._backup
         if backup is None:  # the client has cancelled the call
             return
         if backup.step(STEP_ITEMS):
-            self._member.chores.append(self._write)
+            self._member.deferred_calls.append(self._write)
             return
         self._left_bytes = backup.size_bytes
         self._pieces = _pieces(backup.chunks)
@@ -79,20 +79,20 @@ class SnapshotStream:
 
 
 def _pieces(chunks: list[bytes]) -> Iterator[bytes]:
-    """The file in pieces of PIECE_BYTES, then its checksum."""
+    """Yields the file in pieces of PIECE_BYTES, then its checksum."""
     digest = hashlib.sha256()
-    parts: list[bytes] = []
+    buffer: list[bytes] = []
     size = 0
     for chunk in chunks:
         digest.update(chunk)
-        parts.append(chunk)
+        buffer.append(chunk)
         size += len(chunk)
         if size >= PIECE_BYTES:
-            data = b"".join(parts)
+            data = b"".join(buffer)
             end = size - size % PIECE_BYTES
-            for at in range(0, end, PIECE_BYTES):
-                yield data[at : at + PIECE_BYTES]
-            parts, size = [data[end:]], size - end
+            for offset in range(0, end, PIECE_BYTES):
+                yield data[offset : offset + PIECE_BYTES]
+            buffer, size = [data[end:]], size - end
     if size:
-        yield b"".join(parts)
+        yield b"".join(buffer)
     yield digest.digest()

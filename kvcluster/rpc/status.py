@@ -1,8 +1,9 @@
-"""Maps errors to gRPC status codes (etcd: api/v3rpc/rpctypes and v3rpc/util.go).
+"""Maps errors to gRPC status codes.
 
 Clients compare the message as well as the code, so it is that of the error. Two of etcd's errors have a code in its table that is
 never sent: "too many requests", for example, arrives as UNKNOWN.
-"""
+
+Upstream: api/v3rpc/rpctypes and server/etcdserver/api/v3rpc/util.go."""
 
 from __future__ import annotations
 

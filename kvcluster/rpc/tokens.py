@@ -1,10 +1,12 @@
-"""Auth tokens for --auth-token: simple and JWT (upstream: server/auth/simple_token.go and jwt.go).
+"""Auth tokens for --auth-token: simple and JWT.
 
-    simple   16 letters, a dot, a number. The letters are replicated, so every member knows them; a member forgets them if it has
-             not seen them for --auth-token-ttl. The number is the log index that a member must have applied to know them.
+    simple   16 letters, a dot, a number. The letters are replicated, and expire on a member that has not seen them for
+             --auth-token-ttl. The number is the log index that a member must have applied to have them.
     jwt      signed claims: username, revision, exp. Nothing is replicated; every member has the public key.
 
-`find` returns an Identity, or None for an invalid token.
+`find` returns an AuthInfo, or None for an invalid token.
+
+Upstream: server/auth/simple_token.go and jwt.go.
 """
 
 from __future__ import annotations
@@ -31,13 +33,13 @@ class Tokens(Protocol):
     def find(self, token: str) -> AuthInfo | None: ...
 
     def must_wait_for(self, token: str) -> bool:
-        """Whether the token may be valid but not yet known to this member."""
+        """Returns whether the token may be valid but not yet known to this member."""
 
     def tick(self) -> None: ...
 
 
 class SimpleTokens:
-    """etcd's simple tokens. A member forgets a token that it has not seen for `ttl_s` seconds."""
+    """etcd's simple tokens. A token expires on a member that has not seen it for `ttl_s` seconds."""
 
     def __init__(self, member: Member, ttl_s: int = DEFAULT_TTL_S) -> None:
         self._member = member
@@ -51,7 +53,7 @@ class SimpleTokens:
         return "".join(secrets.choice(LETTERS) for _ in range(PREFIX_LENGTH))
 
     def complete(self, prefix: str) -> str:
-        """The whole token, once its letters have been applied here."""
+        """Returns the whole token. Call it once the prefix has been applied here."""
         return f"{prefix}.{self._member.applied_index}"
 
     def find(self, token: str) -> AuthInfo | None:
@@ -69,7 +71,7 @@ class SimpleTokens:
         return int(number) > self._member.applied_index
 
     def tick(self) -> None:
-        """Forgets unused tokens; checks every tenth of the TTL."""
+        """Expires unused tokens, with a check every tenth of the TTL."""
         now = self._member.now_tick
         if not self._auth.tokens or now % max(self._ttl_ticks // 10, 1):
             return
@@ -84,16 +86,16 @@ class JwtTokens:
     """JWT tokens; create them with `build_tokens`. A token is verified once and then cached until it expires."""
 
     def __init__(self, auth: AuthStore, algorithm: str, private_key: bytes, public_key: bytes, ttl_s: float) -> None:
-        """With an empty `private_key`, this member can only verify tokens."""
+        """Stores the keys. With an empty `private_key`, this member can only verify tokens."""
         self._auth = auth
         self._algorithm = algorithm
         self._private_key = private_key
         self._public_key = public_key
         self._ttl_s = ttl_s
-        self._known: dict[str, tuple[AuthInfo, float]] = {}
+        self._cache: dict[str, tuple[AuthInfo, float]] = {}
 
     def sign(self, user: str, revision: int) -> str | None:
-        """Returns None if this member has no private key."""
+        """Returns a signed token, or None if this member has no private key."""
         import jwt
 
         if not self._private_key:
@@ -102,17 +104,17 @@ class JwtTokens:
         return jwt.encode(claims, self._private_key, algorithm=self._algorithm)
 
     def find(self, token: str) -> AuthInfo | None:
-        known = self._known.get(token)
-        if known is None:
-            known = self._verify(token)
-            if known is None:
+        cached = self._cache.get(token)
+        if cached is None:
+            cached = self._verify(token)
+            if cached is None:
                 return None
-            if len(self._known) >= MAX_CACHED:
-                self._known.clear()
-            self._known[token] = known
-        identity, expires_s = known
+            if len(self._cache) >= MAX_CACHED:
+                self._cache.clear()
+            self._cache[token] = cached
+        identity, expires_s = cached
         if time.time() >= expires_s:
-            self._known.pop(token, None)
+            self._cache.pop(token, None)
             return None
         return identity if self._auth.is_current(identity) else None
 
@@ -133,9 +135,9 @@ class JwtTokens:
     def tick(self) -> None: ...
 
 
-def parse_jwt_options(text: str) -> dict[str, str]:
-    """ "jwt,sign-method=RS256,pub-key=…,priv-key=…,ttl=10m" → its options. Raises ConfigError."""
-    kind, *pairs = text.split(",")
+def parse_jwt_options(flag_value: str) -> dict[str, str]:
+    """Parses the options of "jwt,sign-method=RS256,pub-key=…,priv-key=…,ttl=10m". Raises ConfigError."""
+    kind, *pairs = flag_value.split(",")
     options: dict[str, str] = {}
     for pair in pairs:
         name, equals, value = pair.partition("=")
@@ -152,7 +154,10 @@ def parse_jwt_options(text: str) -> dict[str, str]:
 
 
 def build_tokens(member: Member, auth_token: str, ttl_s: int) -> SimpleTokens | JwtTokens:
-    """From --auth-token ("simple" or "jwt,…") and --auth-token-ttl. Raises ConfigError, which never shows a key."""
+    """Builds the token provider from --auth-token ("simple" or "jwt,…") and --auth-token-ttl.
+
+    Raises ConfigError, whose message never contains a key.
+    """
     if auth_token in ("", "simple"):
         return SimpleTokens(member, ttl_s)
     if auth_token.partition(",")[0] != "jwt":
@@ -170,7 +175,7 @@ def build_tokens(member: Member, auth_token: str, ttl_s: int) -> SimpleTokens | 
         private_key = private_key or public_key
     lifetime_s = parse_duration("auth-token", options["ttl"]) if "ttl" in options else float(DEFAULT_TTL_S)
     tokens = JwtTokens(member.auth, algorithm, private_key, public_key, lifetime_s)
-    _try(tokens)
+    _check_key_pair(tokens)
     return tokens
 
 
@@ -212,12 +217,12 @@ def _encode(public_key: Any) -> bytes:
     return encoded
 
 
-def _try(tokens: JwtTokens) -> None:
+def _check_key_pair(tokens: JwtTokens) -> None:
     """Signs and verifies a token, so that keys that do not match are reported at the start. Raises ConfigError."""
     try:
         signed = tokens.sign("", 1)
-        fits = signed is None or tokens._verify(signed) is not None
+        is_matching = signed is None or tokens._verify(signed) is not None
     except Exception as error:  # the key's library may raise anything
         raise ConfigError(f"--auth-token: these keys do not work: {type(error).__name__}: {error}") from error
-    if not fits:
+    if not is_matching:
         raise ConfigError("--auth-token: pub-key and priv-key do not belong together")

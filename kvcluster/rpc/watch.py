@@ -1,4 +1,4 @@
-"""The Watch service: many watchers on one gRPC stream, with backpressure (upstream: v3rpc/watch.go).
+"""The Watch service: many watchers on one gRPC stream, with backpressure.
 
     create ──▶ created=true, then events   (or created=true and canceled=true with id -1: rejected)
     cancel ──▶ canceled=true
@@ -11,7 +11,8 @@ its stream after MAX_UNREAD_RESPONSES.
 
 A progress notification is a response without events: everything up to its revision has been delivered. It goes through the same
 buffer as the events, so it cannot overtake them.
-"""
+
+Upstream: server/etcdserver/api/v3rpc/watch.go."""
 
 from __future__ import annotations
 
@@ -41,15 +42,15 @@ DUPLICATE_ID: Final = "mvcc: duplicate watch ID provided on the WatchStream"
 FAILED_ID: Final = -1
 
 MAX_UNREAD_RESPONSES: Final = 100_000
-"""Limit of responses to create and cancel requests while the buffer is above HIGH_WATER_BYTES. Beyond it the stream ends."""
+"""Limit of responses to create and cancel requests while the buffer is above HIGH_WATER_BYTES. Beyond it the stream is closed."""
 
 _FRAGMENT: Final = b"\x38\x01"
 
 
-def _go_text(error: EtcdError) -> str:
-    """The text of a gRPC error as Go prints it."""
-    code, text = status_of(error)
-    return f"rpc error: code = {codes.NAMES[code]} desc = {text}"
+def _format_go_error(error: EtcdError) -> str:
+    """Formats a gRPC error as Go prints it."""
+    code, message = status_of(error)
+    return f"rpc error: code = {codes.NAMES[code]} desc = {message}"
 
 
 def _id_bytes(watch_id: int) -> bytes:
@@ -70,11 +71,11 @@ class StreamWatcher:
         self.wants_progress = request.progress_notify
         self.wants_fragments = request.fragment
         self.has_received = False
-        """Whether it has received events since the last regular progress notification."""
+        """Whether it has received events since the last periodic progress notification."""
         self.subscription: Subscription | None = None
 
     def begin(self, watch_id: int, subscription: Subscription) -> None:
-        """The watch was accepted. The hub delivers nothing before this."""
+        """Activates the accepted watcher. The hub delivers nothing before this."""
         self.id = watch_id
         self.id_bytes = _id_bytes(watch_id)
         self.subscription = subscription
@@ -105,16 +106,16 @@ class WatchService:
             self._streams[stream] = None
         return stream
 
-    def forget(self, stream: ServerWatchStream) -> None:
+    def unregister(self, stream: ServerWatchStream) -> None:
         self._streams.pop(stream, None)
 
-    def end_without_leader(self) -> None:
-        """The leader is lost: ends the streams whose clients require one."""
+    def close_without_leader(self) -> None:
+        """Closes the streams whose clients require a leader. Called when the leader is lost."""
         for stream in [stream for stream in self._streams if stream.requires_leader]:
-            stream.end(NoLeaderError())
+            stream.close(NoLeaderError())
 
     def tick(self) -> None:
-        """Call it with every tick of the member."""
+        """Cancels the watchers of deleted users, and sends periodic progress notifications. Call it on every tick."""
         member = self.member
         if member.auth.revision != self._auth_revision:
             self._auth_revision = member.auth.revision
@@ -133,7 +134,7 @@ class ServerWatchStream:
         self._service = service
         self._member: Member = service.member
         self._hub: WatchHub = service.member.hub
-        self._watched: dict[int, StreamWatcher] = {}
+        self._watchers: dict[int, StreamWatcher] = {}
         self._next_id = 0
         self._full: list[Subscription] = []
         """Subscriptions whose events were rejected because the buffer was full."""
@@ -144,7 +145,7 @@ class ServerWatchStream:
 
     def on_message(self, payload: bytes) -> None:
         if not self._call.is_active:
-            return  # the call has ended, and the client did not know yet
+            return  # the call was closed while this request was in flight
         request = decode(pb.WatchRequest, payload, self._call)
         if request is None:
             self._release()
@@ -166,10 +167,10 @@ class ServerWatchStream:
                 who = authorizer.who(self._call)
                 authorizer.auth.check_range(who, request.key or b"\x00", request.range_end)
             except EtcdError as rejection:
-                self._reject(_go_text(rejection))
+                self._reject(_format_go_error(rejection))
                 return
             user = who.user
-        watched = StreamWatcher(request, user)
+        watcher = StreamWatcher(request, user)
         try:
             subscription = self._hub.subscribe(
                 request.key or b"\x00",
@@ -179,21 +180,21 @@ class ServerWatchStream:
                 no_put=pb.WatchCreateRequest.NOPUT in request.filters,
                 no_delete=pb.WatchCreateRequest.NODELETE in request.filters,
                 receiver=self,
-                tag=watched,
+                tag=watcher,
             )
         except (WatchRangeEmptyError, CompactedError) as error:
             self._reject(str(error))
             return
-        if request.watch_id in self._watched and request.watch_id:
+        if request.watch_id in self._watchers and request.watch_id:
             self._hub.cancel(subscription)
             self._reject(DUPLICATE_ID)
             return
-        watched.begin(request.watch_id or self._next_free_id(), subscription)
-        self._watched[watched.id] = watched
-        self._respond(pb.WatchResponse(watch_id=watched.id, created=True))
+        watcher.begin(request.watch_id or self._next_free_id(), subscription)
+        self._watchers[watcher.id] = watcher
+        self._respond(pb.WatchResponse(watch_id=watcher.id, created=True))
 
     def _next_free_id(self) -> int:
-        while self._next_id in self._watched:
+        while self._next_id in self._watchers:
             self._next_id += 1
         self._next_id += 1
         return self._next_id - 1
@@ -202,23 +203,23 @@ class ServerWatchStream:
         self._respond(pb.WatchResponse(watch_id=FAILED_ID, created=True, canceled=True, cancel_reason=reason))
 
     def _cancel(self, watch_id: int) -> None:
-        watched = self._watched.get(watch_id)
-        if watched is not None:  # requests with an unknown id get no response
-            self._drop(watched)
+        watcher = self._watchers.get(watch_id)
+        if watcher is not None:  # requests with an unknown id get no response
+            self._drop(watcher)
             self._respond(pb.WatchResponse(watch_id=watch_id, canceled=True))
 
-    def _drop(self, watched: StreamWatcher) -> None:
-        del self._watched[watched.id]
-        if watched.subscription is not None:  # otherwise it was compacted, and its id becomes free now
-            self._hub.cancel(watched.subscription)
-            watched.subscription = None  # breaks the reference cycle with its tag
+    def _drop(self, watcher: StreamWatcher) -> None:
+        del self._watchers[watcher.id]
+        if watcher.subscription is not None:  # otherwise it was compacted, and its id becomes free now
+            self._hub.cancel(watcher.subscription)
+            watcher.subscription = None  # breaks the reference cycle with its tag
 
     def _respond(self, response: pb.WatchResponse) -> None:
         """Responds to a create or cancel request. These responses bypass backpressure, so their number is limited."""
         if self._call.buffered_bytes > HIGH_WATER_BYTES:
             self._unread_responses += 1
             if self._unread_responses > MAX_UNREAD_RESPONSES:
-                self.end(TooManyRequestsError())
+                self.close(TooManyRequestsError())
                 return
         self._call.send(self._member.header(self._hub.revision), response.SerializeToString())
 
@@ -226,31 +227,31 @@ class ServerWatchStream:
         """Responds to a progress request, if every watcher is synced and the buffer is not full. Clients retry."""
         if self._call.buffered_bytes > HIGH_WATER_BYTES:
             return
-        subscriptions = [w.subscription for w in self._watched.values() if w.subscription is not None]
+        subscriptions = [w.subscription for w in self._watchers.values() if w.subscription is not None]
         if subscriptions and all(self._hub.is_synced(subscription) for subscription in subscriptions):
             self._call.send(self._member.header(self._hub.revision), _id_bytes(FAILED_ID))
 
     def notify_progress(self) -> None:
-        """Sends the regular notification to watchers that asked for it and have received nothing since the last one."""
+        """Sends the periodic notification to watchers that requested it and have received nothing since the last one."""
         if self._call.buffered_bytes > HIGH_WATER_BYTES:
             return
-        for watched in self._watched.values():
-            if not watched.wants_progress or watched.subscription is None:
+        for watcher in self._watchers.values():
+            if not watcher.wants_progress or watcher.subscription is None:
                 continue
-            if not watched.has_received and self._hub.is_synced(watched.subscription):
-                self._call.send(self._member.header(self._hub.revision), watched.id_bytes)
-            watched.has_received = False
+            if not watcher.has_received and self._hub.is_synced(watcher.subscription):
+                self._call.send(self._member.header(self._hub.revision), watcher.id_bytes)
+            watcher.has_received = False
 
     def cancel_for_deleted_users(self) -> None:
         """Cancels the watchers of deleted users. (As in etcd, an open watch survives the loss of the read permission.)"""
         auth = self._service.authorizer.auth
-        for watched in list(self._watched.values()):
+        for watcher in list(self._watchers.values()):
             if not self._call.is_active:
-                return  # too many unread responses have ended it
-            if watched.user and auth.is_enabled and not auth.has_user(watched.user):
-                self._drop(watched)
-                reason = _go_text(PermissionDeniedError())
-                self._respond(pb.WatchResponse(watch_id=watched.id, canceled=True, cancel_reason=reason))
+                return  # too many unread responses have closed the stream
+            if watcher.user and auth.is_enabled and not auth.has_user(watcher.user):
+                self._drop(watcher)
+                reason = _format_go_error(PermissionDeniedError())
+                self._respond(pb.WatchResponse(watch_id=watcher.id, canceled=True, cancel_reason=reason))
 
     # ---- the hub's EventReceiver ----
 
@@ -259,37 +260,37 @@ class ServerWatchStream:
         if call.buffered_bytes > HIGH_WATER_BYTES:
             self._full.append(subscription)
             return False
-        watched: StreamWatcher = subscription.tag
-        watched.has_received = True
+        watcher: StreamWatcher = subscription.tag
+        watcher.has_received = True
         try:
-            if watched.wants_fragments and count > 1 and len(events) >= self._service.max_response_bytes:
-                self._send_fragments(watched, revision, events)
+            if watcher.wants_fragments and count > 1 and len(events) >= self._service.max_response_bytes:
+                self._send_fragments(watcher, revision, events)
             else:
-                call.send(self._member.header(revision), watched.id_bytes, events)
-        except Exception as error:  # a bug: ends this stream, but not while the hub delivers events
+                call.send(self._member.header(revision), watcher.id_bytes, events)
+        except Exception as error:  # a bug: closes this stream, but not while the hub delivers events
             self._member.on_bug(error)
-            self._member.chores.append(partial(self.end, InternalError(error)))
+            self._member.deferred_calls.append(partial(self.close, InternalError(error)))
         return True
 
-    def _send_fragments(self, watched: StreamWatcher, revision: int, events: bytes) -> None:
+    def _send_fragments(self, watcher: StreamWatcher, revision: int, events: bytes) -> None:
         """Sends the fragments without anything in between, because clients join consecutive ones."""
         header = self._member.header(revision)
-        parts = split_events(events, self._service.max_response_bytes)
-        for part in parts[:-1]:
-            self._call.send(header, watched.id_bytes, _FRAGMENT, part)
-        self._call.send(header, watched.id_bytes, parts[-1])
+        fragments = split_events(events, self._service.max_response_bytes)
+        for fragment in fragments[:-1]:
+            self._call.send(header, watcher.id_bytes, _FRAGMENT, fragment)
+        self._call.send(header, watcher.id_bytes, fragments[-1])
 
     def compacted(self, subscription: Subscription, compact_revision: int) -> None:
         """Cancels a watcher whose revision was compacted. Its ID stays reserved until the client cancels it."""
-        watched: StreamWatcher = subscription.tag
-        watched.subscription = None
-        canceled = pb.WatchResponse(watch_id=watched.id, canceled=True, compact_revision=compact_revision)
+        watcher: StreamWatcher = subscription.tag
+        watcher.subscription = None
+        canceled = pb.WatchResponse(watch_id=watcher.id, canceled=True, compact_revision=compact_revision)
         self._call.send(self._member.header(0), canceled.SerializeToString())
 
-    # ---- the stream's end ----
+    # ---- closing the stream ----
 
     def on_half_close(self) -> None:
-        """Does not end the stream: etcd's gateway relies on that. The watchers stay open."""
+        """Keeps the stream and its watchers open: etcd's gateway relies on that."""
 
     def on_drain(self) -> None:
         self._unread_responses = 0
@@ -300,15 +301,15 @@ class ServerWatchStream:
     def on_cancel(self) -> None:
         self._release()
 
-    def end(self, error: EtcdError) -> None:
+    def close(self, error: EtcdError) -> None:
         self._release()
         self._call.finish(*status_of(error))
 
     def _release(self) -> None:
-        self._service.forget(self)
-        for watched in self._watched.values():
-            if watched.subscription is not None:
-                self._hub.cancel(watched.subscription)
-                watched.subscription = None
-        self._watched.clear()
+        self._service.unregister(self)
+        for watcher in self._watchers.values():
+            if watcher.subscription is not None:
+                self._hub.cancel(watcher.subscription)
+                watcher.subscription = None
+        self._watchers.clear()
         self._full.clear()

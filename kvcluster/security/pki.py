@@ -9,7 +9,8 @@ Keys use the curve P-256: creating one takes less than a millisecond, so a serve
 kubeconfigs are RSA keys, which take 45 ms. Importing this module takes longer, because it loads `cryptography`. Only the owner of
 a file with a private key can read it. All certificates pass the checks of RFC 5280 that Python makes since 3.13
 (ssl.VERIFY_X509_STRICT).
-"""
+
+Upstream: client-go's util/cert, and pkg/controller/certificates/authority."""
 
 from __future__ import annotations
 
@@ -83,24 +84,24 @@ def make_authority(name: str = "kubernetes") -> KeyPair:
 
 
 def make_self_signed(names: Sequence[str]) -> KeyPair:
-    """Creates a certificate for a server that has no CA, so that clients cannot check it. names: see `issue_serving`."""
+    """Creates a self-signed serving certificate, which clients cannot verify, for these host names and IP addresses."""
     key = ec.generate_private_key(ec.SECP256R1())
     subject = x509.Name([x509.NameAttribute(NameOID.ORGANIZATION_NAME, "kvcluster")])
     builder = _builder(subject, subject, key.public_key(), LEAF_DAYS * 86_400.0)
-    builder = builder.add_extension(_named(names), critical=False)
+    builder = builder.add_extension(_build_sans(names), critical=False)
     return KeyPair(builder.sign(key, hashes.SHA256()).public_bytes(_PEM), _private_pem(key))
 
 
 def issue_serving(authority: KeyPair, names: Sequence[str]) -> KeyPair:
-    """Creates a certificate for a server. names: its host names and IP addresses."""
+    """Creates a serving certificate for these host names and IP addresses."""
     key = ec.generate_private_key(ec.SECP256R1())
-    return _issue(authority, key, _SERVING_SUBJECT, "server auth", _named(names))
+    return _issue(authority, key, _SERVING_SUBJECT, "server auth", _build_sans(names))
 
 
 def issue_client(authority: KeyPair, user: str, groups: Sequence[str] = (), *, for_kubeconfig: bool = False) -> KeyPair:
     """Creates a certificate for a client.
 
-    for_kubeconfig: with an RSA key, because Java clients (fabric8, and so Spark) take every key of a kubeconfig for one.
+    With `for_kubeconfig` the key is RSA, because Java clients (fabric8, and so Spark) assume that in a kubeconfig.
     """
     subject = [*((NameOID.ORGANIZATION_NAME, group) for group in groups), (NameOID.COMMON_NAME, user)]
     key = rsa.generate_private_key(65537, 2048) if for_kubeconfig else ec.generate_private_key(ec.SECP256R1())
@@ -112,11 +113,11 @@ def _issue(
     key: _PrivateKey,
     subject: list[Any],
     usage: str,
-    alternatives: x509.SubjectAlternativeName | None,
+    sans: x509.SubjectAlternativeName | None,
 ) -> KeyPair:
     name = x509.Name([x509.NameAttribute(oid, value) for oid, value in subject])
     usages = ["digital signature", "key encipherment", usage]
-    certificate = _sign(authority, name, key.public_key(), usages, alternatives, LEAF_DAYS * 86_400.0)
+    certificate = _sign(authority, name, key.public_key(), usages, sans, LEAF_DAYS * 86_400.0)
     return KeyPair(certificate, _private_pem(key))
 
 
@@ -125,7 +126,7 @@ def _sign(
     subject: x509.Name,
     public_key: Any,
     usages: Sequence[str],
-    alternatives: x509.SubjectAlternativeName | None,
+    sans: x509.SubjectAlternativeName | None,
     seconds: float,
 ) -> bytes:
     signer, key = load_pair(authority)
@@ -139,8 +140,8 @@ def _sign(
     builder = builder.add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
     identifier = x509.AuthorityKeyIdentifier.from_issuer_public_key(key.public_key())
     builder = builder.add_extension(identifier, critical=False)
-    if alternatives is not None:
-        builder = builder.add_extension(alternatives, critical=False)
+    if sans is not None:
+        builder = builder.add_extension(sans, critical=False)
     is_eddsa = isinstance(key, ed25519.Ed25519PrivateKey | ed448.Ed448PrivateKey)  # EdDSA has its own hash (RFC 8410)
     return builder.sign(key, None if is_eddsa else hashes.SHA256()).public_bytes(_PEM)
 
@@ -164,7 +165,7 @@ def _key_usage(flags: set[str]) -> x509.KeyUsage:
     return x509.KeyUsage(**{name: name in flags for name in names})
 
 
-def _named(names: Sequence[str]) -> x509.SubjectAlternativeName:
+def _build_sans(names: Sequence[str]) -> x509.SubjectAlternativeName:
     return x509.SubjectAlternativeName([_general_name(name) for name in dict.fromkeys(names)])
 
 
@@ -188,7 +189,7 @@ def load_pair(pair: KeyPair) -> tuple[x509.Certificate, Any]:
 
 
 def is_generated(pair: KeyPair, authority: KeyPair) -> bool:
-    """Whether `issue_serving` has created this certificate with this CA. Raises PkiError."""
+    """Returns whether `issue_serving` has created this certificate with this CA. Raises PkiError."""
     certificate, _ = load_pair(pair)
     if [(attribute.oid, attribute.value) for attribute in certificate.subject] != _SERVING_SUBJECT:
         return False
@@ -200,20 +201,20 @@ def is_generated(pair: KeyPair, authority: KeyPair) -> bool:
 
 
 def covers(pair: KeyPair, names: Sequence[str]) -> bool:
-    """Whether a serving certificate is valid for all of these names, and for at least 30 more days. Raises PkiError."""
+    """Returns whether a serving certificate is valid for all these names and for 30 more days. Raises PkiError."""
     certificate, _ = load_pair(pair)
-    known = _alternatives(certificate) or ()
+    known = _find_sans(certificate) or ()
     in_a_month = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=30)
     return certificate.not_valid_after_utc > in_a_month and all(_general_name(name) in known for name in names)
 
 
 def choose_server_name(certificate: bytes, host: str) -> str:
-    """The name that a client of `host` has to verify: a SAN of the serving certificate (PEM), preferably a DNS name.
+    """Returns the name that a client of `host` must verify: a SAN of the serving certificate (PEM), preferably a DNS name.
 
     Returns "" if the certificate is valid for `host` itself, has no SAN, or cannot be parsed.
     """
     try:
-        names = _alternatives(x509.load_pem_x509_certificate(certificate))
+        names = _find_sans(x509.load_pem_x509_certificate(certificate))
     except ValueError:
         return ""
     if names is None or _general_name(host) in names:
@@ -241,7 +242,11 @@ _SUBJECT_LISTS = (
 
 
 class CertificateRequest(NamedTuple):
-    """A certificate signing request (PKCS #10). names: DNS names and IP addresses. others: email addresses and URIs."""
+    """A certificate signing request (PKCS #10).
+
+    Of its subject alternative names, `names` has the DNS names and IP addresses, and `others` the email addresses and
+    URIs.
+    """
 
     common_name: str
     organizations: tuple[str, ...]
@@ -265,14 +270,14 @@ def parse_request(pem: bytes) -> CertificateRequest:
 
     names: list[str] = []
     others: list[str] = []
-    for name in _alternatives(parsed) or ():
+    for name in _find_sans(parsed) or ():
         (names if isinstance(name, x509.DNSName | x509.IPAddress) else others).append(str(name.value))
     common = values(NameOID.COMMON_NAME)
     organizations = values(NameOID.ORGANIZATION_NAME)
     return CertificateRequest(common[-1] if common else "", organizations, tuple(names), tuple(others), parsed)
 
 
-def _alternatives(parsed: x509.Certificate | x509.CertificateSigningRequest) -> x509.SubjectAlternativeName | None:
+def _find_sans(parsed: x509.Certificate | x509.CertificateSigningRequest) -> x509.SubjectAlternativeName | None:
     """Returns the subject alternative names (SANs); None if there are none, or the extension is invalid."""
     try:
         return parsed.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
@@ -281,13 +286,16 @@ def _alternatives(parsed: x509.Certificate | x509.CertificateSigningRequest) -> 
 
 
 def sign_request(authority: KeyPair, request: CertificateRequest, usages: Sequence[str], seconds: float) -> bytes:
-    """Returns a certificate (PEM) with the subject and names of the request. seconds: how long it is valid."""
+    """Returns a certificate (PEM) with the subject and names of the request, valid for `seconds`."""
     parsed = request.parsed
-    return _sign(authority, _subject_to_sign(request), parsed.public_key(), usages, _alternatives(parsed), seconds)
+    return _sign(authority, _subject_to_sign(request), parsed.public_key(), usages, _find_sans(parsed), seconds)
 
 
 def _subject_to_sign(request: CertificateRequest) -> x509.Name:
-    """The attributes that Kubernetes' signer keeps. Approvers see no others, such as a UID or a second Common Name."""
+    """Returns the subject with only the attributes that Kubernetes' signer keeps.
+
+    Approvers do not see the others, such as a UID or a second Common Name.
+    """
     subject = request.parsed.subject
     kept = [attribute for oid in _SUBJECT_LISTS for attribute in subject.get_attributes_for_oid(oid)]
     for oid in NameOID.COMMON_NAME, NameOID.SERIAL_NUMBER:

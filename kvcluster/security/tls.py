@@ -22,7 +22,10 @@ from kvcluster.process.user_files import read_file
 log = logging.getLogger(__name__)
 
 ALPN = ["http/1.1", "h2"]
-"""The first that a client offers too is used: gRPC clients offer only h2; curl and browsers offer both, for /health and JSON."""
+"""The ALPN protocols, in order of preference. gRPC clients offer only h2; curl and browsers offer both.
+
+They get HTTP/1.1, which serves /health and JSON.
+"""
 RELOAD_TICKS = 10
 """Ticks between two checks whether the files have changed."""
 
@@ -41,7 +44,7 @@ class ReloadingTls:
         self._own_dir = None if files.cert_file else PrivateDir()  # deleted when this object is freed
         self._files = files if self._own_dir is None else _with_own_certificate(files, Path(self._own_dir.name))
         self.context = build_server_context(self._files)
-        self._stamp = self._look()
+        self._mtimes = self._read_mtimes()
         self._ticks = 0
 
     def tick(self) -> None:
@@ -49,7 +52,7 @@ class ReloadingTls:
         if self._ticks % RELOAD_TICKS == 0 and (failure := self.check_files()) is not None:
             log.warning("invalid new certificate, using the old one: %s", failure)
 
-    def _look(self) -> tuple[float, ...]:
+    def _read_mtimes(self) -> tuple[float, ...]:
         files = self._files
         paths = (files.cert_file, files.key_file, files.crl_file, files.client_cert_file, files.client_key_file)
         return tuple(os.stat(path).st_mtime_ns for path in paths if path)
@@ -57,12 +60,12 @@ class ReloadingTls:
     def check_files(self) -> str | None:
         """Loads files that have changed. Returns an error message if they are invalid; the old certificate then stays in use."""
         try:
-            stamp = self._look()
+            mtimes = self._read_mtimes()
         except OSError as error:
             return f"{error.filename}: {error.strerror}"
-        if stamp == self._stamp:
+        if mtimes == self._mtimes:
             return None
-        self._stamp = stamp
+        self._mtimes = mtimes
         try:
             build_server_context(self._files)  # tests the files with a separate context first
             _load_chain(self.context, self._files.cert_file, self._files.key_file, self._files.prefix)
@@ -76,7 +79,7 @@ class ReloadingTls:
 
 
 def build_server_context(files: TlsFiles) -> Any:
-    """The TLS context of a server. Raises ConfigError."""
+    """Builds the TLS context of a server. Raises ConfigError."""
     import ssl
 
     from kvcluster.security.trust import load_ca_bundle
@@ -96,7 +99,7 @@ def build_server_context(files: TlsFiles) -> Any:
 
 
 def build_peer_client_context(files: TlsFiles) -> Any:
-    """The TLS context for connecting to other members. Self-signed certificates (--peer-auto-tls) cannot be checked."""
+    """Builds the TLS context for dialing peers. Self-signed certificates (--peer-auto-tls) cannot be verified."""
     context = _build_client_context(files.trusted_ca_file, files.prefix, verifies=bool(files.trusted_ca_file))
     _set_versions(context, files)
     _load_client_chain(context, files)
@@ -113,7 +116,7 @@ def _load_client_chain(context: Any, files: TlsFiles) -> None:
 def build_grpc_client_context(
     *, ca_file: str = "", cert_file: str = "", key_file: str = "", insecure_skip_verify: bool = False
 ) -> Any:
-    """The TLS context of a client. Without ca_file it uses the system's CAs. Raises ConfigError."""
+    """Builds the TLS context of a client. Without ca_file it uses the system's CAs. Raises ConfigError."""
     if bool(cert_file) != bool(key_file):
         raise ConfigError("cert_file and key_file must be given together")
     context = _build_client_context(ca_file, "", verifies=not insecure_skip_verify)
@@ -130,9 +133,9 @@ def _build_client_context(ca_file: str, prefix: str, *, verifies: bool) -> Any:
 
 
 def common_name_of(certificate: dict[str, Any] | None) -> str:
-    """The last Common Name in a certificate as returned by ssl; "" without a certificate."""
-    parts = (certificate or {}).get("subject", ())
-    names = [str(value) for part in parts for name, value in part if name == "commonName"]
+    """Returns the last Common Name of a certificate from `getpeercert`, or "" without a certificate."""
+    rdns = (certificate or {}).get("subject", ())
+    names = [str(value) for rdn in rdns for name, value in rdn if name == "commonName"]
     return names[-1] if names else ""
 
 
@@ -151,7 +154,7 @@ def _set_versions(context: Any, files: TlsFiles) -> None:
 
 
 def _openssl_name(suite: str) -> str:
-    """TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256 → ECDHE-RSA-AES128-GCM-SHA256"""
+    """Converts a cipher suite name: TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256 → ECDHE-RSA-AES128-GCM-SHA256."""
     exchange, _, cipher = suite.removeprefix("TLS_").partition("_WITH_")
     cipher = cipher.replace("AES_", "AES").replace("_CBC", "").replace("POLY1305_SHA256", "POLY1305")
     return (cipher if exchange == "RSA" else f"{exchange}_{cipher}").replace("_", "-")

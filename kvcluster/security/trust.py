@@ -2,14 +2,15 @@
 
 Python's defaults differ from Go's, and between Python's versions:
 
-| | Go, and we | `ssl` |
+| | Go, and this module | `ssl` |
 |---|---|---|
 | an intermediate or leaf certificate in the CA bundle | is a trust anchor | is ignored before 3.13 |
 | a CA without key usage or key identifiers | is accepted | is rejected since 3.13 |
 | a server that is named only by its Common Name | is rejected | is accepted |
 | an RSA key of 1,024 bits | is accepted | is rejected |
-| a block of the bundle that is no certificate | is skipped | is an error |
-"""
+| a block of the bundle that is not a certificate | is skipped | is an error |
+
+Upstream: client-go's transport (TLSConfigFor)."""
 
 from __future__ import annotations
 
@@ -23,7 +24,7 @@ _PEM_CERTIFICATE = re.compile(rb"-----BEGIN CERTIFICATE-----[^-]*-----END CERTIF
 
 
 class _ClientContext(ssl.SSLContext):
-    """A context that can verify another name than the host in the URL, like `ServerName` of Go's tls.Config."""
+    """A context that can verify a name other than the host in the URL, like `ServerName` of Go's tls.Config."""
 
     server_name = ""
 
@@ -79,7 +80,7 @@ def load_ca_bundle(context: ssl.SSLContext, ca_bundle: bytes) -> None:
 
 
 def split_certificates(bundle: bytes) -> list[bytes]:
-    """The CERTIFICATE blocks of a PEM file, without comments and private keys."""
+    """Returns the CERTIFICATE blocks of a PEM file, without comments and private keys."""
     return [block + b"\n" for block in _PEM_CERTIFICATE.findall(bundle)]
 
 
@@ -93,6 +94,6 @@ def load_certificate(context: ssl.SSLContext, certificate_and_key: bytes) -> Non
     try:
         with os.fdopen(handle, "wb") as file:
             file.write(certificate_and_key)
-        context.load_cert_chain(name, password=b"")  # without a password, OpenSSL would ask the terminal for one
+        context.load_cert_chain(name, password=b"")  # without a password, OpenSSL would prompt for one
     finally:
         os.unlink(name)

@@ -10,7 +10,8 @@ MAX_UNREAD_BYTES on all connections together, the server closes those whose clie
 
 To close a connection, the server half-closes it and waits until the client closes its side. If it closed the socket while
 bytes from the client are unread, the kernel would discard responses that the client has not read yet.
-"""
+
+Upstream: server/embed/serve.go, which detects the protocol with cmux."""
 
 from __future__ import annotations
 
@@ -36,11 +37,11 @@ MAX_UNREAD_BYTES = 512 * 1024 * 1024
 STALLED_S are closed, those with most bytes first."""
 STALLED_S = 2.0
 CHECK_S = 1.0
-"""How often the limit is checked. With 10,000 connections this takes 6 ms."""
+"""Interval between checks of that limit. With 10,000 connections a check takes 6 ms."""
 SNIFF_S = 30.0
-"""Time limit for the first bytes, which identify the protocol."""
+"""Timeout for the first bytes, which identify the protocol."""
 LINGER_S = 1.0
-"""Time limit for the client to read the rest after a connection was closed."""
+"""Timeout for the client to read the rest after a connection was closed."""
 
 
 class ClientPort:
@@ -59,7 +60,7 @@ class ClientPort:
         self.max_unread_bytes = MAX_UNREAD_BYTES
         self.sniff_s = SNIFF_S
         self._read_bytes: dict[ClientProtocol | asyncio.Transport, int] = {}
-        """How much each client had read at `_read_at_s`; empty below `max_unread_bytes`."""
+        """The bytes that each client had read at `_read_at_s`. It is empty below `max_unread_bytes`."""
         self._read_at_s = 0.0
         self._checked_s = -CHECK_S
 
@@ -67,7 +68,7 @@ class ClientPort:
         return ClientProtocol(self)
 
     def expire(self, now_s: float) -> None:
-        """Ends calls whose deadline has passed, and connections that do not read if too much waits for them."""
+        """Fails calls whose deadline has passed, and closes stalled connections if too much output is buffered."""
         for connection in list(self.connections):
             connection.expire(now_s)
         if now_s < self._checked_s + CHECK_S:
@@ -113,8 +114,10 @@ class ClientPort:
 class ClientProtocol(asyncio.Protocol):
     """One connection of a client.
 
-    transport: None after the end. wire: None until the client has shown that it speaks gRPC. is_paused: whether the socket's
-    buffer is full, because the client does not read.
+    Attributes:
+        transport: The socket's transport, or None after the connection is lost.
+        wire: The gRPC connection, or None until the client has sent the HTTP/2 preface.
+        is_paused: Whether the socket's buffer is full, because the client does not read.
     """
 
     def __init__(self, port: ClientPort) -> None:
@@ -128,7 +131,7 @@ class ClientProtocol(asyncio.Protocol):
         self._is_closing = False
         self._written_bytes = 0
         self._timer: asyncio.TimerHandle | None = None
-        """Aborts the connection if the client does not identify its protocol, or does not end its side after `close`."""
+        """Timer that aborts the connection if the client sends no preface or request, or stays open after `close`."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)  # uvloop's are not instances of it
@@ -153,7 +156,7 @@ class ClientProtocol(asyncio.Protocol):
         self._driver.wake()
 
     def _continue_later(self) -> None:
-        """A packet may contain thousands of requests: handles the rest in the next turn, and pauses reading until then."""
+        """Pauses reading and handles the remaining input in the next turn: a packet may hold thousands of requests."""
         transport = self.transport
         if transport is not None and not transport.is_closing():
             transport.pause_reading()
@@ -187,7 +190,7 @@ class ClientProtocol(asyncio.Protocol):
             )
             self.data_received(first)
             return
-        self._gone()
+        self._unregister()
         protocol = self._port.http1()
         transport.set_protocol(protocol)
         protocol.connection_made(transport)
@@ -211,7 +214,7 @@ class ClientProtocol(asyncio.Protocol):
         if output:
             if data_bytes > SHARED_BYTES * len(output):
                 size = sum(map(len, output))
-                for piece in output:  # not `writelines`: in Python 3.12, asyncio's never ends if a piece is empty
+                for piece in output:  # not `writelines`: in Python 3.12, asyncio's never returns if a piece is empty
                     transport.write(piece)
             else:
                 data = b"".join(output)
@@ -220,7 +223,7 @@ class ClientProtocol(asyncio.Protocol):
             self._written_bytes += size
             self._port.sent_bytes += size
         if wire.is_closed:
-            self._hang_up()
+            self._half_close()
 
     @property
     def unread_bytes(self) -> int:
@@ -259,7 +262,7 @@ class ClientProtocol(asyncio.Protocol):
             self._timer = asyncio.get_running_loop().call_later(LINGER_S, self.abort)
 
     def connection_lost(self, error: Exception | None) -> None:
-        self._gone()
+        self._unregister()
         self.transport = None
         wire, self.wire = self.wire, None
         if wire is not None:
@@ -268,17 +271,17 @@ class ClientProtocol(asyncio.Protocol):
             self._driver.wake()
 
     def close(self) -> None:
-        """Announces the end to the client (GOAWAY), and closes the connection once everything is written."""
+        """Sends GOAWAY, and closes the connection once everything is written."""
         if self.wire is not None:
             self.wire.leave()
             self.flush()
-        self._hang_up()
+        self._half_close()
 
     def abort(self) -> None:
         if self.transport is not None:
             self.transport.abort()
 
-    def _hang_up(self) -> None:
+    def _half_close(self) -> None:
         """Half-closes the connection after the pending output, and cancels open calls."""
         if self.transport is None or self._is_closing:
             return
@@ -303,8 +306,8 @@ class ClientProtocol(asyncio.Protocol):
             self._timer.cancel()
             self._timer = None
 
-    def _gone(self) -> None:
-        """The connection is lost, or has been passed to the HTTP/1.1 side."""
+    def _unregister(self) -> None:
+        """Unregisters the connection, because it is lost or has been passed to the HTTP/1.1 side."""
         self._stop_timer()
         self._port.connections.pop(self, None)
         if not self._port.connections:

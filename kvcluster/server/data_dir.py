@@ -20,7 +20,7 @@ from kvcluster.wal import DirFiles, DiskStorage
 
 
 def find_peer_url(directory: Path) -> str:
-    """The peer URL of the member whose data is in the directory; "" if there is none."""
+    """Returns the peer URL of the member whose data is in the directory, or "" if there is none."""
     try:
         member = json.loads((directory / MEMBER_FILE).read_bytes())
         return next((str(urls[0]) for id, _, urls, _ in member["members"] if id == member["id"]), "")
@@ -29,17 +29,23 @@ def find_peer_url(directory: Path) -> str:
 
 
 class DataDir:
-    """Opens or creates the directory, which no other process can use until `close`."""
+    """A member's data directory, which is locked against other processes until `close`."""
 
     def __init__(self, config: ServerConfig) -> None:
-        """Raises ConfigError if another process uses the directory or it has the data of others, DamagedLogError, OSError."""
+        """Opens or creates the directory.
+
+        Raises:
+            ConfigError: Another process uses the directory, or it has the data of etcd or of a whole cluster.
+            DamagedLogError: member.json is corrupt.
+            OSError: The directory cannot be accessed.
+        """
         self._config = config
         directory = Path(config.data_dir)
         database = directory / "member" / "snap" / "db"
         if database.exists():
             raise ConfigError(
                 f"--data-dir: {directory} has the data of etcd; `kvcluster snapshot restore --skip-hash-check {database}` "
-                "takes it to another directory"
+                "restores it into another directory"
             )
         if (directory / "members.json").exists() and not (directory / MEMBER_FILE).exists():
             raise ConfigError(
@@ -61,11 +67,12 @@ class DataDir:
         return int(self._member["log_id"])
 
     def find_config(self, client_urls: tuple[str, ...], incarnation: int) -> MemberConfig | None:
-        """The configuration of a member that restarts, perhaps with a new name or client URLs. Returns None for a new member."""
+        """Returns the configuration of a restarting member, with its current name and client URLs; None for a new one."""
         if not self._member:
             return None
         records = [
-            MemberRecord(id, name, tuple(urls), (), learns) for id, name, urls, learns in self._member["members"]
+            MemberRecord(id, name, tuple(urls), (), is_learner)
+            for id, name, urls, is_learner in self._member["members"]
         ]
         own = self._member["id"]
         members = [
@@ -101,7 +108,7 @@ class DataDir:
         return log
 
     def rename(self, path: Path) -> None:
-        """Moves the directory, to a name of the same parent. Raises OSError."""
+        """Renames the directory within its parent. Raises OSError."""
         self._files.rename(path)
 
     def close(self) -> None:

@@ -2,12 +2,13 @@
 
 try_sync ──▶ written and synced in the event loop, if the disk is fast
 sync ──▶ written and synced ──▶ done()
-      └─ the disk is full    ──▶ again after RETRY_S; nothing is acknowledged until there is space
+      └─ the disk is full    ──▶ retried after RETRY_S; nothing is acknowledged until there is space
       └─ fsync has failed    ──▶ failed(error): the state on disk is unknown, so the member must stop
 
 A full disk raises the member's NOSPACE alarm. The member disarms it when there is space again, also after a restart. An alarm
 that the quota or an administrator has raised stays active, as in etcd.
-"""
+
+Upstream: server/storage/storage.go."""
 
 from __future__ import annotations
 
@@ -42,7 +43,7 @@ class DiskWriter:
         self._member = member
         self._failed = failed
         self._loop = asyncio.get_running_loop()
-        self._asked: SimpleQueue[Callable[[], object] | None] = SimpleQueue()
+        self._requests: SimpleQueue[Callable[[], object] | None] = SimpleQueue()
         self._thread = Thread(target=self._work, name="disk writer", daemon=True)  # an executor takes twice as long
         self._thread.start()
         self._is_stopped = False
@@ -57,15 +58,15 @@ class DiskWriter:
         try:
             self._sync()
         except OSError:
-            return False  # `sync` tries again, and handles the error
+            return False  # `sync` retries, and handles the error
         return not self._storage.is_full
 
     def sync(self, done: Callable[[], object]) -> None:
         """Calls done() in the event loop once all changes so far are durable. Call it again only after that."""
-        self._asked.put(done)
+        self._requests.put(done)
 
     def _work(self) -> None:
-        while (done := self._asked.get()) is not None:
+        while (done := self._requests.get()) is not None:
             error: OSError | None = None
             try:
                 self._sync()
@@ -85,7 +86,7 @@ class DiskWriter:
                 if not self._member.has_no_space_alarm:
                     self._storage.note_disk_alarm(True)
                 self._member.raise_no_space()
-                self._loop.call_later(self.retry_s, self.look_for_space)
+                self._loop.call_later(self.retry_s, self.poll_for_space)
             done()
         elif self._storage.has_failed:
             self._failed(OSError(f"the log cannot be written any more: {error}"))
@@ -95,17 +96,17 @@ class DiskWriter:
             self._member.disk_problem = str(error)
             self._loop.call_later(self.retry_s, self.sync, done)
 
-    def look_for_space(self) -> None:
+    def poll_for_space(self) -> None:
         """Polls every `retry_s` until the disk has space again."""
         if self._is_stopped:
             return
 
-        def finish(looking: asyncio.Future[bool]) -> None:
-            if looking.result():
+        def finish(reserving: asyncio.Future[bool]) -> None:
+            if reserving.result():
                 log.warning("the disk has space again")
                 self._member.has_disk_space = True
             else:
-                self._loop.call_later(self.retry_s, self.look_for_space)
+                self._loop.call_later(self.retry_s, self.poll_for_space)
 
         self._loop.run_in_executor(None, self._storage.try_reserve).add_done_callback(finish)
 
@@ -133,7 +134,7 @@ class DiskWriter:
     async def stop(self) -> None:
         """Returns when nothing is being written any more."""
         self._is_stopped = True
-        self._asked.put(None)
+        self._requests.put(None)
         await asyncio.to_thread(self._thread.join)
         if self._saving is not None:
             await asyncio.wait({self._saving})

@@ -1,4 +1,4 @@
-"""The Ready loop: persists entries, sends peer messages and flushes connections (upstream: etcdserver/raft.go).
+"""The Ready loop: persists entries, sends peer messages and flushes connections.
 
     inputs (requests, messages, ticks) ──wake──▶ turn: ready → storage → peers → advance, until nothing is left
                                                        → flush: every connection with output writes once
@@ -18,7 +18,8 @@ itself syncs small Readies.
 
 If a turn raises, that is a bug or a log that cannot be applied. The member's state may be inconsistent, so it is stopped. If only
 the response to a client raises, that request fails, and the exception is logged.
-"""
+
+Upstream: server/etcdserver/raft.go."""
 
 from __future__ import annotations
 
@@ -47,11 +48,11 @@ SMALL_BYTES = 64 << 10
 
 
 def log_bug(error: Exception) -> None:
-    log.error("bug: the member goes on after an exception: %s", error, exc_info=error)
+    log.error("bug: the member continues after an exception: %s", error, exc_info=error)
 
 
 class Flushable(Protocol):
-    """A connection: `flush` writes its output, `abort` ends it at once."""
+    """A connection: `flush` writes its output, `abort` closes it at once."""
 
     def flush(self) -> None: ...
 
@@ -68,21 +69,21 @@ class Driver:
         member.on_bug = log_bug
         self.on_tick: list[Callable[[], object]] = []
         self.lease_ticks: Callable[[], int] | None = None
-        """Returns how many ticks have passed for leases since the last call; None: as many as for raft."""
+        """Callback that returns the lease ticks since its last call. With None, leases follow Raft's ticks."""
         self.storage = storage
         self.peers = peers
         self.trusting_services: RpcServices | None = None
-        """Shared by the clients in this process. The first of them creates it."""
+        """The services that clients in this process share. The first client creates them."""
         self.leader_changes = 0
         self.health_successes = self.health_failures = 0
         """The number of successful and failed /health checks."""
         self.tick_s = tick_s
         self.loop = asyncio.get_running_loop()
         self.failed: asyncio.Future[None] = self.loop.create_future()
-        """Gets the error that stopped the member; cancelled by a `stop` without an error."""
+        """Future with the error that stopped the member. A `stop` without an error cancels it."""
         self.disk = DiskWriter(storage, member, self.fail) if isinstance(storage, DiskStorage) else None
         self._is_syncing = False
-        """Whether a Ready is being written to the disk. The member gives no other one before `advance`."""
+        """Whether a Ready is being written to the disk. The member returns no other one before `advance`."""
         self._durable: Ready | None = None
         """The Ready that was being written, from when it is durable until the next turn."""
         self._known_leader = 0
@@ -132,7 +133,7 @@ class Driver:
         self.stop()
 
     def fail_soon(self, error: Exception) -> None:
-        """Like `fail`, after the current turn: the member may be in the middle of applying an entry."""
+        """Calls `fail` after the current turn, because the member may be in the middle of applying an entry."""
         self.loop.call_soon(self.fail, error)
 
     def pause(self) -> None:
@@ -172,7 +173,7 @@ class Driver:
         self.loop.run_in_executor(None, work).add_done_callback(done)
 
     def mark_dirty(self, connection: Flushable) -> None:
-        """The connection has output: flushes it at the end of the turn."""
+        """Schedules a flush of the connection's output at the end of the turn."""
         self._dirty.append(connection)
         if not self._is_scheduled:
             self._is_scheduled = True
@@ -252,7 +253,7 @@ class Driver:
                     future.set_result(None)
 
     def _drive(self) -> None:
-        """The member's part of a turn, in the order that member.py requires."""
+        """Handles the member's Readies, in the order that member.py requires."""
         member = self.member
         storage = self.storage
         disk = self.disk

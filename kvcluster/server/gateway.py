@@ -6,7 +6,8 @@ The JSON is protobuf's standard mapping with the field names of the .proto files
 default values omitted. Unknown fields are ignored, and camelCase names are accepted too. A stream is one JSON document per line,
 {"result": {…}}, each flushed at once; the requests of a stream follow each other in the body. /v3beta and /v3alpha are the same
 as /v3.
-"""
+
+Upstream: api/etcdserverpb/gw."""
 
 from __future__ import annotations
 
@@ -32,12 +33,12 @@ PREFIXES = ("/v3/", "/v3beta/", "/v3alpha/")
 LARGE_BYTES = 64 * 1024
 """Larger responses are converted to JSON on a thread, because that takes milliseconds."""
 _encoder = TransientThreadPool(1, "json")
-"""Only one thread, because each competes with the event loop for the GIL. A disconnect drops a queued request."""
+"""The JSON encoder's pool. It has one thread, as each competes for the GIL. A disconnect drops a queued request."""
 TOO_DEEP = "the body is nested too deeply"
 MAX_STREAM_DOCUMENT_BYTES = 4 * 1024 * 1024
 """Limit of one request of a stream, as JSON."""
 MAX_UNREAD_BYTES = 16 * 1024 * 1024
-"""Limit of a stream's responses that the client has not read. A further request then ends the stream."""
+"""Limit of a stream's responses that the client has not read. A further request then closes the stream."""
 
 _PATHS: dict[str, tuple[str, ...]] = {
     "KV": ("Range kv/range", "Put kv/put", "DeleteRange kv/deleterange", "Txn kv/txn", "Compact kv/compaction"),
@@ -95,7 +96,7 @@ RESPONSE_HEADERS = JSON_TYPE | {"Grpc-Metadata-Content-Type": "application/grpc"
 
 
 class GatewayRoute:
-    """One RPC in the gateway. `client_streams` and `server_streams` as in its .proto file."""
+    """One RPC in the gateway. `client_streams` and `server_streams` are as declared in its .proto file."""
 
     def __init__(self, method: Any, path: bytes) -> None:
         self.path = path
@@ -106,7 +107,7 @@ class GatewayRoute:
 
 
 def build_routes() -> dict[str, GatewayRoute]:
-    """All routes by their path below /v3/."""
+    """Returns all routes by their path below /v3/."""
     services = {service.name: service for file in pb.FILES for service in file.services_by_name.values()}
     routes: dict[str, GatewayRoute] = {}
     for name, lines in _PATHS.items():
@@ -131,7 +132,9 @@ def parse_request(route: GatewayRoute, document: Any) -> bytes:
     if document is None:
         document = {}
     if not isinstance(document, dict):
-        raise BadRequest(f"json: cannot unmarshal {_kind_of(document)} into {route.request_class.DESCRIPTOR.full_name}")
+        raise BadRequest(
+            f"json: cannot unmarshal {_json_type_of(document)} into {route.request_class.DESCRIPTOR.full_name}"
+        )
     try:
         fields = _choose_fields(document, route.request_class.DESCRIPTOR)
         return ParseDict(fields, route.request_class(), ignore_unknown_fields=True).SerializeToString()
@@ -145,8 +148,11 @@ _BASE64 = re.compile(r"[A-Za-z0-9+/_-]*={0,2}")
 
 
 def _choose_fields(document: dict[str, Any], descriptor: Any) -> dict[str, Any]:
-    """The fields of a message by their names in the .proto file, chosen as etcd's gateway does: if a field is given by both of
-    its names, the camelCase one counts; if a oneof has several fields, the one declared last. Raises BadRequest."""
+    """Returns the fields of a message by their names in the .proto file. Raises BadRequest.
+
+    As in etcd's gateway, the camelCase name wins if a field is given by both names, and the field declared last wins in
+    a oneof.
+    """
     chosen: dict[str, Any] = {}
     oneofs: dict[str, Any] = {}
     for name, value in document.items():
@@ -171,12 +177,12 @@ def _choose_fields(document: dict[str, Any], descriptor: Any) -> dict[str, Any]:
 
 
 def _choose_value(value: Any, field: Any) -> Any:
-    """One value of a field. Raises BadRequest for invalid base64, and for enums that are neither names nor whole numbers."""
+    """Validates one value of a field. Raises BadRequest for invalid base64, or an enum that is no name or integer."""
     if field.message_type is not None:
         return _choose_fields(value, field.message_type) if isinstance(value, dict) else value
     if field.type == field.TYPE_BYTES and value is not None:
         if not isinstance(value, str):
-            raise BadRequest(f"json: cannot unmarshal {_kind_of(value)} into the bytes of {field.full_name}")
+            raise BadRequest(f"json: cannot unmarshal {_json_type_of(value)} into the bytes of {field.full_name}")
         if not _BASE64.fullmatch(value):
             raise BadRequest(f"illegal base64 data in {field.full_name}")
     elif field.enum_type is not None:
@@ -187,7 +193,7 @@ def _choose_value(value: Any, field: Any) -> Any:
     return value
 
 
-def _kind_of(document: Any) -> str:
+def _json_type_of(document: Any) -> str:
     return {list: "array", dict: "object", str: "string", bool: "bool"}.get(type(document), "number")
 
 
@@ -206,12 +212,12 @@ _dumps = json.JSONEncoder(separators=(",", ":")).encode
 
 
 def _encode_field(value: Any) -> str:
-    """Encodes the elements of a list one by one, because other threads get no turn during a call of the encoder."""
+    """Encodes the elements of a list one by one, because the encoder holds the GIL for a whole call."""
     return f"[{','.join(map(_dumps, value))}]" if isinstance(value, list) else _dumps(value)
 
 
 def _error_body(code: int, text: str) -> str:
-    """An error as JSON: `error` is the field of etcd 3.5 and older, `details` that of newer gateways."""
+    """Encodes an error as JSON: `error` is the field of etcd 3.5 and older, `details` that of newer gateways."""
     return json.dumps({"error": text, "code": code, "message": text, "details": []}, separators=(",", ":"))
 
 
@@ -220,13 +226,13 @@ def _error(code: int, text: str) -> web.Response:
 
 
 def plain(status: int, text: str, headers: dict[str, str] | None = None) -> web.Response:
-    """A plain text response as Go's net/http sends it."""
+    """Builds a plain text response as Go's net/http sends it."""
     fixed = {"Content-Type": "text/plain; charset=utf-8", "X-Content-Type-Options": "nosniff"}
     return web.Response(status=status, text=f"{text}\n", headers=fixed | (headers or {}))
 
 
 def metadata_of(request: web.BaseRequest) -> Metadata:
-    """The metadata of a call: Grpc-Metadata-… headers, the token, and the marker of the gateway."""
+    """Returns the metadata of a call: Grpc-Metadata-… headers, the token, and the marker of the gateway."""
     found: dict[str, str | bytes] = {"grpcgateway-accept": request.headers.get("Accept", "*/*")}
     for name, value in request.headers.items():
         lowered = name.lower()
@@ -237,10 +243,10 @@ def metadata_of(request: web.BaseRequest) -> Metadata:
     return found
 
 
-_MARKS = re.compile(r'["\\{}]')
+_DELIMITERS = re.compile(r'["\\{}]')
 
 
-class Documents:
+class JsonStreamSplitter:
     """Splits a stream of JSON objects: `feed` takes data as it arrives and returns the complete objects.
 
     Finds the end of an object by counting braces outside of strings; the json module validates the content.
@@ -248,41 +254,41 @@ class Documents:
 
     def __init__(self) -> None:
         self._utf8 = codecs.getincrementaldecoder("utf-8")()
-        self._text = ""
-        self._at = 0
+        self._buffer = ""
+        self._offset = 0
         self._depth = 0
         self._is_in_string = False
 
     def feed(self, data: bytes) -> list[Any]:
-        """Raises BadRequest for invalid or too large data."""
+        """Adds data and returns the objects that are now complete. Raises BadRequest if it is invalid or too large."""
         try:
-            self._text += self._utf8.decode(data)
+            self._buffer += self._utf8.decode(data)
         except UnicodeDecodeError as error:
             raise BadRequest(f"the body is not UTF-8: {error}") from error
         found = []
         while (end := self._find_end()) is not None:
-            found.append(_first_document(self._text[:end]))
-            self._text, self._at = self._text[end:], 0
-        if len(self._text) > MAX_STREAM_DOCUMENT_BYTES:
+            found.append(_first_document(self._buffer[:end]))
+            self._buffer, self._offset = self._buffer[end:], 0
+        if len(self._buffer) > MAX_STREAM_DOCUMENT_BYTES:
             raise BadRequest("a request of the stream is too large", grpc_codes.RESOURCE_EXHAUSTED)
         return found
 
     def _find_end(self) -> int | None:
-        """The end of the first object, or None; continues where the last search stopped."""
+        """Returns the end offset of the first object, or None. Continues where the last search stopped."""
         if not self._depth:
-            self._text = self._text.lstrip()
-            self._at = 0
-            if self._text and self._text[0] != "{":
-                raise BadRequest(f"invalid character {self._text[0]!r} looking for the beginning of an object")
-        at = self._at
-        while (mark := _MARKS.search(self._text, at)) is not None:
-            at = mark.end()
-            match mark[0]:
+            self._buffer = self._buffer.lstrip()
+            self._offset = 0
+            if self._buffer and self._buffer[0] != "{":
+                raise BadRequest(f"invalid character {self._buffer[0]!r} looking for the beginning of an object")
+        offset = self._offset
+        while (delimiter := _DELIMITERS.search(self._buffer, offset)) is not None:
+            offset = delimiter.end()
+            match delimiter[0]:
                 case "\\":
-                    if at >= len(self._text):
-                        self._at = at - 1
+                    if offset >= len(self._buffer):
+                        self._offset = offset - 1
                         return None
-                    at += 1
+                    offset += 1
                 case '"':
                     self._is_in_string = not self._is_in_string
                 case "{" if not self._is_in_string:
@@ -290,13 +296,13 @@ class Documents:
                 case "}" if not self._is_in_string:
                     self._depth -= 1
                     if not self._depth:
-                        return at
-        self._at = len(self._text)
+                        return offset
+        self._offset = len(self._buffer)
         return None
 
     def finish(self) -> None:
-        """The body has ended. Raises BadRequest if an object is incomplete."""
-        if self._text.strip():
+        """Handles the end of the body. Raises BadRequest if an object is incomplete."""
+        if self._buffer.strip():
             raise BadRequest("unexpected EOF")
 
 
@@ -368,17 +374,17 @@ class Gateway:
         return web.Response(body=encoded, headers=RESPONSE_HEADERS)
 
     async def _read_body(self, request: web.BaseRequest) -> str:
-        parts: list[bytes] = []
+        body_chunks: list[bytes] = []
         size = 0
-        async for part in request.content.iter_any():
-            size += len(part)
+        async for chunk in request.content.iter_any():
+            size += len(chunk)
             if size > 4 * self._max_message_bytes:
                 raise BadRequest(
                     f"grpc: received message larger than max ({size} vs. {self._max_message_bytes})",
                     grpc_codes.RESOURCE_EXHAUSTED,
                 )
-            parts.append(part)
-        return _decode(b"".join(parts))
+            body_chunks.append(chunk)
+        return _decode(b"".join(body_chunks))
 
     def _check_size(self, payload: bytes) -> None:
         if len(payload) > self._max_message_bytes:
@@ -428,7 +434,7 @@ class Gateway:
         call: QueuedCall,
         write: Callable[[str], Awaitable[None]],
     ) -> None:
-        """Writes responses, one per line, until the call ends."""
+        """Writes responses, one per line, until the call completes."""
         while (chunks := await call.responses.get()) is not None:
             await write(f'{{"result":{encode_response(route, chunks)}}}\n')
             if call.has_drained(sum(map(len, chunks))) and call.is_active:
@@ -436,14 +442,14 @@ class Gateway:
                 self._driver.wake()
 
     async def _feed(
-        self, parts: AsyncIterator[bytes], route: GatewayRoute, handler: ServerStreamHandler, call: QueuedCall
+        self, body_chunks: AsyncIterator[bytes], route: GatewayRoute, handler: ServerStreamHandler, call: QueuedCall
     ) -> None:
         """Passes the client's documents to the service; only the first if the RPC takes a single request."""
-        documents = Documents()
+        splitter = JsonStreamSplitter()
         count = 0
         try:
-            async for part in parts:
-                for document in documents.feed(part):
+            async for chunk in body_chunks:
+                for document in splitter.feed(chunk):
                     payload = parse_request(route, document)
                     self._check_size(payload)
                     if not call.is_active:
@@ -454,7 +460,7 @@ class Gateway:
                     if count == 1 or route.client_streams:
                         handler.on_message(payload)
                         self._driver.wake()
-            documents.finish()
+            splitter.finish()
         except BadRequest as error:
             self._reject(call, handler, error)
             return
@@ -468,7 +474,7 @@ class Gateway:
             self._driver.wake()
 
     def _reject(self, call: QueuedCall, handler: ServerStreamHandler, error: BadRequest) -> None:
-        """Ends a stream because of an invalid request, and tells the service. etcd does not send a code for such errors."""
+        """Fails a stream because of an invalid request, and notifies the service. As in etcd, it is sent as UNKNOWN."""
         if call.is_active:
             code = grpc_codes.UNKNOWN if error.code == grpc_codes.INVALID_ARGUMENT else error.code
             call.finish(code, str(error))
@@ -505,12 +511,12 @@ class Gateway:
     async def _feed_socket(
         self, socket: web.WebSocketResponse, route: GatewayRoute, handler: ServerStreamHandler, call: QueuedCall
     ) -> None:
-        async def parts() -> AsyncIterator[bytes]:
+        async def body_chunks() -> AsyncIterator[bytes]:
             async for message in socket:
                 if message.type in (WSMsgType.TEXT, WSMsgType.BINARY):
                     yield message.data.encode() if isinstance(message.data, str) else message.data
 
-        await self._feed(parts(), route, handler, call)
+        await self._feed(body_chunks(), route, handler, call)
         if call.is_active:  # the client has disconnected
             call.finish()
             handler.on_cancel()

@@ -19,7 +19,7 @@ _STATUS = {code.value[0]: code for code in grpc.StatusCode}
 _OPTIONS = [
     ("grpc.max_send_message_length", -1),
     ("grpc.so_reuseport", 0),
-    # etcd allows clients to ping every 5 s; grpcio's default would end idle watches.
+    # etcd allows clients to ping every 5 s; grpcio's default would close idle watches.
     ("grpc.http2.min_ping_interval_without_data_ms", 5000),
     ("grpc.http2.min_recv_ping_interval_without_data_ms", 5000),
     ("grpc.http2.max_ping_strikes", 0),
@@ -34,7 +34,7 @@ def _call_of(context: Any) -> QueuedCall:
 
 
 class GrpcioTransport:
-    """Serves `methods` on a port with grpc.aio. max_message_bytes: limit of a request."""
+    """Serves `methods` on a port with grpc.aio. `max_message_bytes` limits the size of a request."""
 
     def __init__(self, driver: Driver, methods: Methods, *, max_message_bytes: int) -> None:
         self._driver = driver
@@ -43,7 +43,7 @@ class GrpcioTransport:
         self._server: Any = None
 
     async def start(self, host: str, port: int) -> str:
-        """Starts listening and returns the URL. Raises RuntimeError if the port is taken."""
+        """Starts listening and returns the URL. Raises RuntimeError if the port is in use."""
         self._server = grpc.aio.server(options=self._options)
         self._server.add_generic_rpc_handlers((_Table(self),))
         bound = self._server.add_insecure_port(f"{host}:{port}")
@@ -65,7 +65,7 @@ class GrpcioTransport:
         return grpc.unary_stream_rpc_method_handler(self._server_stream(method))
 
     def _unary(self, method: RpcMethod) -> Any:
-        async def behave(payload: bytes, context: Any) -> bytes:
+        async def behavior(payload: bytes, context: Any) -> bytes:
             call = _call_of(context)
             method.handler(call, payload)
             self._driver.wake()
@@ -79,10 +79,10 @@ class GrpcioTransport:
             assert response is not None, "abort raises"
             return b"".join(response)
 
-        return behave
+        return behavior
 
     def _stream(self, method: RpcMethod) -> Any:
-        async def behave(requests: AsyncIterator[bytes], context: Any) -> None:
+        async def behavior(requests: AsyncIterator[bytes], context: Any) -> None:
             call = _call_of(context)
             handler: ServerStreamHandler = method.handler(call)
             reading = asyncio.ensure_future(self._read(requests, handler, call))
@@ -91,10 +91,10 @@ class GrpcioTransport:
             finally:
                 reading.cancel()
 
-        return behave
+        return behavior
 
     def _server_stream(self, method: RpcMethod) -> Any:
-        async def behave(payload: bytes, context: Any) -> None:
+        async def behavior(payload: bytes, context: Any) -> None:
             call = _call_of(context)
             handler: ServerStreamHandler = method.handler(call)
             if call.is_active:
@@ -103,7 +103,7 @@ class GrpcioTransport:
             self._driver.wake()
             await self._write(call, handler, context)
 
-        return behave
+        return behavior
 
     async def _read(self, requests: AsyncIterator[bytes], handler: ServerStreamHandler, call: QueuedCall) -> None:
         async for payload in requests:
@@ -116,7 +116,7 @@ class GrpcioTransport:
             self._driver.wake()
 
     async def _write(self, call: QueuedCall, handler: ServerStreamHandler, context: Any) -> None:
-        """Writes responses until the call ends."""
+        """Writes responses until the call completes."""
         try:
             while (response := await call.responses.get()) is not None:
                 message = b"".join(response)

@@ -1,11 +1,12 @@
-"""The HTTP health checks /health, /livez and /readyz, for load balancers and probes (upstream: etcdhttp/health.go).
+"""The HTTP health checks /health, /livez and /readyz, for load balancers and probes.
 
     /health    true or false, with a reason; the query selects the checks
     /livez     fails if restarting the member would help     serializable_read
     /readyz    fails if clients should use other members     data_corruption, serializable_read, linearizable_read, non_learner
 
 Each check also has a path of its own (/readyz/linearizable_read), and can be excluded (?exclude=linearizable_read).
-"""
+
+Upstream: server/etcdserver/api/etcdhttp/health.go."""
 
 from __future__ import annotations
 
@@ -24,7 +25,7 @@ CORRUPT = 2
 PLAIN = {"Content-Type": "text/plain; charset=utf-8"}
 
 Check = Callable[[], Awaitable[str]]
-"""Returns the reason for a failure, or ""."""
+"""A health check, which returns the reason for a failure, or ""."""
 
 
 class HealthChecks:
@@ -83,7 +84,7 @@ class HealthChecks:
         return web.Response(text=("".join(lines) if is_verbose else "") + "ok\n", headers=PLAIN)
 
     async def _read(self) -> EtcdError | None:
-        """A linearizable read, as in etcd's own health check."""
+        """Performs a linearizable read, as etcd's own health check does. Returns its error, or None."""
         member = self._driver.member
         if not member.leader:
             return NoLeaderError()
@@ -100,7 +101,7 @@ class HealthChecks:
         return "" if error is None else str(error)
 
     async def _serializable_read(self) -> str:
-        """Always succeeds: the member's own state can be read as long as it responds."""
+        """Reads the local store, which succeeds as long as the member responds."""
         applied = self._driver.member.applier.range(pb.RangeRequest(key=b"a", serializable=True, limit=1))
         return "" if applied.error is None else str(applied.error)
 

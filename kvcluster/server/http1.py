@@ -9,7 +9,8 @@ them. The import takes up to a second; it runs on a thread while the connection 
 without the gateway: `Http1(…, serves_gateway=False)`.
 
 origin_check.py rejects cross-origin browser requests.
-"""
+
+Upstream: server/etcdserver/api/etcdhttp."""
 
 from __future__ import annotations
 
@@ -27,11 +28,11 @@ from kvcluster.server.origin_check import OriginPolicy
 from kvcluster.wire import Methods
 
 FIRST_REQUEST_S = 30.0
-"""Time limit for the headers of a connection's first request."""
+"""Timeout for the headers of a connection's first request."""
 BODY_S = 30.0
-"""Time limit for receiving the body of a unary request."""
+"""Timeout for receiving the body of a unary request."""
 IDLE_S = 75.0
-"""Time limit between two requests of a connection."""
+"""Idle timeout between two requests of a connection."""
 
 
 class Http1:
@@ -67,21 +68,21 @@ class Http1:
         self._gateway: Any = None
 
     def __call__(self) -> asyncio.Protocol:
-        return _Waiting(self) if self._server is None else self.build_protocol()
+        return _PendingConnection(self) if self._server is None else self.build_protocol()
 
     def build_protocol(self) -> asyncio.Protocol:
         """Returns aiohttp's protocol, once it is loaded."""
         protocol: asyncio.Protocol = self._server()
-        timer = asyncio.get_running_loop().call_later(self.first_request_s, self._close_silent, protocol)
+        timer = asyncio.get_running_loop().call_later(self.first_request_s, self._close_idle, protocol)
         self.silent[protocol] = timer
         return protocol
 
-    def _close_silent(self, protocol: Any) -> None:
+    def _close_idle(self, protocol: Any) -> None:
         del self.silent[protocol]
         protocol.force_close()
 
     def _stop_timer(self, protocol: Any) -> None:
-        """The connection has sent a request, or has closed."""
+        """Cancels the first-request timer of a connection that has sent a request, or has closed."""
         timer = self.silent.pop(protocol, None)
         if timer is not None:
             timer.cancel()
@@ -148,12 +149,12 @@ class Http1:
         elif self._health.handles(path):
             response = await self._health.handle(request)
         else:
-            response = await self._facts(path)
+            response = await self._serve_info(path)
         if not response.prepared:
             response.headers.update(cors)
         return response
 
-    async def _facts(self, path: str) -> Any:
+    async def _serve_info(self, path: str) -> Any:
         from aiohttp import web
 
         if path == "/version":
@@ -170,7 +171,7 @@ class Http1:
         )
 
     def _variables(self) -> dict[str, Any]:
-        """The fields of etcd's /debug/vars that exist here too."""
+        """Returns the fields of etcd's /debug/vars that exist here too."""
         member = self._driver.member
         return {
             "cmdline": sys.argv,
@@ -186,7 +187,7 @@ class Http1:
         }
 
 
-class _Waiting(asyncio.Protocol):
+class _PendingConnection(asyncio.Protocol):
     """A connection that arrived before aiohttp was loaded: reading is paused until then."""
 
     def __init__(self, http1: Http1) -> None:

@@ -2,10 +2,11 @@
 
     etcdctl member add m3 --peer-urls=…  ─▶  the cluster has a new member without a name
     kvcluster serve --name m3 --initial-cluster-state existing --initial-cluster m0=…,…,m3=…
-        asks the other members ─▶ finds its own entry by its peer URLs ─▶ starts with an empty log, and receives the data
+        queries the other members ─▶ finds its own entry by its peer URLs ─▶ starts with an empty log, and receives the data
 
 A member without --data-dir cannot be restarted: remove it, and add a new one.
-"""
+
+Upstream: server/etcdserver/bootstrap.go and cluster_util.go."""
 
 from __future__ import annotations
 
@@ -16,11 +17,11 @@ from typing import Any
 from kvcluster.configuration.config import ServerConfig, parse_url
 from kvcluster.errors import ConfigError
 from kvcluster.member import Member, MemberConfig, MemberRecord
-from kvcluster.peer import PeerSecret, ask_membership
+from kvcluster.peer import PeerSecret, fetch_membership
 
 
 def common_fields(config: ServerConfig, incarnation: int) -> dict[str, Any]:
-    """The fields of a MemberConfig that do not depend on the members of the cluster."""
+    """Returns the fields of a MemberConfig that do not depend on the members of the cluster."""
     return {
         "incarnation": incarnation,
         "seed": incarnation & 0xFFFFFFFF,
@@ -33,7 +34,7 @@ def common_fields(config: ServerConfig, incarnation: int) -> dict[str, Any]:
 
 
 def describe_membership(member: Member) -> bytes:
-    """The membership as JSON, for a joining member."""
+    """Encodes the membership as JSON, for a joining member."""
     rows = [[record.id, record.name, list(record.peer_urls), record.is_learner] for record in member.members()]
     return json.dumps({"cluster_id": member.cluster_id, "members": rows}).encode()
 
@@ -45,12 +46,12 @@ async def build_joining_config(
     client_context: Any = None,
     secret: PeerSecret | None = None,
 ) -> MemberConfig:
-    """The configuration of a joining member. Raises ConfigError.
+    """Builds the configuration of a joining member. Raises ConfigError.
 
-    A member that is behind does not know of the new one yet, so the first response that matches is taken.
+    A lagging member may not have the new one in its membership yet, so the first response that matches is used.
     """
     mismatch: ConfigError | None = None
-    async for membership in _ask(config, client_context, secret):
+    async for membership in _fetch_memberships(config, client_context, secret):
         try:
             return _build_config(config, client_urls, incarnation, membership)
         except ConfigError as error:
@@ -87,13 +88,15 @@ def _build_config(
     )
 
 
-async def _ask(config: ServerConfig, client_context: Any, secret: PeerSecret | None) -> AsyncIterator[dict[str, Any]]:
-    """Yields the membership as the others know it. Raises ConfigError if none of them responds."""
+async def _fetch_memberships(
+    config: ServerConfig, client_context: Any, secret: PeerSecret | None
+) -> AsyncIterator[dict[str, Any]]:
+    """Yields the membership that each peer reports. Raises ConfigError if none of them responds."""
     failures = []
     has_response = False
     for url in [url for name, urls in config.members().items() if name != config.name for url in urls]:
         try:
-            membership = json.loads(await ask_membership(parse_url("initial-cluster", url), client_context, secret))
+            membership = json.loads(await fetch_membership(parse_url("initial-cluster", url), client_context, secret))
         except (OSError, ValueError, TimeoutError) as error:
             failures.append(f"{url}: {str(error) or type(error).__name__}")
         else:

@@ -1,4 +1,7 @@
-"""The client port of a member: accepts gRPC and HTTP/1.1 on the same sockets, with or without TLS."""
+"""The client port of a member: accepts gRPC and HTTP/1.1 on the same sockets, with or without TLS.
+
+Upstream: server/embed/serve.go.
+"""
 
 from __future__ import annotations
 
@@ -28,13 +31,13 @@ from kvcluster.wire import WireLimits
 log = logging.getLogger(__name__)
 
 MAX_SOCKET_PATH_BYTES = 107
-"""Limit of a unix socket's path on Linux; 103 on macOS."""
+"""Limit of a Unix socket's path on Linux; 103 on macOS."""
 TURN_REQUESTS = 1000
 """Limit of frames and messages of a connection handled in one turn of the event loop: some tens of milliseconds."""
 TLS_HANDSHAKE = b"\x16"
 """The first byte of every TLS connection (RFC 8446, 5.1)."""
 ACCEPT_BACKOFF_S = 1.0
-GOODBYE_S = 0.5
+SHUTDOWN_GRACE_S = 0.5
 """How long a stopping port waits for clients to read the pending output."""
 
 
@@ -54,7 +57,7 @@ def bind_url(flag: str, url: str) -> socket.socket:
 
 
 def bind_unix(flag: str, path: str) -> socket.socket:
-    """Opens a listening unix socket. Its file has mode 0600, so that only this user can connect.
+    """Opens a listening Unix socket. Its file has mode 0600, so that only this user can connect.
 
     Replaces the socket file of a server that was killed. Raises ConfigError naming the flag if the path is in use, is another
     kind of file, or cannot be created.
@@ -108,7 +111,7 @@ def url_of(listening: socket.socket, scheme: str = "http") -> str:
 
 
 def max_message_bytes(driver: Driver) -> int:
-    """Largest accepted gRPC message; larger ones never reach a service."""
+    """Returns the size of the largest accepted gRPC message; larger ones never reach a service."""
     return driver.member.config.max_request_bytes + GRPC_OVERHEAD_BYTES
 
 
@@ -154,7 +157,7 @@ class MixedServer:
             raise
 
     async def _peek(self, accepted: socket.socket) -> bytes:
-        """The first byte, which stays in the socket. Raises TimeoutError, OSError."""
+        """Returns the first byte without consuming it. Raises TimeoutError or OSError."""
         accepted.setblocking(False)
         readable = asyncio.Event()
         self._loop.add_reader(accepted, readable.set)
@@ -201,12 +204,11 @@ class ClientListener:
         driver.on_tick.append(self._tick)
 
     async def start(self, url: str = "http://127.0.0.1:0") -> str:
-        """Listens at a client URL. Returns the URL with the actual port. Raises ConfigError if it is taken."""
+        """Listens at a client URL. Returns the URL with the actual port. Raises ConfigError if it is in use."""
         return await self.serve(bind_url("listen-client-urls", url), is_tls=is_https(url))
 
     async def serve(self, listening: socket.socket, *, is_tls: bool = False, is_plain: bool = False) -> str:
-        """Serves a socket that is already listening. is_plain: with is_tls, also accepts connections without TLS. Returns its
-        URL."""
+        """Serves a listening socket and returns its URL. With both `is_tls` and `is_plain` it accepts both protocols."""
         if is_tls and is_plain and self._tls is not None:
             self._servers.append(MixedServer(listening, self.port, self._tls.context))
             return url_of(listening, "https")
@@ -241,7 +243,7 @@ class ClientListener:
         return MemberMetrics(self._driver, self.port, self._services).expose()
 
     async def stop(self) -> None:
-        """Closes the port. Clients are told to disconnect; their connections are aborted after GOODBYE_S. Idempotent."""
+        """Closes the port. Clients get a GOAWAY; their connections are aborted after SHUTDOWN_GRACE_S. Idempotent."""
         while self._socket_paths:  # before closing the sockets, because another server may use the path after that
             remove_file(self._socket_paths.pop())
         for server in self._servers:
@@ -254,7 +256,7 @@ class ClientListener:
         await self._http1_without_gateway.stop()
         if self.port.connections:
             try:
-                await asyncio.wait_for(self.port.is_empty.wait(), GOODBYE_S)
+                await asyncio.wait_for(self.port.is_empty.wait(), SHUTDOWN_GRACE_S)
             except TimeoutError:
                 for connection in list(self.port.connections):
                     connection.abort()

@@ -1,7 +1,8 @@
 """Exports a member's metrics in Prometheus' format, with etcd's names where they mean the same.
 
 Values are read when requested; during normal work only bytes and changes of leader are counted, once per turn.
-"""
+
+Upstream: server/etcdserver/metrics.go, and the metrics.go of its sibling packages."""
 
 from __future__ import annotations
 
@@ -22,9 +23,9 @@ from kvcluster.watch import WatcherState
 from kvcluster.wire import BIDI, UNARY, codes
 
 _KINDS = {UNARY: "unary", BIDI: "bidi_stream"}
-_OF_PROCESS = {"process_open_fds": "os_fd_used", "process_max_fds": "os_fd_limit"}
+_PROCESS_ALIASES = {"process_open_fds": "os_fd_used", "process_max_fds": "os_fd_limit"}
 """Metrics that etcd also exports under a second name."""
-_PAIR = ["Local", "Remote"]
+_PEER_LABELS = ["Local", "Remote"]
 
 
 class MemberMetrics:
@@ -48,37 +49,37 @@ class MemberMetrics:
         yield from self._collect_peers()
         for family in self._process.collect():
             yield family
-            if family.name in _OF_PROCESS:
-                yield GaugeMetricFamily(_OF_PROCESS[family.name], family.documentation, family.samples[0].value)
+            if family.name in _PROCESS_ALIASES:
+                yield GaugeMetricFamily(_PROCESS_ALIASES[family.name], family.documentation, family.samples[0].value)
         disk = self._driver.disk
-        for name, text, times in (
+        for name, description, times in (
             ("etcd_disk_wal_fsync_duration_seconds", "Latency of WAL fsyncs.", disk and disk.sync_times),
-            ("etcd_disk_backend_commit_duration_seconds", "Writes of snapshots.", disk and disk.snapshot_times),
+            ("etcd_disk_backend_commit_duration_seconds", "Latency of snapshot writes.", disk and disk.snapshot_times),
         ):
             times = times or Histogram(DISK_LIMITS_S)
-            yield HistogramMetricFamily(name, text, buckets=times.buckets(), sum_value=times.sum_s)
-        ranges = HistogramMetricFamily("etcd_server_range_duration_seconds", "Reads.", labels=["success"])
+            yield HistogramMetricFamily(name, description, buckets=times.buckets(), sum_value=times.sum_s)
+        ranges = HistogramMetricFamily("etcd_server_range_duration_seconds", "Latency of reads.", labels=["success"])
         times = self._services.range_times
         ranges.add_metric(["true"], times.buckets(self._driver.member.applier.state.range_count), times.sum_s)
         yield ranges
 
     def _collect_calls(self) -> Iterable[Metric]:
-        """gRPC calls by method, and by the version of the client's API. Methods that nobody has called are listed too."""
+        """Yields the gRPC call counters by method, including unused methods, and by client API version."""
         labels = ["grpc_type", "grpc_service", "grpc_method"]
-        begun = CounterMetricFamily("grpc_server_started", "Calls that have begun.", labels=labels)
-        ended = CounterMetricFamily("grpc_server_handled", "Calls that have ended.", labels=[*labels, "grpc_code"])
+        started = CounterMetricFamily("grpc_server_started", "RPCs started.", labels=labels)
+        handled = CounterMetricFamily("grpc_server_handled", "RPCs completed.", labels=[*labels, "grpc_code"])
         requests: Counter[tuple[str, str]] = Counter()
         for path, method in sorted(self._port.methods.items()):
             counts = [(version, count) for (known, version), count in self._port.calls.items() if known == path]
-            which = [_KINDS.get(method.kind, "server_stream"), *path.decode().removeprefix("/").split("/")]
-            begun.add_metric(which, sum(count.begun for _, count in counts))
+            method_labels = [_KINDS.get(method.kind, "server_stream"), *path.decode().removeprefix("/").split("/")]
+            started.add_metric(method_labels, sum(count.begun for _, count in counts))
             results = Counter({codes.OK: 0})
             for version, count in counts:
                 results.update(count.ended)
                 requests[version, "unary" if method.kind == UNARY else "stream"] += count.begun
             for code, number in results.items():
-                ended.add_metric([*which, codes.NAMES[code]], number)
-        yield from (begun, ended)
+                handled.add_metric([*method_labels, codes.NAMES[code]], number)
+        yield from (started, handled)
         by_version = CounterMetricFamily(
             "etcd_server_client_requests", "Calls by client version.", labels=["client_api_version", "type"]
         )
@@ -89,7 +90,7 @@ class MemberMetrics:
     def _collect_member(self) -> Iterable[Metric]:
         member, store = self._driver.member, self._driver.member.store
         gauges = (
-            ("etcd_server_has_leader", "Whether this member knows a leader.", int(member.leader != 0)),
+            ("etcd_server_has_leader", "Whether this member has a leader.", int(member.leader != 0)),
             ("etcd_server_is_leader", "Whether this member is the leader.", int(member.is_leader)),
             ("etcd_server_is_learner", "Whether this member is a learner.", int(member.is_learner)),
             ("etcd_server_proposals_pending", "Requests that have no response yet.", member.pending_count),
@@ -111,7 +112,7 @@ class MemberMetrics:
             ("etcd_debugging_mvcc_watch_stream_total", "Watch streams.", self._services.watch.stream_count),
             (
                 "etcd_debugging_mvcc_slow_watcher_total",
-                "Watchers that are behind.",
+                "Unsynced watchers.",
                 member.hub.count(WatcherState.UNSYNCED),
             ),
             ("etcd_debugging_lease_total", "Leases.", len(member.lessor)),
@@ -119,8 +120,8 @@ class MemberMetrics:
             ("etcd_server_health_success", "Successful health checks.", self._driver.health_successes),
             ("etcd_server_health_failures", "Failed health checks.", self._driver.health_failures),
         )
-        for name, text, value in gauges:
-            yield GaugeMetricFamily(name, text, value=value)
+        for name, description, value in gauges:
+            yield GaugeMetricFamily(name, description, value=value)
         port, state = self._port, member.applier.state
         counters = (
             ("etcd_server_proposals_committed", "Committed entries.", member.commit_index),
@@ -131,46 +132,50 @@ class MemberMetrics:
             ("etcd_mvcc_put", "Puts, also within transactions.", state.put_count),
             ("etcd_mvcc_delete", "Deletes, also within transactions.", state.delete_count),
             ("etcd_mvcc_txn", "Requests of more than one of these operations.", state.txn_count),
-            ("etcd_network_client_grpc_received_bytes", "Bytes of gRPC connections.", port.received_bytes),
-            ("etcd_network_client_grpc_sent_bytes", "Bytes of gRPC connections.", port.sent_bytes),
+            ("etcd_network_client_grpc_received_bytes", "Bytes received from gRPC clients.", port.received_bytes),
+            ("etcd_network_client_grpc_sent_bytes", "Bytes sent to gRPC clients.", port.sent_bytes),
         )
-        for name, text, value in counters:
-            yield CounterMetricFamily(name, text, value=value)
-        for name, text, label, said in (
+        for name, description, value in counters:
+            yield CounterMetricFamily(name, description, value=value)
+        for name, description, label, label_value in (
             ("etcd_server_version", "Which version is running.", "server_version", SERVER_VERSION),
             ("etcd_cluster_version", "The cluster's version.", "cluster_version", CLUSTER_VERSION.rpartition(".")[0]),
             ("etcd_server_id", "This member's id in hexadecimal.", "server_id", f"{member.id:x}"),
         ):
-            family = GaugeMetricFamily(name, text, labels=[label])
-            family.add_metric([said], 1)
+            family = GaugeMetricFamily(name, description, labels=[label])
+            family.add_metric([label_value], 1)
             yield family
 
     def _collect_peers(self) -> Iterable[Metric]:
-        """The other members, with their ids in hexadecimal."""
+        """Yields the metrics of the peers, labeled with their ids in hexadecimal."""
         member, peers = self._driver.member, self._driver.peers
-        known = GaugeMetricFamily("etcd_network_known_peers", "All members.", labels=_PAIR)
+        known = GaugeMetricFamily("etcd_network_known_peers", "All members.", labels=_PEER_LABELS)
         for id in member.membership.members:
             known.add_metric([f"{member.id:x}", f"{id:x}"], 1)
         yield known
         if not isinstance(peers, TcpPeerTransport):
             return
-        active = GaugeMetricFamily("etcd_network_active_peers", "Whether a member is connected.", labels=_PAIR)
-        lost = CounterMetricFamily("etcd_network_disconnected_peers", "Connections that were lost.", labels=_PAIR)
+        active = GaugeMetricFamily("etcd_network_active_peers", "Whether a member is connected.", labels=_PEER_LABELS)
+        lost = CounterMetricFamily(
+            "etcd_network_disconnected_peers", "Connections that were lost.", labels=_PEER_LABELS
+        )
         for id in member.membership.members:
             if id != member.id:
                 active.add_metric([f"{member.id:x}", f"{id:x}"], peers.is_up(id))
                 lost.add_metric([f"{member.id:x}", f"{id:x}"], peers.lost_links[id])
         yield from (active, lost)
-        for name, text, label, counts in (
-            ("etcd_network_peer_received_bytes", "Bytes of other members.", "From", peers.received_bytes),
-            ("etcd_network_peer_sent_bytes", "Bytes to other members.", "To", peers.sent_bytes),
+        for name, description, label, counts in (
+            ("etcd_network_peer_received_bytes", "Bytes received from peers.", "From", peers.received_bytes),
+            ("etcd_network_peer_sent_bytes", "Bytes sent to peers.", "To", peers.sent_bytes),
             ("etcd_network_peer_sent_failures", "Sends that were dropped.", "To", peers.dropped_sends),
         ):
-            counter = CounterMetricFamily(name, text, labels=[label])
+            counter = CounterMetricFamily(name, description, labels=[label])
             for id, count in counts.items():
                 counter.add_metric([f"{id:x}"], count)
             yield counter
-        trips = HistogramMetricFamily("etcd_network_peer_round_trip_time_seconds", "Round trips.", labels=["To"])
+        trips = HistogramMetricFamily(
+            "etcd_network_peer_round_trip_time_seconds", "Round-trip time to peers.", labels=["To"]
+        )
         for id, times in peers.round_trips.items():
             trips.add_metric([f"{id:x}"], times.buckets(), times.sum_s)
         yield trips

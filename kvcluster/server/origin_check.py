@@ -17,12 +17,12 @@ from urllib.parse import urlsplit
 
 
 def host_names(urls: Iterable[str]) -> tuple[str, ...]:
-    """The host names of URLs, for OriginPolicy.advertised_hosts."""
+    """Returns the host names of URLs, for OriginPolicy.advertised_hosts."""
     return tuple(name for name in (urlsplit(url).hostname for url in urls) if name)
 
 
 class OriginPolicy(NamedTuple):
-    """Which browser requests the server accepts.
+    """The policy for browser requests.
 
     Attributes:
         cors: The allowed origins. "*" allows all.
@@ -36,11 +36,11 @@ class OriginPolicy(NamedTuple):
     advertised_hosts: tuple[str, ...] = ()
 
     def reject(self, request: Any) -> tuple[int, str] | None:
-        """(status, message) to reject the request with, or None."""
+        """Returns the (status, message) to reject the request with, or None."""
         return self._reject_host(request) or self._reject_origin(request)
 
     def _reject_host(self, request: Any) -> tuple[int, str] | None:
-        """(status, message) to reject the request with, or None if the Host header is acceptable."""
+        """Returns the (status, message) to reject the request with, or None if the Host header is acceptable."""
         known = self.host_whitelist
         host = _host_of(request.headers.get("Host", ""))
         if "*" in known or host in known or not host or request.secure:
@@ -65,13 +65,13 @@ class OriginPolicy(NamedTuple):
         return 403, f'requests from pages of the origin "{origin}" are rejected; --cors sets the allowed origins'
 
     def _is_own_name(self, request: Any) -> bool:
-        """Whether the Host is this server's address or one of its names, and not the name of a page that points here."""
+        """Returns whether the Host is this server's address or one of its names, not a foreign name that points here."""
         host, known = _host_of(request.headers.get("Host", "")), self.host_whitelist
         names = (*known, *self.advertised_hosts, "localhost")
         return request.secure or "*" in known or host in names or _find_address(host) is not None
 
     def cors_headers(self, request: Any) -> dict[str, str]:
-        """The headers that allow a browser to show the response to a page."""
+        """Returns the CORS headers that let a cross-origin script read the response."""
         origins = self.cors
         if not origins:
             return {}
@@ -90,20 +90,20 @@ def _own_origin(request: Any) -> str:
 
 
 def _host_of(header: str) -> str:
-    """ "localhost:2379" → "localhost", "[::1]:2379" → "::1"."""
+    """Returns the host of a Host header: "localhost:2379" → "localhost", "[::1]:2379" → "::1"."""
     if header.startswith("["):
         return header[1:].partition("]")[0].lower()
     return header.partition(":")[0].lower()
 
 
 def _address_of(request: Any) -> str:
-    """The server's address of a connection; empty for a unix socket."""
+    """Returns the local address of a request's connection, or "" for a Unix socket."""
     name = None if request.transport is None else request.transport.get_extra_info("sockname")
     return str(name[0]) if isinstance(name, tuple) else ""
 
 
 def _find_address(host: str) -> IPv4Address | IPv6Address | None:
-    """The IP address that `host` spells, or None for a name."""
+    """Parses `host` as an IP address. Returns None for a name."""
     try:
         return ip_address(host.removeprefix("::ffff:"))  # an IPv6 socket shows IPv4 clients with this prefix
     except ValueError:

@@ -12,9 +12,10 @@ from kvcluster.wire import HIGH_WATER_BYTES, LOW_WATER_BYTES, Metadata, ServerSt
 
 
 class QueuedCall:
-    """`responses` yields the responses, then None; `status` then contains the result of the call.
+    """A call whose `responses` queue yields the responses, then None; `status` then contains the result.
 
-    A response is a sequence of chunks to concatenate. While it waits, it shares them with the store and with other calls.
+    A response is a sequence of chunks to concatenate. While it is queued, it shares them with the store and with other
+    calls.
     """
 
     def __init__(self, metadata: Metadata, peer: str, common_name: str = "") -> None:
@@ -53,7 +54,7 @@ class QueuedCall:
     # ---- for the coroutine that writes the responses ----
 
     def has_drained(self, size: int) -> bool:
-        """Records that `size` bytes were written. Returns whether to tell the handler to resume sending."""
+        """Records that `size` bytes were written. Returns whether the handler should resume sending."""
         self.buffered_bytes -= size
         if not self._is_slow or self.buffered_bytes >= LOW_WATER_BYTES:
             return False
@@ -61,7 +62,7 @@ class QueuedCall:
         return True
 
     def abandon(self, handler: ServerStreamHandler | None = None) -> bool:
-        """Cancels the call, because the client has disconnected. Returns False if the service has ended it already."""
+        """Cancels the call, because the client has disconnected. Returns False if the service has already finished it."""
         if not self.is_active:
             return False
         self.is_active = False

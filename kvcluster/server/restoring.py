@@ -1,4 +1,7 @@
-"""Restores an etcd or kvcluster snapshot into a new member's data directory (upstream: etcdutl snapshot restore)."""
+"""Restores an etcd or kvcluster snapshot into a new member's data directory.
+
+Upstream: etcdutl/snapshot (etcdutl snapshot restore).
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,7 @@ SECTOR_BYTES = 512
 def check_hash(file: bytes, *, skip: bool = False) -> bytes:
     """Returns the database in a `snapshot save` file, or in a data directory's snapshot. Raises CorruptSnapshotError.
 
-    skip: do not compare its hash, and accept a database without one, such as a copy of etcd's file `db`.
+    With `skip` the hash is not verified, and may be missing, as in a copy of etcd's file `db`.
     """
     if found := find_snapshot(file):
         return export_snapshot(found)
@@ -31,7 +34,7 @@ def check_hash(file: bytes, *, skip: bool = False) -> bytes:
         if skip:
             return file
         raise CorruptSnapshotError(
-            "the file has no hash: it is cut short, is not a snapshot, or is a copy of etcd's database, which "
+            "the file has no hash: it is truncated, is not a snapshot, or is a copy of etcd's database, which "
             "`kvcluster snapshot restore --skip-hash-check` accepts"
         )
     database, expected = file[:-HASH_BYTES], file[-HASH_BYTES:]
@@ -43,8 +46,8 @@ def check_hash(file: bytes, *, skip: bool = False) -> bytes:
 def restore_snapshot(config: ServerConfig, database: bytes, *, bump_revision: int = 0) -> None:
     """Creates `config.data_dir` with the data of the member `config.name`. Call it for each member, with the same database.
 
-    bump_revision: how much to raise the store's revision, see convert_backup.
-    Raises ConfigError, CorruptSnapshotError, OSError; then there is no directory.
+    `bump_revision` is added to the store's revision, as in `convert_backup`.
+    Raises ConfigError, CorruptSnapshotError or OSError, and then creates no directory.
     """
     config.validate()
     target = Path(config.data_dir)
@@ -67,7 +70,7 @@ def restore_snapshot(config: ServerConfig, database: bytes, *, bump_revision: in
 
 
 def _remove(directory: Path) -> None:
-    """Removes the data of a member, if it is there."""
+    """Removes the data of a member, if it exists."""
     if directory.exists():
         for file in directory.iterdir():
             file.unlink()

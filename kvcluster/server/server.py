@@ -1,11 +1,12 @@
-"""The server: one member with its driver, client listeners and peer transport (upstream: server/embed/etcd.go).
+"""The server: one member with its driver, client listeners and peer transport.
 
     start: bind all sockets ─▶ member ─▶ driver ─▶ connect to the other members ─▶ serve clients
     ready: a leader is known, and the cluster has this member's name and client URLs
     stop:  transfer leadership, accept no connections, fail everything that waits with "server stopped", close the sockets
 
 Without --data-dir the log is in memory, and a stopped member cannot restart. With it, see data_dir.py.
-"""
+
+Upstream: server/embed/etcd.go."""
 
 from __future__ import annotations
 
@@ -81,8 +82,10 @@ class Server:
 
     @property
     def failed(self) -> asyncio.Future[None]:
-        """Gets the error that stopped the server: another member rejects it (PeerRejectedError), or a bug. `stop` cancels it, so
-        await it with asyncio.shield."""
+        """Future with the error that stopped the server: a PeerRejectedError, or a bug.
+
+        `stop` cancels it, so await it with asyncio.shield.
+        """
         return self.driver.failed
 
     @property
@@ -90,7 +93,7 @@ class Server:
         return self.driver.member
 
     async def start(self) -> None:
-        """Starts serving. Raises ConfigError if a port is taken."""
+        """Starts serving. Raises ConfigError if a port is in use."""
         config = self.config
         sockets: list[socket.socket] = []
         by_address: dict[str, socket.socket] = {}
@@ -222,11 +225,13 @@ class Server:
         elif self._peers is not None and member.membership.members:
             self._peers.set_peers(_addresses(member.members()), member.membership.removed)
 
-    async def _campaign_first(self, peers: TcpPeerTransport, others: list[int]) -> None:
-        """In a new cluster the first member campaigns as soon as it is connected to a quorum, instead of waiting for an
-        election timeout."""
-        missing = (len(others) + 1) // 2
-        connecting = [asyncio.ensure_future(peers.met(id)) for id in others]
+    async def _campaign_first(self, peers: TcpPeerTransport, peer_ids: list[int]) -> None:
+        """Campaigns as soon as a quorum is connected, so that a new cluster need not wait for an election timeout.
+
+        Only the first member calls this.
+        """
+        missing = (len(peer_ids) + 1) // 2
+        connecting = [asyncio.ensure_future(peers.met(id)) for id in peer_ids]
         try:
             for connected in asyncio.as_completed(connecting):
                 await connected
@@ -264,7 +269,7 @@ class Server:
             waiting.cancel()
 
     async def _transfer_leadership(self, peers: TcpPeerTransport) -> None:
-        """Transfers the leadership before stopping, so that no election timeout is needed. Takes at most HAND_OVER_S."""
+        """Transfers the leadership before stopping, so that no election timeout is needed. Takes at most LEADER_TRANSFER_S."""
         member = self.member
         try:
             async with asyncio.timeout(LEADER_TRANSFER_S):
@@ -283,7 +288,8 @@ class Server:
             await self._transfer_leadership(self._peers)
         if self._driver is not None:
             self._driver.stop()
-        if self._peers is not None:  # before the clients' connections, which take longer: the others notice it at once
+        # Peers first, so that they notice at once: closing the clients' connections takes longer.
+        if self._peers is not None:
             await self._peers.stop()
         if self._listener is not None:
             await self._listener.stop()

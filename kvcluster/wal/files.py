@@ -1,4 +1,7 @@
-"""The file operations that the WAL needs, and their implementation on a directory of the operating system."""
+"""The file operations that the WAL needs, and their implementation on a directory of the operating system.
+
+Upstream: client/pkg/fileutil.
+"""
 
 from __future__ import annotations
 
@@ -17,17 +20,22 @@ if sys.platform == "darwin":
 
 _UNFINISHED = ".unfinished"
 _WRITE = os.O_WRONLY | getattr(os, "O_BINARY", 0)
-"""Without O_BINARY, Windows would translate newlines."""
+"""The flags for opening a file to write. Without O_BINARY, Windows would translate newlines."""
 
-AHEAD_BYTES = 256 << 10
-"""Zeros are preallocated ahead of the log, so that most syncs write only data.
+PREALLOCATE_BYTES = 256 << 10
+"""Number of zeros that are preallocated ahead of the log, so that most syncs write only data.
 
 A file that grows also needs a commit of the file system's metadata, which takes as long again.
 """
 
 
-class _Appended:
-    """An open file. `end`: the end of its data, where `descriptor` is positioned. `zeros_end`: the end of the zeros after it."""
+class _OpenFile:
+    """A file that is open for appending.
+
+    Attributes:
+        end: The end of its data, where `descriptor` is positioned.
+        zeros_end: The end of the preallocated zeros after the data.
+    """
 
     __slots__ = ("descriptor", "end", "zeros_end")
 
@@ -45,7 +53,7 @@ class Files(Protocol):
     """
 
     def names(self) -> list[str]:
-        """The names of all files, sorted."""
+        """Returns the names of all files, sorted."""
 
     def read(self, name: str) -> bytes: ...
 
@@ -57,17 +65,19 @@ class Files(Protocol):
         dropped it, and a second `sync` would succeed without it."""
 
     def write(self, name: str, chunks: Iterable[bytes]) -> None:
-        """Creates or replaces a file as a whole: after a crash there is the old or the new one."""
+        """Atomically creates or replaces a file: after a crash there is the old or the new one."""
 
     def overwrite(self, name: str, data: bytes) -> None:
         """Replaces the beginning of a file that `write` has created: less than a sector, without waiting for the disk. After a
         crash there is any of the contents since that `write`."""
 
     def rewrite(self, name: str, data: bytes) -> None:
-        """Writes the beginning of a file, as it was read, in its place again, and cuts off the rest. This needs no space."""
+        """Rewrites the start of a file in place with the data read from it, and truncates the rest. This needs no
+        space.
+        """
 
     def truncate(self, name: str, size_bytes: int) -> None:
-        """Cuts off the end of a file, and zeros that follow its data."""
+        """Truncates a file to `size_bytes`, which also removes the preallocated zeros."""
 
     def remove(self, name: str) -> None: ...
 
@@ -96,7 +106,7 @@ class DirFiles:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         for path in new:
             self._sync_name(path)
-        self._appended: dict[str, _Appended] = {}
+        self._open_files: dict[str, _OpenFile] = {}
         try:
             self._unlock = acquire_lock_file(directory / "lock")
         except BlockingIOError:
@@ -108,12 +118,12 @@ class DirFiles:
 
     def close(self) -> None:
         """Closes the files, and unlocks the directory for other processes."""
-        for name in list(self._appended):
-            self._forget(name)
+        for name in list(self._open_files):
+            self._close_file(name)
         self._unlock()
 
     def rename(self, directory: Path) -> None:
-        """Moves the directory, to a name of the same parent."""
+        """Renames the directory within its parent."""
         _keep_private(directory)
         self._directory = self._directory.replace(directory)
         self._sync_name(directory)
@@ -125,27 +135,27 @@ class DirFiles:
         return (self._directory / name).read_bytes()
 
     def append(self, name: str, data: bytes) -> None:
-        file = self._appended.get(name)
+        file = self._open_files.get(name)
         if file is None:
             path = self._directory / name
             is_new = not path.exists()
-            file = self._appended[name] = _Appended(path)
+            file = self._open_files[name] = _OpenFile(path)
             if is_new:
                 self._sync_dir()
         end = file.end + len(data)
         if end <= file.zeros_end:
             _write_all(file.descriptor, data)
         else:
-            _write_all(file.descriptor, data + bytes(AHEAD_BYTES))
+            _write_all(file.descriptor, data + bytes(PREALLOCATE_BYTES))
             os.lseek(file.descriptor, end, os.SEEK_SET)
-            file.zeros_end = end + AHEAD_BYTES
+            file.zeros_end = end + PREALLOCATE_BYTES
         file.end = end
 
     def sync(self, name: str) -> None:
-        self._sync(self._appended[name].descriptor)
+        self._sync(self._open_files[name].descriptor)
 
     def write(self, name: str, chunks: Iterable[bytes]) -> None:
-        self._forget(name)
+        self._close_file(name)
         path = self._directory / name
         unfinished = self._directory / f"{name}{_UNFINISHED}"
         descriptor = os.open(unfinished, _WRITE | os.O_CREAT | os.O_TRUNC, 0o600)
@@ -162,36 +172,36 @@ class DirFiles:
         self._sync_dir()
 
     def overwrite(self, name: str, data: bytes) -> None:
-        file = self._appended.get(name)
+        file = self._open_files.get(name)
         if file is None:
-            file = self._appended[name] = _Appended(self._directory / name)
+            file = self._open_files[name] = _OpenFile(self._directory / name)
         os.lseek(file.descriptor, 0, os.SEEK_SET)
         _write_all(file.descriptor, data)
 
     def rewrite(self, name: str, data: bytes) -> None:
-        self._forget(name)
+        self._close_file(name)
         with open(self._directory / name, "r+b", buffering=0) as file:
             _write_all(file.fileno(), data)
             file.truncate()
             self._sync(file.fileno())
 
     def truncate(self, name: str, size_bytes: int) -> None:
-        self._forget(name)
+        self._close_file(name)
         with open(self._directory / name, "r+b") as file:
             file.truncate(size_bytes)
             self._sync(file.fileno())
 
     def remove(self, name: str) -> None:
-        self._forget(name)
+        self._close_file(name)
         (self._directory / name).unlink()
         self._sync_dir()
 
-    def _forget(self, name: str) -> None:
-        if name in self._appended:
-            os.close(self._appended.pop(name).descriptor)
+    def _close_file(self, name: str) -> None:
+        if name in self._open_files:
+            os.close(self._open_files.pop(name).descriptor)
 
     def _sync_name(self, directory: Path) -> None:
-        """Makes the name of a directory durable, if this user may read the one above it."""
+        """Makes the entry of a directory durable, if this user may read its parent."""
         with suppress(PermissionError):
             self._sync_dir(directory.parent)
 
@@ -221,7 +231,7 @@ def _do_not_sync(descriptor: int) -> None:
 def _sync(descriptor: int) -> None:
     """Makes a file durable, in the most reliable way that the system offers."""
     if sys.platform == "darwin":
-        fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)  # fsync leaves the data in the drive's own memory there
+        fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)  # on macOS, fsync leaves the data in the drive's cache
     elif hasattr(os, "fdatasync"):
         os.fdatasync(descriptor)
     else:

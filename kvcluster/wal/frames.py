@@ -10,7 +10,7 @@ Anything else that does not match its checksum is damage to acknowledged data, a
 The checksum of the header includes the frame's position and the segment's number, so that no data that a client stored can look
 like a frame.
 
-Upstream: wal/encoder.go and wal/decoder.go, which use a different format.
+Upstream: server/storage/wal/encoder.go and decoder.go, which use a different format.
 """
 
 from __future__ import annotations
@@ -29,45 +29,49 @@ _BLANK = bytes(SECTOR_BYTES)
 
 
 def encode_frame(payload: bytes, number: int, offset: int) -> bytes:
-    """The frame at byte `offset` of segment `number`."""
+    """Encodes the frame at byte `offset` of segment `number`."""
     body = payload + bytes(-(_HEADER.size + len(payload)) % SECTOR_BYTES)
-    head = _HEADER.pack(len(payload), _count_blank(body), zlib.crc32(body), 0)[:-4]
-    return head + _checksum(head, number, offset) + body
+    header = _HEADER.pack(len(payload), _count_blank(body), zlib.crc32(body), 0)[:-4]
+    return header + _checksum(header, number, offset) + body
 
 
 def decode_frames(data: bytes, name: str, number: int, *, is_last: bool) -> tuple[list[bytes], int]:
     """Returns the payloads in segment `number`, and the size up to which it is complete.
 
-    name: the file name, for errors. is_last: whether it is the newest segment, whose last frame may be incomplete. Raises
+    `name` is the file name, for errors. `is_last` marks the newest segment, whose last frame may be incomplete. Raises
     DamagedLogError.
     """
     payloads: list[bytes] = []
-    at = 0
-    while at < len(data):
-        problem, end = _check(data, number, at)
+    offset = 0
+    while offset < len(data):
+        problem, end = _check(data, number, offset)
         if problem is not None:
             if not is_last or problem or _has_frame(data, number, end):
                 reason = problem or "a part was never written, but there is newer data after it"
-                raise DamagedLogError(name, f"is damaged at byte {at}: {reason}")
+                raise DamagedLogError(name, f"is damaged at byte {offset}: {reason}")
             break
-        start = at + _HEADER.size
-        payloads.append(data[start : start + _HEADER.unpack_from(data, at)[0]])
-        at = end
-    return payloads, at
+        start = offset + _HEADER.size
+        payloads.append(data[start : start + _HEADER.unpack_from(data, offset)[0]])
+        offset = end
+    return payloads, offset
 
 
-def _check(data: bytes, number: int, at: int) -> tuple[str | None, int]:
-    """Checks the frame at `at`. Returns (None, its end) if it is complete; ("", where a next one could begin) if it is
-    incomplete; (the reason, 0) if it is damaged."""
-    if len(data) - at < SECTOR_BYTES:
+def _check(data: bytes, number: int, offset: int) -> tuple[str | None, int]:
+    """Validates the frame at `offset`.
+
+    Returns:
+        (None, its end) if it is complete, ("", where a next one could begin) if it is incomplete, or (the reason, 0) if
+        it is corrupt.
+    """
+    if len(data) - offset < SECTOR_BYTES:
         return "", len(data)
-    if not _is_header(data, number, at):
-        is_blank = data[at : at + SECTOR_BYTES] == _BLANK
-        return ("", at + SECTOR_BYTES) if is_blank else ("the header does not match its checksum", 0)
-    size, blank, checksum, _ = _HEADER.unpack_from(data, at)
-    end = at + _HEADER.size + size
+    if not _is_header(data, number, offset):
+        is_blank = data[offset : offset + SECTOR_BYTES] == _BLANK
+        return ("", offset + SECTOR_BYTES) if is_blank else ("the header does not match its checksum", 0)
+    size, blank, checksum, _ = _HEADER.unpack_from(data, offset)
+    end = offset + _HEADER.size + size
     end += -end % SECTOR_BYTES
-    body = data[at + _HEADER.size : end]
+    body = data[offset + _HEADER.size : end]
     if end > len(data):
         return "", len(data)
     if zlib.crc32(body) == checksum:
@@ -75,24 +79,25 @@ def _check(data: bytes, number: int, at: int) -> tuple[str | None, int]:
     return ("", end) if _count_blank(body) > blank else ("the data does not match its checksum", 0)
 
 
-def _has_frame(data: bytes, number: int, at: int) -> bool:
-    """Whether any frame begins at `at` or later."""
-    return any(_is_header(data, number, offset) for offset in range(at, len(data) - SECTOR_BYTES + 1, SECTOR_BYTES))
+def _has_frame(data: bytes, number: int, offset: int) -> bool:
+    """Returns whether any frame begins at `offset` or later."""
+    return any(_is_header(data, number, start) for start in range(offset, len(data) - SECTOR_BYTES + 1, SECTOR_BYTES))
 
 
-def _is_header(data: bytes, number: int, at: int) -> bool:
-    end = at + _HEADER.size
-    return _checksum(data[at : end - 4], number, at) == data[end - 4 : end]
+def _is_header(data: bytes, number: int, offset: int) -> bool:
+    end = offset + _HEADER.size
+    return _checksum(data[offset : end - 4], number, offset) == data[end - 4 : end]
 
 
-def _checksum(head: bytes, number: int, offset: int) -> bytes:
-    return zlib.crc32(head, zlib.crc32(_POSITION.pack(number, offset))).to_bytes(4, "little")
+def _checksum(header: bytes, number: int, offset: int) -> bytes:
+    return zlib.crc32(header, zlib.crc32(_POSITION.pack(number, offset))).to_bytes(4, "little")
 
 
 def _count_blank(body: bytes) -> int:
-    """Number of the frame's sectors that contain only zeros; never its first, which has the header."""
+    """Counts the frame's sectors that contain only zeros. Its first sector has the header, and never counts."""
     if _BLANK not in body:
         return 0
     return sum(
-        body[at : at + SECTOR_BYTES] == _BLANK for at in range(SECTOR_BYTES - _HEADER.size, len(body), SECTOR_BYTES)
+        body[offset : offset + SECTOR_BYTES] == _BLANK
+        for offset in range(SECTOR_BYTES - _HEADER.size, len(body), SECTOR_BYTES)
     )

@@ -3,7 +3,8 @@
 The result is the newest snapshot whose entry is in the log, and the entries. A snapshot file that was written just before a
 crash, and whose entry is not in the log yet, is kept until there is a newer one. An incomplete end of the log is removed if it
 was never synced.
-"""
+
+Upstream: ReadAll in server/storage/wal/wal.go, and repair.go."""
 
 from __future__ import annotations
 
@@ -15,7 +16,7 @@ from kvcluster.errors import ConfigError, DamagedLogError
 from kvcluster.raft import Entry, HardState, Snapshot, decode_snapshot
 from kvcluster.wal.files import Files
 from kvcluster.wal.frames import decode_frames
-from kvcluster.wal.records import LogPosition, decode_changes, decode_head
+from kvcluster.wal.records import LogPosition, decode_changes, decode_segment_header
 
 SYNCED = "synced"
 CHECKSUM_BYTES = 4
@@ -23,7 +24,7 @@ CHECKSUM_BYTES = 4
 
 _SEGMENT_NAME = re.compile(r"(\d{8,})\.log")  # the directory may contain other logs and snapshots
 _SNAPSHOT_NAME = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.snapshot")
-_SYNCED_TEXT = re.compile(rb"(\d{8,})\.log (\d{12})\n")
+_SYNCED_PATTERN = re.compile(rb"(\d{8,})\.log (\d{12})\n")
 
 
 def segment_name(number: int) -> str:
@@ -34,24 +35,29 @@ def snapshot_name(position: LogPosition) -> str:
     return f"{position.index:016x}-{position.term:016x}.snapshot"
 
 
-def synced_text(number: int, size_bytes: int) -> bytes:
-    """The content of the file `synced`: the newest segment, and its size. Always has the same length."""
+def encode_synced(number: int, size_bytes: int) -> bytes:
+    """Encodes the file `synced`: the newest segment and its size. It always has the same length."""
     return f"{segment_name(number)} {size_bytes:012}\n".encode()
 
 
 class Recovery:
-    """What the files contain.
+    """The state that is recovered from the files.
 
-    hard_state                     the last one
-    previous, entries              the log, and the entry before it
-    segments                       the number of each, and the index before its first entry
-    size_bytes, total_bytes        size of the newest segment, and of all
-    snapshot, snapshot_bytes       the newest one that belongs to the log
-    saved, newest_saved            the positions of all snapshot files, and that of `snapshot`
+    Attributes:
+        hard_state: The last hard state.
+        entries: The log.
+        previous: The entry before the log.
+        segments: The number of each segment, and the index before its first entry.
+        size_bytes: The size of the newest segment.
+        total_bytes: The size of all segments.
+        snapshot: The newest snapshot that belongs to the log.
+        snapshot_bytes: The size of its file.
+        saved: The positions of all snapshot files.
+        newest_saved: The position of `snapshot`.
     """
 
     def __init__(self, files: Files, names: Sequence[str], *, must_exist: bool) -> None:
-        """`names` lists all files. `must_exist` tells whether a log was created here before.
+        """Reads the files in `names`, which lists all. With `must_exist`, a log was created here before.
 
         Raises DamagedLogError, ConfigError or OSError.
         """
@@ -72,7 +78,7 @@ class Recovery:
         elif must_exist or segments or self.saved:
             raise DamagedLogError(SYNCED, "is missing")
         else:
-            files.write(SYNCED, [synced_text(0, 0)])
+            files.write(SYNCED, [encode_synced(0, 0)])
         if synced[0] > max(segments, default=0):
             raise DamagedLogError(segment_name(synced[0]), "is missing")
         for number in segments:
@@ -86,7 +92,7 @@ class Recovery:
 
     def _read_synced(self) -> tuple[int, int]:
         """Returns up to where the log must be complete: the number of a segment, and its size."""
-        found = _SYNCED_TEXT.fullmatch(self._files.read(SYNCED))
+        found = _SYNCED_PATTERN.fullmatch(self._files.read(SYNCED))
         if found is None:
             raise DamagedLogError(SYNCED, "is damaged: it does not contain the position in the log")
         return int(found[1]), int(found[2])
@@ -109,7 +115,7 @@ class Recovery:
         if is_last:  # it need not be durable: the process may have exited before its fsync, or that has failed
             self._files.rewrite(name, data[:size])
         try:
-            previous, payloads[0] = decode_head(payloads[0])
+            previous, payloads[0] = decode_segment_header(payloads[0])
         except ValueError as error:
             raise ConfigError(f"{name}: {error}") from None
         if self._has(previous):
@@ -139,15 +145,15 @@ class Recovery:
             )
 
     def _has(self, position: LogPosition) -> bool:
-        """Whether the log contains this entry, or begins after it."""
-        at = position.index - self.previous.index
-        if not 0 < at <= len(self.entries):
+        """Returns whether the log contains this entry, or begins after it."""
+        count = position.index - self.previous.index
+        if not 0 < count <= len(self.entries):
             return position == self.previous
-        return self.entries[at - 1].term == position.term
+        return self.entries[count - 1].term == position.term
 
 
 def find_snapshot(data: bytes) -> Snapshot | None:
-    """The snapshot in a snapshot file; None if that is damaged, or another kind of file."""
+    """Decodes a snapshot file. Returns None if it is corrupt, or another type of file."""
     checksum = zlib.crc32(memoryview(data)[CHECKSUM_BYTES:])
     if len(data) <= CHECKSUM_BYTES or checksum.to_bytes(CHECKSUM_BYTES, "little") != data[:CHECKSUM_BYTES]:
         return None

@@ -1,4 +1,4 @@
-"""The Raft log on disk: WAL segments and snapshots. Upstream: server/storage/wal and api/snap.
+"""The Raft log on disk: WAL segments and snapshots. Upstream: server/storage/wal and server/etcdserver/api/snap.
 
     00000007.log  00000008.log  …                  the changes in order; see frames.py and records.py
     0000000000001c20-0000000000000003.snapshot     the state at index 0x1c20, whose entry has term 3
@@ -7,8 +7,8 @@
 
 Everything recent is also in memory, where raft reads it. Changes are collected until `sync`, which appends them as one frame to
 the newest segment: one write and one fsync for all requests of a turn. A new segment begins when the newest has `segment_bytes`,
-when entries are replaced, and when a snapshot from the leader replaces the whole log. Its head names the entry before it, after
-which the log is cut off; if the log does not have it, it is that of a snapshot, and the log begins there.
+when entries are replaced, and when a snapshot from the leader replaces the whole log. Its header names the entry before it, after
+which the log is truncated. If the log does not have that entry, it is a snapshot's, and the log begins there.
 
     changes ──sync──▶ newest segment                        ──▶ segments and snapshots that are not needed any more are removed
     create_snapshot ──save_snapshot──▶ snapshot file  ──next sync──┘
@@ -27,14 +27,14 @@ from contextlib import suppress
 from kvcluster.raft import ConfState, Entry, HardState, MemoryStorage, Snapshot, SnapshotData, encode_snapshot
 from kvcluster.wal.files import Files
 from kvcluster.wal.frames import encode_frame
-from kvcluster.wal.records import LogPosition, encode_changes, encode_head
-from kvcluster.wal.recovery import CHECKSUM_BYTES, SYNCED, Recovery, segment_name, snapshot_name, synced_text
+from kvcluster.wal.records import LogPosition, encode_changes, encode_segment_header
+from kvcluster.wal.recovery import CHECKSUM_BYTES, SYNCED, Recovery, encode_synced, segment_name, snapshot_name
 
 SEGMENT_BYTES = 16 << 20
 MAX_LOG_BYTES = 256 << 20
 """Size of the segments since the last snapshot at which a new one is made in any case."""
 RESERVE_BYTES = 1 << 20
-"""Size of a file that is given up when the disk is full, so that the member can still reject writes, delete and compact."""
+"""Size of a file that is deleted when the disk is full, so that the member can still reject, delete and compact."""
 _NO_SPACE = (errno.ENOSPC, errno.EDQUOT)
 _RESERVE = "reserve"
 _DISK_ALARM = "disk-alarm"
@@ -62,7 +62,7 @@ class DiskStorage:
         # Whether a log was created here before.
         must_exist: bool = False,
     ) -> None:
-        """Continues with what is in `files`. Raises DamagedLogError, OSError."""
+        """Recovers the log from `files`. Raises DamagedLogError or OSError."""
         names = files.names()
         found = Recovery(files, names, must_exist=must_exist)
         self._files = files
@@ -70,7 +70,7 @@ class DiskStorage:
         self._segment_bytes = segment_bytes
         self._unsynced: list[
             HardState | Sequence[Entry] | LogPosition | Snapshot
-        ] = []  # Position: where it was cut off
+        ] = []  # a LogPosition marks a truncation
         self._segments = found.segments  # number, and the index before its first entry
         self._size_bytes = found.size_bytes  # of the newest segment
         self._since_bytes = found.total_bytes  # written since the last snapshot was created
@@ -79,7 +79,7 @@ class DiskStorage:
         self._created = found.snapshot.index if found.snapshot else 0  # the last snapshot that was created or received
         self._snapshot_bytes = found.snapshot_bytes
         self._unsaved: Snapshot | None = None
-        self._saved = found.saved  # those with a snapshot file
+        self._saved = found.saved  # the positions that have a snapshot file
         self._newest_saved = found.newest_saved  # the newest of them that the log contains
         self._failure: OSError | None = None
         if self._segments:
@@ -87,7 +87,7 @@ class DiskStorage:
         self.is_full = _RESERVE not in names and not self.try_reserve()
         """Whether the disk was full, and `try_reserve` has not succeeded since."""
         self.has_disk_alarm = _DISK_ALARM in names
-        """What `note_disk_alarm` was last told, also before a restart."""
+        """Whether the NOSPACE alarm is due to a full disk. `note_disk_alarm` sets it, and it survives a restart."""
 
         recent = self._recent = MemoryStorage(voters, learners)
         recent.load(found.hard_state, *found.previous, found.entries, found.snapshot)
@@ -115,9 +115,9 @@ class DiskStorage:
         if not entries:
             return
         previous = entries[0][1] - 1
-        is_cut = previous < self.last_index()
+        is_truncated = previous < self.last_index()
         self._recent.append(entries)
-        if is_cut:
+        if is_truncated:
             self._unsynced.append(LogPosition(previous, self.term(previous)))
         self._unsynced.append(entries)
 
@@ -144,7 +144,7 @@ class DiskStorage:
 
     @property
     def has_unsaved_snapshot(self) -> bool:
-        """Whether `save_snapshot` has something to do."""
+        """Whether a snapshot is waiting for `save_snapshot`."""
         return self._unsaved is not None
 
     def note_disk_alarm(self, is_active: bool) -> None:
@@ -162,7 +162,7 @@ class DiskStorage:
         """Makes all changes so far durable. Raises OSError. If the disk is full, nothing has changed, and it can be called again;
         `is_full` is set a little earlier.
 
-        After a failed fsync it always fails: the system may have dropped the data, so nobody knows what is on the disk."""
+        After a failed fsync it always fails: the system may have dropped the data, so the state on disk is unknown."""
         if self._failure is not None:
             raise self._failure
         count = len(self._unsynced)
@@ -210,10 +210,10 @@ class DiskStorage:
         payload = encode_changes(hard_state, entries)
         if previous != self._end or not number or offset >= self._segment_bytes:
             if number:
-                self._must(self._files.truncate, segment_name(number), offset)
+                self._call_or_fail(self._files.truncate, segment_name(number), offset)
             number = number + 1
             offset = 0
-            payload = encode_head(previous) + payload
+            payload = encode_segment_header(previous) + payload
         frame = encode_frame(payload, number, offset)
         self._append(segment_name(number), offset, frame)
         if not offset:
@@ -231,22 +231,22 @@ class DiskStorage:
             files.append(name, frame)
         except OSError as error:
             if name in files.names():
-                self._must(files.truncate, name, offset)
+                self._call_or_fail(files.truncate, name, offset)
             if self.is_full or error.errno not in _NO_SPACE:
                 raise
             files.remove(_RESERVE)
             self.is_full = True
             self._append(name, offset, frame)
         else:
-            self._must(files.sync, name)
+            self._call_or_fail(files.sync, name)
 
     def _note_synced(self) -> None:
         """Records that the whole log so far is durable."""
-        text = synced_text(self._segments[-1][0], self._size_bytes)
-        with suppress(OSError):  # an earlier position is right, too
-            self._files.overwrite(SYNCED, text)
+        content = encode_synced(self._segments[-1][0], self._size_bytes)
+        with suppress(OSError):  # an earlier position is valid too
+            self._files.overwrite(SYNCED, content)
 
-    def _must(self, operation: Callable[..., object], *arguments: object) -> None:
+    def _call_or_fail(self, operation: Callable[..., object], *arguments: object) -> None:
         """Calls an operation. If it fails, `sync` will always fail from now on."""
         try:
             operation(*arguments)

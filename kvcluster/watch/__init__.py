@@ -7,7 +7,7 @@
 
 Read hub.py first. The guarantees are etcd's (etcd.io/docs: "KV API guarantees", "Watch APIs").
 
-Upstream: mvcc/watchable_store.go.
+Upstream: server/storage/mvcc/watchable_store.go.
 """
 
 from kvcluster.watch.hub import WatchHub

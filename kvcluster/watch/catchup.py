@@ -4,7 +4,7 @@ A pure function of batches of events and of the watchers that wait for them. hub
 
 Watchers of one group that wait for the same revision share one `Portion`, and so the same bytes.
 
-Upstream: syncWatchers in mvcc/watchable_store.go.
+Upstream: syncWatchers in server/storage/mvcc/watchable_store.go.
 """
 
 from __future__ import annotations
@@ -34,8 +34,10 @@ class Portion:
         self._joined: bytes | None = None
 
     def add(self, revision: int, piece: bytes | Event, max_bytes: int) -> int:
-        """Adds an event and returns its size; 0 for an Event, which belongs to the store. If max_bytes is reached, ends before
-        its revision and returns 0."""
+        """Adds an event and returns its size, which is 0 for an Event because that belongs to the store.
+
+        If `max_bytes` is reached, closes the portion before the event's revision and returns 0.
+        """
         if self._size_bytes >= max_bytes and revision != self._last:
             self.close(revision)
             return 0
@@ -47,12 +49,12 @@ class Portion:
         return size_bytes
 
     def close(self, end: int) -> None:
-        """Ends the portion before revision `end`; one that begins later stays empty."""
+        """Closes the portion before revision `end`; one that begins later stays empty."""
         self.end = max(self.start, end)
         self.is_closed = True
 
     def events(self) -> Any:
-        """Its events in the form that their receivers want; bytes are concatenated once."""
+        """Returns the events as records or as bytes, which are concatenated only once."""
         if not isinstance(self._pieces[0], bytes):
             return self._pieces
         if self._joined is None:
@@ -67,21 +69,21 @@ def collect(
     batches: Sequence[Batch],
     limits: CatchUpLimits,
 ) -> dict[tuple[WatcherGroup, int], Portion]:
-    """Returns (group, next revision) → the portion of `batches` for its subscriptions. `first`: revision of the first batch.
+    """Returns the portions of `batches`, keyed by (group, next revision). `first` is the first batch's revision.
 
     The next revision of every subscription must be within first .. first + len(batches) - 1.
     """
     portions: dict[tuple[WatcherGroup, int], Portion] = {}
-    of_group: dict[WatcherGroup, list[Portion]] = {}
+    by_group: dict[WatcherGroup, list[Portion]] = {}
     for subscription in subscriptions:
-        place = (subscription.group, subscription.next_revision)
-        if place not in portions:
-            portion = portions[place] = Portion(subscription.next_revision, first + len(batches))
-            of_group.setdefault(subscription.group, []).append(portion)
+        key = (subscription.group, subscription.next_revision)
+        if key not in portions:
+            portion = portions[key] = Portion(subscription.next_revision, first + len(batches))
+            by_group.setdefault(subscription.group, []).append(portion)
     size_bytes = 0
     for revision, batch in enumerate(batches, first):
         for event in batch:
-            size_bytes += _add(event, revision, table, of_group, limits.max_batch_bytes)
+            size_bytes += _add(event, revision, table, by_group, limits.max_batch_bytes)
         if size_bytes >= limits.max_round_bytes:
             for portion in portions.values():
                 if not portion.is_closed:
@@ -91,20 +93,20 @@ def collect(
 
 
 def _add(
-    event: Event, revision: int, table: GroupTable, of_group: dict[WatcherGroup, list[Portion]], max_bytes: int
+    event: Event, revision: int, table: GroupTable, by_group: dict[WatcherGroup, list[Portion]], max_bytes: int
 ) -> int:
     """Adds an event to the portions of all groups that want it. Returns the total size added."""
     size_bytes = 0
     is_delete = event.type == DELETE
     for group in table.find(event.kv.key):
-        if group not in of_group or (group.no_delete if is_delete else group.no_put):
+        if group not in by_group or (group.no_delete if is_delete else group.no_put):
             continue
         piece: bytes | Event
         if group.as_records:
             piece = event
         else:
             piece = event.wire_with_prev() if group.prev_kv else event.wire()
-        for portion in of_group[group]:
+        for portion in by_group[group]:
             if portion.start <= revision and not portion.is_closed:
                 size_bytes += portion.add(revision, piece, max_bytes)
     return size_bytes

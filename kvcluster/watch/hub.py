@@ -1,6 +1,6 @@
-"""The watch hub: fans events out to synced and unsynced watchers. Upstream: mvcc/watchable_store.go.
+"""The watch hub: fans events out to synced and unsynced watchers. Upstream: server/storage/mvcc/watchable_store.go.
 
-The hub keeps the subscriptions and how far each has got, but no events: for a watcher that cannot take an event it remembers only
+The hub keeps the subscriptions and their positions, but no events: for a watcher that cannot accept an event it stores only
 the next revision that it needs, and reads the store's history later. So its memory is limited by the number of subscriptions.
 Streams, watch ids, fragments and progress notifications belong to kvcluster.rpc.
 
@@ -84,7 +84,7 @@ class WatchHub:
     ) -> Subscription:
         """Adds a watcher of [key, range_end), from start_revision on (0: from the next revision).
 
-        range_end as in Store.range; as_records as in WatcherGroup. The caller replaces an empty key by a zero byte, as in
+        See Store.range for `range_end`, and WatcherGroup for `as_records`. The caller replaces an empty key by a zero byte, as in
         etcd's watch API. A start below the compacted revision is accepted; the next catch_up calls `receiver.compacted`. Raises
         WatchRangeEmptyError for key >= range_end, CompactedError for a negative start_revision (compact_revision 0).
         """
@@ -105,7 +105,7 @@ class WatchHub:
         return subscription
 
     def cancel(self, subscription: Subscription) -> None:
-        """Ends the subscription; its receiver is not called again. Does nothing the second time."""
+        """Cancels the subscription; its receiver is not called again. Idempotent."""
         if subscription.state is WatcherState.GONE:
             return
         self._remove(subscription)
@@ -120,16 +120,16 @@ class WatchHub:
             ]
 
     def resume(self, subscription: Subscription) -> None:
-        """Called when a receiver that returned False can accept events again.
+        """Resumes a subscription whose receiver returned False and can accept events again.
 
-        Does nothing if it was not full, or if the subscription has ended.
+        Does nothing if it was not full, or if the subscription is cancelled.
         """
         if subscription.is_full and subscription.state is WatcherState.UNSYNCED:
             subscription.is_full = False
             self._ready[subscription] = None
 
     def is_synced(self, subscription: Subscription) -> bool:
-        """Whether everything up to `revision` has been delivered (or will be with `flush`).
+        """Returns whether everything up to `revision` has been delivered (or will be with `flush`).
 
         False while `revision` is below the requested start revision: no progress is reported before it.
         """
@@ -139,7 +139,7 @@ class WatchHub:
         return len(self._all)
 
     def count(self, state: WatcherState) -> int:
-        """Number of subscriptions in a state. For metrics; visits every group."""
+        """Returns the number of subscriptions in a state. For metrics: it visits every group."""
         synced = sum(len(group.synced) for group in self._groups.values())
         if state is WatcherState.SYNCED:
             return synced
@@ -201,7 +201,7 @@ class WatchHub:
         self._touched = []
         self._pending_bytes = 0
         if full:
-            self._fall_behind(full, self._flushed + 1)
+            self._mark_unsynced(full, self._flushed + 1)
         self._flushed = self.revision
 
     def catch_up(self) -> bool:
@@ -244,7 +244,7 @@ class WatchHub:
             self._place(subscription)
 
     def replace_store(self, store: Store) -> None:
-        """Called after the member has loaded a snapshot: `store` contains the new state (it may be the same object).
+        """Switches to `store`, which may be the same object, after the member has loaded a snapshot into it.
 
         Synced watchers may have missed revisions and become unsynced. No watcher loses an event or gets it twice.
         """
@@ -282,14 +282,14 @@ class WatchHub:
             subscription.group.add_synced(subscription)
         else:
             subscription.state = WatcherState.FUTURE
-            insort(self._future, subscription, key=_when)
+            insort(self._future, subscription, key=_sort_key)
 
     def _remove(self, subscription: Subscription) -> None:
         """Removes a subscription from the table of its state."""
         if subscription.state is WatcherState.SYNCED:
             subscription.group.remove_synced(subscription)
         elif subscription.state is WatcherState.FUTURE:
-            del self._future[bisect_left(self._future, _when(subscription), key=_when)]
+            del self._future[bisect_left(self._future, _sort_key(subscription), key=_sort_key)]
         else:
             self._ready.pop(subscription, None)  # not in it while its receiver is full
 
@@ -301,7 +301,7 @@ class WatchHub:
         for subscription in due:
             self._place(subscription)
 
-    def _fall_behind(self, full: list[Subscription], revision: int) -> None:
+    def _mark_unsynced(self, full: list[Subscription], revision: int) -> None:
         """Marks watchers whose receivers could not accept `revision` as unsynced, in one pass, because there may be many."""
         for subscription in full:
             subscription.state = WatcherState.UNSYNCED
@@ -311,7 +311,7 @@ class WatchHub:
             group.synced = [subscription for subscription in group.synced if subscription.state is WatcherState.SYNCED]
 
     def check_invariants(self) -> None:
-        """For tests: raises AssertionError if an invariant is broken."""
+        """Raises AssertionError if an invariant is broken. For tests."""
         self._table.check_invariants(list(self._groups.values()))
         synced = [subscription for group in self._groups.values() for subscription in group.synced]
         full = [s for s in self._all if s.state is WatcherState.UNSYNCED and s.is_full]
@@ -323,7 +323,7 @@ class WatchHub:
         assert all(s.state is WatcherState.FUTURE and s.next_revision > self.revision + 1 for s in self._future)
         assert all(s.state is WatcherState.UNSYNCED and not s.is_full for s in self._ready)
         assert all(s.next_revision <= self.revision for s in [*self._ready, *full])
-        assert [_when(s) for s in self._future] == sorted(_when(s) for s in self._future)
+        assert [_sort_key(s) for s in self._future] == sorted(_sort_key(s) for s in self._future)
         for group in self._groups.values():
             assert group.size == sum(s.group is group for s in self._all) > 0
             assert [s.order for s in group.synced] == sorted(s.order for s in group.synced)
@@ -332,5 +332,5 @@ class WatchHub:
 _next_revision = attrgetter("next_revision")
 
 
-def _when(subscription: Subscription) -> tuple[int, int]:
+def _sort_key(subscription: Subscription) -> tuple[int, int]:
     return (subscription.next_revision, subscription.order)

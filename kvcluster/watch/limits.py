@@ -1,4 +1,7 @@
-"""Limits for the work of the watch hub. Each one says what happens when it is reached."""
+"""Limits for the work that the watch hub does to catch up unsynced watchers.
+
+Upstream: the constants in server/storage/mvcc/watchable_store.go and watcher_group.go.
+"""
 
 from __future__ import annotations
 
@@ -9,13 +12,14 @@ from dataclasses import dataclass
 class CatchUpLimits:
     """Limits of one call of `WatchHub.catch_up`; the rest waits for the next one. Raises ValueError for values below 1.
 
-    max_batch_revisions: revisions of the history that one call walks, and so the most that one delivery spans
-        (etcd: watchBatchMaxRevs).
-    max_watchers_per_round: subscriptions that one call looks at (etcd: maxWatchersPerSync).
-    max_batch_bytes: a delivery ends with the revision that reaches this size. etcd has no such limit and may send gigabytes;
-    clients cannot tell the difference.
-    max_round_bytes: the walk ends with the revision at which all deliveries together reach this size, so that many different
-    watchers of large values cannot make one call build all their responses.
+    Attributes:
+        max_batch_revisions: The revisions of the history that one call walks, and so the most that one delivery spans
+            (etcd: watchBatchMaxRevs).
+        max_watchers_per_round: The subscriptions that one call considers (etcd: maxWatchersPerSync).
+        max_batch_bytes: A delivery ends with the revision that reaches this size. etcd has no such limit and may send
+            gigabytes; clients cannot tell the difference.
+        max_round_bytes: The walk ends with the revision at which all deliveries together reach this size, so that many
+            different watchers of large values cannot make one call build all their responses.
     """
 
     max_batch_revisions: int = 1000

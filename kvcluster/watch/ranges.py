@@ -13,7 +13,7 @@ keys. Groups change far more rarely than events happen; etcd's interval tree mak
 Invariants (`check_invariants`): bounds are sorted and distinct; each is the end of at least one range; cover[i] contains the
 groups that include [bounds[i], bounds[i + 1]), in order of creation.
 
-Upstream: mvcc/watcher_group.go.
+Upstream: server/storage/mvcc/watcher_group.go.
 """
 
 from __future__ import annotations
@@ -27,16 +27,16 @@ from kvcluster.watch.subscription import WatcherGroup
 class GroupTable:
     """The watcher groups by key and range. The range of a group has key < range_end, or TO_THE_END."""
 
-    __slots__ = ("_exact", "_bounds", "_cover", "_uses")
+    __slots__ = ("_exact", "_bounds", "_cover", "_ref_counts")
 
     def __init__(self) -> None:
         self._exact: dict[bytes, tuple[WatcherGroup, ...]] = {}
         self._bounds: list[bytes] = []
         self._cover: list[tuple[WatcherGroup, ...]] = []
-        self._uses: dict[bytes, int] = {}  # bound -> number of ranges that begin or end there
+        self._ref_counts: dict[bytes, int] = {}  # bound -> number of ranges that begin or end there
 
     def find(self, key: bytes) -> tuple[WatcherGroup, ...]:
-        """The groups that want `key`: those of the single key, then those of ranges, each in order of creation."""
+        """Returns the groups that match `key`: single-key groups first, then ranges, each in order of creation."""
         exact = self._exact.get(key, ())
         segment = bisect_right(self._bounds, key)
         return exact + self._cover[segment - 1] if segment else exact
@@ -46,23 +46,23 @@ class GroupTable:
         if not group.range_end:
             self._exact[group.key] = (*self._exact.get(group.key, ()), group)
             return
-        for bound in _ends(group):
-            self._use(bound)
+        for bound in _bounds_of(group):
+            self._retain_bound(bound)
         for segment in self._segments(group):
             self._cover[segment] = (*self._cover[segment], group)
 
     def remove(self, group: WatcherGroup) -> None:
         if not group.range_end:
-            left = tuple(other for other in self._exact[group.key] if other is not group)
-            if left:
-                self._exact[group.key] = left
+            remaining = tuple(other for other in self._exact[group.key] if other is not group)
+            if remaining:
+                self._exact[group.key] = remaining
             else:
                 del self._exact[group.key]
             return
         for segment in self._segments(group):
             self._cover[segment] = tuple(other for other in self._cover[segment] if other is not group)
-        for bound in _ends(group):
-            self._leave(bound)
+        for bound in _bounds_of(group):
+            self._release_bound(bound)
 
     def _segments(self, group: WatcherGroup) -> range:
         stop = len(self._bounds)
@@ -70,26 +70,26 @@ class GroupTable:
             stop = bisect_left(self._bounds, group.range_end)
         return range(bisect_left(self._bounds, group.key), stop)
 
-    def _use(self, bound: bytes) -> None:
-        uses = self._uses.get(bound, 0)
-        self._uses[bound] = uses + 1
-        if not uses:
+    def _retain_bound(self, bound: bytes) -> None:
+        ref_count = self._ref_counts.get(bound, 0)
+        self._ref_counts[bound] = ref_count + 1
+        if not ref_count:
             position = bisect_left(self._bounds, bound)
             self._bounds.insert(position, bound)
             self._cover.insert(position, self._cover[position - 1] if position else ())
 
-    def _leave(self, bound: bytes) -> None:
-        self._uses[bound] -= 1
-        if not self._uses[bound]:
-            del self._uses[bound]
+    def _release_bound(self, bound: bytes) -> None:
+        self._ref_counts[bound] -= 1
+        if not self._ref_counts[bound]:
+            del self._ref_counts[bound]
             position = bisect_left(self._bounds, bound)
             del self._bounds[position], self._cover[position]
 
     def check_invariants(self, groups: list[WatcherGroup]) -> None:
-        """For tests: raises AssertionError if the table does not match `groups`, given in order of creation."""
+        """Raises AssertionError if the table does not match `groups`, given in order of creation. For tests."""
         ranges = [group for group in groups if group.range_end]
-        assert self._bounds == sorted({bound for group in ranges for bound in _ends(group)})
-        assert sorted(self._uses) == self._bounds
+        assert self._bounds == sorted({bound for group in ranges for bound in _bounds_of(group)})
+        assert sorted(self._ref_counts) == self._bounds
         for bound, cover in zip(self._bounds, self._cover, strict=True):
             inside = (g for g in ranges if g.key <= bound and (g.range_end == TO_THE_END or bound < g.range_end))
             assert cover == tuple(inside)
@@ -97,5 +97,5 @@ class GroupTable:
             assert self._exact[key] == tuple(g for g in groups if g.key == key and not g.range_end)
 
 
-def _ends(group: WatcherGroup) -> tuple[bytes, ...]:
+def _bounds_of(group: WatcherGroup) -> tuple[bytes, ...]:
     return (group.key,) if group.range_end == TO_THE_END else (group.key, group.range_end)

@@ -2,7 +2,8 @@
 
 A *group* contains all subscriptions with the same (key, range_end, prev_kv, filters). Matching, filtering and joining bytes
 happens once per group, whatever the number of its watchers; each watcher then costs one call of its receiver.
-"""
+
+Upstream: watcher in server/storage/mvcc/watchable_store.go, and watcher_group.go."""
 
 from __future__ import annotations
 
@@ -20,7 +21,7 @@ class EventReceiver(Protocol):
     def deliver(self, subscription: Subscription, revision: int, events: Any, count: int) -> bool:
         """Takes `count` events of whole revisions. Returns False, and takes nothing, to apply backpressure.
 
-        events: bytes, concatenated for a WatchResponse; with `as_records` a list of Events. Both are shared by the group.
+        `events` is the bytes for a WatchResponse, or a list of Events with `as_records`. The whole group shares it.
 
         With this call every matching event up to and including `revision` has been delivered. For a synced watcher that is the
         revision of the events; for the last batch of a catch-up it is the store's revision. After False the subscription pauses
@@ -28,11 +29,11 @@ class EventReceiver(Protocol):
         """
 
     def compacted(self, subscription: Subscription, compact_revision: int) -> None:
-        """Called when the next event has been compacted. The subscription has ended."""
+        """Handles the compaction of the next event. The subscription has been cancelled."""
 
 
 class WatcherState(Enum):
-    """The states are drawn in hub.py."""
+    """The state of a subscription. hub.py has the state diagram."""
 
     FUTURE = "future"
     SYNCED = "synced"
@@ -43,8 +44,9 @@ class WatcherState(Enum):
 class Subscription:
     """One watcher. Created by `WatchHub.subscribe`; all attributes except `tag` belong to the hub.
 
-    tag: any value of the owner, such as its watch id; the hub does not use it.
-    start_revision: as requested; 0 = from the revision after its creation.
+    Attributes:
+        tag: Any value of the owner, such as its watch id. The hub does not use it.
+        start_revision: The requested start. 0 means the revision after its creation.
     """
 
     __slots__ = ("receiver", "tag", "group", "order", "start_revision", "state", "next_revision", "is_full")
@@ -72,7 +74,7 @@ class Subscription:
 
 
 class WatcherGroup:
-    """Subscriptions that want the same events in the same form. as_records: the store's Events, not their bytes."""
+    """Subscriptions that want the same events in the same form: bytes, or the store's Events with `as_records`."""
 
     __slots__ = (
         "key", "range_end", "prev_kv", "no_put", "no_delete", "as_records", "synced", "size", "pending", "pending_revision",

@@ -34,7 +34,7 @@ from kvcluster.cluster.readiness import PortTaken
 from kvcluster.cluster.signals import kill_processes
 from kvcluster.errors import ConfigError, KvClusterError
 from kvcluster.links import Links
-from kvcluster.peer import ask_membership, read_secret
+from kvcluster.peer import fetch_membership, read_secret
 from kvcluster.process.private_dir import DRAFT
 from tests.ports import free_ports
 
@@ -228,8 +228,8 @@ async def test_members_require_the_secret_in_the_state_directory(tmp_path: Path)
         url = urlsplit(cluster.members[0].peer_url)
         address = (str(url.hostname), int(url.port or 0))
         with pytest.raises(ValueError, match="start this member with --peer-secret-file"):
-            await ask_membership(address)
-        assert b"members" in await ask_membership(address, secret=read_secret(str(cluster.peer_secret_file)))
+            await fetch_membership(address)
+        assert b"members" in await fetch_membership(address, secret=read_secret(str(cluster.peer_secret_file)))
     assert not cluster.peer_secret_file.exists()
 
 

@@ -59,7 +59,7 @@ def test_only_recent_events_keep_their_encoded_bytes():
 
 @pytest.mark.pure
 def test_encoded_bytes_cached_by_readers_are_limited(monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(records, "KEPT_BYTES", 5000)
+    monkeypatch.setattr(records, "WIRE_CACHE_BYTES", 5000)
     store = Store()
     for number in range(100):
         store.put(b"k%d" % number, b"v" * 200)
@@ -70,7 +70,7 @@ def test_encoded_bytes_cached_by_readers_are_limited(monkeypatch: pytest.MonkeyP
 
 @pytest.mark.pure
 def test_encoded_bytes_of_large_events_count_towards_the_limit(monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(records, "KEPT_BYTES", 100_000)
+    monkeypatch.setattr(records, "WIRE_CACHE_BYTES", 100_000)
     store = Store()
     events = [store.put(b"k%d" % number, b"v" * records.SMALL_BYTES) for number in range(100)]
     wires = [event.wire() for event in events]

@@ -19,7 +19,7 @@ from kvcluster.peer.protocol import (
     encode_hello,
     encode_rejection,
     encode_welcome,
-    lost_memory_text,
+    lost_memory_message,
 )
 
 ids = st.integers(0, 2**64 - 1)
@@ -34,17 +34,17 @@ def test_hello_is_decoded_as_encoded(cluster_id: int, sender: int, to: int, inca
 
 def test_welcome_and_rejection_are_decoded_as_encoded():
     welcome = decode_response(encode_welcome(7))
-    assert (welcome.is_welcome, welcome.incarnation, welcome.text_bytes) == (True, 7, 0)
+    assert (welcome.is_welcome, welcome.incarnation, welcome.payload_bytes) == (True, 7, 0)
     rejection = encode_rejection(7, "nein, größer")
     response = decode_response(rejection[:RESPONSE_BYTES])
     assert not response.is_welcome
     assert rejection[RESPONSE_BYTES:].decode() == "nein, größer"
-    assert response.text_bytes == len(rejection) - RESPONSE_BYTES
+    assert response.payload_bytes == len(rejection) - RESPONSE_BYTES
 
 
 def test_the_reason_of_a_rejection_has_a_size_limit():
     rejection = encode_rejection(7, "x" * 100_000)
-    assert decode_response(rejection[:RESPONSE_BYTES]).text_bytes == len(rejection) - RESPONSE_BYTES == 65_535
+    assert decode_response(rejection[:RESPONSE_BYTES]).payload_bytes == len(rejection) - RESPONSE_BYTES == 65_535
 
 
 @given(st.binary(min_size=HELLO_BYTES, max_size=HELLO_BYTES))
@@ -73,5 +73,5 @@ def test_only_the_first_incarnation_of_a_member_is_accepted():
 
 
 def test_the_rejection_names_the_member_and_the_reason():
-    assert "has restarted without its data" in lost_memory_text(0xABC)
-    assert "abc" in lost_memory_text(0xABC)
+    assert "has restarted without its data" in lost_memory_message(0xABC)
+    assert "abc" in lost_memory_message(0xABC)

@@ -13,7 +13,15 @@ import pytest
 
 from kvcluster.errors import ConfigError
 from kvcluster.member import LeaseRequest, encode_peer_message
-from kvcluster.peer import PeerLimits, PeerRejectedError, PeerSecret, TcpPeerTransport, ask_membership, read_secret, tcp
+from kvcluster.peer import (
+    PeerLimits,
+    PeerRejectedError,
+    PeerSecret,
+    TcpPeerTransport,
+    fetch_membership,
+    read_secret,
+    tcp,
+)
 from kvcluster.peer.protocol import (
     FIRST_OPTIONAL_KIND,
     HELLO_BYTES,
@@ -468,7 +476,7 @@ async def test_members_with_the_same_secret_exchange_messages(net: Net):
     one, two = await net.start(1, secret=SECRET), await net.start(2, secret=SECRET)
     await exchange(one, two, append(1, 2))
     await exchange(two, one, append(2, 1))
-    assert await ask_membership(net.addresses[1], secret=SECRET) == b"the members"
+    assert await fetch_membership(net.addresses[1], secret=SECRET) == b"the members"
 
 
 async def test_a_member_without_the_secret_of_the_others_is_rejected(net: Net):

@@ -87,17 +87,17 @@ def test_a_response_frees_all_earlier_messages_in_flight():
 
 def test_a_quorum_confirms_a_read_round_and_all_earlier_ones():
     reads = ReadOnly()
-    reads.begin_round(5, asker=1, context=b"a")
+    reads.begin_round(5, requester=1, context=b"a")
     first = reads.round_context()
-    reads.begin_round(6, asker=2, context=b"a")
+    reads.begin_round(6, requester=2, context=b"a")
     second = reads.round_context()
     voters = (1, 2, 3, 4, 5)
     assert reads.acknowledge(2, second, 1, voters) == []
     assert reads.acknowledge(2, second, 1, voters) == [], "a second response of the same member was counted"
     assert reads.acknowledge(9, second, 1, voters) == [], "a response of a non-voter was counted"
-    assert [(r.index, r.asker) for r in reads.acknowledge(3, first, 1, voters)] == [(5, 1)]
+    assert [(r.index, r.requester) for r in reads.acknowledge(3, first, 1, voters)] == [(5, 1)]
     assert reads.acknowledge(3, b"noise", 1, voters) == []
-    assert [(r.index, r.asker) for r in reads.acknowledge(4, second, 1, voters)] == [(6, 2)]
+    assert [(r.index, r.requester) for r in reads.acknowledge(4, second, 1, voters)] == [(6, 2)]
     assert reads.round_context() == b""
 
 

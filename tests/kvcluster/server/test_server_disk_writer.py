@@ -182,7 +182,7 @@ async def test_stopped_member_does_not_look_for_disk_space(disk: Disk):
     async with running(disk) as (driver, _):
         pass
     before = disk.free_bytes
-    driver.disk.look_for_space()
+    driver.disk.poll_for_space()
     await asyncio.get_running_loop().shutdown_default_executor()
     assert disk.free_bytes == before
 

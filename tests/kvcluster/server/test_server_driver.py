@@ -109,7 +109,7 @@ async def test_responses_are_written_before_background_work(driver: Driver):
     calls: list[str] = []
     put = pb.PutRequest(key=b"a").SerializeToString()
     driver.member.propose(ops.PUT, put, lambda applied: driver.mark_dirty(Connection(calls)))
-    driver.member.chores.append(lambda: calls.append("background work"))
+    driver.member.deferred_calls.append(lambda: calls.append("background work"))
     driver.wake()
     await asyncio.sleep(0)
     assert calls == ["flush", "background work"]

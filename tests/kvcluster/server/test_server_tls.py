@@ -22,7 +22,7 @@ from cryptography.x509.oid import NameOID
 from kvcluster import pb
 from kvcluster.configuration.config import TlsFiles
 from kvcluster.errors import ConfigError
-from kvcluster.peer import ask_membership
+from kvcluster.peer import fetch_membership
 from kvcluster.security.pki import load_pair, make_authority, parse_request, sign_request
 from kvcluster.security.tls import (
     RELOAD_TICKS,
@@ -370,9 +370,9 @@ async def test_members_reject_peers_without_a_certificate_of_their_authority(aut
         foreign = TlsFiles(*Authority(tmp_path / "other").issue("m1"), authority.ca_file)
         for files in (TlsFiles(trusted_ca_file=authority.ca_file), foreign):
             with pytest.raises((OSError, ValueError)):
-                await ask_membership(("127.0.0.1", port), build_peer_client_context(files))
+                await fetch_membership(("127.0.0.1", port), build_peer_client_context(files))
         own = TlsFiles(*authority.issue("m1"), authority.ca_file)
-        assert b"members" in await ask_membership(("127.0.0.1", port), build_peer_client_context(own))
+        assert b"members" in await fetch_membership(("127.0.0.1", port), build_peer_client_context(own))
     finally:
         for server in servers:
             await server.stop()

@@ -60,13 +60,13 @@ def keep_conflicting_entries(patch: pytest.MonkeyPatch) -> None:
 
 def acknowledge_before_sync(patch: pytest.MonkeyPatch) -> None:
     """Acknowledged writes can be lost in a power failure."""
-    must = DiskStorage._must
+    call_or_fail = DiskStorage._call_or_fail
 
     def do(self, operation, *arguments):
         if operation.__name__ != "sync":
-            must(self, operation, *arguments)
+            call_or_fail(self, operation, *arguments)
 
-    patch.setattr(DiskStorage, "_must", do)
+    patch.setattr(DiskStorage, "_call_or_fail", do)
 
 
 def tell_only_leaders_about_new_members(patch: pytest.MonkeyPatch) -> None:
@@ -82,8 +82,8 @@ def tell_only_leaders_about_new_members(patch: pytest.MonkeyPatch) -> None:
 
 def skip_events_of_slow_watchers(patch: pytest.MonkeyPatch) -> None:
     """A watcher that was full continues after the events that it could not accept (etcd#17529)."""
-    fall_behind = WatchHub._fall_behind
-    patch.setattr(WatchHub, "_fall_behind", lambda self, full, revision: fall_behind(self, full, self.revision + 1))
+    mark_unsynced = WatchHub._mark_unsynced
+    patch.setattr(WatchHub, "_mark_unsynced", lambda self, full, revision: mark_unsynced(self, full, self.revision + 1))
 
 
 def send_old_events_to_watchers_of_future_revisions(patch: pytest.MonkeyPatch) -> None:
@@ -116,7 +116,7 @@ def forget_leases_in_snapshots(patch: pytest.MonkeyPatch) -> None:
 
 def respond_for_others_without_what_they_have_seen(patch: pytest.MonkeyPatch) -> None:
     """A leader whose disk is slow reports a lease as ended that a follower has granted."""
-    patch.setattr(LeaderRequests, "take", lambda self, request: self._reply(request, None))
+    patch.setattr(LeaderRequests, "on_request", lambda self, request: self._reply(request, None))
 
 
 BUGS = {

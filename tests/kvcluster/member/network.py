@@ -17,10 +17,14 @@ MAX_ROUNDS = 1000
 
 
 class Host:
-    """Runs one member, with its storage. is_cut: all messages from and to it are lost. is_syncing: it sends the messages of a
-    Ready with committed entries, but does not apply them yet, like a leader whose disk is slow.
+    """Runs one member, with its storage.
 
-    disk: where the log is; None: in memory. background_steps: how many steps of background work a turn does; None: all.
+    Attributes:
+        is_cut: Whether all messages from and to it are lost.
+        is_syncing: Whether it sends the messages of a Ready with committed entries, but does not apply them yet, like a
+            leader whose disk is slow.
+        disk: The disk with the log, or None for a log in memory.
+        background_steps: The steps of background work per turn, or None for all.
     """
 
     def __init__(self, config: MemberConfig, disk: Disk | None = None) -> None:
@@ -82,9 +86,9 @@ class Host:
 
 
 class Network:
-    """The hosts of a cluster by member id; network[id] is the member. drop: returns whether a message is lost.
+    """The hosts of a cluster by member id; network[id] is the member.
 
-    on_disk: the members have their logs on simulated disks, instead of in memory.
+    The predicate `drop` selects the messages to lose. With `on_disk` the logs are on simulated disks, not in memory.
     """
 
     def __init__(self, count: int, *, on_disk: bool = False, **fields: Any) -> None:
@@ -128,7 +132,7 @@ class Network:
             self.pump()
 
     def settle(self) -> Member:
-        """Waits until all members know the leader and have published their attributes. Returns the leader."""
+        """Waits until all members have a leader and have published their attributes. Returns the leader."""
         for _ in range(300):
             self.tick()
             leaders = [host.member for host in self.hosts.values() if host.member.is_leader]
@@ -154,7 +158,7 @@ class Results(list[Any]):
 
     @property
     def only(self) -> Any:
-        """The result, after checking that there is exactly one."""
+        """Returns the result, after checking that there is exactly one."""
         assert len(self) == 1, self
         return self[0]
 

@@ -13,19 +13,19 @@ from tests.kvcluster.member.network import Network, Results, put
 
 
 class Watcher:
-    """A watcher of all keys. deliveries: for each delivery, the revisions of its events."""
+    """A watcher of all keys. `deliveries` has the revisions of the events of each delivery."""
 
-    def __init__(self, member: Member, start_revision: int = 0, *, has_room: bool = True) -> None:
+    def __init__(self, member: Member, start_revision: int = 0, *, has_capacity: bool = True) -> None:
         self.hub = member.hub
-        self.has_room = has_room
+        self.has_capacity = has_capacity
         self.deliveries: list[list[int]] = []
         self.compact_revision = 0
         self.subscription = self.hub.subscribe(b"\0", b"\0", start_revision, receiver=self)
 
     def deliver(self, subscription: Subscription, revision: int, events: bytes, count: int) -> bool:
-        if self.has_room:
+        if self.has_capacity:
             self.deliveries.append([event.kv.mod_revision for event in pb.WatchResponse.FromString(events).events])
-        return self.has_room
+        return self.has_capacity
 
     def compacted(self, subscription: Subscription, compact_revision: int) -> None:
         self.compact_revision = compact_revision
@@ -89,10 +89,10 @@ def test_a_snapshot_causes_no_duplicate_events():
 
 def test_a_watcher_behind_the_compaction_is_cancelled(single: Network):
     """etcd#17529: after a compaction slow watchers continued without the events that the compaction had removed."""
-    slow = Watcher(single[1], has_room=False)
+    slow = Watcher(single[1], has_capacity=False)
     fill(single, single[1], 9)
     propose(single, single[1], ops.COMPACT, pb.CompactionRequest(revision=8))
-    slow.has_room = True
+    slow.has_capacity = True
     slow.hub.resume(slow.subscription)
     fill(single, single[1], 1)
     assert (slow.revisions, slow.compact_revision) == ([], 8)

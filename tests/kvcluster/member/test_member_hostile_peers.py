@@ -71,7 +71,7 @@ MESSAGE = st.one_of(
 
 @st.composite
 def encoded_message(draw: Any) -> bytes:
-    """An encoded message, possibly with some changed bytes."""
+    """Returns an encoded message, possibly with some changed bytes."""
     data = bytearray(encode_peer_message(draw(MESSAGE)))
     for at, value in draw(st.lists(st.tuples(st.integers(0, len(data) - 1), st.integers(0, 255)), max_size=3)):
         data[at] = value
@@ -97,7 +97,7 @@ def test_no_message_crashes_a_member(leader: int, datas: list[bytes]):
         except ValueError:
             pass  # peer/tcp.py closes the connection
         except LostDataError:
-            return  # the member ends, as it must if an honest member sends this
+            return  # the member stops, as it must if an honest member sends this
         for sent in host.turn():
             encode_peer_message(sent)
     for _ in range(25):

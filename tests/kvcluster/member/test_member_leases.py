@@ -14,7 +14,7 @@ from tests.kvcluster.member.network import Network, Results, grant, put
 
 
 def call(network: Network, method: Callable[..., None], lease: int) -> LeaseResponse:
-    """The response to `renew` or `time_to_live` of `leader_requests`."""
+    """Returns the response to `renew` or `time_to_live` of `leader_requests`."""
     results = Results()
     method(lease, results)
     network.pump()
@@ -88,7 +88,7 @@ def test_a_rejected_revocation_is_retried() -> None:
 
 
 def test_a_late_renewal_fails_only_after_the_keys_are_deleted(three: Network) -> None:
-    """A client that is told that its lease has ended may rely on it (etcd: Lessor.Renew waits for the revocation)."""
+    """A client may rely on a response that its lease has expired (etcd: Lessor.Renew waits for the revocation)."""
     leader, follower = three.settle(), three.follower()
     grant(leader, 7, 2)
     put(leader, b"k", lease=7)

@@ -26,7 +26,7 @@ def test_a_member_with_an_older_copy_notices_that_the_leader_knows_more(three: N
 
 @pytest.mark.parametrize("is_compacted", [False, True])
 def test_a_member_notices_that_the_others_have_lost_what_it_has_committed(is_compacted: bool):
-    """A write is acknowledged by two of three members. One of them forgets it, and goes on with the third."""
+    """A write is acknowledged by two of three members. One of them loses it, and continues with the third."""
     network = Network(3)
     leader = network.settle()
     forgetful, absent = (id for id in network.hosts if id != leader.id)

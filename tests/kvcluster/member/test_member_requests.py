@@ -76,7 +76,7 @@ def test_requests_without_a_leader_time_out_and_have_no_effect() -> None:
 
 
 def test_a_write_waits_for_a_new_leader_if_the_old_one_is_unreachable(three: Network) -> None:
-    """If the leader is killed, its connections end at once, but the others elect a new leader only a second later."""
+    """If the leader is killed, its connections close at once, but the others elect a new leader only a second later."""
     leader, follower = three.settle(), three.follower()
     three.hosts[leader.id].is_cut = True
     follower.report_unreachable(leader.id)
@@ -177,7 +177,7 @@ def test_all_requests_fail_when_the_member_stops_and_afterwards(three: Network) 
     three.hosts[follower.id].is_cut = True
     results = [Results() for _ in range(5)]
 
-    def ask_all() -> None:
+    def send_all() -> None:
         follower.propose(1, b"\x0a\x01k", results[0])
         follower.read_barrier(results[1])
         follower.leader_requests.renew(1, results[2])
@@ -187,14 +187,14 @@ def test_all_requests_fail_when_the_member_stops_and_afterwards(three: Network) 
     def messages() -> list[list[str]]:
         return [[str(getattr(result, "error", result)) for result in each] for each in results]
 
-    ask_all()
+    send_all()
     follower.stop()
     stopped = str(StoppedError())
     assert messages() == [[stopped]] * 5
     follower.stop()
     follower.tick()
     assert messages() == [[stopped]] * 5
-    ask_all()
+    send_all()
     assert messages() == [[stopped] * 2] * 5
     assert follower.pending_count == 0
 

@@ -11,7 +11,7 @@ from kvcluster.mvcc.history import BLOCK, EventHistory
 
 
 def _batches(first: int, last: int) -> Iterator[Batch]:
-    """The events of these revisions, one put in each."""
+    """Yields the events of these revisions, one put in each."""
     store = Store()
     for revision in range(2, last + 1):
         event = store.put(b"k", b"")

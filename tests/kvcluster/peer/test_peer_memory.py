@@ -30,7 +30,7 @@ async def test_messages_arrive_in_order_in_the_next_turn_of_the_loop():
     assert received == {1: [], 2: sent[:5], 3: sent[5:]}
 
 
-async def test_a_cut_link_loses_all_messages_even_those_on_the_way():
+async def test_a_cut_link_loses_all_messages_even_those_in_flight():
     network = MemoryNetwork()
     received: dict[int, list[Any]] = {1: [], 2: []}
     transports = {id: network.join(id, received[id].append, f"m{id}") for id in received}

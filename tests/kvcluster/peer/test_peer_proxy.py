@@ -58,7 +58,7 @@ class Net:
         self.transports[sender].send([Message(MessageType.APP, to, sender, 1, 1, index) for index in indexes])
 
     async def receive(self, member: int) -> tuple[int, int]:
-        """(sender, index) of the next message."""
+        """Returns (sender, index) of the next message."""
         message = await self.inboxes[member].get()
         return message.sender, message.index
 

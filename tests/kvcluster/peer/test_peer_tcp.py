@@ -372,7 +372,7 @@ async def test_a_connection_without_a_complete_handshake_is_closed(net: Net):
 
 
 async def test_another_process_on_a_members_port_does_not_stop_the_others(net: Net):
-    """Another process may have taken the port. The link tries again, and the member continues."""
+    """Another process may have taken the port. The link retries, and the member continues."""
     responded = asyncio.Event()
 
     def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

@@ -19,7 +19,7 @@ import pytest
 
 
 class Command(NamedTuple):
-    """where: file and line, for error messages."""
+    """One command of a script. `where` is its file and line, for error messages."""
 
     name: str
     arguments: list[str]

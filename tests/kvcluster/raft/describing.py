@@ -8,7 +8,7 @@ from kvcluster.raft import Entry, EntryType, HardState, Message, MessageType, Re
 
 
 def describe_entry(entry: Entry) -> str:
-    """term/index "data", with shortened data; the type only if it is not the usual one."""
+    """Formats an entry as term/index "data", with shortened data; the type only if it is not the usual one."""
     text = entry.data if len(entry.data) <= 32 else entry.data[:29] + b"..."
     kind = "" if entry.type == EntryType.NORMAL else f" {EntryType(entry.type).name}"
     return f'{entry.term}/{entry.index}{kind} "{text.decode("utf-8", "backslashreplace")}"'
@@ -28,7 +28,7 @@ def describe_hard_state(hard_state: HardState) -> str:
 
 
 def describe_message(m: Message) -> str:
-    """`1->2 APP term:1 log:1/0 commit:0 entries:[…]`, where log is the message's log_term/index."""
+    """Formats a message as `1->2 APP term:1 log:1/0 commit:0 entries:[…]`, where log is its log_term/index."""
     words = [f"{m.sender}->{m.to} {m.type.name}"]
     if m.term:
         words.append(f"term:{m.term}")
@@ -51,7 +51,7 @@ def describe_message(m: Message) -> str:
 
 
 def describe_ready(ready: Ready) -> list[str]:
-    """One line for each part that a Ready has."""
+    """Returns one line for each field of a Ready that is set."""
     lines = []
     if ready.hard_state is not None:
         lines.append(f"hard state {describe_hard_state(ready.hard_state)}")

@@ -17,8 +17,10 @@ BIG = 1 << 30
 class LogComparedWithDict(RuleBasedStateMachine):
     """Appends, persists, applies and compacts entries as a follower does.
 
-    model: the expected entries by index. previous: index and term of the last compacted entry. taken: the entries that are being
-    persisted, or None.
+    Attributes:
+        model: The expected entries by index.
+        previous: The index and term of the last compacted entry.
+        taken: The entries that are being persisted, or None.
     """
 
     def __init__(self) -> None:

@@ -56,7 +56,7 @@ def test_a_rejection_while_replicating_counts_only_above_the_match():
     assert progress.next == 6
 
 
-def test_nothing_is_sent_while_a_snapshot_is_on_the_way():
+def test_nothing_is_sent_while_a_snapshot_is_in_flight():
     progress = Progress(match=1, next=2, max_inflight_messages=4)
     progress.become_snapshot(10)
     assert progress.is_paused

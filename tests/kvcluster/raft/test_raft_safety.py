@@ -44,7 +44,7 @@ class Network:
         self.nodes[id] = RawNode(Config(id=id, storage=storage, **self.options))
 
     def act(self, step: int) -> None:
-        """One random event at one member. Then some messages are delivered and some members make progress."""
+        """Runs one random event at one member. Then some messages are delivered and some members make progress."""
         chance = self.random.random()
         id = self.random.choice(self.ids)
         node = self.nodes[id]
@@ -158,7 +158,7 @@ class Network:
                     assert entry.index <= storage.last_index() or newest.has_ready()
 
     def recover(self) -> None:
-        """Ends all faults, and gives the members time to elect a leader and replicate everything."""
+        """Heals all faults, and gives the members time to elect a leader and replicate everything."""
         self.cut = 0
         for _ in range(400):
             for id in self.ids:

@@ -7,7 +7,7 @@ Commands (numbers are member ids; with the argument `quiet` a command prints onl
     ready 1             processes one Ready of member 1: persists it, then sends its messages
     deliver 2           delivers all messages to member 2
     stabilize [1 2 3]   repeats ready and deliver until nothing changes
-    drop 1 2 [type=APP] loses the messages on the way from 1 to 2
+    drop 1 2 [type=APP] loses the messages in flight from 1 to 2
     isolate 3  heal     loses all messages from and to 3 that are sent until `heal`
     restart 3           restarts member 3 from its storage; whatever was not persisted is lost
     unreachable 1 3     reachable 1 3     reports to member 1 whether member 3 can be reached
@@ -35,7 +35,7 @@ TESTDATA = Path(__file__).parent / "testdata"
 
 
 class Group:
-    """Members, their storages, and the messages that are on the way between them (`network`)."""
+    """Members, their storages, and the messages that are in flight between them (`network`)."""
 
     def __init__(self) -> None:
         self.nodes: dict[int, RawNode] = {}

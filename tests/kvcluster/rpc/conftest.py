@@ -15,7 +15,7 @@ from kvcluster.rpc.passwords import Offload, run_inline
 
 
 class FakeCall:
-    """A ServiceCall that records the responses in `sent` and the end in `status`. Asserts that the service ends it only once."""
+    """A ServiceCall that records its responses in `sent` and its result in `status`. It may be finished only once."""
 
     def __init__(self, metadata: dict[str, str] | None = None) -> None:
         self.metadata = metadata or {}
@@ -31,7 +31,7 @@ class FakeCall:
         self._on_cancel = callback
 
     def cancel(self) -> None:
-        """As if the client cancelled a unary call."""
+        """Cancels a unary call, as its client would."""
         self.is_active = False
         self._on_cancel()
 
@@ -85,7 +85,7 @@ class Stream:
 class Bench:
     """A member with its storage and services, without an event loop: each call returns when its work is done.
 
-    members: of the cluster. Only this one exists, so with more than one there is no leader.
+    Of the cluster's `members` only this one exists, so with more than one there is no leader.
     """
 
     def __init__(
@@ -113,7 +113,7 @@ class Bench:
         self.turn()
 
     def turn(self, background: bool = True) -> None:
-        """Commits and applies what was proposed. background: also does the work that is left for later turns."""
+        """Commits and applies what was proposed. With `background` it also does the work that is left for later turns."""
         while True:
             while self.member.has_ready():
                 ready = self.member.ready()
@@ -140,7 +140,7 @@ class Bench:
         return call
 
     def call(self, name: str, request: Any, metadata: dict[str, str] | None = None) -> Any:
-        """The response to a unary call, or (code, message) of its error."""
+        """Returns the response to a unary call, or (code, message) of its error."""
         call = self.start(name, request.SerializeToString(), metadata)
         assert call.status is not None, f"{name} is still waiting"
         if call.status[0]:

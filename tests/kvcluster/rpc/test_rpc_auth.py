@@ -51,7 +51,7 @@ def grant(role: str, key: bytes, end: bytes, type: int) -> pb.AuthRoleGrantPermi
 
 
 def call(bench: Bench, name: str, request: Any, token: str | None = None) -> Any:
-    """The response, or (code, message) of the error. name: "Service/Method", or a method of the Auth service."""
+    """Returns the response, or the error's (code, message). `name` is "Service/Method", or a method of Auth."""
     path = name if "/" in name else f"Auth/{name}"
     return bench.call(path, request, None if token is None else {"token": token})
 
@@ -216,7 +216,7 @@ def test_token_with_thousands_of_digits_is_invalid(bench: Bench) -> None:
 
 
 def test_call_that_is_cancelled_while_it_waits_for_its_token_has_no_effect(bench: Bench) -> None:
-    """Otherwise the server would grant a lease for the lock, and renew it for ever."""
+    """Otherwise the server would grant a lease for the lock, and renew it forever."""
     log_in(bench, "alice", "a")
     waiting = FakeCall({"token": f"letters.{bench.member.applied_index + 1}"})
     bench.services.methods[b"/v3lockpb.Lock/Lock"].handler(waiting, pb.LockRequest(name=b"a").SerializeToString())
@@ -294,8 +294,8 @@ def test_jwt_tokens(key_files: dict[str, str]) -> None:
     assert call(bench, "KV/Range", pb.RangeRequest(key=b"a"), alice) == old
 
 
-def test_jwt_of_an_administrator_ends_with_the_password(key_files: dict[str, str]) -> None:
-    """Other changes do not end it: a script may add several users with one token, as with etcd."""
+def test_jwt_of_an_administrator_is_invalid_after_a_password_change(key_files: dict[str, str]) -> None:
+    """Other changes do not invalidate it: a script may add several users with one token, as with etcd."""
     bench = Bench(auth=AuthOptions(token=f"jwt,sign-method=ES256,priv-key={key_files['private']}", bcrypt_cost=4))
     enable_auth(bench)
     stolen = log_in(bench, "root", "r")
@@ -405,7 +405,7 @@ def test_observer_from_before_authentication_was_enabled_cannot_read_new_leaders
 
 
 def test_only_users_who_may_write_activate_the_alarm_for_space() -> None:
-    """The alarm stops all writes of the cluster until an administrator ends it."""
+    """The alarm stops all writes of the cluster until an administrator disarms it."""
     bench = Bench(quota_bytes=10_000, auth=AuthOptions(bcrypt_cost=4))
     enable_auth(bench)
     alice = log_in(bench, "alice", "a")
@@ -442,7 +442,7 @@ def test_watch_is_cancelled_when_its_user_is_deleted(bench: Bench) -> None:
 def test_watches_of_a_deleted_user_end_if_the_client_does_not_read(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Each cancelled watch adds an unread response, so the stream ends before all watches are cancelled."""
+    """Each cancelled watch adds an unread response, so the stream closes before all watches are cancelled."""
     monkeypatch.setattr("kvcluster.rpc.watch.MAX_UNREAD_RESPONSES", 1)
     root, stream = log_in(bench, "root", "r"), bench.watch({"token": log_in(bench, "alice", "a")})
     for _ in range(3):

@@ -20,7 +20,7 @@ ENDS = [b"", b"", b"b", b"c", b"z", b"\0"]
 
 
 def draw(random: Random, depth: int) -> Branch:
-    """A random branch. depth: limit of nested transactions."""
+    """Returns a random branch with at most `depth` levels of nested transactions."""
     branch: Branch = []
     for _ in range(random.randint(0, 4)):
         kind = random.choice(["put", "delete", "txn"] if depth else ["put", "delete"])
@@ -97,7 +97,7 @@ def test_cost_of_the_check_grows_linearly() -> None:
     """With nested transactions, a request of the permitted size can put and delete tens of thousands of keys."""
 
     def nest(kind: str, width: int) -> Branch:
-        """`width` transactions with `width` operations each, all on different keys."""
+        """Builds `width` transactions with `width` operations each, all on different keys."""
         end = () if kind == "put" else (b"",)
         return [("txn", [(kind, b"%s%d" % (kind.encode(), at * width + n), *end) for n in range(width)], [])
                 for at in range(width)]  # fmt: skip

@@ -40,7 +40,7 @@ class Client(Stubs):
     """A client of one of the two servers."""
 
     async def call(self, name: str, request: Any) -> Any:
-        """The response without the ids, or (code, message) of the error."""
+        """Returns the response without the ids, or (code, message) of the error."""
         service, response_class = RPCS[name]
         method = self.channel.unary_unary(
             f"/etcdserverpb.{service}/{name}",
@@ -306,7 +306,7 @@ class WatchStream:
         return remove_ids(await asyncio.wait_for(self._stream.read(), WAIT_S))
 
     async def read_events(self, last_revision: int) -> list[pb.Event]:
-        """All events up to a revision. There must be only one watcher."""
+        """Returns all events up to a revision. There must be only one watcher."""
         events: list[pb.Event] = []
         while not events or events[-1].kv.mod_revision < last_revision:
             events.extend((await self.read()).events)

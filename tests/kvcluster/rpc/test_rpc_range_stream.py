@@ -24,7 +24,7 @@ def start_stream(bench: Bench, request: Any, buffered_bytes: int = 0) -> Any:
 
 
 def join(responses: list[Any]) -> tuple[list[bytes], bool, int]:
-    """(keys, more, count) of all chunks together. Asserts that only the last chunk has a header."""
+    """Returns (keys, more, count) of all chunks together. Asserts that only the last chunk has a header."""
     responses = [response.range_response for response in responses]
     assert [response.HasField("header") for response in responses] == [False] * (len(responses) - 1) + [True]
     keys = [kv.key for response in responses for kv in response.kvs]

@@ -197,7 +197,7 @@ def test_progress_does_not_overtake_delayed_events(bench: Bench) -> None:
     assert [response.header.revision for response in stream.progress()] == [2]
 
 
-def test_regular_progress_is_sent_to_watchers_without_recent_events() -> None:
+def test_periodic_progress_is_sent_to_watchers_without_recent_events() -> None:
     bench = Bench(progress_interval_s=1.0)
     bench.tick()
     stream = bench.watch()

@@ -167,7 +167,7 @@ def test_alarm_of_an_unknown_type_is_rejected(bench: Bench) -> None:
 
 def test_alarms_stay_until_they_are_disarmed(bench: Bench) -> None:
     def alarms(action: int, kind: int = 0, member: int = 0) -> list[tuple[int, int]]:
-        """(type, member id) of the alarms in the response."""
+        """Returns (type, member id) of the alarms in the response."""
         response = bench.call("Maintenance/Alarm", pb.AlarmRequest(action=action, alarm=kind, memberID=member))
         return [(alarm.alarm, alarm.memberID) for alarm in response.alarms]
 

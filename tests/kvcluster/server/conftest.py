@@ -58,7 +58,7 @@ class Stubs:
 
 
 def build_config(**changes: Any) -> ServerConfig:
-    """The configuration of a single member on free ports."""
+    """Builds the configuration of a single member on free ports."""
     fields: dict[str, Any] = {
         "listen_client_urls": ("http://127.0.0.1:0",),
         "listen_peer_urls": ("http://127.0.0.1:0",),
@@ -67,7 +67,7 @@ def build_config(**changes: Any) -> ServerConfig:
 
 
 def build_member_config(name: str, peer_urls: Mapping[str, str], **changes: Any) -> ServerConfig:
-    """The configuration of one member of a cluster. peer_urls: of all its members, by name."""
+    """Builds the configuration of one member of a cluster. `peer_urls` has those of all members, by name."""
     fields: dict[str, Any] = {
         "name": name,
         "listen_peer_urls": (peer_urls[name],),
@@ -80,7 +80,7 @@ def build_member_config(name: str, peer_urls: Mapping[str, str], **changes: Any)
 
 
 def address_of(server: Server) -> tuple[str, int]:
-    """Host and port for clients."""
+    """Returns the host and port for clients."""
     host, _, port = server.client_url.partition("://")[2].rpartition(":")
     return host, int(port)
 

@@ -124,7 +124,7 @@ async def test_slow_watcher_uses_limited_memory_and_misses_nothing(server: Serve
 
 
 async def open_watcher(server: Server, key: bytes) -> Caller:
-    """A client whose watch exists, and which reads nothing any more."""
+    """Returns a client that has created a watch and then stops reading."""
     caller = await open_caller(server)
     responses: list[bytes] = []
     stream = caller.wire.open_stream("/etcdserverpb.Watch/Watch", responses.append, lambda outcome: None)
@@ -136,7 +136,7 @@ async def open_watcher(server: Server, key: bytes) -> Caller:
 
 
 async def test_watchers_that_do_not_read_cost_nothing_after_their_first_buffers(server: Server):
-    """The kernel takes little for them, the queued events are shared, and further events are not even offered to them."""
+    """The kernel buffers little for them, the queued events are shared, and further events are not even offered to them."""
     port = server.client_port
     watchers = [await open_watcher(server, b"w") for _ in range(20)]
     connections = list(port.connections)

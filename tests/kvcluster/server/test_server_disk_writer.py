@@ -24,7 +24,7 @@ from kvcluster.wal import DirFiles, DiskStorage
 
 
 class Disk(DirFiles):
-    """A directory on a disk with `free_bytes` left. on_sync: called before each fsync of the log."""
+    """A directory on a disk with `free_bytes` left. `on_sync` is called before each fsync of the log."""
 
     def __init__(self, directory: Path) -> None:
         super().__init__(directory)
@@ -61,7 +61,7 @@ def disk(tmp_path: Path) -> Disk:
 
 @asynccontextmanager
 async def running(disk: Disk, **settings: float) -> AsyncIterator[tuple[Any, EmbeddedClient]]:
-    """Runs a single member with its log on the disk. settings: of its DiskWriter. Returns (driver, client)."""
+    """Runs a single member with its log on the disk and `settings` for its DiskWriter. Yields (driver, client)."""
     config = MemberConfig(id=1, members=(MemberRecord(1, "alone", ("http://127.0.0.1:0",), ()),))
     storage = DiskStorage(disk, [1])
     driver = Driver(Member(config, storage), storage, tick_s=0.01)
@@ -177,7 +177,7 @@ async def test_alarm_with_another_cause_outlasts_a_full_disk(disk: Disk):
         assert await client.alarms() == [Alarm(1, "NOSPACE")]
 
 
-async def test_stopped_member_does_not_look_for_disk_space(disk: Disk):
+async def test_stopped_member_does_not_poll_for_disk_space(disk: Disk):
     """Another one may use the directory by then."""
     async with running(disk) as (driver, _):
         pass

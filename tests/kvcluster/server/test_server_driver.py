@@ -28,7 +28,7 @@ class Storage(MemoryStorage):
 
 
 class Connection:
-    """Records the driver's calls in `calls`. error: raised by `flush`."""
+    """Records the driver's calls in `calls`. `flush` raises `error`, if given."""
 
     def __init__(self, calls: list[str], error: Exception | None = None) -> None:
         self.calls = calls
@@ -44,7 +44,7 @@ class Connection:
 
 
 def build_driver() -> Driver:
-    """The driver of a single member. A tick takes 10 ms."""
+    """Builds the driver of a single member. A tick takes 10 ms."""
     record = MemberRecord(1, "alone", ("http://127.0.0.1:0",), ())
     storage = Storage()
     return Driver(Member(MemberConfig(id=1, members=(record,)), storage), storage, tick_s=0.01)

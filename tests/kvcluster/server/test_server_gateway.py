@@ -27,7 +27,7 @@ from .conftest import StartServer, address_of, dial
 
 
 def post_request(path: str, body: Any = None) -> tuple[str, str, str]:
-    """(method, path, body). body: JSON text, or what to encode as JSON."""
+    """Returns (method, path, body). `body` is a JSON string, or a value to encode as JSON."""
     return "POST", path, body if isinstance(body, str) else json.dumps(body or {})
 
 
@@ -164,7 +164,7 @@ EQUAL_MESSAGES = ("etcdserver: ", "election: ", '"leader" field', "unknown value
 
 
 def normalize(body: str) -> Any:
-    """The decoded JSON lines of a body without the allowed differences, or the body itself if it is not JSON."""
+    """Returns the decoded JSON lines of a body without the allowed differences, or the body itself if it is not JSON."""
     try:
         return [_normalize_value(json.loads(line)) for line in body.splitlines()]
     except json.JSONDecodeError:
@@ -187,7 +187,7 @@ def _normalize_value(value: Any) -> Any:
 
 
 async def responses_of(url: str) -> list[Any]:
-    """(request, status, headers, normalized body) for each of REQUESTS."""
+    """Returns (request, status, headers, normalized body) for each of REQUESTS."""
     responses = []
     async with aiohttp.ClientSession() as session:
         for method, path, body in REQUESTS:

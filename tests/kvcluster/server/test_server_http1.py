@@ -172,7 +172,7 @@ async def test_requests_may_arrive_byte_by_byte_on_one_connection(server: Server
 
 
 @pytest.mark.parametrize("garbage", [b"\x16\x03\x01\x02\x00\x01\x00", b"hello\r\n\r\n", b"\x00" * 100])
-async def test_garbage_is_rejected_and_the_server_goes_on(
+async def test_garbage_is_rejected_and_the_server_continues(
     server: Server, session: aiohttp.ClientSession, garbage: bytes
 ):
     reader, writer = await dial(server)

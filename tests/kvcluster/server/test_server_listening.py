@@ -12,8 +12,8 @@ from kvcluster.process.listening import UNSENT_BYTES, listen_tcp
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="other kernels count differently")
-def test_kernel_takes_little_for_a_client_that_does_not_read():
-    """Otherwise it takes megabytes for each, and a thousand such clients use up the machine's memory for TCP."""
+def test_kernel_buffers_little_for_a_client_that_does_not_read():
+    """Otherwise it buffers megabytes for each, and a thousand such clients use up the host's TCP memory."""
     with closing(listen_tcp("127.0.0.1", 0)) as listening, closing(socket.socket()) as client:
         client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
         client.connect(listening.getsockname())

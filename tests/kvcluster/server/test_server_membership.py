@@ -30,7 +30,7 @@ class Cluster:
     """The servers of a cluster, by name. Calls go to the first server unless another one is given."""
 
     def __init__(self, ports: list[int], directory: Path | None = None) -> None:
-        """directory: for the members' data; None: in memory."""
+        """Keeps the members' data in `directory`, or in memory if that is None."""
         self._ports = ports
         self._directory = directory
         self.urls: dict[str, str] = {}
@@ -69,7 +69,7 @@ class Cluster:
             await self.first.driver.until(lambda tick=now_tick: member.now_tick > tick)
 
     async def error_of(self, rpc: str, server: Server | None = None, **fields: Any) -> tuple[str, str]:
-        """The code and message of a call that fails."""
+        """Returns the code and message of a call that fails."""
         with pytest.raises(grpc.aio.AioRpcError) as raised:
             await self.call(rpc, server, **fields)
         return raised.value.code().name, raised.value.details().removeprefix("etcdserver: ")
@@ -118,7 +118,7 @@ async def cluster() -> AsyncIterator[Cluster]:
 
 @pytest.fixture
 async def durable_cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
-    """The same with data on disk, in tmp_path/NAME."""
+    """A cluster of one member, with the data on disk in tmp_path/NAME."""
     async with running(Cluster(free_ports(8), tmp_path)) as cluster:
         yield cluster
 

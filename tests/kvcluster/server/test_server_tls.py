@@ -62,7 +62,7 @@ class Authority:
     def issue(self, name: str, *, file: str = "", seconds: float = 3600.0) -> tuple[str, str]:
         """Writes a certificate for a Common Name, which servers and clients can use. Returns the paths (certificate, key).
 
-        seconds: how long it is valid; negative: it has expired.
+        It is valid for `seconds`. With a negative number it has expired.
         """
         key = ec.generate_private_key(ec.SECP256R1())
         names = [x509.DNSName("localhost"), x509.IPAddress(ipaddress.ip_address("127.0.0.1"))]
@@ -90,20 +90,20 @@ def server_files(authority: Authority, **fields: Any) -> TlsFiles:
 
 
 def channel_to(server: Server, authority: Authority, name: str = "", seconds: float = 3600.0) -> grpc.aio.Channel:
-    """A channel that trusts `authority`. name: of the client certificate that it issues; "": no certificate."""
+    """Opens a channel that trusts `authority`, with a client certificate for `name` unless that is empty."""
     files = authority.issue(name, file=f"client-{name}", seconds=seconds) if name else None
     return channel_with(server, authority, files)
 
 
 def channel_with(server: Server, authority: Authority, files: tuple[str, str] | None) -> grpc.aio.Channel:
-    """files: paths of the client's certificate and key."""
+    """Opens a channel with the client certificate and key at the paths in `files`."""
     certificate, key = (Path(file).read_bytes() for file in files) if files else (None, None)
     credentials = grpc.ssl_channel_credentials(Path(authority.ca_file).read_bytes(), key, certificate)
     return grpc.aio.secure_channel(server.client_url.removeprefix("https://"), credentials)
 
 
 async def count(channel: grpc.aio.Channel, key: bytes) -> int:
-    """The number of keys in the response to a range request."""
+    """Returns the number of keys in the response to a range request."""
     return int((await Stubs(channel).Range(key=key)).count)
 
 
@@ -111,7 +111,7 @@ URLS = ("https://127.0.0.1:0",)
 
 
 def pass_ticks(server: Server) -> None:
-    """Lets so much time pass that the server looks for new files."""
+    """Advances the ticks until the server checks for new files."""
     for _ in range(RELOAD_TICKS):
         for callback in server.driver.on_tick:
             callback()
@@ -178,7 +178,7 @@ async def test_revoked_client_certificate_is_rejected(
 async def test_certificate_that_is_revoked_later_is_rejected(
     start: StartServer, authority: Authority, version: ssl.TLSVersion
 ):
-    """Also if the client continues a TLS session from before."""
+    """Also if the client resumes an earlier TLS session."""
     mallory, pem = authority.issue("mallory"), serialization.Encoding.PEM
     crl_file = authority.revoke(authority.issue("other")[0], pem, days_ago=1)
     files = server_files(authority, trusted_ca_file=authority.ca_file, client_cert_auth=True, crl_file=crl_file)
@@ -188,7 +188,7 @@ async def test_certificate_that_is_revoked_later_is_rejected(
     context.load_cert_chain(*mallory)
 
     def ask(session: ssl.SSLSession | None) -> tuple[bytes, ssl.SSLSession | None]:
-        """The beginning of the response, empty if the server rejects the connection, and the TLS session."""
+        """Returns the start of the response, empty if the server rejects the connection, and the TLS session."""
         try:
             plain = socket.create_connection(address_of(server))
             with context.wrap_socket(plain, server_hostname="localhost", session=session) as secure:
@@ -294,7 +294,7 @@ async def test_new_certificate_is_loaded_unless_it_is_broken(start: StartServer,
 
     assert await served_name() == "server"
     cert_file, _ = authority.issue("renewed", file="server")
-    os.utime(cert_file, ns=(1, 1))  # so that the time of change differs for certain
+    os.utime(cert_file, ns=(1, 1))  # so that the mtime is sure to differ
     pass_ticks(server)
     assert await served_name() == "renewed"
     authority.write("server.crt", b"nothing\n")

@@ -13,8 +13,9 @@ from kvcluster.wal import SECTOR_BYTES
 class MemoryFiles(dict[str, bytes]):
     """Implements kvcluster.wal.Files as a dict of names and contents.
 
-    free_bytes: space left on the simulated disk. An append that does not fit writes a part and raises.
-    sync_fails: whether `sync` raises.
+    Attributes:
+        free_bytes: The space left on the simulated disk. An append that does not fit is written partially and raises.
+        sync_fails: Whether `sync` raises.
     """
 
     def __init__(self) -> None:

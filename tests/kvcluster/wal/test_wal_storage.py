@@ -41,7 +41,10 @@ def append_and_sync(storage: DiskStorage, first_index: int, *datas: bytes, term:
 class RandomMember:
     """Changes a storage at random, in the ways a member does, and crashes it. pick(n) returns a random number below n.
 
-    committed: the commit index. snapshot_index: the index of the last snapshot. synced: the state at the last sync.
+    Attributes:
+        committed: The commit index.
+        snapshot_index: The index of the last snapshot.
+        synced: The state at the last sync.
     """
 
     def __init__(self, files: Any, pick: Callable[[int], int]) -> None:

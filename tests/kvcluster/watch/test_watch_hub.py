@@ -50,7 +50,10 @@ class WatchedStore:
 class Watcher:
     """A receiver that accepts `capacity` deliveries, and then is full.
 
-    deliveries: (revision, events as text). raw: the encoded events. compact_revision: set if the watch has ended by a compaction.
+    Attributes:
+        deliveries: The revision and the formatted events of each delivery.
+        raw: The encoded events.
+        compact_revision: Set if a compaction has cancelled the watch.
     """
 
     subscription: Subscription
@@ -69,7 +72,7 @@ class Watcher:
         self.raw.append(events)
         parsed = pb.WatchResponse.FromString(events).events
         assert len(parsed) == count > 0
-        self.deliveries.append((revision, [_text(event) for event in parsed]))
+        self.deliveries.append((revision, [_format_event(event) for event in parsed]))
         return True
 
     def compacted(self, subscription: Subscription, compact_revision: int) -> None:
@@ -81,8 +84,8 @@ class Watcher:
         return [event for _, events in self.deliveries for event in events]
 
 
-def _text(event: pb.Event) -> bytes:
-    """The event as text: b"a=1@2" for a put at revision 2, b"a-@3" for a delete, b"a=2@4(1)" with the previous value."""
+def _format_event(event: pb.Event) -> bytes:
+    """Formats an event: b"a=1@2" for a put at revision 2, b"a-@3" for a delete, b"a=2@4(1)" with the previous value."""
     text = event.kv.key + (b"-" if event.type == pb.Event.DELETE else b"=" + event.kv.value)
     text += b"@%d" % event.kv.mod_revision
     return text + b"(" + event.prev_kv.value + b")" if event.HasField("prev_kv") else text

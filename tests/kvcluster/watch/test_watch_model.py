@@ -32,7 +32,7 @@ SeenEvent = tuple[int, bytes, int, bytes | None]  # type, key, revision, value b
 class ModelReceiver:
     """Collects the events that it receives, and checks them. It accepts `capacity` deliveries, and is full while that is 0.
 
-    through: the revision up to which it has received all events.
+    `through` is the revision up to which it has received all events.
     """
 
     def __init__(

@@ -347,11 +347,11 @@ class ProcessCluster:
 
     def _check_replaceable(self, member: MemberProcess, learners: Collection[str]) -> None:
         """Raises ClusterError if too few other members run to replace this one, or if there are too many learners."""
-        other_votes, voters = self._count_votes(learners, besides=member.name)
-        if other_votes <= voters // 2:
+        peers, voters = self._count_votes(learners, besides=member.name)
+        if peers <= voters // 2:
             lost = "would lose" if is_running(member) else "has lost"
             raise ClusterError(
-                f"member {member.name} {lost} its data{'' if self.data_dir else ', which is only in memory'}, and {other_votes} of "
+                f"member {member.name} {lost} its data{'' if self.data_dir else ', which is only in memory'}, and {peers} of "
                 f"{voters} members are too few to replace it. For a new cluster: kvcluster down, kvcluster up"
             )
         other_learners = sorted(set(learners) - {member.name})

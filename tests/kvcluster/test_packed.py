@@ -37,14 +37,14 @@ def test_similar_values_are_compressed_together():
 
 
 def test_a_small_value_keeps_only_few_large_ones_in_memory():
-    """And reading it decompresses only these: otherwise it takes ten times as long as usual."""
+    """A read then decompresses only a small group; a full one would take ten times as long."""
     packed = _add(Packer[_Record](), [*[bytes(MAX_BYTES)] * (GROUP - 1), bytes(MIN_BYTES)])
     large = [each for each in packed if each is not None]
     assert large and max(each._end for each in large) <= GROUP_BYTES
 
 
 def test_values_that_cannot_be_compressed_are_left_alone_and_cost_little():
-    """After a group of them, the next ones are not even tried."""
+    """After an incompressible group, the next values are skipped."""
     packer, random = Packer[_Record](), Random(1)
     assert not any(_add(packer, [random.randbytes(1000) for _ in range(GROUP)]))
     assert not any(_add(packer, [bytes(1000)] * SKIPPED_VALUES)) and all(_add(packer, [bytes(1000)] * GROUP))

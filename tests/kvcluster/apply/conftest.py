@@ -41,7 +41,7 @@ class StateMachine:
         return applied
 
     def events(self) -> list[tuple[int, str, bytes]]:
-        """All events so far, as (revision, "put" or "delete", key)."""
+        """Returns all events so far, as (revision, "put" or "delete", key)."""
         found = []
         for _, events in self.deliveries:
             for event in pb.WatchResponse.FromString(events).events:

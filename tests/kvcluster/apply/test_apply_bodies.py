@@ -27,8 +27,8 @@ from tests.kvcluster.mvcc.test_mvcc_encoding import to_message
 
 int64s = st.integers(-(2**63), 2**63 - 1)
 revisions = st.integers(0, 2**63 - 1)
-texts = st.binary(max_size=300)
-kvs = st.builds(KeyValue, texts, texts, revisions, revisions, revisions, int64s)
+byte_strings = st.binary(max_size=300)
+kvs = st.builds(KeyValue, byte_strings, byte_strings, revisions, revisions, revisions, int64s)
 
 
 @given(st.none() | kvs)

@@ -1,4 +1,4 @@
-"""The transaction "put if the key has this revision": its encoder without protobuf, and its plan made without decoding."""
+"""The compare-and-swap transaction: its encoder without protobuf, and its plan built without decoding."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Requests that are read from their bytes are the same as those that the protobuf library reads, whatever the bytes."""
+"""The fast request parsers agree with the protobuf library on any input."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ USUAL_TXN = pb.TxnRequest(
 
 
 def plain(request: Any) -> Any:
-    """A request in a form that can be compared, however it was read."""
+    """Normalizes a request for comparison, whichever parser produced it."""
     if isinstance(request, KeyRead):
         names = [field.name for field in pb.RangeRequest.DESCRIPTOR.fields]
         request = pb.RangeRequest(**{name: getattr(request, name) for name in names})
@@ -56,7 +56,7 @@ PARSERS: dict[Callable[[bytes], Any], Callable[[bytes], Any]] = {
     parse_range: pb.RangeRequest.FromString,
     parse_txn: lambda payload: plan_txn(pb.TxnRequest.FromString(payload)),
 }
-"""Function → what the library makes of the same bytes."""
+"""Fast parser → the equivalent parser that uses the protobuf library."""
 
 
 def check(parse: Callable[[bytes], Any], payload: bytes) -> None:
@@ -91,7 +91,7 @@ def test_transactions(request: pb.TxnRequest) -> None:
     PUTS | READS | TXNS | st.just(USUAL_TXN),
     st.lists(st.tuples(st.integers(0, 500), st.binary(max_size=3), st.integers(0, 3)), max_size=3),
 )
-def test_damaged_requests(parse: Callable[[bytes], Any], request: Any, changes: list[tuple[int, bytes, int]]) -> None:
+def test_corrupt_requests(parse: Callable[[bytes], Any], request: Any, changes: list[tuple[int, bytes, int]]) -> None:
     """Some bytes are replaced, removed or inserted: so fields are unknown, repeated, in another order or too long."""
     payload = request.SerializeToString()
     for at, inserted, removed in changes:
@@ -99,7 +99,7 @@ def test_damaged_requests(parse: Callable[[bytes], Any], request: Any, changes: 
     check(parse, payload)
 
 
-def test_usual_requests_need_no_message() -> None:
+def test_common_requests_bypass_protobuf() -> None:
     read = parse_range(pb.RangeRequest(key=b"k").SerializeToString())
     plan = parse_txn(USUAL_TXN.SerializeToString())
     assert isinstance(read, KeyRead) and isinstance(plan.failure[0][1], KeyRead)

@@ -161,7 +161,7 @@ def test_a_no_password_user_never_gets_a_password(auth: AuthStore) -> None:
         auth.password_hash("cert")
 
 
-def test_tokens_end_when_the_password_user_or_auth_is_removed(auth: AuthStore) -> None:
+def test_tokens_are_invalidated_when_the_password_user_or_auth_is_removed(auth: AuthStore) -> None:
     for token in ("t1", "t2"):
         auth.add_token("alice", token)
     auth.add_token(ROOT, "r")
@@ -185,7 +185,7 @@ def test_a_snapshot_contains_everything_except_tokens(auth: AuthStore) -> None:
 
 
 def test_request_of_an_administrator_from_before_a_new_password_is_rejected(auth: AuthStore) -> None:
-    """A member without connection may have accepted the old password, and pass the request on when it is connected again."""
+    """A disconnected member may have accepted the old password, and forward the request when it reconnects."""
     late = AuthInfo(ROOT, auth.revision)
     auth.add_role("other")
     auth.check_admin(late)
@@ -198,7 +198,7 @@ def test_request_of_an_administrator_from_before_a_new_password_is_rejected(auth
         store.check_admin(AuthInfo(ROOT, auth.revision))
 
 
-def test_tokens_end_if_a_snapshot_has_newer_users(auth: AuthStore) -> None:
+def test_tokens_are_invalidated_if_a_snapshot_has_newer_users(auth: AuthStore) -> None:
     """A follower that was far behind gets a snapshot, and never applies the entry that changed the password."""
     auth.add_token("alice", "stolen")
     newer = AuthStore()

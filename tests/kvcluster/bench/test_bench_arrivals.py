@@ -77,7 +77,7 @@ async def test_each_caller_sends_its_next_request_after_the_response():
     assert recorder.moved_bytes == len(b"0") + len(RESPONSE.payload)
 
 
-async def test_closed_loop_ends_after_the_limit_of_operations():
+async def test_closed_loop_stops_after_the_limit_of_operations():
     time, connections = FakeTime(), [FakeConnection()]
     loop, recorder = start_closed_loop(time, connections, clients=4)
     for _ in range(10):
@@ -103,7 +103,7 @@ async def test_errors_are_counted_and_callers_continue():
     assert sum(recorder.counts.values()) == 1 and len(connections[0].calls) == 1
 
 
-async def test_closed_loop_ends_when_the_last_connection_is_lost():
+async def test_closed_loop_stops_when_the_last_connection_is_lost():
     time, connections = FakeTime(), [FakeConnection(), FakeConnection()]
     loop, recorder = start_closed_loop(time, connections, clients=2)
     dead: list[str] = []

@@ -33,16 +33,17 @@ def line(kind: str, revision: int, written_ns: int | None = 0) -> bytes:
 
 
 class Informers:
-    """Three informers of one worker. receive: takes the bytes for each of them. others: lines that are not events."""
+    """Three informers of one worker. `receive` has the data callback of each; `non_events` collects the other lines."""
 
     def __init__(self) -> None:
         self.recorder = Recorder()
         self.deliveries = Deliveries(self.recorder, lambda: 9 * MS)
-        self.memo = BatchCache(lambda body: self.deliveries.enter(parse_line(body, MS)))
+        self.cache = BatchCache(lambda body: self.deliveries.enter(parse_line(body, MS)))
         self.watchers = Watchers(3, lambda number: lambda key: True)
-        self.others: list[bytes] = []
+        self.non_events: list[bytes] = []
         self.receive = [
-            make_receiver(self.memo, self.deliveries, self.watchers, number, self.others.append) for number in (1, 2, 3)
+            make_receiver(self.cache, self.deliveries, self.watchers, number, self.non_events.append)
+            for number in (1, 2, 3)
         ]
 
 
@@ -52,7 +53,7 @@ def test_each_line_is_parsed_once_for_all_informers():
     for size, receive in zip((1, 7, len(data)), informers.receive, strict=True):
         for at in range(0, len(data), size):
             receive(data[at : at + size])
-    assert informers.memo.parses == 3
+    assert informers.cache.parses == 3
     assert informers.watchers.counts[1:] == [3, 3, 3]
     assert informers.deliveries.events == 9
     assert informers.recorder.counts == {5000: 3, 4000: 3}, "the latency of a deletion was counted"
@@ -78,7 +79,7 @@ def test_events_of_other_writers_and_earlier_runs_are_not_counted():
     informers = Informers()
     informers.receive[0](line("ADDED", 5, None) + line("DELETED", 6, MS - 1) + line("ADDED", 7, 4 * MS))
     assert informers.watchers.counts[1] == informers.deliveries.events == 1
-    assert informers.others == []
+    assert informers.non_events == []
 
 
 def test_bookmarks_errors_and_invalid_lines_are_passed_on():
@@ -86,9 +87,11 @@ def test_bookmarks_errors_and_invalid_lines_are_passed_on():
     gone = json.dumps({"type": "ERROR", "object": {"kind": "Status", "code": 410, "message": "too old"}}).encode()
     lines = [line("BOOKMARK", 12), gone + b"\n", b"garbage\n", b'{"type": []}\n', b"[]\n"]
     informers.receive[0](b"".join(lines))
-    assert [each + b"\n" for each in informers.others] == lines
-    assert bookmark_of(informers.others[0]) == "12"
-    for other, text in zip(informers.others[1:], ("too old", "garbage", "not an event", "not an event"), strict=True):
+    assert [each + b"\n" for each in informers.non_events] == lines
+    assert bookmark_of(informers.non_events[0]) == "12"
+    for other, text in zip(
+        informers.non_events[1:], ("too old", "garbage", "not an event", "not an event"), strict=True
+    ):
         with pytest.raises(ValueError, match=text):
             bookmark_of(other)
 
@@ -125,7 +128,7 @@ async def test_every_informer_gets_every_event(url: str, resource: str):
 
 
 async def test_kubeconfig_names_the_server_and_the_client_certificate(tmp_path: Path):
-    """On a server with TLS and RBAC, which rejects everybody else."""
+    """The server uses TLS and RBAC, and rejects all other clients."""
     path = tmp_path / "kubeconfig"
     async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None, authorization="RBAC") as cluster:
         path.write_text(json.dumps(cluster.kubeconfig()))
@@ -168,7 +171,7 @@ async def test_run_that_cannot_start_raises_an_error_with_the_reason(change: dic
 
 
 async def test_token_of_the_file_is_sent(tmp_path: Path):
-    """To a server that records the Authorization headers and rejects every request."""
+    """The server records the Authorization headers and rejects every request."""
     tokens: list[str] = []
 
     async def reject(request: web.Request) -> web.Response:

@@ -13,7 +13,7 @@ LATENCIES = st.lists(st.integers(1, HIGHEST_US), max_size=200)
 
 
 def record(seconds: list[list[int]], ticks_s: list[float] | None = None) -> Recorder:
-    """seconds: the latencies of each second, in µs. ticks_s: the times of the ticks, if they were not in time."""
+    """Records the latencies in µs of each second. `ticks_s` gives the times of the ticks, if they are late."""
     times_s = iter((0.0, *(ticks_s or range(1, len(seconds) + 1)), 1000.0))
     recorder = Recorder(lambda: next(times_s))
     for second in seconds:
@@ -62,7 +62,7 @@ def test_tick_just_before_a_whole_second_belongs_to_it():
     assert [(row["s"], row["ops"]) for row in merge([early])["timeline"]][:3] == [(0, 100), (1, 100), (2, 100)]
 
 
-def test_operations_of_a_late_worker_are_spread_over_the_seconds_of_the_others():
+def test_operations_of_a_late_worker_are_spread_over_the_seconds_of_other_workers():
     late = record([[1] * 100, [1] * 400, [1] * 100], [1, 5, 6]).share()
     punctual = record([[1] * 10] * 6).share()
     timeline = merge([late, punctual])["timeline"]

@@ -125,7 +125,7 @@ def test_comparison_of_two_results():
 
 
 def test_comparison_of_several_runs_shows_their_spread(tmp_path: Path):
-    """A difference that is smaller than the spread is none."""
+    """A difference that is smaller than the spread is not significant."""
     before, after = tmp_path / "before", tmp_path / "after"
     for directory, throughputs in ((before, (900, 1000, 1300)), (after, (1100, 1200, 1250))):
         directory.mkdir()

@@ -1,4 +1,4 @@
-"""Complete load tests with worker processes, on our server and a real etcd, and how they end if something fails."""
+"""Complete load tests with worker processes, on our server and a real etcd, and their failure handling."""
 
 from __future__ import annotations
 
@@ -90,7 +90,7 @@ async def test_all_workloads_run_on_a_real_etcd(etcd_url: str):
         assert result.errors == 0 and result.operations == SMALL.total, workload
 
 
-# -- what goes wrong ---------------------------------------------------------------------------------------------------
+# -- failures ----------------------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -101,7 +101,7 @@ async def test_all_workloads_run_on_a_real_etcd(etcd_url: str):
         ("ftp://x", "expected http://host:port"),
     ],
 )
-async def test_wrong_endpoint_is_an_error(endpoint: str, text: str):
+async def test_invalid_endpoint_is_an_error(endpoint: str, text: str):
     with pytest.raises(LoadError, match=text):
         await run_plan(replace(SMALL, endpoints=[endpoint]))
     assert not multiprocessing.active_children()
@@ -164,7 +164,7 @@ async def test_result_of_a_cancelled_run_is_kept(url: str):
     assert not multiprocessing.active_children()
 
 
-async def test_run_ends_if_a_worker_is_killed(url: str):
+async def test_run_stops_if_a_worker_is_killed(url: str):
     seen = asyncio.Event()
     plan = replace(SMALL, endpoints=[url], total=0, duration_s=600.0, workers=2)
     running = asyncio.ensure_future(run_plan(plan, lambda progress: seen.set()))
@@ -176,7 +176,7 @@ async def test_run_ends_if_a_worker_is_killed(url: str):
 
 
 async def test_connecting_to_a_silent_server_times_out(monkeypatch: pytest.MonkeyPatch):
-    """The server accepts the connection but never sends its HTTP/2 settings, so only the connect timeout ends the attempt."""
+    """The server accepts the connection but never sends its HTTP/2 settings, so only the connect timeout aborts the attempt."""
     monkeypatch.setattr("kvcluster.bench.connections.CONNECT_TIMEOUT_S", 0.01)
     with socket.socket() as silent:
         silent.bind(("127.0.0.1", 0))
@@ -186,7 +186,7 @@ async def test_connecting_to_a_silent_server_times_out(monkeypatch: pytest.Monke
 
 
 async def test_share_of_a_worker_may_be_larger_than_the_buffer_of_a_pipe():
-    """The share of a worker with 500 watchers has some hundred kilobytes, and arrives in parts."""
+    """The share of a worker with 500 watchers has some hundred kilobytes, and arrives in chunks."""
     ours, theirs = multiprocessing.Pipe()
     received: asyncio.Queue[object] = asyncio.Queue()
     receive_in_thread(ours, lambda kind, data: received.put_nowait((kind, data)), lambda: received.put_nowait("lost"))

@@ -27,7 +27,7 @@ def response(watch_id: int, *revisions: int, key: bytes = b"bench/0", written_ns
 
 
 class Reader:
-    """Receives the responses of one watch stream. `others`: those that the fast path passes on to the protobuf library."""
+    """Receives the responses of one watch stream. `fallbacks` collects those that the fast path leaves to protobuf."""
 
     def __init__(self, watchers: int = 3) -> None:
         selection = KeySelection(b"bench/", "prefix", 1, 1)
@@ -35,9 +35,9 @@ class Reader:
         self.recorder = Recorder()
         self.deliveries = Deliveries(self.recorder, lambda: self.now_ns)
         self.watchers = Watchers(watchers, lambda number: selection.selects(number - 1))
-        self.memo = BatchCache(lambda body: self.deliveries.enter(parse_body(body)))
-        self.others: list[bytes] = []
-        self.receive = make_receiver(self.memo, self.deliveries, self.watchers, self.others.append)
+        self.cache = BatchCache(lambda body: self.deliveries.enter(parse_body(body)))
+        self.fallbacks: list[bytes] = []
+        self.receive = make_receiver(self.cache, self.deliveries, self.watchers, self.fallbacks.append)
 
     def turn(self, now_ns: int, *payloads: bytes) -> None:
         """Receives responses in one turn of the event loop, at this time."""
@@ -48,7 +48,7 @@ class Reader:
 
 
 def counters(deliveries: Deliveries) -> tuple[int, int, int]:
-    """(events, duplicates, out of order)"""
+    """Returns the counts of (events, duplicates, out-of-order events)."""
     return deliveries.events, deliveries.duplicates, deliveries.out_of_order
 
 
@@ -56,32 +56,32 @@ def test_events_for_all_watchers_are_parsed_once():
     reader = Reader(watchers=300)
     watchers = range(1, 301)  # ids of one byte and of two
     reader.turn(5 * MS, *(response(watcher, *revisions) for revisions in ((2,), (3, 4, 5)) for watcher in watchers))
-    assert reader.memo.parses == 2
+    assert reader.cache.parses == 2
     assert counters(reader.deliveries) == (1200, 0, 0)
     assert reader.watchers.counts[1:] == [4] * 300
     assert reader.deliveries.responses == 600
     assert reader.recorder.counts == {5000: 1200}
-    assert reader.others == []
+    assert reader.fallbacks == []
 
 
-def test_batch_memo_drops_the_oldest_entries():
+def test_batch_cache_evicts_the_oldest_entries():
     parsed: list[bytes] = []
 
     def parse(body: bytes):
         parsed.append(body)
         return parse_body(body)
 
-    memo = BatchCache(parse, max_entries=2)
+    cache = BatchCache(parse, max_entries=2)
     bodies = [response(1, revision)[len(response(1)) :] for revision in range(2, 8)]
     for body in bodies:
-        assert memo.find(body) is memo.find(body)
-    memo.find(bodies[0])
+        assert cache.find(body) is cache.find(body)
+    cache.find(bodies[0])
     assert parsed == [*bodies, bodies[0]]
 
 
 def test_other_responses_are_passed_on_to_protobuf():
     reader = Reader()
-    others = [
+    fallbacks = [
         b"",
         b"\x0a",
         response(0, 2),  # watch id 0 is not encoded
@@ -95,9 +95,9 @@ def test_other_responses_are_passed_on_to_protobuf():
         response(1, 2)[:-1],
         b"\x0a\x81\x01" + b"\x10" * 200,
     ]
-    for payload in others:
+    for payload in fallbacks:
         reader.receive(payload)
-    assert reader.others == others
+    assert reader.fallbacks == fallbacks
     reader.deliveries.end_turn()
     assert counters(reader.deliveries) == (0, 0, 0)
 

@@ -1,4 +1,4 @@
-"""How the writer and the readers of a watch test agree on the end of the warm-up and of the run, also after failures."""
+"""Phase synchronization between the writer and the readers of a watch benchmark, also after failures."""
 
 from __future__ import annotations
 
@@ -19,12 +19,13 @@ PLAN = Plan(workload="watch", clients=3, put_total=20, warm_up_s=0.0, timeout_s=
 class Run:
     """A writer and some readers in one event loop, without a server.
 
-    write(number, done): the response to a put, as done(None) or done(error text); by default, all succeed.
+    `write(number, done)` completes a put with done(None) or done(error message). By default, all succeed.
     """
 
     def __init__(self, plan: Plan, readers: int = 1, write: Callable[[int, Done], object] | None = None) -> None:
         self.contexts = [
-            WorkerContext(plan, index, readers + 1, Recorder(), self._teller(index)) for index in range(readers + 1)
+            WorkerContext(plan, index, readers + 1, Recorder(), self._broadcaster(index))
+            for index in range(readers + 1)
         ]
         self.deliveries = [Deliveries(context.recorder, context.now_ns) for context in self.contexts[:-1]]
         self.watchers = [Watchers(1, lambda number: lambda key: True) for _ in range(readers)]
@@ -36,7 +37,7 @@ class Run:
         self.respond = write or (lambda number, done: done(None))
         self.writer = StampedWriter(self.contexts[-1], self._write)
 
-    def _teller(self, index: int) -> Callable[[object], None]:
+    def _broadcaster(self, index: int) -> Callable[[object], None]:
         def broadcast(data: object) -> None:
             for context in self.contexts:
                 if context.index != index:
@@ -117,7 +118,7 @@ async def test_events_of_failed_puts_are_not_expected():
     assert run.writer.share()["puts"] == 18
 
 
-async def test_put_without_a_response_ends_the_run():
+async def test_put_without_a_response_stops_the_run():
     run = Run(replace(PLAN, timeout_s=0.05), write=lambda number, done: number == 5 or done(None))
     (written,) = await run.run()
     assert run.contexts[-1].interrupted == "no response for 0.05 s"
@@ -154,7 +155,7 @@ async def test_open_loop_stamps_puts_with_the_time_when_they_were_due():
     assert run.numbers == list(range(50)) and steps == {100_000}
 
 
-async def test_open_loop_ends_after_its_duration():
+async def test_open_loop_stops_after_its_duration():
     run = Run(replace(PLAN, put_rate=1000.0, duration_s=0.03, warm_up_s=0.02))
     (written,) = await run.run()
     assert written is not None

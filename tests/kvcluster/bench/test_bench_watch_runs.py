@@ -69,7 +69,7 @@ async def test_events_of_the_warm_up_are_not_measured(etcd_url: str):
     await check(etcd_url, plan, DELIVERED_EVENTS["prefix"])
 
 
-async def test_writing_ends_after_the_duration():
+async def test_writing_stops_after_the_duration():
     async with AsyncCluster(members=1) as cluster:
         result = await run_plan(replace(SMALL, endpoints=[await cluster.listen()], duration_s=0.1, put_rate=500.0))
     assert result.watch is not None
@@ -77,7 +77,7 @@ async def test_writing_ends_after_the_duration():
     assert result.watch["delivered"] == result.watch["expected"] == 15 * result.watch["puts"]
 
 
-# -- what goes wrong ---------------------------------------------------------------------------------------------------
+# -- failures ----------------------------------------------------------------------------------------------------------
 
 
 async def test_result_of_a_run_whose_server_stops_is_kept():

@@ -38,7 +38,7 @@ def environment(tmp_path: Path) -> dict[str, str]:
 
 @pytest.fixture
 def kvcluster(environment: dict[str, str]) -> Command:
-    """Runs a `kvcluster` command to its end."""
+    """Runs a `kvcluster` command until it exits."""
 
     def run(*arguments: str) -> Output:
         process = subprocess.run(

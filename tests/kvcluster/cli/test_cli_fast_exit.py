@@ -45,7 +45,7 @@ def test_a_fast_exit_keeps_exit_code_output_and_atexit_functions(end: str, code:
 
 
 @pytest.mark.parametrize("lines", [1, 100_000])
-def test_a_command_whose_output_nobody_reads_ends_without_a_message(lines: int):
+def test_a_command_with_a_closed_stdout_exits_without_a_message(lines: int):
     script = f"""
 import sys
 from kvcluster.cli.running import run_command
@@ -66,8 +66,8 @@ sys.exit(run_command(command, OSError))
         assert run.wait(WAIT_S) == 128 + signal.SIGPIPE
 
 
-def test_an_error_is_reported_although_nobody_reads_the_output():
-    """Such as that of a server that was started with `| head -1`, and whose disk fails later."""
+def test_an_error_is_reported_although_stdout_is_closed():
+    """An example is a server that was started with `| head -1`, and whose disk fails later."""
     script = """
 import sys
 from kvcluster.cli.running import run_command

@@ -108,7 +108,7 @@ def test_unsupported_flags_are_accepted_with_a_value_that_disables_them() -> Non
 
 
 def test_the_older_name_of_a_flag_wins(tmp_path: Path) -> None:
-    """In any order, as in etcd 3.6."""
+    """The order of the flags does not matter, as in etcd 3.6."""
     old, new = "experimental-watch-progress-notify-interval", "watch-progress-notify-interval"
     for first, second in ((old, new), (new, old)):
         values = {old: "5s", new: "9s"}
@@ -193,7 +193,7 @@ peer-transport-security:
 
 
 def test_etcds_sample_file_is_accepted(tmp_path: Path) -> None:
-    """The keys and values of etcd.conf.yml.sample."""
+    """The file has the keys and values of etcd.conf.yml.sample."""
     (tmp_path / "etcd.yaml").write_text(
         """
 {name: default, data-dir: , wal-dir: , snapshot-count: 10000, heartbeat-interval: 100, election-timeout: 1000,

@@ -50,7 +50,7 @@ def test_invalid_endpoints_are_rejected(text: str | list[str], message: str):
         parse_endpoints(text)
 
 
-def test_endpoint_as_text():
+def test_endpoint_as_string():
     assert str(Endpoint("::1", 2379)) == "http://[::1]:2379"
     assert Endpoint("a", 1).authority == "a:1"
     assert str(Endpoint("", 0, path="/run/etcd.sock")) == "unix:///run/etcd.sock"
@@ -113,7 +113,7 @@ def test_prefix_end():
 
 
 async def test_snapshot_is_received_only_as_fast_as_it_is_read():
-    """So the client needs little memory, however large the store is."""
+    """Backpressure bounds the client's memory, however large the store is."""
     piece = pb.SnapshotResponse(blob=bytes(32 * 1024)).SerializeToString()
     received_bytes = 0
 

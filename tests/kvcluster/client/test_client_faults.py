@@ -1,4 +1,4 @@
-"""The remote client with lost connections, silent or wrong endpoints, slow readers, and members without a leader."""
+"""The remote client with lost connections, silent or invalid endpoints, slow readers, and members without a leader."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ async def test_watch_loses_no_event_when_connections_are_cut(remote: Client, pro
 
 
 async def test_resumed_watch_starts_where_it_was_created(remote: Client, proxy: Proxy, key: Key):
-    """Even if the connection was lost before the first event."""
+    """This holds even if the connection was lost before the first event."""
     async with await connect(proxy.url) as client:
         watcher = await client.watch(key("a"))
         proxy.is_swallowing = True

@@ -67,7 +67,7 @@ async def test_range_with_keys_only_or_count_only(client: Client, key: Key):
     assert (count.kvs, count.count, count.more) == ([], 2, False)
 
 
-async def test_range_with_a_wrong_option(client: Client, key: Key):
+async def test_range_with_an_invalid_option(client: Client, key: Key):
     with pytest.raises(TypeError, match="did you mean 'keys_only'"):
         await client.range(key("a"), keysonly=True)
 

@@ -115,7 +115,7 @@ async def test_cancelled_acquire_removes_its_key(client: Any, key: Key):
 
 
 async def test_failed_campaign_leaves_no_candidate(client: Any, key: Key):
-    """Even if the response to its first request is lost."""
+    """This holds even if the response to its first request is lost."""
     async with Session(LosingClient(client, "txn")) as session:
         election = Election(session, key("election"))
         with pytest.raises(ConnectionLostError):
@@ -313,7 +313,7 @@ async def test_expired_token_is_replaced(guarded: Any):
 
 
 async def test_expired_token_is_replaced_for_watches(guarded: Any, proxy: Proxy):
-    """A new watch on an open stream, and then both on a new stream."""
+    """It covers a new watch on an open stream, and then both watches on a new stream."""
     cluster, _ = guarded
     admin = cluster.client()
     async with asyncio.timeout(WAIT_S), await connect(proxy.url, user="alice", password="alice's") as alice:
@@ -327,7 +327,7 @@ async def test_expired_token_is_replaced_for_watches(guarded: Any, proxy: Proxy)
             assert (await anext(watcher)).events[0].kv.value == b"v"
 
 
-async def test_watch_ends_if_its_user_cannot_log_in_again(guarded: Any, proxy: Proxy):
+async def test_watch_fails_if_its_user_cannot_log_in_again(guarded: Any, proxy: Proxy):
     cluster, _ = guarded
     async with asyncio.timeout(WAIT_S), await connect(proxy.url, user="alice", password="alice's") as alice:
         watcher = await alice.watch(b"a1")

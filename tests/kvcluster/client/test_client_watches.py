@@ -127,7 +127,7 @@ async def test_many_watchers_of_one_client(client: Client, key: Key):
         await watcher.close()
 
 
-async def test_close_ends_the_iteration(client: Client, key: Key):
+async def test_close_stops_the_iteration(client: Client, key: Key):
     watcher = await client.watch(key("a"))
 
     async def read() -> list[WatchBatch]:
@@ -200,7 +200,7 @@ async def test_watch_of_all_keys(client: Client, key: Key):
     await watcher.close()
 
 
-async def test_requested_progress_comes_after_the_events(client: Client, key: Key):
+async def test_requested_progress_arrives_after_the_events(client: Client, key: Key):
     watcher = await client.watch(key("a"))
     put = await client.put(key("a"), b"1")
     await take(watcher, 1)
@@ -222,7 +222,7 @@ async def test_regular_progress_notifications(client: Client, key: Key):
     await watcher.close()
 
 
-async def test_closed_client_ends_its_watches_and_rejects_calls(client: Client, key: Key):
+async def test_closed_client_closes_its_watches_and_rejects_calls(client: Client, key: Key):
     watcher = await client.watch(key("a"))
     await client.close()
     with pytest.raises(StopAsyncIteration):

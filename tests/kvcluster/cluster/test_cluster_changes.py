@@ -19,7 +19,7 @@ FAST = ("--heartbeat-interval", "50", "--election-timeout", "500")
 
 
 async def states(cluster: ProcessCluster) -> dict[str, str]:
-    """The state of each member by name, such as "leader"."""
+    """Returns the state of each member by name, such as "leader"."""
     return {row.name: row.state for row in await cluster.status()}
 
 
@@ -45,7 +45,7 @@ async def test_partitions_need_the_proxy_of_up_faults(tmp_path: Path):
 
 
 async def test_members_can_be_added_promoted_and_removed(tmp_path: Path):
-    """`second` stands for another process, which knows only the directory. The first also stops the members it adds."""
+    """`second` stands for another process, which has only the state directory. The first also stops the members it adds."""
     async with ProcessCluster(base_port=0, state_dir=tmp_path, serve_args=FAST, faults=True) as cluster:
         second = ProcessCluster.attach(tmp_path)
         assert await second.add_member(learner=True) == "m3"
@@ -117,7 +117,7 @@ async def test_a_restarted_single_member_has_an_empty_store(tmp_path: Path):
             await cluster.remove_member("m0")
 
 
-async def test_a_paused_member_ends_with_the_cluster(tmp_path: Path):
+async def test_a_paused_member_exits_with_the_cluster(tmp_path: Path):
     async with ProcessCluster(members=1, base_port=0, state_dir=tmp_path) as cluster:
         await cluster.faults.pause("m0")
         while await states(cluster) != {"m0": "paused"}:

@@ -55,7 +55,7 @@ async def test_a_data_directory_belongs_to_one_cluster_at_a_time(tmp_path: Path)
         await second.stop()
 
 
-async def test_a_start_that_fails_forgets_no_member(tmp_path: Path):
+async def test_a_failed_start_loses_no_member(tmp_path: Path):
     options = {"base_port": 0, "state_dir": tmp_path / "state", "data_dir": tmp_path / "data"}
     async with ProcessCluster(**options):
         pass
@@ -125,7 +125,7 @@ async def test_the_last_member_needs_no_vote_of_those_that_were_removed(tmp_path
         assert await cluster.wait_leader() == "m0"
 
 
-async def test_a_member_with_an_older_copy_of_its_directory_ends_and_says_why(tmp_path: Path):
+async def test_a_member_with_an_older_copy_of_its_directory_exits_with_the_reason(tmp_path: Path):
     """The next leader would not notice it, so there must be no election."""
     data, copy = tmp_path / "data", tmp_path / "copy"
     async with ProcessCluster(

@@ -35,7 +35,7 @@ async def test_the_example_in_the_readme():
         assert found.kv is not None and found.kv.value == b"hello"
 
 
-async def test_asking_for_the_status_leaves_nothing_in_the_members():
+async def test_status_queries_leak_nothing_in_the_members():
     async with AsyncCluster() as cluster:
         await cluster.status()
         observers = len(cluster.member(0).on_membership)

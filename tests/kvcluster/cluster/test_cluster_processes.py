@@ -42,7 +42,7 @@ PREFIX = b"writes/"
 
 
 class Writer:
-    """Puts numbered keys, one after the other. acknowledged: the revisions of successful puts, by number."""
+    """Puts numbered keys sequentially. `acknowledged` maps each successful put's number to its revision."""
 
     def __init__(self, client: Client, prefix: bytes = PREFIX) -> None:
         self._client = client
@@ -142,7 +142,7 @@ async def test_killing_all_members_with_disks_loses_no_acknowledged_write(tmp_pa
 
 
 def test_an_exited_process_is_never_reported_alive():
-    """Also while its parent asks for its exit code, after which the system forgets it."""
+    """This holds even while its parent reaps it."""
     with ThreadPoolExecutor(1) as executor:
         for _ in range(50):
             process = subprocess.Popen(["true"])
@@ -154,7 +154,7 @@ def test_an_exited_process_is_never_reported_alive():
 
 
 async def check_old_identity_is_rejected(cluster: ProcessCluster, killed: str) -> None:
-    """Starts the killed member again with its old flags. It has lost its vote and log, so the others must reject it."""
+    """Starts the killed member again with its old flags. It has lost its vote and log, so its peers must reject it."""
     flags = next(member.flags for member in cluster.members if member.name == killed)
     command = ["-m", "kvcluster", "serve", *(f"--{name}={value}" for name, value in flags.items())]
     member = await asyncio.create_subprocess_exec(sys.executable, *command, stderr=asyncio.subprocess.PIPE)
@@ -407,14 +407,16 @@ def test_the_default_state_directory_follows_xdg_state_home(monkeypatch: pytest.
     assert default_state_dir() == Path.home() / ".local/state/kvcluster"
 
 
-async def test_the_end_of_a_member_is_noticed_on_systems_without_proc(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(state, "_fields_of", lambda pid: [])
+async def test_the_exit_of_a_member_is_detected_on_systems_without_proc(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+):
+    monkeypatch.setattr(state, "_read_stat", lambda pid: [])
     process = MemberProcess("m0", 0, "", "", "", str(tmp_path / "log"))
     await kill_processes([Children().run(process, "this")])
 
 
 def test_restarts_of_a_member_need_no_more_files(tmp_path: Path):
-    """Each process has a pipe, which ends it with its parent."""
+    """Each process has a pipe, which makes it exit with its parent."""
     children = Children()
     children.exit_with_parent = True
     process = MemberProcess("m0", 0, "", "", "", str(tmp_path / "log"))
@@ -454,7 +456,7 @@ def test_only_one_process_at_a_time_claims_a_state_directory(tmp_path: Path, mon
     StateDir(tmp_path).claim()
 
 
-def test_the_files_of_others_stay_in_a_state_directory(tmp_path: Path):
+def test_unrelated_files_stay_in_a_state_directory(tmp_path: Path):
     directory = StateDir(tmp_path)
     directory.claim()
     for name in (

@@ -41,7 +41,7 @@ CREATE_DIR = "from kvcluster.process.private_dir import *; f = PrivateDir(); pri
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="directories cannot be locked there")
-def test_only_directories_of_ended_processes_are_removed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+def test_only_directories_of_exited_processes_are_removed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     process = subprocess.Popen(
         [sys.executable, "-c", CREATE_DIR], env={**os.environ, "TMPDIR": str(tmp_path)},
@@ -100,7 +100,7 @@ print("removed", not pathlib.Path(directory.name).exists())
 
 @pytest.mark.skipif(sys.platform != "linux", reason="needs namespaces")
 def test_the_contents_of_mounts_stay(tmp_path: Path):
-    """Such as the volumes of pods, if a cluster was killed while it started them."""
+    """An example is the volumes of pods, if a cluster was killed while it started them."""
     (tmp_path / "letter").write_text("mine")
     command = ["unshare", "--mount", *([] if os.getuid() == 0 else ["--map-root-user"])]
     ended = subprocess.run([*command, sys.executable, "-c", MOUNT, tmp_path], capture_output=True, text=True)
@@ -153,7 +153,7 @@ def test_a_failed_write_keeps_the_old_file(tmp_path: Path):
 
 
 def test_concurrent_writers_of_a_file_do_not_mix_their_data(tmp_path: Path):
-    """Such as two backups of which the first takes longer than the time between them."""
+    """An example is a backup that is still running when the next one starts."""
     path = tmp_path / "backup.db"
     with open_private_file(path) as first:
         first.write(b"first")
@@ -167,7 +167,7 @@ def test_concurrent_writers_of_a_file_do_not_mix_their_data(tmp_path: Path):
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="files cannot be locked there")
-def test_drafts_of_killed_processes_are_removed(tmp_path: Path):
+def test_temporary_files_of_killed_processes_are_removed(tmp_path: Path):
     path = tmp_path / "token"
     with open_private_file(path):
         (draft,) = drafts_of(path)

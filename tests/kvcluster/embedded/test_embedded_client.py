@@ -59,7 +59,7 @@ async def test_concurrent_puts_cost_at_most_21_calls_each():
         assert await count_calls(many) / 100 <= 21
 
 
-async def test_a_single_member_tells_the_newest_revisions_without_waiting(cluster: AsyncCluster):
+async def test_a_single_member_reports_the_newest_revisions_without_waiting(cluster: AsyncCluster):
     client = cluster.client()
     first, second = await client.put(b"a", b"1"), await client.put(b"b", b"1")
     assert client.find_revision() == client.find_revision(b"b") == second.revision
@@ -95,7 +95,7 @@ async def test_a_caller_may_change_the_events_it_receives(cluster: AsyncCluster)
     assert len((await anext(two)).events) == 1
 
 
-async def test_closing_a_client_ends_only_its_own_watches(cluster: AsyncCluster):
+async def test_closing_a_client_closes_only_its_own_watches(cluster: AsyncCluster):
     client, other = cluster.client(), cluster.client()
     watcher = await client.watch(b"a")
     async with client:
@@ -130,7 +130,7 @@ async def test_progress_is_reported_after_all_events(cluster: AsyncCluster):
 async def test_progress_follows_the_history_without_a_timer(
     cluster: AsyncCluster, monkeypatch: pytest.MonkeyPatch, count: int
 ):
-    """Also if the history is larger than the watcher's queue."""
+    """This holds even if the history is larger than the watcher's queue."""
     monkeypatch.setattr("kvcluster.embedded.PROGRESS_RETRY_S", 3600)
     client = cluster.client()
     for _ in range(count):

@@ -231,7 +231,7 @@ def test_the_heap_does_not_keep_renewed_and_revoked_leases():
 
 
 def test_a_revoked_id_can_be_granted_again():
-    """The heap still has the expiry of the revoked lease, which must not end the new one."""
+    """The heap still has the expiry of the revoked lease, which must not expire the new one."""
     lessor = _new_primary()
     lessor.grant(7, 2)
     lessor.revoke(7)

@@ -183,7 +183,7 @@ def _run_plugin(file: Path, location: str, settings: Any) -> dict[str, Any]:
         stderr = error.stderr.decode("utf-8", "replace").strip()
         raise KubeconfigError(f"{location}: {command} failed (exit code {error.returncode}): {stderr}") from error
     except subprocess.TimeoutExpired as error:
-        raise KubeconfigError(f"{location}: {command} did not end within {PLUGIN_TIMEOUT_S:g} s") from error
+        raise KubeconfigError(f"{location}: {command} did not exit within {PLUGIN_TIMEOUT_S:g} s") from error
     except OSError as error:
         raise KubeconfigError(f"{location}: {command}: {error.strerror or error}") from error
     except (ValueError, KeyError, TypeError, AttributeError) as error:

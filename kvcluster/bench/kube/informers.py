@@ -65,7 +65,7 @@ class Informers(EventReader):
                     receive(data)
                     is_empty = False
                 if is_empty:
-                    raise LoadError(f"the server ended the watch at once: GET {self._watch_path(number)}")
+                    raise LoadError(f"the server closed the watch immediately: GET {self._watch_path(number)}")
                 receive = self._receiver(number)
                 response = await api.open_watch(self._watch_path(number), server=self._server(number))
         except LoadError as error:

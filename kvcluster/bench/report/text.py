@@ -72,7 +72,7 @@ def _ms(value: float) -> str:
 
 def _histogram(histogram: Any) -> list[str]:
     if not histogram.get_total_count():
-        return ["", "No operation ended in the time that was measured."]
+        return ["", "No operation completed during the measurement."]
     low, high = histogram.get_min_value(), histogram.get_max_value()
     lines = ["", "Response time histogram:"]
     width_us = max((high - low) / ROWS, 1)

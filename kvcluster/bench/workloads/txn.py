@@ -51,7 +51,7 @@ def _make_create(context: WorkerContext) -> BenchWorkload:
 
 
 def _check_created(caller: int, payload: bytes) -> str | None:
-    return None if has_succeeded(payload) else "the key was there already"
+    return None if has_succeeded(payload) else "the key already exists"
 
 
 def _make_cas(context: WorkerContext) -> BenchWorkload:

@@ -31,7 +31,7 @@ from kvcluster import pb
 
 log = logging.getLogger(__name__)
 
-_HostPathT = TypeVar("_Given", Mount, DeviceNode)
+_HostPathT = TypeVar("_HostPathT", Mount, DeviceNode)
 REGISTRY = "plugins_registry"
 CLEAN_S = 60.0
 """The interval for releasing the devices of pods that terminated without the kubelet noticing."""

@@ -23,7 +23,7 @@ from apiserver.protocols.pod_usage import PodUsage, encode_summary
 
 SHUTDOWN_S = 0.2
 _Pod = TypeVar("_Pod")
-_PodContra = TypeVar("_Given", contravariant=True)
+_PodContra = TypeVar("_PodContra", contravariant=True)
 
 
 class PodAccess(Protocol[_PodContra]):

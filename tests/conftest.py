@@ -36,6 +36,10 @@ allow_many_files()  # for the clients that attack a server
 os.environ.update(GOGC="off", GOMEMLIMIT="128MiB")
 
 
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--rewrite", action="store_true", help="update Raft's transcripts and the known CRD differences")
+
+
 def pytest_xdist_auto_num_workers() -> int:
     """One more than there are cores: tests of real processes often wait for them."""
     return (os.cpu_count() or 1) + 1

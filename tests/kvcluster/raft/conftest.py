@@ -27,12 +27,6 @@ class Command(NamedTuple):
     where: str
 
 
-def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption(
-        "--rewrite", action="store_true", help="replace the expected output in raft scripts with the present one"
-    )
-
-
 def _parse(line: str, where: str) -> Command:
     words = line.split()
     options = dict(word.split("=", 1) for word in words[1:] if "=" in word)
@@ -65,7 +59,7 @@ def run_script(pytestconfig: pytest.Config) -> Callable[[Path, Callable[[Command
 
     def run(path: Path, execute: Callable[[Command], str]) -> None:
         written = _run(path, execute)
-        if pytestconfig.getoption("--rewrite", default=False):
+        if pytestconfig.getoption("--rewrite"):
             path.write_text(written)
         else:
             assert written == path.read_text(), f"{path.name}: the output differs from the expected one (see --rewrite)"

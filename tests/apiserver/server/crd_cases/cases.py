@@ -3,9 +3,9 @@
 Each line is a case. Its `crd` is created, with the status code `crd_status`, and then its `steps` are sent. The cases of a file
 whose CRDs have the same name share that CRD.
 
-A step has `method`, `path` and optionally `body`, `content_type` and `accept`. It passes if the response has the code `status`, and
-if the response's `part` equals `expect`. A step with `wait` is repeated until it passes. `part` is a path with "|" between its keys,
-or a name in `PARTS`.
+A step has `method`, `path` and optionally `body`, `content_type` and `accept`. It passes if the response has the code
+`status`, and if the response's `part` equals `expect`. A step with `wait` is repeated until it passes. `part` is a path
+with "|" between its keys, or a name in `PARTS`.
 """
 
 from __future__ import annotations

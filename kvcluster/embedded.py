@@ -88,8 +88,9 @@ class MemberHost(Protocol):
     """A member, and the driver that runs it in `loop`."""
 
     trusting_services: RpcServices | None
-    """The services that skip authentication. All in-process clients share them, because they live as long as the
-    member.
+    """The services that skip authentication.
+
+    All in-process clients share them, because they live as long as the member.
     """
 
     @property
@@ -213,8 +214,7 @@ class EmbeddedClient(UnaryCalls, Watch):
             self._find().member.store.share_packed(key, revision, value, packed)
 
     def find_revision(self, key: bytes = b"") -> int | None:
-        """Returns the store's current revision, or a key's mod_revision (0 if it does not exist), without a read
-        barrier.
+        """Returns the store's current revision, or a key's mod_revision (0 if it does not exist), without a read barrier.
 
         Returns None unless the member is the only voter and the leader. The caller then needs a read.
         """
@@ -251,8 +251,9 @@ class EmbeddedClient(UnaryCalls, Watch):
     # -- writes -----------------------------------------------------------------------------------------------------
 
     def _propose(self, op: int, payload: bytes, request: Any) -> asyncio.Future[Applied]:
-        """Proposes a change and returns a future for the result. `request` is the decoded `payload`, to save parsing
-        it.
+        """Proposes a change and returns a future for the result.
+
+        `request` is the decoded `payload`, to save parsing it.
         """
         if self._closed:
             raise ClientClosedError

@@ -61,7 +61,7 @@ class Links:
         self.groups, self.delays_s, self.losses = {}, {}, {}
 
     @property
-    def are_fine(self) -> bool:
+    def are_healthy(self) -> bool:
         return not (self.groups or self.delays_s or self.losses)
 
     def is_cut(self, a: str, b: str) -> bool:

@@ -253,8 +253,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def _hide_frames(error: BaseException) -> None:
-    """Removes the frames of this project, and of libraries that it has called, from the tracebacks of an error and its
-    causes.
+    """Removes the frames of this project, and of libraries that it has called, from the tracebacks of an error and its causes.
 
     Functions of the test that this project has called remain. A cause that lies only in this project is omitted.
     """

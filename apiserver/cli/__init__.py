@@ -18,8 +18,9 @@ import gc
 from kvcluster.process.fast_exit import fast_exit
 
 COLLECT_AFTER = 20_000
-"""Garbage collector threshold, in allocations. With Python's default of 700, collections take a tenth of the startup
-time.
+"""Garbage collector threshold, in allocations.
+
+With Python's default of 700, collections take a tenth of the startup time.
 """
 
 

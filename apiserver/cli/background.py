@@ -26,7 +26,7 @@ def run_down(state_dir: Path | None) -> int:
 
     async def command() -> int:
         await terminate_cluster(open_dir(state_dir), STOP_S)
-        say("ended the cluster")
+        say("stopped the cluster")
         return 0
 
     return run_command(command, KvClusterError, OSError, prog="apiserver")

@@ -22,8 +22,10 @@ from kvcluster.terminal import say
 
 LOOPBACK = "127.0.0.1"
 REGISTER_S = 10.0
-"""The maximum time to hold the lock for choosing node names. Without a limit, nodes whose API server is unreachable
-would block other processes on the host, including those of other clusters.
+"""The maximum time to hold the lock for choosing node names.
+
+Without a limit, nodes whose API server is unreachable would block other processes on the host, including those of other
+clusters.
 """
 _NO_METRICS = (
     "kubectl top and HPAs do not see these nodes: the API server has no metrics.k8s.io. "

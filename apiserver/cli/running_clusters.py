@@ -12,7 +12,7 @@ from apiserver.cli.clusters import run_on_cluster
 from apiserver.client import Client
 from apiserver.cluster import ObjectCommands
 from apiserver.dashboard import DashboardServer
-from apiserver.diagnosis.history import ask_history
+from apiserver.diagnosis.history import fetch_history
 from apiserver.errors import StatusError
 from kvcluster.cluster import ClusterError
 from kvcluster.process.gc_tuning import GcTuner
@@ -54,7 +54,7 @@ def run_history(kubeconfig: Path | None, reference: str, namespace: str) -> int:
 
     async def command(client: Client) -> int:
         resource, name, object_namespace = await ObjectCommands(client).reference(reference, namespace)
-        say(await ask_history(client, resource.name, name, object_namespace))
+        say(await fetch_history(client, resource.name, name, object_namespace))
         return 0
 
     return run_on_cluster(kubeconfig, command)

@@ -17,7 +17,7 @@ from rich.text import Text
 from apiserver.cli.clusters import run_on_cluster
 from apiserver.cli.overview import draw_bar, new_table
 from apiserver.client import Client, InformerFactory, Object, Objects, is_finished, is_ready, key_of
-from apiserver.diagnosis.changes import ask_server, find_rejected
+from apiserver.diagnosis.changes import find_rejected, query_server
 from apiserver.diagnosis.known_objects import RESOURCES
 from apiserver.diagnosis.progress import ReadinessExplainer
 from apiserver.diagnosis.readiness import find_state, rate_pod
@@ -158,7 +158,7 @@ def run_top(kubeconfig: Path | None, namespace: str | None) -> int:
             await informers.synced()
 
             async def draw(height: int) -> Group:
-                store = await ask_server(client, "/kvcluster/members")
+                store = await query_server(client, "/kvcluster/members")
                 return _draw(store, {kind: each.list() for kind, each in found.items()}, height)
 
             console = new_console()

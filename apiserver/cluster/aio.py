@@ -60,7 +60,7 @@ class ClusterSnapshot(NamedTuple):
 
     Attributes:
         store: The contents of the store.
-        machines: The simulated nodes and their devices, of which the store holds only the published state. None if the
+        node_specs: The simulated nodes and their devices, of which the store holds only the published state. None if the
             cluster has no simulated nodes.
 
     Example:
@@ -72,7 +72,7 @@ class ClusterSnapshot(NamedTuple):
     """
 
     store: Snapshot
-    machines: Sequence[NodeSpec] | None
+    node_specs: Sequence[NodeSpec] | None
 
 
 class AsyncLocalCluster:
@@ -208,7 +208,7 @@ class AsyncLocalCluster:
         self._commands: ObjectCommands | None = None
         self._dashboard: DashboardServer | None = None
         self._baseline: ClusterSnapshot | None = None
-        self._machines: Sequence[NodeSpec] | None = None
+        self._node_specs: Sequence[NodeSpec] | None = None
         self._restoring = asyncio.Lock()
         self._records: Records | None = None
         self.failed: asyncio.Future[None] | None = None
@@ -444,7 +444,7 @@ class AsyncLocalCluster:
             seed=self._seed or 0,
             devices=self._devices,
             socket=self._kubelet_socket,
-            node_specs=self._machines,
+            node_specs=self._node_specs,
             renew_leases=self._renew_leases,
         )
         return self._fleet
@@ -611,8 +611,8 @@ class AsyncLocalCluster:
         Returns:
             A snapshot for `restore`.
         """
-        machines = self._fleet.node_specs() if self._fleet is not None else None
-        return ClusterSnapshot(await self.store.snapshots.create(), machines)
+        node_specs = self._fleet.node_specs() if self._fleet is not None else None
+        return ClusterSnapshot(await self.store.snapshots.create(), node_specs)
 
     async def restore(self, snapshot: ClusterSnapshot) -> None:
         """Restores a snapshot, cancels all faults, and clears the request log.
@@ -635,7 +635,7 @@ class AsyncLocalCluster:
             if self._fault_injector is not None:
                 self._fault_injector.faults.reject()
             await self.store.snapshots.restore(snapshot.store)
-            self._machines = snapshot.machines
+            self._node_specs = snapshot.node_specs
             await self._started_records.begin()
             await self._api_server.registry.relist()
             if self._fault_injector is not None:

@@ -24,9 +24,9 @@ from apiserver.controllers.deployment_status import (
     count,
     deadline_in_s,
     is_complete,
-    note_found,
-    note_pause,
     set_deployment_condition,
+    start_progress_deadline,
+    sync_paused_condition,
 )
 from apiserver.controllers.ownership import claim, controller_reference, index_orphans, owner_of, selector_matches
 from apiserver.controllers.pods import annotation_int, oldest_first
@@ -113,7 +113,7 @@ class DeploymentController(ObjectController):
         if is_deleting(deployment):
             await self._write_status(deployment, count(deployment, new, old, now_s))
             return
-        if note_pause(deployment, now_s):
+        if sync_paused_condition(deployment, now_s):
             await self._client.update_status(DEPLOYMENTS, deployment)
             return
         if is_paused or is_scaling(deployment, sets):
@@ -167,7 +167,7 @@ class DeploymentController(ObjectController):
             new = await self._create_new(deployment, old, revision, now_s)
         else:
             new = await self._refresh_new(deployment, new, revision)
-            note_found(deployment, new, now_s)
+            start_progress_deadline(deployment, new, now_s)
         # `kubectl rollout history` reads this copy. It is written with the status, which does not count as a new generation.
         revision = (new["metadata"].get("annotations") or {}).get(REVISION, revision)
         deployment["metadata"]["annotations"] = {

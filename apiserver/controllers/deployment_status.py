@@ -78,7 +78,7 @@ def set_deployment_condition(
     set_condition(status, condition, format_time(now_s), "lastUpdateTime")
 
 
-def note_pause(deployment: Object, now_s: float) -> bool:
+def sync_paused_condition(deployment: Object, now_s: float) -> bool:
     """Updates the condition Progressing if the Deployment was paused or resumed, and returns whether it was.
 
     A resumed rollout gets a new deadline.
@@ -96,7 +96,7 @@ def note_pause(deployment: Object, now_s: float) -> bool:
     return True
 
 
-def note_found(deployment: Object, new: Object, now_s: float) -> None:
+def start_progress_deadline(deployment: Object, new: Object, now_s: float) -> None:
     """Starts the progress deadline if the new ReplicaSet exists but the condition Progressing does not."""
     if has_deadline(deployment) and find_condition(deployment, "Progressing") is None:
         message = f'Found new replica set "{new["metadata"]["name"]}"'

@@ -28,8 +28,8 @@ from apiserver.controllers.job_status import (
     enact,
     find_true,
     is_finished,
-    note_suspension,
     seconds_until_deadline,
+    sync_suspended_condition,
 )
 from apiserver.controllers.ownership import claim, owner_of
 from apiserver.controllers.pod_control import BURST, PODS, is_namespace_terminating
@@ -140,7 +140,7 @@ class JobController(PodOwnerController):
             if target or met:
                 active = 0
                 await self._control.change(key, job, delete=state.active)
-                state.note_stopped(state.active)
+                state.count_as_terminating(state.active)
                 state.finish_all(job, counts=target is not None)
             elif self._expectations.satisfied(key) and not is_deleting(job):
                 chosen = plan(job, state, now_s)
@@ -148,7 +148,7 @@ class JobController(PodOwnerController):
         except StatusError as error:
             failure = error
         if not (target or met):
-            event = note_suspension(job, now_s)
+            event = sync_suspended_condition(job, now_s)
             if event is not None:
                 self._recorder.event(job, "Normal", event[0], event[1])
         await self._count(job, before, state, active, now_s)
@@ -166,7 +166,7 @@ class JobController(PodOwnerController):
             freed = await asyncio.gather(*(self._remove_finalizer(pod, unchanged=True) for pod in pods))
             to_delete = [pod for pod, is_free in zip(pods, freed, strict=True) if is_free]
             await self._control.change(key, job, delete=to_delete)
-            state.note_stopped(to_delete)
+            state.count_as_terminating(to_delete)
             if len(to_delete) < len(pods):
                 self.queue.add_after(key, RECHECK_S)
             return -len(to_delete)

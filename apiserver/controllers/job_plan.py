@@ -89,7 +89,7 @@ class JobState:
     def failed(self) -> int:
         return self.counted_failed + len(self.uncounted_failed) + len(self.last_failed)
 
-    def note_stopped(self, pods: Objects) -> None:
+    def count_as_terminating(self, pods: Objects) -> None:
         """Counts active pods that were just deleted as terminating, so that ready never exceeds active."""
         self.ready -= sum(map(is_ready, pods))
         self.terminating += len(pods)

@@ -99,7 +99,7 @@ def _is_complete(job: Object, state: JobState) -> bool:
     return state.succeeded >= completions and (not is_indexed(job) or not state.failed_indexes)
 
 
-def note_suspension(job: Object, now_s: float) -> tuple[str, str] | None:
+def sync_suspended_condition(job: Object, now_s: float) -> tuple[str, str] | None:
     """Updates the condition Suspended. Returns (reason, message) of an event if it has changed."""
     status = job.setdefault("status", {})
     if is_suspended(job):

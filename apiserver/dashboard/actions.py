@@ -9,7 +9,7 @@ from typing import NamedTuple
 from apiserver.client import Client, Object, split_key
 from apiserver.dashboard.components import COMPONENTS
 from apiserver.dashboard.view_model import WATCHED
-from apiserver.diagnosis.changes import ask_server
+from apiserver.diagnosis.changes import query_server
 from apiserver.diagnosis.readiness import name_of
 from apiserver.errors import bad_request, ignoring
 from apiserver.objects.meta import decode_json, encode
@@ -64,7 +64,7 @@ async def _advance(client: Client, seconds: int) -> None:
 
 async def _find_fault_actions(client: Client, name: str) -> list[DashboardAction]:
     """Returns the fault injection actions for a component, if the cluster has a control API."""
-    if not (await ask_server(client, "/kvcluster/members")).get("canChange"):
+    if not (await query_server(client, "/kvcluster/members")).get("canChange"):
         return []
     return [
         DashboardAction(

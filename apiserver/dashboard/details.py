@@ -17,7 +17,7 @@ from apiserver.client import Client, Object, key_of, resource_name, split_key
 from apiserver.dashboard.actions import find_actions
 from apiserver.dashboard.components import COMPONENTS
 from apiserver.dashboard.view_model import WATCHED, find_devices, read_columns
-from apiserver.diagnosis.history import ask_history
+from apiserver.diagnosis.history import fetch_history
 from apiserver.diagnosis.known_objects import time_of_event
 from apiserver.diagnosis.progress import explain
 from apiserver.diagnosis.readiness import SERVICE_NAME
@@ -57,7 +57,7 @@ async def _describe_object(client: Client, kind: str, key: str) -> dict[str, Any
     obstacle, events, history, extra_facts, pods = await asyncio.gather(
         explain(client, kind, obj),
         _read_events(client, kind, obj),
-        ask_history(client, resource_name(WATCHED[kind]), name, namespace or None),
+        fetch_history(client, resource_name(WATCHED[kind]), name, namespace or None),
         _read_extra_facts(client, kind, obj),
         _read_pods(client, name) if kind == "Node" else asyncio.sleep(0, []),
     )

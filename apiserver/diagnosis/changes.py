@@ -169,7 +169,7 @@ class Changes:
         self._has_changes.set()
 
 
-async def ask_server(client: Client, path: str, **query: str) -> Object:
+async def query_server(client: Client, path: str, **query: str) -> Object:
     """Queries a /kvcluster endpoint. Returns {} for other API servers, or if the user is not authorized."""
     with ignoring("Forbidden", "NotFound", "MethodNotAllowed"):
         return await client.raw(path, query=query)
@@ -177,8 +177,8 @@ async def ask_server(client: Client, path: str, **query: str) -> Object:
 
 
 async def find_alarms(client: Client) -> list[str]:
-    """Returns a line for each store alarm and each full disk; none if `ask_server` gets no result."""
-    return list((await ask_server(client, "/kvcluster/members")).get("alarms", ()))
+    """Returns a line for each store alarm and each full disk; none if `query_server` gets no result."""
+    return list((await query_server(client, "/kvcluster/members")).get("alarms", ()))
 
 
 async def find_rejected(client: Client, resources: Mapping[str, str], namespace: str | None) -> dict[str, StatusError]:

@@ -24,7 +24,7 @@ from typing import Any, NamedTuple
 from apiserver.client import Client as ApiClient
 from apiserver.client import Object, ResourceName, find_condition
 from apiserver.diagnosis.authors import find_author, name_author, select_fields
-from apiserver.diagnosis.changes import ask_server
+from apiserver.diagnosis.changes import query_server
 from apiserver.diagnosis.differences import differences, is_removal
 from apiserver.objects.kinds import Catalog, Resource
 from apiserver.objects.meta import format_local_time, parse_time
@@ -208,13 +208,13 @@ def _format_time(text: str | None) -> str:
     return format_local_time(parse_time(text))[:19] if text else ""
 
 
-async def ask_history(client: ApiClient, resource: ResourceName, name: str, namespace: str | None) -> History:
+async def fetch_history(client: ApiClient, resource: ResourceName, name: str, namespace: str | None) -> History:
     """Fetches an object's history. Falls back to managedFields for other API servers, or if the user is not authorized.
 
     Raises StatusError NotFound if the object has no history and does not exist.
     """
     query = {"object": f"{resource.plural}/{name}", "namespace": namespace or "default"}
-    response = await ask_server(client, "/kvcluster/history", **query)
+    response = await query_server(client, "/kvcluster/history", **query)
     found = History(HistoryEntry(**change) for change in response.get("changes", ()))
     return found or build_last_changes(await client.get(resource, name, namespace), resource.plural)
 

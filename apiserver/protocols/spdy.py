@@ -96,8 +96,9 @@ class SpdyConnection:
         self._next_stream = 1
 
     def receive(self, data: bytes) -> Iterator[Event]:
-        """Yields the events in the data, and buffers incomplete frames. Raises SpdyError for an invalid or oversized
-        frame.
+        """Yields the events in the data, and buffers incomplete frames.
+
+        Raises SpdyError for an invalid or oversized frame.
         """
         self._input += data
         while len(self._input) >= 8:

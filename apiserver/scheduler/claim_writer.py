@@ -86,7 +86,7 @@ class ClaimWriter:
         }
         await self._client.update_status(CLAIMS, {**claim, "status": kept})
 
-    async def note_extended(self, claim: Object, mappings: list[Object], pod: PodInfo) -> None:
+    async def record_extended(self, claim: Object, mappings: list[Object], pod: PodInfo) -> None:
         """Records in the pod's status which ResourceClaim backs its extended resources."""
         claim_status = {"resourceClaimName": claim["metadata"]["name"], "requestMappings": mappings}
         patch = {"status": {"extendedResourceClaimStatus": claim_status}}

@@ -157,8 +157,9 @@ _CHANGES: Final[dict[int, tuple[Any, Callable[[AuthStore, Any], None]]]] = {
         lambda auth, request: auth.revoke_permission(request.role, request.key, request.range_end),
     ),
 }
-"""op → (message class, handler). For AUTHENTICATE the password was verified before the proposal, and its field holds
-the token instead.
+"""op → (message class, handler).
+
+For AUTHENTICATE the password was verified before the proposal, and its field holds the token instead.
 """
 
 

@@ -54,7 +54,7 @@ class Recorder:
         self.operations = 0
         """Operations in completed seconds."""
         self.errors = 0
-        self.error_texts: Counter[str] = Counter()
+        self.error_messages: Counter[str] = Counter()
         self.timeline: list[dict[str, Any]] = []
         """A row for each tick, with its start (`s`) and its duration (`span_s`) in seconds."""
         self._begun_s = self._ticked_s = self._now()
@@ -65,9 +65,9 @@ class Recorder:
         """Counts a failed operation. At most MAX_ERROR_MESSAGES different messages are counted separately."""
         self.errors += 1
         self._second_errors += 1
-        if message not in self.error_texts and len(self.error_texts) >= MAX_ERROR_MESSAGES:
+        if message not in self.error_messages and len(self.error_messages) >= MAX_ERROR_MESSAGES:
             message = OTHER_ERRORS
-        self.error_texts[message] += 1
+        self.error_messages[message] += 1
 
     def tick(self) -> None:
         """Flushes the counts since the last call to the histogram and the timeline. Call it once a second."""
@@ -95,7 +95,7 @@ class Recorder:
         return {
             "operations": self.operations,
             "errors": self.errors,
-            "error_texts": dict(self.error_texts),
+            "error_messages": dict(self.error_messages),
             "moved_bytes": self.moved_bytes,
             "timeline": self.timeline,
             "histogram": self._histogram.encode().decode("ascii"),
@@ -121,11 +121,11 @@ def merge(shares: Sequence[Share]) -> dict[str, Any]:
     for share in shares:
         if share["operations"]:  # an empty histogram would make the minimum 0
             histogram.decode_and_add(share["histogram"])
-        messages.update(share["error_texts"])
+        messages.update(share["error_messages"])
     return {
         "operations": sum(share["operations"] for share in shares),
         "errors": sum(share["errors"] for share in shares),
-        "error_texts": dict(messages),
+        "error_messages": dict(messages),
         "moved_bytes": sum(share["moved_bytes"] for share in shares),
         "timeline": _merge_timelines([share["timeline"] for share in shares]),
         "histogram": histogram.encode().decode("ascii"),

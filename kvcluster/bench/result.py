@@ -4,7 +4,7 @@ throughput   operations per second over `duration_s` (for watches: delivered eve
 generator    CPU use of the workers, their wait for a CPU, and their longest delay, included in latencies.
              `saturated`: a worker was busy for more than SATURATED of the time, or waited for more than BUSY, because the host
              had other work. The server may then be faster.
-machine      the generator's host, with its load average before and after the run. server_version: as the server reports it
+host         the generator's host, with its load average before and after the run. server_version: as the server reports it
 servers      CPU seconds and resident memory of the processes in plan.server_pids, while the run was measured
 interrupted  why the run stopped early; the other fields contain what was measured until then
 """
@@ -44,7 +44,7 @@ class Result:
     duration_s: float
     mb_per_s: float
     errors: int
-    error_texts: dict[str, int]
+    error_messages: dict[str, int]
     latency_ms: dict[str, float]
     timeline: list[dict[str, Any]]
     generator: dict[str, Any]
@@ -53,7 +53,7 @@ class Result:
     interrupted: str | None
     histogram: str
     started_at: str
-    machine: dict[str, Any] = field(default_factory=dict)
+    host: dict[str, Any] = field(default_factory=dict)
     server_version: str = ""
     tool: str = field(default="kvcluster")
 
@@ -70,7 +70,7 @@ def build_result(
     interrupted: str | None = None,
     started_at: str = "",
     tool: str = "kvcluster",
-    machine: Mapping[str, Any] | None = None,
+    host: Mapping[str, Any] | None = None,
     server_version: str = "",
 ) -> Result:
     """Merges the shares of the workers that finished. Without any, the result has only zeros.
@@ -80,7 +80,7 @@ def build_result(
     merged = merge(shares)
     operations = merged["operations"]
     start_s = min((share["begun_s"] for share in shares), default=0.0)
-    end_s = max((share["ended_s"] for share in shares), default=0.0)
+    end_s = max((share["finished_s"] for share in shares), default=0.0)
     duration_s = max(end_s - start_s, 0.0)
     watch = None
     merge_extras = getattr(module_of(plan.workload), "merge", None)
@@ -99,7 +99,7 @@ def build_result(
         duration_s=round(duration_s, 6),
         mb_per_s=round(merged["moved_bytes"] / duration_s / 1e6, 3) if duration_s else 0.0,
         errors=merged["errors"],
-        error_texts=merged["error_texts"],
+        error_messages=merged["error_messages"],
         latency_ms=merged["latency_ms"],
         timeline=merged["timeline"],
         generator={
@@ -115,7 +115,7 @@ def build_result(
         interrupted=interrupted or next((share["interrupted"] for share in shares if share["interrupted"]), None),
         histogram=merged["histogram"],
         started_at=started_at,
-        machine=dict(machine or {}),
+        host=dict(host or {}),
         server_version=server_version,
         tool=tool,
     )

@@ -92,9 +92,9 @@ class Meter:
             await asyncio.sleep(LAG_SAMPLE_S)
             self.longest_delay_s = max(self.longest_delay_s, loop.time() - due_s)
 
-    def measured(self, ended_s: float) -> dict[str, float]:
+    def measured(self, finished_s: float) -> dict[str, float]:
         """Returns the measurements. Shares are fractions of one core."""
-        cpu_s, span_s = time.process_time() - self._cpu_s, max(ended_s - self.begun_s, 1e-9)
+        cpu_s, span_s = time.process_time() - self._cpu_s, max(finished_s - self.begun_s, 1e-9)
         return {
             "cpu_s": cpu_s,
             "cpu_share": cpu_s / span_s,
@@ -126,13 +126,13 @@ async def _measure(workload: BenchWorkload, context: WorkerContext, port: Port, 
     finally:
         timer_task.cancel()
         sampler_task.cancel()
-    ended_s = context.now()
+    finished_s = context.now()
     return {
         **recorder.share(),
         "unit": workload.unit,
         "begun_s": meter.begun_s,
-        "ended_s": ended_s,
-        **meter.measured(ended_s),
+        "finished_s": finished_s,
+        **meter.measured(finished_s),
         "interrupted": context.interrupted,
         "extra": workload.extra(),
     }

@@ -160,11 +160,11 @@ class BenchRun:
         except TimeoutError:
             raise LoadError(f"the workers were not ready within {timeout_s:.0f} s") from None
         servers = _ServerUsage(plan.server_pids if self._is_local else ())
-        machine = describe_host() if self._is_local else {}
+        host = describe_host() if self._is_local else {}
         server_version = await find_server_version(plan)
         await self._measure(servers)
-        if machine:
-            machine["load"] = [machine["load"], describe_host()["load"]]
+        if host:
+            host["load"] = [host["load"], describe_host()["load"]]
         return build_result(
             plan,
             [worker.share for worker in self._workers if worker.share is not None],
@@ -172,7 +172,7 @@ class BenchRun:
             interrupted=self._interrupted,
             started_at=started_at,
             tool=build_version(),
-            machine=machine,
+            host=host,
             server_version=server_version,
         )
 

@@ -24,7 +24,7 @@ from kvcluster.errors import ConfigError
 Default = str | int | bool
 
 FLAGS: dict[str, tuple[Default, str]] = {
-    **{name: (each.default_text, each.flag.help) for name, each in settings_of(ServerConfig).items()},
+    **{name: (each.default_argument, each.flag.help) for name, each in settings_of(ServerConfig).items()},
     "config-file": ("", "Configuration file in etcd's YAML format. Other flags and variables are then ignored."),
     "auto-compaction-mode": ("periodic", "How --auto-compaction-retention counts: periodic (time) or revision."),
     "auto-compaction-retention": (

@@ -33,7 +33,7 @@ def _parameter(setting: Setting) -> inspect.Parameter:
     """Builds the parameter that typer turns into the setting's flag."""
     help_text, form, name, minimum, maximum, metavar, alias = setting.flag
     kind = str if form else setting.kind
-    default = setting.default_text
+    default = setting.default_argument
     parser = None
     if get_origin(kind) is tuple:
         if get_args(kind)[0] in (Path, str):

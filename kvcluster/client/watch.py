@@ -202,8 +202,9 @@ class _Stream:
             self._session.reset_backoff()
 
     def _on_canceled(self, response: pb.WatchResponse) -> None:
-        """Handles a compaction or a cancellation by the server. Responses to the client's cancel requests match no
-        watcher.
+        """Handles a compaction or a cancellation by the server.
+
+        Responses to the client's cancel requests match no watcher.
         """
         watcher = self.live.pop(response.watch_id, None)
         if watcher is None:
@@ -256,8 +257,9 @@ class WatchSession:
     async def open(
         self, key: bytes, range_end: bytes, start_revision: int, prev_kv: bool, notify: bool, timeout_s: float
     ) -> RemoteWatcher:
-        """Opens a watch and waits for the server's confirmation. Raises the server's error, or the last connection
-        error.
+        """Opens a watch and waits for the server's confirmation.
+
+        Raises the server's error, or the last connection error.
         """
         if asyncio.get_running_loop() is not self._pool.loop:
             raise WrongLoopError

@@ -236,8 +236,9 @@ class AsyncCluster:
         await self.start_member(member)
 
     def _tick(self, member: LocalMember) -> None:
-        """Runs at every tick of a member. Moves its watchers if it has been leaderless for too long and a leader
-        exists.
+        """Runs at every tick of a member.
+
+        Moves its watchers if it has been leaderless for too long and a leader exists.
         """
         self._wake_waiters()
         driver = member.driver

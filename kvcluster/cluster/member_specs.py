@@ -23,8 +23,10 @@ from kvcluster.process.listening import listen_tcp
 from kvcluster.process.user_files import read_file
 
 OFFSETS = (0, 20000, 30000, 40000, 50000)
-"""Offsets of the members' client ports from the base port: 2379, 22379, 32379, as in etcd's Procfile. Peer ports are one
-above."""
+"""Offsets of the members' client ports from the base port: 2379, 22379, 32379, as in etcd's Procfile.
+
+Peer ports are one above.
+"""
 CHOSEN_PORTS = range(10_000, 32_768)
 """The range for automatically chosen ports. It is below the ephemeral range, because a restart needs the same port."""
 PORT_RELEASE_TIMEOUT_S = 1.0

@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 
 from kvcluster.errors import KvClusterError
 from kvcluster.process.file_locks import HAS_FLOCK, flock
-from kvcluster.process.private_dir import drafts_of, keep_private, write_private_file
+from kvcluster.process.private_dir import keep_private, temp_files_of, write_private_file
 
 SECRET_BYTES = 32
 LOGS = ("m[0-9].log", "m[0-9][0-9].log", "m[0-9][0-9][0-9].log", "proxy.log", "apiserver.log")
@@ -183,7 +183,7 @@ class StateDir:
         """Removes the files of the cluster, and the directory if it is then empty."""
         logs = [path for pattern in LOGS for path in self.path.glob(pattern)]
         files = [self.secret_file, self.ready_file, self.links_file, self.wanted_links_file, self._file]
-        temp_files = [temp_file for file in files for temp_file in drafts_of(file)]
+        temp_files = [temp_file for file in files for temp_file in temp_files_of(file)]
         shutil.rmtree(self.restored_dir, ignore_errors=True)
         for path in (
             *logs,

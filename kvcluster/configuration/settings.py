@@ -58,7 +58,7 @@ class Setting(NamedTuple):
     default: Any
 
     @property
-    def default_text(self) -> Any:
+    def default_argument(self) -> Any:
         """The default as a parser would return it: a string if the flag has a form."""
         return self.default if self.flag.form is None else self.flag.form.write(self.default)
 

@@ -5,7 +5,8 @@
 As in etcd, every 500 ms up to 500 expired leases are found, and at most 16 revocations are in flight. When some complete, the
 next ones follow at once, so all are usually revoked before the next search.
 
-Upstream: revokeExpiredLeases in server/etcdserver/server.go."""
+Upstream: revokeExpiredLeases in server/etcdserver/server.go.
+"""
 
 from __future__ import annotations
 

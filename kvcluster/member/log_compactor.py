@@ -117,8 +117,11 @@ class LogCompactor:
 
     @property
     def _is_being_replaced(self) -> bool:
-        """Whether the log begins after the state: a snapshot of the leader has replaced the log, and the disk is still busy with
-        it. The state follows in `restored`."""
+        """Whether the log begins after the state.
+
+        A snapshot of the leader has replaced the log, and is still being written to disk. The state follows in
+        `restored`.
+        """
         return self._storage.first_index() > self.applied_index + 1
 
     def _start_or_release_snapshot(self, now_tick: int, followers_lag: Callable[[], bool]) -> None:

@@ -85,8 +85,11 @@ from kvcluster.raft import (
 from kvcluster.watch import WatchHub
 
 LEASE_SLACK_TICKS: Final = 2
-"""Leases last this much longer than their TTL, so that they never expire early: one tick because a lease may begin in the middle
-of a tick, and one because a busy process may count a tick late."""
+"""Leases last this much longer than their TTL, so that they never expire early.
+
+One tick is needed because a lease may begin in the middle of a tick, and one because a busy process may count a tick
+late.
+"""
 
 MAX_FORWARDED: Final = 1_000
 """Limit of decoded requests that other members have forwarded. Beyond it all are dropped, and decoded again when applied."""
@@ -362,8 +365,10 @@ class Member:
             self._revoke_expired()
 
     def receive(self, message: PeerMessage) -> None:
-        """Handles a message from another member. Raises ValueError for one that no correct member sends, and LostDataError if the
-        member must be stopped."""
+        """Handles a message from another member.
+
+        Raises ValueError for one that no correct member sends, and LostDataError if the member must be stopped.
+        """
         if message.sender == self._lost_leader:
             self._lost_leader = NO_MEMBER
         if isinstance(message, LeaseRequest):
@@ -391,8 +396,10 @@ class Member:
         self._mirror_raft()
 
     def campaign(self) -> None:
-        """Starts an election at once, without waiting for the timeout. Only for the start of a new cluster; otherwise it disturbs
-        the leader. Does nothing on the leader."""
+        """Starts an election at once, without waiting for the timeout.
+
+        Only for the start of a new cluster; otherwise it disturbs the leader. Does nothing on the leader.
+        """
         self._node.campaign()
         self._mirror_raft()
 
@@ -442,9 +449,10 @@ class Member:
         return ready
 
     def _propose_change(self) -> None:
-        """Proposes the oldest membership change. A leader with another change in progress drops a forwarded one silently, so it
-        is proposed again until it is applied. If two are accepted, only the first takes effect, because both are based on the
-        same version.
+        """Proposes the oldest membership change.
+
+        A leader with another change in progress drops a forwarded one silently, so it is proposed again until it is
+        applied. If two are accepted, only the first takes effect, because both are based on the same version.
         """
         change = self._proposals.oldest_change()
         if change is not None:
@@ -483,8 +491,11 @@ class Member:
             self._revoke_expired()
 
     def background(self) -> bool:
-        """Does a bounded amount of background work: unsynced watchers, physical compaction, sending and receiving snapshots,
-        dropping log entries, and `deferred_calls`. Returns whether there is more."""
+        """Does a bounded amount of background work, and returns whether there is more.
+
+        The work is: unsynced watchers, physical compaction, sending and receiving snapshots, dropping log entries, and
+        `deferred_calls`.
+        """
         more_watchers = self.hub.catch_up()
         more_compaction = self.store.compact_step()
         more_log = self.log.step(self.now_tick, self.leadership.do_followers_lag)
@@ -597,8 +608,11 @@ class Member:
         self._is_publishing = False
 
     def _apply(self, entries: list[Entry]) -> tuple[list[Done], list[Applied]]:
-        """Applies entries in order. Returns the `done` callbacks and results of those that this member proposed. These are two
-        lists, not one of pairs, because the garbage collector would visit every pair."""
+        """Applies entries in order.
+
+        Returns the `done` callbacks and results of those that this member proposed. These are two lists, not one of
+        pairs, because the garbage collector would visit every pair.
+        """
         dones: list[Done] = []
         responses: list[Applied] = []
         applier = self.applier

@@ -25,8 +25,10 @@ READY_FRACTION: Final = 0.9
 """Share of the leader's log that a learner must have before it can be promoted."""
 
 IsUp = Callable[[int], bool]
-"""A predicate: whether a member is connected to this one. `is_healthy` also requires that it has been connected for a
-while, so that the membership does not change while connections flap (etcd: HealthInterval).
+"""A predicate: whether a member is connected to this one.
+
+`is_healthy` also requires that it has been connected for a while, so that the membership does not change while
+connections flap (etcd: HealthInterval).
 """
 
 

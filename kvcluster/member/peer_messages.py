@@ -3,7 +3,8 @@
 Lease requests (keep-alive, TTL) are not replicated. They are sent like Raft messages and may be lost, so the sender has
 a timeout. A response carries the number of its request.
 
-Upstream: server/lease/leasehttp (the forwarded lease requests)."""
+Upstream: server/lease/leasehttp (the forwarded lease requests).
+"""
 
 from __future__ import annotations
 

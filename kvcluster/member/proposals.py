@@ -7,7 +7,8 @@ The data of an entry is: op (1 byte), run (8 bytes: this member in this incarnat
 first three, its header, identify the request that `find` returns. A request that timed out may still be committed, which is why
 its error is a timeout and not a rejection (etcd: "request timed out").
 
-Upstream: pkg/wait and pkg/idutil."""
+Upstream: pkg/wait and pkg/idutil.
+"""
 
 from __future__ import annotations
 

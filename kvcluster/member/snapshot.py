@@ -134,8 +134,10 @@ class StateDecoder:
 
 
 def load_state(state: State, chunks: Iterable[bytes]) -> None:
-    """Replaces the content of `state` by a snapshot; its watchers stay. If it raises CorruptSnapshotError, nothing has
-    changed."""
+    """Replaces the content of `state` by a snapshot; its watchers stay.
+
+    If it raises CorruptSnapshotError, nothing has changed.
+    """
     decoder = StateDecoder(chunks)
     decoder.step(0)
     decoder.adopt_into(state)

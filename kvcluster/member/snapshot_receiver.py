@@ -7,7 +7,8 @@ Meanwhile the member keeps working: it acknowledges heartbeats and serves reads 
 snapshot outdated, the next one replaces it. For raft, a snapshot that is handled late or dropped is like a message that the
 network delayed or lost.
 
-Upstream: applySnapshot in server/etcdserver/server.go."""
+Upstream: applySnapshot in server/etcdserver/server.go.
+"""
 
 from __future__ import annotations
 
@@ -34,8 +35,10 @@ class SnapshotReceiver:
         self._decoded: tuple[int, StateDecoder] | None = None
 
     def on_message(self, message: Message) -> None:
-        """Starts decoding, unless a newer snapshot is being decoded. If the same one arrives again, perhaps from a new leader,
-        the new message replaces the old one."""
+        """Starts decoding, unless a newer snapshot is being decoded.
+
+        If the same one arrives again, perhaps from a new leader, the new message replaces the old one.
+        """
         snapshot = message.snapshot
         assert snapshot is not None
         if self._message is None or snapshot.index > self._index:
@@ -49,8 +52,11 @@ class SnapshotReceiver:
         return self._message is not None
 
     def step(self) -> Message | None:
-        """Decodes some records. Returns the message once its snapshot is complete. Raises CorruptSnapshotError for a damaged one;
-        the leader resends it."""
+        """Decodes some records.
+
+        Returns the message once its snapshot is complete. Raises CorruptSnapshotError for a damaged one; the leader
+        resends it.
+        """
         message, decoder = self._message, self._decoder
         try:
             if message is None or decoder is None or decoder.step(STEP_RECORDS):

@@ -68,8 +68,10 @@ class Compaction:
 
 
 def drop_records(history: EventHistory, end: int, budget: int) -> dict[bytes, int]:
-    """Drops up to `budget` records below revision `end` from the front of the history. Returns their keys with the last
-    revision."""
+    """Drops up to `budget` records below revision `end` from the front of the history.
+
+    Returns their keys with the last revision.
+    """
     changed: dict[bytes, int] = {}
     remaining, size_bytes = budget, 0
     revision = history.first

@@ -10,7 +10,8 @@ by all watchers, ranges and responses. Creating a protobuf object for each would
 As in every proto3 encoder, fields are in the order of their numbers, a zero or empty field is not written, and a negative int64
 takes ten bytes.
 
-Upstream: api/mvccpb/kv.proto."""
+Upstream: api/mvccpb/kv.proto.
+"""
 
 from __future__ import annotations
 

@@ -41,8 +41,11 @@ WIRE_CACHE_BYTES: Final = 16 << 20
 """Limit of the cached encoded bytes of all records of the process together."""
 
 SMALL_BYTES: Final = 4096
-"""Size up to which an event's bytes are not counted. At most two blocks of events (history.py) have such bytes. Responses to
-range reads share larger values with the store instead of copying them."""
+"""Size up to which an event's bytes are not counted.
+
+At most two blocks of events (history.py) have such bytes. Responses to range reads share larger values with the store
+instead of copying them.
+"""
 
 
 class KeyValue:

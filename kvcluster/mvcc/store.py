@@ -260,8 +260,10 @@ class Store:
         self._is_held = False
 
     def begin_history(self) -> HistoryWalk:
-        """Lists all readable versions in the order of their revisions, in steps while the store is in use. Delays physical
-        compaction until `end_history`. Several walks may run at the same time."""
+        """Lists all readable versions in the order of their revisions, in steps while the store is in use.
+
+        Delays physical compaction until `end_history`. Several walks may run at the same time.
+        """
         self._holds += 1
         return HistoryWalk(self._index, self._history, self.revision, self.compacted_revision)
 

@@ -28,8 +28,9 @@ class HistoryWalk:
         self._history = history
 
     def versions(self) -> Iterator[tuple[int, KeyValue] | None]:
-        """Yields (sub-revision, version); a tombstone has version 0. During a long search it yields None, to end a
-        step.
+        """Yields (sub-revision, version); a tombstone has version 0.
+
+        During a long search it yields None, to end a step.
 
         The sub-revision of versions older than the compacted revision is no longer stored; they are renumbered in key
         order.

@@ -18,7 +18,7 @@ SECRET_IS_MISSING = (
 )
 
 
-class UnprovenError(ValueError):
+class PeerAuthenticationError(ValueError):
     """The peer did not prove that it knows the secret. The message is its response, or describes what is missing."""
 
 
@@ -44,20 +44,22 @@ async def introduce(
 ) -> tuple[HelloResponse, bytes]:
     """Performs the dialer's side of the handshake. Returns the response and its payload.
 
-    Raises UnprovenError (a ValueError) without a valid proof, ValueError, IncompleteReadError.
+    Raises PeerAuthenticationError (a ValueError) without a valid proof, ValueError, IncompleteReadError.
     """
     writer.write(hello)
     response, _, payload = await _read_response(reader)
     if secret is None:
         return response, payload
     if not response.is_challenge:
-        raise UnprovenError("it does not use the secret of --peer-secret-file; start all members with the same file")
+        raise PeerAuthenticationError(
+            "it does not use the secret of --peer-secret-file; start all members with the same file"
+        )
     challenge, nonce = payload, os.urandom(NONCE_BYTES)
     writer.write(nonce + secret.prove(DIALER, hello, challenge, nonce))
     response, header, payload = await _read_response(reader)
     proof = await reader.readexactly(PROOF_BYTES)
     if not secret.is_proof(proof, ACCEPTOR, hello, challenge, nonce, header + payload):
-        raise UnprovenError(payload.decode("utf-8", "replace"))
+        raise PeerAuthenticationError(payload.decode("utf-8", "replace"))
     return response, payload
 
 

@@ -39,7 +39,7 @@ class MemoryNetwork:
             loop.call_soon(self._arrive, sender, message, self._deliver.get(message.to))
 
     def _arrive(self, sender: int, message: PeerMessage, deliver: Deliver | None) -> None:
-        if not self.links.are_fine and message.to in self._names:
+        if not self.links.are_healthy and message.to in self._names:
             names = self._names[sender], self._names[message.to]
             if self.links.loses(*names):
                 return

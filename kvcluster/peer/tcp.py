@@ -32,7 +32,7 @@ from typing import Any, NamedTuple, cast
 
 from kvcluster.errors import KvClusterError, MemberRemovedError
 from kvcluster.member import PeerMessage, decode_peer_message, encode_peer_message
-from kvcluster.peer.handshake import HANDSHAKE_S, SECRET_IS_MISSING, UnprovenError, introduce
+from kvcluster.peer.handshake import HANDSHAKE_S, SECRET_IS_MISSING, PeerAuthenticationError, introduce
 from kvcluster.peer.protocol import (
     FIRST_OPTIONAL_KIND,
     HELLO_BYTES,
@@ -143,8 +143,9 @@ class TcpPeerTransport:
         self.addresses = peers.get(member_id, ())
         """The addresses of this member."""
         self.sent_bytes: Counter[int] = Counter()
-        """Bytes by peer; the next counters are by peer too. During the handshake the sender counts as member 0, as in
-        etcd.
+        """Bytes by peer; the next counters are by peer too.
+
+        During the handshake the sender counts as member 0, as in etcd.
         """
         self.received_bytes: Counter[int] = Counter()
         self.dropped_sends: Counter[int] = Counter()
@@ -168,8 +169,10 @@ class TcpPeerTransport:
             link.start()
 
     def set_peers(self, peers: Mapping[int, Addresses], removed: Iterable[int]) -> None:
-        """Updates the links after a change of members. Removed members are rejected when they connect. Other members not in
-        `peers` keep their links: this member may still be reading the part of the log before they were added.
+        """Updates the links after a change of members.
+
+        Removed members are rejected when they connect. Other members not in `peers` keep their links: this member may
+        still be reading the part of the log before they were added.
 
         A new address is used for the next connection. The present one is kept: the member listens at the new address only
         after its restart, and a leader that was cut off until then would lose its quorum.
@@ -227,8 +230,10 @@ class TcpPeerTransport:
                 self.unreachable(id)
 
     async def connected(self, member_id: int) -> None:
-        """Returns once the link to that member is up. Raises KeyError for an unknown member. Limit the time with
-        asyncio.timeout."""
+        """Returns once the link to that member is up.
+
+        Raises KeyError for an unknown member. Limit the time with asyncio.timeout.
+        """
         await self._links[member_id].is_up.wait()
 
     async def met(self, member_id: int) -> None:
@@ -247,7 +252,7 @@ class TcpPeerTransport:
         self._has_proof = True
         self._unverified.pop(member_id, None)
 
-    def on_unverified(self, member_id: int, error: UnprovenError | IncompatibleVersionError) -> None:
+    def on_unverified(self, member_id: int, error: PeerAuthenticationError | IncompatibleVersionError) -> None:
         """Handles a peer that failed to authenticate, or has an incompatible protocol version. This is logged once.
 
         Another process may be using the port of a stopped member, so a member that was accepted before keeps running. A
@@ -355,7 +360,7 @@ class _Link:
             except PeerRejectedError as rejection:
                 self._owner.failed(rejection)
                 return
-            except (UnprovenError, IncompatibleVersionError) as error:
+            except (PeerAuthenticationError, IncompatibleVersionError) as error:
                 self._owner.on_unverified(self._peer, error)
             except (OSError, TimeoutError, asyncio.IncompleteReadError, ValueError) as error:
                 log.debug("peer %x: %s", self._peer, error)

@@ -31,9 +31,11 @@ less than half of this number, that server spends a tenth of its time on collect
 """
 
 MAX_YOUNG_EMBEDDED = 160_000
-"""The highest young threshold while an embedded store grows. A whole cluster creates dozens of objects for each
-record, and would spend a twelfth of its time on collections that find nothing. The price: while 10,000 pods start, a
-few pauses of 0.1 to 0.2 s."""
+"""The highest young threshold while an embedded store grows.
+
+A whole cluster creates dozens of objects for each record, and would spend a twelfth of its time on collections that
+find nothing. The price: while 10,000 pods start, a few pauses of 0.1 to 0.2 s.
+"""
 LITTLE_GARBAGE = 1000
 """A collection that frees more objects than this resets the threshold to YOUNG."""
 

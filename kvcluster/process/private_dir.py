@@ -35,9 +35,10 @@ PARENT = "kvcluster-{}~"
 Its name is short, because the path of a Unix socket may have only 103 bytes. The tilde distinguishes it from
 directories that users create, such as a data directory named kvcluster-data.
 """
-DRAFT = ".kvcluster-draft"
-"""The suffix of files that are still being written. No user would choose it, which matters because old ones are
-removed.
+TEMP_SUFFIX = ".kvcluster-draft"
+"""The suffix of files that are still being written.
+
+No user would choose it, which matters because old ones are removed.
 """
 NEW_S = 5.0
 """Younger files and directories are not removed: the process that creates one may not have locked it yet."""
@@ -97,9 +98,9 @@ def _temporary_dir() -> Path:
     return directory
 
 
-def drafts_of(path: Path) -> list[Path]:
+def temp_files_of(path: Path) -> list[Path]:
     """Returns the temporary files that are written to replace `path`. A killed process may leave one behind."""
-    return list(path.parent.glob(f".{glob.escape(path.name)}.*{DRAFT}"))
+    return list(path.parent.glob(f".{glob.escape(path.name)}.*{TEMP_SUFFIX}"))
 
 
 @contextmanager
@@ -110,9 +111,9 @@ def open_private_file(path: Path) -> Iterator[BinaryIO]:
     write the same file, the last writer wins.
     """
     keep_private(path)
-    for abandoned in drafts_of(path):
+    for abandoned in temp_files_of(path):
         _remove_abandoned(abandoned)
-    descriptor, name = tempfile.mkstemp(DRAFT, f".{path.name}.", path.parent)
+    descriptor, name = tempfile.mkstemp(TEMP_SUFFIX, f".{path.name}.", path.parent)
     lock = try_lock(name)
     try:
         with open(descriptor, "w+b") as file:

@@ -2,7 +2,8 @@
 
 They are independent of kvcluster.errors, so that the package can be used alone; the member translates them.
 
-Upstream: ErrProposalDropped in raft.go, and the errors in storage.go."""
+Upstream: ErrProposalDropped in raft.go, and the errors in storage.go.
+"""
 
 from __future__ import annotations
 

@@ -3,7 +3,8 @@
 A quorum must confirm, after the reads have arrived, that this is still the leader. Clocks are not trusted, so a paused leader
 cannot serve stale reads when it wakes up, which can happen with lease-based reads (etcd-io/etcd#20418).
 
-Upstream: the handling of MsgReadIndex in raft.go."""
+Upstream: the handling of MsgReadIndex in raft.go.
+"""
 
 from __future__ import annotations
 

@@ -7,7 +7,8 @@
 Changes carry the user into the log, and are authorized when applied (kvcluster/apply/auth.py). Reads, and calls that concern only
 this member, are authorized here. A simple token may not have reached this member yet: the call then waits for it.
 
-Upstream: AuthInfoFromCtx in server/etcdserver/v3_server.go."""
+Upstream: AuthInfoFromCtx in server/etcdserver/v3_server.go.
+"""
 
 from __future__ import annotations
 
@@ -70,8 +71,10 @@ class RpcAuthorizer:
         return self._anonymous
 
     def resolve(self, call: ServiceCall, then: Callable[[AuthInfo], object]) -> None:
-        """Calls then(user), at once or when this member has the token; if the token is invalid, the call fails. `then` is not
-        called if the call is cancelled first."""
+        """Calls then(user), at once or when this member has the token; if the token is invalid, the call fails.
+
+        `then` is not called if the call is cancelled first.
+        """
         token = token_of(call)
         if token is not None and self._tokens.must_wait_for(token):
             self._member.read_barrier(lambda error: self._resolve(call, then, error) if call.is_active else None)

@@ -5,7 +5,8 @@ As in etcd, its response headers have no revision.
 A change is checked after a read barrier, built by kvcluster/member/membership.py, and proposed. If another change was applied
 first, it is checked again.
 
-Upstream: server/etcdserver/api/v3rpc/member.go."""
+Upstream: server/etcdserver/api/v3rpc/member.go.
+"""
 
 from __future__ import annotations
 

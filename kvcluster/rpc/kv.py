@@ -170,8 +170,9 @@ class KvService:
         check: Callable[[AuthInfo], None] | None,
         cost: Callable[[], int] | None = None,
     ) -> None:
-        """Runs a read. `respond` reads and replies, `check` authorizes at the time of the read, and `cost` estimates a
-        large one.
+        """Runs a read.
+
+        `respond` reads and replies, `check` authorizes at the time of the read, and `cost` estimates a large one.
         """
         if check is not None:
             respond = partial(self._authorizer.check, call, check, respond)

@@ -2,7 +2,8 @@
 
 `RpcServices.methods` is the table. Call `tick` with every tick of the member.
 
-Upstream: server/etcdserver/api/v3rpc/grpc.go."""
+Upstream: server/etcdserver/api/v3rpc/grpc.go.
+"""
 
 from __future__ import annotations
 
@@ -184,8 +185,9 @@ class RpcServices:
             self.methods.update(restrict(self._unrestricted) if self._is_restricted else self._unrestricted)
 
     def tick(self) -> None:
-        """Ticks the services. As in etcd, streams that require a leader close after three election timeouts without
-        one.
+        """Ticks the services.
+
+        As in etcd, streams that require a leader close after three election timeouts without one.
         """
         self._leaderless_ticks = 0 if self._member.leader else self._leaderless_ticks + 1
         if self._leaderless_ticks >= 3 * self._member.config.election_ticks:

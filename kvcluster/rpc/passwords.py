@@ -3,7 +3,8 @@
 bcrypt is slow on purpose, so clients could use it to overload the server. It runs on a few threads; clients take turns, each has
 at most one thread, and cancelled calls are skipped.
 
-Upstream: CheckPassword in server/auth/store.go."""
+Upstream: CheckPassword in server/auth/store.go.
+"""
 
 from __future__ import annotations
 
@@ -31,8 +32,10 @@ MAX_WAITING: Final = 1000
 """Limit of waiting calls of one client."""
 
 Offload = Callable[[Callable[[], Any], Callable[[Callable[[], Any]], object]], object]
-"""offload(work, then): calls work() on a thread, and then(result) on the member's event loop. result() returns what work() has
-returned, or raises its exception."""
+"""A function that runs `work()` on a thread, and then calls `then(result)` on the member's event loop.
+
+`result()` returns the value of `work()`, or raises its exception.
+"""
 
 
 def run_inline(work: Callable[[], Any], then: Callable[[Callable[[], Any]], object]) -> None:

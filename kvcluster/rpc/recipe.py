@@ -7,7 +7,8 @@ simulator. (etcd runs a client inside the server for this.)
     Session ──run──▶ step ──result──▶ step … ──▶ the call completes
                        └──the call is cancelled──▶ CallCancelled is raised in the recipe
 
-Upstream: client/v3/concurrency."""
+Upstream: client/v3/concurrency.
+"""
 
 from __future__ import annotations
 
@@ -290,8 +291,10 @@ class RecipeSession:
         self.lease = lease
 
     async def wait_deleted(self, prefix: bytes, prefix_end: bytes, max_create_revision: int) -> None:
-        """Waits until no key with the prefix has a create revision up to the given one. Watches only the newest of them, so that
-        a deletion wakes only the next one in the queue."""
+        """Waits until no key with the prefix has a create revision up to the given one.
+
+        Watches only the newest of them, so that a deletion wakes only the next one in the queue.
+        """
         newest = pb.RangeRequest(
             key=prefix, range_end=prefix_end, max_create_revision=max_create_revision, limit=1,
             sort_target=pb.RangeRequest.CREATE, sort_order=pb.RangeRequest.DESCEND,

@@ -3,7 +3,8 @@
 Clients compare the message as well as the code, so it is that of the error. Two of etcd's errors have a code in its table that is
 never sent: "too many requests", for example, arrives as UNKNOWN.
 
-Upstream: api/v3rpc/rpctypes and server/etcdserver/api/v3rpc/util.go."""
+Upstream: api/v3rpc/rpctypes and server/etcdserver/api/v3rpc/util.go.
+"""
 
 from __future__ import annotations
 

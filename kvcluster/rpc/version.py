@@ -4,7 +4,8 @@ Clients enable features by version, so it must not promise missing ones. 3.5.13 
 requests (kube-apiserver checks this), and 3.6 the new fields of Status. 3.7 would promise different responses
 (keys_only without leases); its RangeStream is served anyway.
 
-Upstream: api/version."""
+Upstream: api/version.
+"""
 
 from __future__ import annotations
 

@@ -12,7 +12,8 @@ its stream after MAX_UNREAD_RESPONSES.
 A progress notification is a response without events: everything up to its revision has been delivered. It goes through the same
 buffer as the events, so it cannot overtake them.
 
-Upstream: server/etcdserver/api/v3rpc/watch.go."""
+Upstream: server/etcdserver/api/v3rpc/watch.go.
+"""
 
 from __future__ import annotations
 

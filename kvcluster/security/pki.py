@@ -10,7 +10,8 @@ kubeconfigs are RSA keys, which take 45 ms. Importing this module takes longer, 
 a file with a private key can read it. All certificates pass the checks of RFC 5280 that Python makes since 3.13
 (ssl.VERIFY_X509_STRICT).
 
-Upstream: client-go's util/cert, and pkg/controller/certificates/authority."""
+Upstream: client-go's util/cert, and pkg/controller/certificates/authority.
+"""
 
 from __future__ import annotations
 

@@ -10,7 +10,8 @@ Python's defaults differ from Go's, and between Python's versions:
 | an RSA key of 1,024 bits | is accepted | is rejected |
 | a block of the bundle that is not a certificate | is skipped | is an error |
 
-Upstream: client-go's transport (TLSConfigFor)."""
+Upstream: client-go's transport (TLSConfigFor).
+"""
 
 from __future__ import annotations
 

@@ -11,7 +11,8 @@ MAX_UNREAD_BYTES on all connections together, the server closes those whose clie
 To close a connection, the server half-closes it and waits until the client closes its side. If it closed the socket while
 bytes from the client are unread, the kernel would discard responses that the client has not read yet.
 
-Upstream: server/embed/serve.go, which detects the protocol with cmux."""
+Upstream: server/embed/serve.go, which detects the protocol with cmux.
+"""
 
 from __future__ import annotations
 
@@ -33,8 +34,10 @@ WRITE_BUFFER_BYTES = 64 * 1024
 SHARED_BYTES = 4096
 """Output whose pieces are larger than this on average is written without joining them, which would copy them."""
 MAX_UNREAD_BYTES = 512 * 1024 * 1024
-"""Limit of the responses that wait for all clients together. Above it, the connections of clients that have read nothing for
-STALLED_S are closed, those with most bytes first."""
+"""Limit of the responses that wait for all clients together.
+
+Above it, the connections of clients that have read nothing for STALLED_S are closed, those with most bytes first.
+"""
 STALLED_S = 2.0
 CHECK_S = 1.0
 """Interval between checks of that limit. With 10,000 connections a check takes 6 ms."""

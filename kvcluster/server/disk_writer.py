@@ -8,7 +8,8 @@ sync ──▶ written and synced ──▶ done()
 A full disk raises the member's NOSPACE alarm. The member disarms it when there is space again, also after a restart. An alarm
 that the quota or an administrator has raised stays active, as in etcd.
 
-Upstream: server/storage/storage.go."""
+Upstream: server/storage/storage.go.
+"""
 
 from __future__ import annotations
 
@@ -84,7 +85,7 @@ class DiskWriter:
                 log.error("the disk is full: writes are rejected until there is space")
                 self._member.has_disk_space = False
                 if not self._member.has_no_space_alarm:
-                    self._storage.note_disk_alarm(True)
+                    self._storage.set_disk_alarm(True)
                 self._member.raise_no_space()
                 self._loop.call_later(self.retry_s, self.poll_for_space)
             done()
@@ -119,7 +120,7 @@ class DiskWriter:
     def _disarmed(self, applied: Applied) -> None:
         self._is_disarming = False
         if applied.error is None and self._has_space:  # otherwise the disk is full again, and so the alarm will return
-            self._storage.note_disk_alarm(False)
+            self._storage.set_disk_alarm(False)
 
     @property
     def _has_space(self) -> bool:

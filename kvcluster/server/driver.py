@@ -19,7 +19,8 @@ itself syncs small Readies.
 If a turn raises, that is a bug or a log that cannot be applied. The member's state may be inconsistent, so it is stopped. If only
 the response to a client raises, that request fails, and the exception is logged.
 
-Upstream: server/etcdserver/raft.go."""
+Upstream: server/etcdserver/raft.go.
+"""
 
 from __future__ import annotations
 
@@ -300,9 +301,11 @@ class Driver:
         self.member.advance(ready)
 
     def _send_early(self, ready: Ready) -> None:
-        """Sends the leader's entries before they are durable here (Raft thesis 10.2.1), and renewals of leases, which are never
-        written. Messages that would also commit the entries have to wait: a single voter commits its entries itself, and a
-        learner would apply what may still be lost."""
+        """Sends the leader's entries before they are durable here (Raft thesis 10.2.1).
+
+        Lease renewals, which are never written, are sent too. Messages that would also commit the entries have to wait:
+        a single voter commits its entries itself, and a learner would apply what may still be lost.
+        """
         if self.peers is None or not ready.entries:
             return
         early: list[PeerMessage] = []

@@ -7,7 +7,8 @@ default values omitted. Unknown fields are ignored, and camelCase names are acce
 {"result": {…}}, each flushed at once; the requests of a stream follow each other in the body. /v3beta and /v3alpha are the same
 as /v3.
 
-Upstream: api/etcdserverpb/gw."""
+Upstream: api/etcdserverpb/gw.
+"""
 
 from __future__ import annotations
 

@@ -6,7 +6,8 @@
 
 Each check also has a path of its own (/readyz/linearizable_read), and can be excluded (?exclude=linearizable_read).
 
-Upstream: server/etcdserver/api/etcdhttp/health.go."""
+Upstream: server/etcdserver/api/etcdhttp/health.go.
+"""
 
 from __future__ import annotations
 

@@ -10,7 +10,8 @@ without the gateway: `Http1(…, serves_gateway=False)`.
 
 origin_check.py rejects cross-origin browser requests.
 
-Upstream: server/etcdserver/api/etcdhttp."""
+Upstream: server/etcdserver/api/etcdhttp.
+"""
 
 from __future__ import annotations
 

@@ -6,7 +6,8 @@
 
 A member without --data-dir cannot be restarted: remove it, and add a new one.
 
-Upstream: server/etcdserver/bootstrap.go and cluster_util.go."""
+Upstream: server/etcdserver/bootstrap.go and cluster_util.go.
+"""
 
 from __future__ import annotations
 

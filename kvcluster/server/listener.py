@@ -235,9 +235,7 @@ class ClientListener:
             self._tls.tick()
 
     def _metrics(self) -> tuple[bytes, str]:
-        """Returns the metrics and their content type. prometheus_client is imported lazily, because it is slow to
-        import.
-        """
+        """Returns the metrics and their content type. prometheus_client is imported lazily, because it is slow to import."""
         from kvcluster.server.metrics import MemberMetrics
 
         return MemberMetrics(self._driver, self.port, self._services).expose()

@@ -2,7 +2,8 @@
 
 Values are read when requested; during normal work only bytes and changes of leader are counted, once per turn.
 
-Upstream: server/etcdserver/metrics.go, and the metrics.go of its sibling packages."""
+Upstream: server/etcdserver/metrics.go, and the metrics.go of its sibling packages.
+"""
 
 from __future__ import annotations
 

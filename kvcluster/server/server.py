@@ -6,7 +6,8 @@
 
 Without --data-dir the log is in memory, and a stopped member cannot restart. With it, see data_dir.py.
 
-Upstream: server/embed/etcd.go."""
+Upstream: server/embed/etcd.go.
+"""
 
 from __future__ import annotations
 
@@ -256,8 +257,10 @@ class Server:
             await transport.start(host, port)
 
     async def ready(self) -> None:
-        """Returns once this member can serve: a leader is known, and the cluster has this member's URLs. Raises the error of
-        `failed`, StoppedError. Limit the time with asyncio.timeout."""
+        """Returns once this member can serve: a leader is known, and the cluster has this member's URLs.
+
+        Raises the error of `failed`, StoppedError. Limit the time with asyncio.timeout.
+        """
         member = self.member
         waiting = asyncio.ensure_future(self.driver.until(lambda: bool(member.leader) and member.is_published))
         try:

@@ -170,8 +170,8 @@ class SimulatedHost:
         self._unsynced = ready
         if ready.must_sync:
             self._synced_at = now + self.disk.sync_steps
-            early = [message for message in ready.messages if _may_overtake_sync(message, ready)]
-            ready.messages = [message for message in ready.messages if not _may_overtake_sync(message, ready)]
+            early = [message for message in ready.messages if _may_precede_sync(message, ready)]
+            ready.messages = [message for message in ready.messages if not _may_precede_sync(message, ready)]
             self._send(early)
         self._reach(CrashPoint.BEFORE_SYNC)
 
@@ -221,7 +221,7 @@ class SimulatedHost:
         self._resubscribe_from = compact_revision
 
 
-def _may_overtake_sync(message: PeerMessage, ready: Ready) -> bool:
+def _may_precede_sync(message: PeerMessage, ready: Ready) -> bool:
     """Whether a message may be sent before the sync: a lease message, or an append that commits no unsynced entry."""
     return not isinstance(message, Message) or (
         message.type is MessageType.APP and bool(ready.entries) and message.commit < ready.entries[0].index

@@ -89,7 +89,7 @@ class Network:
         """Restores all links; lost messages stay lost."""
         self._cut.clear()
 
-    def calm_down(self) -> None:
+    def heal_all(self) -> None:
         """Heals all faults and sets every delay to one step, for the recovery phase of a run."""
         self.heal()
         self._calm = True

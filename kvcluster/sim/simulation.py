@@ -218,7 +218,7 @@ class Simulation:
 
     def _recover(self) -> None:
         """Heals all faults. Raises Violation if the cluster does not recover within the limit."""
-        self.network.calm_down()
+        self.network.heal_all()
         repair(self)
         for host in self.hosts.values():
             host.paused_until = 0

@@ -61,19 +61,25 @@ class Files(Protocol):
         """Adds data at the end of a file; creates the file if there is none. If it raises, part of the data may be there."""
 
     def sync(self, name: str) -> None:
-        """Makes everything appended to a file durable. If it raises, nothing is known about that data: the system may have
-        dropped it, and a second `sync` would succeed without it."""
+        """Makes everything appended to a file durable.
+
+        If it raises, nothing is known about that data: the system may have dropped it, and a second `sync` would
+        succeed without it.
+        """
 
     def write(self, name: str, chunks: Iterable[bytes]) -> None:
         """Atomically creates or replaces a file: after a crash there is the old or the new one."""
 
     def overwrite(self, name: str, data: bytes) -> None:
-        """Replaces the beginning of a file that `write` has created: less than a sector, without waiting for the disk. After a
-        crash there is any of the contents since that `write`."""
+        """Replaces the beginning of a file that `write` has created: less than a sector, without waiting for the disk.
+
+        After a crash there is any of the contents since that `write`.
+        """
 
     def rewrite(self, name: str, data: bytes) -> None:
-        """Rewrites the start of a file in place with the data read from it, and truncates the rest. This needs no
-        space.
+        """Rewrites the start of a file in place with the data read from it, and truncates the rest.
+
+        This needs no space.
         """
 
     def truncate(self, name: str, size_bytes: int) -> None:

@@ -4,7 +4,8 @@ The result is the newest snapshot whose entry is in the log, and the entries. A 
 crash, and whose entry is not in the log yet, is kept until there is a newer one. An incomplete end of the log is removed if it
 was never synced.
 
-Upstream: ReadAll in server/storage/wal/wal.go, and repair.go."""
+Upstream: ReadAll in server/storage/wal/wal.go, and repair.go.
+"""
 
 from __future__ import annotations
 

@@ -41,8 +41,10 @@ _DISK_ALARM = "disk-alarm"
 
 
 class DiskStorage:
-    """The durable LogStorage. Entries that were dropped from memory stay on the disk until a snapshot
-    contains them; `wants_snapshot` is also True if there are too many.
+    """The durable LogStorage.
+
+    Entries that were dropped from memory stay on the disk until a snapshot contains them; `wants_snapshot` is also True
+    if there are too many.
 
     One thread calls the methods of LogStorage, also while another one is in `sync` or `save_snapshot`.
     """
@@ -83,11 +85,11 @@ class DiskStorage:
         self._newest_saved = found.newest_saved  # the newest of them that the log contains
         self._failure: OSError | None = None
         if self._segments:
-            self._note_synced()
+            self._record_synced()
         self.is_full = _RESERVE not in names and not self.try_reserve()
         """Whether the disk was full, and `try_reserve` has not succeeded since."""
         self.has_disk_alarm = _DISK_ALARM in names
-        """Whether the NOSPACE alarm is due to a full disk. `note_disk_alarm` sets it, and it survives a restart."""
+        """Whether the NOSPACE alarm is due to a full disk. `set_disk_alarm` sets it, and it survives a restart."""
 
         recent = self._recent = MemoryStorage(voters, learners)
         recent.load(found.hard_state, *found.previous, found.entries, found.snapshot)
@@ -147,7 +149,7 @@ class DiskStorage:
         """Whether a snapshot is waiting for `save_snapshot`."""
         return self._unsaved is not None
 
-    def note_disk_alarm(self, is_active: bool) -> None:
+    def set_disk_alarm(self, is_active: bool) -> None:
         """Records whether the member's NOSPACE alarm is due to a full disk, and not to the quota or an administrator."""
         self.has_disk_alarm = is_active
         with suppress(OSError):  # then it is known only until a restart
@@ -159,10 +161,13 @@ class DiskStorage:
     # ---- may run on other threads ----
 
     def sync(self) -> None:
-        """Makes all changes so far durable. Raises OSError. If the disk is full, nothing has changed, and it can be called again;
-        `is_full` is set a little earlier.
+        """Makes all changes so far durable.
 
-        After a failed fsync it always fails: the system may have dropped the data, so the state on disk is unknown."""
+        Raises OSError. If the disk is full, nothing has changed, and it can be called again; `is_full` is set a little
+        earlier.
+
+        After a failed fsync it always fails: the system may have dropped the data, so the state on disk is unknown.
+        """
         if self._failure is not None:
             raise self._failure
         count = len(self._unsynced)
@@ -181,8 +186,11 @@ class DiskStorage:
         return True
 
     def save_snapshot(self) -> None:
-        """Writes the last created snapshot to its file. This takes long if the store is large, and `sync` need not wait for it.
-        Raises OSError; then it can be called again."""
+        """Writes the last created snapshot to its file.
+
+        This takes long if the store is large, and `sync` need not wait for it. Raises OSError; then it can be called
+        again.
+        """
         snapshot = self._unsaved
         if snapshot is not None:
             self._save(snapshot)
@@ -219,7 +227,7 @@ class DiskStorage:
         if not offset:
             self._segments.append((number, previous.index))
         self._size_bytes = offset + len(frame)
-        self._note_synced()
+        self._record_synced()
         self._since_bytes += len(frame)
         self._synced_state = hard_state
         self._end = LogPosition(entries[-1].index, entries[-1].term) if entries else previous
@@ -240,7 +248,7 @@ class DiskStorage:
         else:
             self._call_or_fail(files.sync, name)
 
-    def _note_synced(self) -> None:
+    def _record_synced(self) -> None:
         """Records that the whole log so far is durable."""
         content = encode_synced(self._segments[-1][0], self._size_bytes)
         with suppress(OSError):  # an earlier position is valid too

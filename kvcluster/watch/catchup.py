@@ -2,7 +2,7 @@
 
 A pure function of batches of events and of the watchers that wait for them. hub.py delivers the result and updates the watchers.
 
-Watchers of one group that wait for the same revision share one `Portion`, and so the same bytes.
+Watchers of one group that wait for the same revision share one `EventBatch`, and so the same bytes.
 
 Upstream: syncWatchers in server/storage/mvcc/watchable_store.go.
 """
@@ -18,7 +18,7 @@ from kvcluster.watch.ranges import GroupTable
 from kvcluster.watch.subscription import Subscription, WatcherGroup
 
 
-class Portion:
+class EventBatch:
     """The events for one group, from revision `start` up to but not including `end`: whole revisions only."""
 
     __slots__ = ("start", "end", "count", "is_closed", "_pieces", "_size_bytes", "_last", "_joined")
@@ -68,17 +68,17 @@ def collect(
     first: int,
     batches: Sequence[Batch],
     limits: CatchUpLimits,
-) -> dict[tuple[WatcherGroup, int], Portion]:
+) -> dict[tuple[WatcherGroup, int], EventBatch]:
     """Returns the portions of `batches`, keyed by (group, next revision). `first` is the first batch's revision.
 
     The next revision of every subscription must be within first .. first + len(batches) - 1.
     """
-    portions: dict[tuple[WatcherGroup, int], Portion] = {}
-    by_group: dict[WatcherGroup, list[Portion]] = {}
+    portions: dict[tuple[WatcherGroup, int], EventBatch] = {}
+    by_group: dict[WatcherGroup, list[EventBatch]] = {}
     for subscription in subscriptions:
         key = (subscription.group, subscription.next_revision)
         if key not in portions:
-            portion = portions[key] = Portion(subscription.next_revision, first + len(batches))
+            portion = portions[key] = EventBatch(subscription.next_revision, first + len(batches))
             by_group.setdefault(subscription.group, []).append(portion)
     size_bytes = 0
     for revision, batch in enumerate(batches, first):
@@ -93,7 +93,7 @@ def collect(
 
 
 def _add(
-    event: Event, revision: int, table: GroupTable, by_group: dict[WatcherGroup, list[Portion]], max_bytes: int
+    event: Event, revision: int, table: GroupTable, by_group: dict[WatcherGroup, list[EventBatch]], max_bytes: int
 ) -> int:
     """Adds an event to the portions of all groups that want it. Returns the total size added."""
     size_bytes = 0

@@ -3,7 +3,8 @@
 A *group* contains all subscriptions with the same (key, range_end, prev_kv, filters). Matching, filtering and joining bytes
 happens once per group, whatever the number of its watchers; each watcher then costs one call of its receiver.
 
-Upstream: watcher in server/storage/mvcc/watchable_store.go, and watcher_group.go."""
+Upstream: watcher in server/storage/mvcc/watchable_store.go, and watcher_group.go.
+"""
 
 from __future__ import annotations
 

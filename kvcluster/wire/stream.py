@@ -70,8 +70,9 @@ class Http2Stream:
         self.partial: bytearray | None = None
         """The bytes of an incomplete message that have been received."""
         self.frame: list[bytes] | None = None
-        """The chunks of a DATA frame that can still grow. `frame_bytes` is its size, `frame_at` its index in the
-        output.
+        """The chunks of a DATA frame that can still grow.
+
+        `frame_bytes` is its size, `frame_at` its index in the output.
         """
         self.frame_bytes = 0
         self.frame_at = 0

@@ -187,10 +187,10 @@ class Kubelet:
         worker = PodWorker(pod, self._context, self._pod_removed)
         if uid in self._contents:
             self._check_resize(worker, pod)
-        elif not worker.machine.is_over:
+        elif not worker.state_machine.is_over:
             rejection = find_unsupported(pod) or find_rejection(pod, self._other_pods(uid), self._allocatable())
             if rejection is not None:
-                worker.machine.reject(ActionFailure(*rejection))
+                worker.state_machine.reject(ActionFailure(*rejection))
         self.workers[uid] = worker
         worker.on_runtime_change(self._contents.get(uid) or PodContents([], []))
 
@@ -198,11 +198,11 @@ class Kubelet:
         return {**self._context.allocatable, **self._context.devices.capacity()[1]}
 
     def _running(self) -> list[Object]:
-        return [worker.machine.pod for worker in self.workers.values() if not worker.machine.is_over]
+        return [worker.state_machine.pod for worker in self.workers.values() if not worker.state_machine.is_over]
 
     def _other_pods(self, uid: str) -> list[Object]:
         """Returns the other pods that use resources of the node."""
-        machines = [worker.machine for worker in self.workers.values() if worker.uid != uid]
+        machines = [worker.state_machine for worker in self.workers.values() if worker.uid != uid]
         others = [machine.size.granted_pod for machine in machines if not machine.is_over and not machine.is_deleted]
         without_worker = self._contents.keys() - self.workers.keys() - {uid}
         if without_worker:  # after a restart of the kubelet, some pods that run have no worker yet
@@ -213,7 +213,7 @@ class Kubelet:
 
     def _check_resize(self, worker: PodWorker, pod: Object) -> None:
         """Admits, defers or rejects a pending resize of the pod."""
-        size = worker.machine.size
+        size = worker.state_machine.size
         size.update(pod)
         size.rejection = None
         if size.is_resized:
@@ -235,13 +235,13 @@ class Kubelet:
                 try:
                     worker.on_runtime_change(contents.get(uid) or PodContents([], []))
                 except Exception:  # one pod must not stop the others
-                    log.exception("pod %s", key_of(worker.machine.pod))
+                    log.exception("pod %s", key_of(worker.state_machine.pod))
         self._retry_resizes()  # Another pod may have terminated.
 
     def _retry_resizes(self) -> None:
-        waiting = [worker for worker in self.workers.values() if worker.machine.size.rejection is not None]
-        for worker in sorted(waiting, key=lambda worker: resize_rank(worker.machine.pod)):
-            self._check_resize(worker, worker.machine.pod)
+        waiting = [worker for worker in self.workers.values() if worker.state_machine.size.rejection is not None]
+        for worker in sorted(waiting, key=lambda worker: resize_rank(worker.state_machine.pod)):
+            self._check_resize(worker, worker.state_machine.pod)
             worker.reconcile()
 
     # ------------------------------------------------------------------------------------------------ cleaning up
@@ -250,7 +250,7 @@ class Kubelet:
         while True:
             await self._clock.routine.sleep(LOG_CHECK_S)
             for worker in list(self.workers.values()):
-                for tracker in list(worker.machine.trackers.values()):
+                for tracker in list(worker.state_machine.trackers.values()):
                     run = worker.find_run(tracker.name) if tracker.is_running else None
                     with suppress(RuntimeFailure, OSError):  # The container may have exited meanwhile.
                         if run is not None and rotate(run[1], format_time(self._clock.now_s()), self._max_log_bytes):

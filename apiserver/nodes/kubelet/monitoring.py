@@ -47,11 +47,11 @@ def measured_containers(
 ) -> Iterator[MeasuredContainer]:
     """Yields the containers that are in `usage`, which is keyed by container ID."""
     for worker in workers:
-        for name, tracker in worker.machine.trackers.items():
+        for name, tracker in worker.state_machine.trackers.items():
             run = tracker.current
             if run is not None and run.id in usage:
                 image = tracker.spec.get("image", "")
-                yield MeasuredContainer(worker.machine.pod, name, run.id, image, run.started_s, usage[run.id])
+                yield MeasuredContainer(worker.state_machine.pod, name, run.id, image, run.started_s, usage[run.id])
 
 
 class Monitoring:
@@ -81,13 +81,13 @@ class Monitoring:
         return web.json_response({"kubeletconfig": self._settings})
 
     async def _list_pods(self) -> web.Response:
-        pods = [worker.machine.pod for worker in self._workers.values()]
+        pods = [worker.state_machine.pod for worker in self._workers.values()]
         return web.json_response({"kind": "PodList", "apiVersion": "v1", "metadata": {}, "items": pods})
 
     async def _describe_kubelet(self) -> web.Response:
-        trackers = [tracker for worker in self._workers.values() for tracker in worker.machine.trackers.values()]
+        trackers = [tracker for worker in self._workers.values() for tracker in worker.state_machine.trackers.values()]
         states = Counter(tracker.current.state for tracker in trackers if tracker.current is not None)
-        running = sum(worker.machine.sandbox is not None for worker in self._workers.values())
+        running = sum(worker.state_machine.sandbox is not None for worker in self._workers.values())
         return _respond(
             _gauge("kubelet_node_name", "The node's name. The count is always 1.", ("node",), {(self._node,): 1}),
             _gauge("kubelet_running_pods", "Number of pods that have a running pod sandbox.", (), {(): running}),

@@ -51,7 +51,7 @@ class RealPods:
         path = _find_log(pod, container, previous=query.previous)
 
         def is_running() -> bool:
-            return pod.machine.trackers[container].is_running and path == _find_log(pod, container)
+            return pod.state_machine.trackers[container].is_running and path == _find_log(pod, container)
 
         try:
             async with aclosing(read_log(path, query, self._clock, is_running)) as chunks:  # type: ignore[type-var]
@@ -104,7 +104,7 @@ class RealPods:
 
     async def forward_ports(self, request: web.BaseRequest, pod: PodWorker) -> web.StreamResponse:
         async def connect(port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-            sandbox = pod.machine.sandbox
+            sandbox = pod.state_machine.sandbox
             if sandbox is None:
                 raise ConnectionRefusedError("the pod is not running")
             try:
@@ -118,19 +118,19 @@ class RealPods:
 def _get_running(pod: PodWorker, container: str) -> str:
     """Returns the runtime ID of a running container. Raises RejectedError."""
     found = pod.find_run(container)
-    if found is None or not pod.machine.trackers[container].is_running:
+    if found is None or not pod.state_machine.trackers[container].is_running:
         raise RejectedError(500, f'container not found ("{container}")')
     return found[0]
 
 
 def _find_log(pod: PodWorker, container: str, *, previous: bool = False) -> Path:
-    if container not in pod.machine.trackers:
+    if container not in pod.state_machine.trackers:
         raise RejectedError(404, f"container not found: {container}")
     found = pod.find_run(container, previous=previous)
-    name = pod.machine.pod["metadata"]["name"]
+    name = pod.state_machine.pod["metadata"]["name"]
     if found is None and previous:
         raise RejectedError(400, f'previous terminated container "{container}" in pod "{name}" not found')
     if found is None:
-        waiting = pod.machine.trackers[container].waiting
+        waiting = pod.state_machine.trackers[container].waiting
         raise reject_waiting(name, container, waiting.reason if waiting is not None else "")
     return found[1]

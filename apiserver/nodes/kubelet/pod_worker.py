@@ -100,7 +100,7 @@ class PodWorker:
     def __init__(self, pod: Object, context: PodWorkerContext, on_end: Callable[[PodWorker], object]) -> None:
         metadata = pod["metadata"]
         self.uid: str = metadata["uid"]
-        self.machine = PodStateMachine(pod, context.clock.now_s())
+        self.state_machine = PodStateMachine(pod, context.clock.now_s())
         self.directory = context.root / "pods" / self.uid
         self.logs = context.root / "logs" / f"{metadata['namespace']}_{metadata['name']}_{self.uid}"
         self._context = context
@@ -121,8 +121,8 @@ class PodWorker:
 
     def update(self, pod: Object) -> None:
         """Handles an update of the pod in the API."""
-        before = self.machine.pod
-        self.machine.update(pod)
+        before = self.state_machine.pod
+        self.state_machine.update(pod)
         self._status.observe(pod)
         if any(before["metadata"].get(field) != pod["metadata"].get(field) for field in ("labels", "annotations")):
             self._background.start(self._refresh())
@@ -130,7 +130,7 @@ class PodWorker:
 
     def on_pod_delete(self) -> None:
         """Handles the pod's removal from the API. The pod is terminated without a grace period."""
-        self.machine.on_pod_delete()
+        self.state_machine.on_pod_delete()
         self._status.on_pod_delete()
         self.reconcile()
 
@@ -140,7 +140,7 @@ class PodWorker:
         containers = [
             each._replace(message=self._messages.get(each.id, "") or each.message) for each in contents.containers
         ]
-        self.machine.on_runtime_change(contents.sandboxes, containers, self._context.clock.now_s())
+        self.state_machine.on_runtime_change(contents.sandboxes, containers, self._context.clock.now_s())
         self._has_runtime_state = True
         self.reconcile()
 
@@ -149,7 +149,7 @@ class PodWorker:
 
         With `previous`, they are those of the last terminated run. Rotated log files have longer names: 0.log.TIME.
         """
-        tracker = self.machine.trackers.get(container)
+        tracker = self.state_machine.trackers.get(container)
         if tracker is None:
             return None
         is_between = (
@@ -176,20 +176,20 @@ class PodWorker:
         if self._is_closed or not self._has_runtime_state:
             return
         now_s = self._context.clock.now_s()
-        for action in self.machine.advance(now_s):
+        for action in self.state_machine.advance(now_s):
             task = self.tasks[action] = asyncio.get_running_loop().create_task(self._run(action))
             task.add_done_callback(partial(self._check_cancelled, action))
-        if self.machine.is_terminating:
+        if self.state_machine.is_terminating:
             for action, task in self.tasks.items():
                 if action.verb in CANCELLABLE:
                     task.cancel()
-        if self.machine.is_over:
+        if self.state_machine.is_over:
             self._volumes.close()
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
-        if self.machine.due_s is not None:
-            self._timer = self._context.clock.routine.call_later(self.machine.due_s - now_s, self.reconcile)
+        if self.state_machine.due_s is not None:
+            self._timer = self._context.clock.routine.call_later(self.state_machine.due_s - now_s, self.reconcile)
         self._send_events()
         self._status.update(self._build_status())
 
@@ -205,7 +205,7 @@ class PodWorker:
         except OSError as error:
             result = ActionFailure("", format_os_error(error))
         except Exception as error:
-            log.exception("pod %s: %s", key_of(self.machine.pod), action)
+            log.exception("pod %s: %s", key_of(self.state_machine.pod), action)
             result = ActionFailure("", str(error))
         if action.verb not in _WITHOUT_CHANGE:
             await self._context.view.refresh()
@@ -221,11 +221,11 @@ class PodWorker:
 
     def _finish(self, action: PodAction, result: ActionFailure | str | None) -> None:
         self.tasks.pop(action, None)
-        self.machine.finish(action, self._context.clock.now_s(), result)
+        self.state_machine.finish(action, self._context.clock.now_s(), result)
         self.reconcile()
 
     async def _execute(self, action: PodAction) -> ActionFailure | str | None:
-        runtime, pod = self._context.runtime, self.machine.pod
+        runtime, pod = self._context.runtime, self.state_machine.pod
         match action.verb:
             case "mount":
                 await self._volumes.mount(self._downward_source())
@@ -262,7 +262,7 @@ class PodWorker:
 
     async def _pull(self, action: PodAction) -> str:
         """Pulls the container's image volumes and then its own image, if necessary. Returns the image ID."""
-        context, pod, container = self._context, self.machine.pod, self._spec(action)
+        context, pod, container = self._context, self.state_machine.pod, self._spec(action)
         mounted = {mount["name"] for mount in container.get("volumeMounts") or ()}
 
         async def get(source: Object) -> str:
@@ -278,9 +278,11 @@ class PodWorker:
     async def _prepare_devices(self) -> None:
         """Prepares the pod's devices. Raises RuntimeFailure if that can be retried; other failures reject the pod."""
         try:
-            await self._context.devices.prepare(self.machine.pod, is_running=self.machine.sandbox is not None)
+            await self._context.devices.prepare(
+                self.state_machine.pod, is_running=self.state_machine.sandbox is not None
+            )
         except PluginAllocationError as error:
-            self.machine.reject(ActionFailure("UnexpectedAdmissionError", str(error)))
+            self.state_machine.reject(ActionFailure("UnexpectedAdmissionError", str(error)))
 
     async def _release_devices(self) -> None:
         try:
@@ -291,7 +293,12 @@ class PodWorker:
 
     async def _start(self, action: PodAction) -> None:
         """Creates and starts a container."""
-        context, pod, spec, sandbox = self._context, self.machine.pod, self._spec(action), self.machine.sandbox
+        context, pod, spec, sandbox = (
+            self._context,
+            self.state_machine.pod,
+            self._spec(action),
+            self.state_machine.sandbox,
+        )
         if sandbox is None:
             raise RuntimeFailure("CreateContainerError", "the pod has no sandbox")
         image = await context.runtime.find_image(spec.get("image", ""))
@@ -321,7 +328,7 @@ class PodWorker:
 
     async def _resize(self, action: PodAction, limits: Limits) -> None:
         """Changes the limits of a running container. Rejects a memory limit below its usage, which would kill it."""
-        before = limits_of(self.machine.trackers[action.name].resources).memory_bytes
+        before = limits_of(self.state_machine.trackers[action.name].resources).memory_bytes
         if limits.memory_bytes and not 0 < before <= limits.memory_bytes:
             usage = (await self._context.runtime.stats()).get(action.id)
             if usage is not None and usage.memory_bytes >= limits.memory_bytes:
@@ -348,10 +355,10 @@ class PodWorker:
             read_only = bool(wanted.get("readOnly")) or is_managed
             mounts.append(Mount(path, wanted["mountPath"], read_only, propagation, sub_path))
         has_hosts = any(each.container_path == "/etc/hosts" for each in mounts)
-        if not self.machine.pod["spec"].get("hostNetwork") and not has_hosts:
+        if not self.state_machine.pod["spec"].get("hostNetwork") and not has_hosts:
             hosts = self.directory / "etc-hosts"
             hosts.write_text(
-                hosts_file(self.machine.pod, self._downward_source().pod_address, self._context.dns.domain)
+                hosts_file(self.state_machine.pod, self._downward_source().pod_address, self._context.dns.domain)
             )
             mounts.append(Mount(str(hosts), "/etc/hosts"))
         message_file.write_bytes(b"")
@@ -362,7 +369,7 @@ class PodWorker:
     async def _remove(self) -> None:
         """Removes the pod's sandboxes and files, and then its object in the API."""
         await self._release_devices()
-        for sandbox in self.machine.sandboxes:
+        for sandbox in self.state_machine.sandboxes:
             await self._context.runtime.remove_sandbox(sandbox.id)
         self._volumes.close()
         for directory in (self.directory, self.logs):
@@ -371,43 +378,45 @@ class PodWorker:
 
     async def _refresh(self) -> None:
         """Updates the volumes after their source objects have changed."""
-        if not self.machine.is_over:
+        if not self.state_machine.is_over:
             await self._volumes.refresh(self._downward_source())
 
     # ------------------------------------------------------------------------------------------------ reporting
 
     def _build_status(self) -> Object:
         written = self._status.status
-        if self.machine.has_final_status:
+        if self.state_machine.has_final_status:
             return written
-        status = build_status(self.machine, self._context.host, self._context.clock.now_s())
+        status = build_status(self.state_machine, self._context.host, self._context.clock.now_s())
         containers = status.get("containerStatuses") or []
-        status["containerStatuses"] = self._context.devices.with_health(self.machine.pod, containers)
+        status["containerStatuses"] = self._context.devices.with_health(self.state_machine.pod, containers)
         keep_times(status, written)
         return status
 
     def _send_events(self) -> None:
-        for event in self.machine.events:
+        for event in self.state_machine.events:
             self._record(event.type, event.reason, event.message, event.container)
-        self.machine.events.clear()
+        self.state_machine.events.clear()
 
     def _record(self, type: str, reason: str, message: str, container: str = "") -> None:
-        path = self.machine.path_of(container) if container else ""
-        self._context.recorder.event(self.machine.pod, type, reason, message, field_path=path)
+        path = self.state_machine.path_of(container) if container else ""
+        self._context.recorder.event(self.state_machine.pod, type, reason, message, field_path=path)
 
     # ------------------------------------------------------------------------------------------------ helpers
 
     def _downward_source(self) -> DownwardApiSource:
-        host, sandbox = self._context.host, self.machine.sandbox
+        host, sandbox = self._context.host, self.state_machine.sandbox
         address = sandbox.ip if sandbox is not None else ""
-        return DownwardApiSource(self.machine.pod, address or host.address, host.address, self._context.allocatable)
+        return DownwardApiSource(
+            self.state_machine.pod, address or host.address, host.address, self._context.allocatable
+        )
 
     def _spec(self, action: PodAction) -> Object:
-        tracker = self.machine.trackers[action.name]
-        return {**tracker.spec, "resources": self.machine.size.granted(tracker)}
+        tracker = self.state_machine.trackers[action.name]
+        return {**tracker.spec, "resources": self.state_machine.size.granted(tracker)}
 
     def _target(self, action: PodAction) -> HandlerTarget:
-        sandbox = self.machine.sandbox
+        sandbox = self.state_machine.sandbox
         return HandlerTarget(
             self._context.runtime,
             sandbox.id if sandbox is not None else "",
@@ -425,7 +434,7 @@ class PodWorker:
 
     def _message(self, exited: Container) -> str:
         """Returns the termination message of a container."""
-        tracker = self.machine.trackers.get(exited.name)
+        tracker = self.state_machine.trackers.get(exited.name)
         if exited.id in self._messages or tracker is None:
             return self._messages.get(exited.id, "")
         path, log_file = self._message_file(exited.name, exited.attempt), self._log_file(exited.name, exited.attempt)

@@ -61,14 +61,14 @@ async def callback_log(
         if isinstance(result, str):
             result = [result] if result else []
         for chunks in ([chunk] for chunk in result) if isinstance(result, Iterator) else [result]:
-            if log.ended:
+            if log.is_closed:
                 return  # the client has disconnected
             loop.call_soon_threadsafe(add, [line for chunk in chunks for line in _split(chunk)])
 
     def finish(copying: asyncio.Future[None]) -> None:
         if not copying.cancelled() and (error := copying.exception()) is not None:
             logger.error("the on_logs callback failed for %s", key_of(pod), exc_info=error)
-        log.ended = True
+        log.is_closed = True
         log.wake()
 
     started = log.changed

@@ -45,12 +45,12 @@ class Log:
         total: The number of lines since the last start.
     """
 
-    __slots__ = ("annotated", "changed", "ended", "lines", "previous", "run", "total")
+    __slots__ = ("annotated", "changed", "is_closed", "lines", "previous", "run", "total")
 
     def __init__(self) -> None:
         self.run: tuple[str, int] | None = None
         self.annotated = ""
-        self.ended = False
+        self.is_closed = False
         self.total = 0
         self.lines: deque[LogLine] = deque(maxlen=MAX_LINES)
         self.previous: deque[LogLine] | None = None
@@ -85,7 +85,7 @@ class ContainerLogs:
         for name in _container_names(pod):
             log = self._logs.pop((pod["metadata"]["uid"], name), None)
             if log is not None:
-                log.ended = True
+                log.is_closed = True
                 log.wake()
 
     def open(self, pod: Object, container: str, query: LogQuery) -> AsyncIterator[bytes]:
@@ -111,7 +111,7 @@ class ContainerLogs:
             self._update(log, pod, container, 0.0)
             while len(self._logs) > MAX_LOGS:
                 _, oldest = self._logs.popitem(last=False)
-                oldest.ended = True
+                oldest.is_closed = True
                 oldest.wake()
         self._logs.move_to_end(key)
         return log
@@ -141,7 +141,7 @@ class ContainerLogs:
             for text in fresh.removeprefix("\n").split("\n"):
                 log.append(LogLine(max(now_s, parse_time(started)), text))
             log.annotated = annotated
-        log.ended = terminated is not None
+        log.is_closed = terminated is not None
         log.wake()
 
 
@@ -161,7 +161,7 @@ async def read_log(log: Log, query: LogQuery, lines: deque[LogLine]) -> AsyncIte
             yield chunk
         if not query.follow or remaining == 0:
             return
-        while log.total == seen and log.lines is source and not log.ended:
+        while log.total == seen and log.lines is source and not log.is_closed:
             await log.changed.wait()
         if log.lines is not source or log.total == seen:
             return  # the container has exited or restarted, which ends the request

@@ -21,7 +21,7 @@ from apiserver.nodes.simulated.devices import Devices, DeviceSource
 from apiserver.nodes.simulated.draining import cordon, drain
 from apiserver.nodes.simulated.nodes import SimulatedNode, SimulatedNodes
 
-NOTICED_S = 60.0
+DETECTION_S = 60.0
 """The time within which the control plane detects a node failure (node-monitor-grace-period is 50 s)."""
 
 
@@ -62,7 +62,7 @@ class NodeHandle:
         """
         self._node.failed = True
         # This timer keeps the cluster from counting as idle before any component has detected the failure.
-        self._node.notice = self._clock.call_later(NOTICED_S, lambda: None)
+        self._node.notice = self._clock.call_later(DETECTION_S, lambda: None)
         self._on_switch(self.name)
 
     def recover(self) -> None:

@@ -57,8 +57,9 @@ class PodNeeds:
         )
 
     async def check_variables(self, pod: Object, container: Object, on_change: Callable[[], object]) -> None:
-        """Resolves the environment. Raises RuntimeFailure if an object is missing, and calls `on_change` when it
-        appears.
+        """Resolves the environment.
+
+        Raises RuntimeFailure if an object is missing, and calls `on_change` when it appears.
         """
         mounts = [each for each in container.get("volumeMounts") or () if "subPathExpr" in each]
         services = (await self._client.list_all("services"))[0] if mounts else ()
@@ -99,8 +100,9 @@ class PodNeeds:
         return await self._prepare_devices(pod, node)
 
     async def _prepare_devices(self, pod: Object, node: SimulatedNode) -> Mapping[str, Objects]:
-        """Simulates the preparation of the pod's ResourceClaims. A driver counts as registered if it has a
-        ResourceSlice.
+        """Simulates the preparation of the pod's ResourceClaims.
+
+        A driver counts as registered if it has a ResourceSlice.
 
         Upstream: pkg/kubelet/cm/dra/manager.go.
         """

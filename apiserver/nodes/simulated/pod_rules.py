@@ -136,7 +136,7 @@ class PodSelection:
             seconds: The delay, in seconds of cluster time.
 
         Returns:
-            The rule, which applies until it is ended.
+            The rule, which applies until its `end` is called.
 
         Raises:
             ValueError: `seconds` is negative.
@@ -152,7 +152,7 @@ class PodSelection:
             message: The registry's error. By default, the image is not found.
 
         Returns:
-            The rule, which applies until it is ended.
+            The rule, which applies until its `end` is called.
         """
         return self._rules.add("image_pull_error", self, fail_pulls(message))
 
@@ -162,7 +162,7 @@ class PodSelection:
         Use it to observe a Job in progress, whose pods otherwise complete after a second.
 
         Returns:
-            The rule, which applies until it is ended.
+            The rule, which applies until its `end` is called.
         """
         return self._rules.add("keep_running", self, KEEP_RUNNING)
 
@@ -170,7 +170,7 @@ class PodSelection:
         """Keeps the containers running, but not ready, as if their readiness probes failed.
 
         Returns:
-            The rule, which applies until it is ended.
+            The rule, which applies until its `end` is called.
         """
         return self._rules.add("not_ready", self, NOT_READY)
 
@@ -183,7 +183,7 @@ class PodSelection:
             exit_code: The exit code of the containers, from 0 to 255.
 
         Returns:
-            The rule, which applies until it is ended.
+            The rule, which applies until its `end` is called.
 
         Raises:
             ValueError: The exit code is out of range.
@@ -194,7 +194,7 @@ class PodSelection:
         """Makes the containers exit after every start, with the reason OOMKilled and exit code 137.
 
         Returns:
-            The rule, which applies until it is ended.
+            The rule, which applies until its `end` is called.
         """
         return self._rules.add("out_of_memory", self, crash(137, "OOMKilled"))
 
@@ -207,7 +207,7 @@ class PodSelection:
             exit_code: The exit code of the containers, from 1 to 255.
 
         Returns:
-            The rule, which applies until it is ended.
+            The rule, which applies until its `end` is called.
 
         Raises:
             ValueError: The exit code is out of range.
@@ -220,7 +220,7 @@ class PodSelection:
         """Makes the containers of each pod exit once, with exit code 0. With restartPolicy Always, they are restarted.
 
         Returns:
-            The rule, which applies until it is ended.
+            The rule, which applies until its `end` is called.
         """
         return self._rules.add("finish", self, exit_once(0))
 
@@ -234,7 +234,7 @@ class PodSelection:
             seconds: The time from SIGTERM to the exit, in seconds of cluster time.
 
         Returns:
-            The rule, which applies until it is ended.
+            The rule, which applies until its `end` is called.
 
         Raises:
             ValueError: The exit code is out of range, or `seconds` is negative.
@@ -255,7 +255,7 @@ class PodSelection:
                 balancer.
 
         Returns:
-            The rule, which applies until it is ended.
+            The rule, which applies until its `end` is called.
 
         Raises:
             ValueError: A quantity is invalid.
@@ -283,7 +283,7 @@ class PodSelection:
                 lines, `kubectl logs -f` shows each one at once.
 
         Returns:
-            The rule, which applies until it is ended.
+            The rule, which applies until its `end` is called.
 
         Raises:
             TypeError: `function` is not callable.
@@ -298,7 +298,7 @@ class PodSelection:
                 exit code, stdout and stderr.
 
         Returns:
-            The rule, which applies until it is ended.
+            The rule, which applies until its `end` is called.
 
         Raises:
             TypeError: `function` is not callable.

@@ -109,7 +109,7 @@ class PodRun:
         done: set[object], on_written: Callable[[PodRun], None], jitter_s: Callable[[], float],
     ) -> None:  # fmt: skip
         now_s = context.clock.now_s()
-        self.machine = PodStateMachine(pod, now_s)
+        self.state_machine = PodStateMachine(pod, now_s)
         self._node = node
         self._context = context
         self._find_behaviors = find_behaviors
@@ -129,7 +129,7 @@ class PodRun:
         self._timers: list[TimerHandle] = []
         self._is_closed = False
         self._status = StatusWriter(context.client, context.clock, pod, context.requests)
-        if self.machine.is_over:
+        if self.state_machine.is_over:
             return
         if is_condition_true(pod, "PodReadyToStartContainers"):
             self._restore(pod)
@@ -141,18 +141,18 @@ class PodRun:
             self._context.recorder.event(pod, "Warning", "InvalidAnnotation", message)
         rejection = self._context.find_rejection(pod)
         if rejection is not None:
-            self.machine.reject(rejection)
-        self.machine.has_volumes = not (self._start_s or self._context.needs.has_volumes(pod))
+            self.state_machine.reject(rejection)
+        self.state_machine.has_volumes = not (self._start_s or self._context.needs.has_volumes(pod))
 
     def _restore(self, pod: Object) -> None:
         """Restores the containers from the status that an earlier run has written."""
         metadata, status = pod["metadata"], pod["status"]
         uid, address = metadata["uid"], status.get("podIP") or ""
         self._sandboxes = [
-            Sandbox(uid, metadata["name"], metadata["namespace"], uid, address, True, self.machine.started_s)
+            Sandbox(uid, metadata["name"], metadata["namespace"], uid, address, True, self.state_machine.started_s)
         ]
         known = {each["name"]: each for field in STATUS_FIELDS for each in status.get(field) or ()}
-        for tracker in self.machine.trackers.values():
+        for tracker in self.state_machine.trackers.values():
             if tracker.current is not None:
                 image, image_id = known[tracker.name].get("image", ""), known[tracker.name].get("imageID", "")
                 container = tracker.current._replace(sandbox_id=uid, image=image_id, annotations={IMAGE: image})
@@ -162,25 +162,25 @@ class PodRun:
         self._devices = {
             name: each["allocatedResourcesStatus"] for name, each in known.items() if "allocatedResourcesStatus" in each
         }
-        self.machine.has_volumes = True
+        self.state_machine.has_volumes = True
         self._report_containers(self._context.clock.now_s())
 
     # ------------------------------------------------------------------------------------------------ for PodRuns
 
     def update(self, pod: Object) -> None:
         """Handles a change of the pod or the rules."""
-        before = self.machine.pod["metadata"]
+        before = self.state_machine.pod["metadata"]
         metadata = pod["metadata"]
         behaviors = self._find_behaviors(pod)
         is_same = all(before.get(field) == metadata.get(field) for field in RELEVANT_METADATA)
-        self.machine.update(pod)
+        self.state_machine.update(pod)
         self._status.observe(pod)
         has_new_status = self._status.is_overwritten or pod["spec"].get("readinessGates")
         if is_same and behaviors == self._behaviors and not has_new_status:
             return
         if behaviors != self._behaviors:
             self._behaviors = behaviors
-            self.machine.retry()
+            self.state_machine.retry()
             self._report_containers(self._context.clock.now_s())
         self.settle()
 
@@ -188,7 +188,7 @@ class PodRun:
         """Runs all steps that are due, writes the status, and sets timers for the next steps."""
         if self._is_closed:
             return
-        now_s, machine = self._context.clock.now_s(), self.machine
+        now_s, machine = self._context.clock.now_s(), self.state_machine
         size = machine.size
         size.rejection = self._context.find_resize_rejection(machine.pod) if size.is_resized else None
         while self._advance(now_s):
@@ -210,7 +210,7 @@ class PodRun:
         """Whether no work is pending, and the last observed pod contains the written status."""
         return (
             not (self._timers or self.is_sending)
-            and int(self.machine.pod["metadata"]["resourceVersion"]) >= self._status.version
+            and int(self.state_machine.pod["metadata"]["resourceVersion"]) >= self._status.version
         )
 
     def end(self) -> None:
@@ -218,7 +218,7 @@ class PodRun:
         self._is_closed = True
         for timer in self._timers:
             timer.cancel()
-        self._context.needs.leave(self.machine.pod["metadata"]["uid"])
+        self._context.needs.leave(self.state_machine.pod["metadata"]["uid"])
 
     async def close(self, *, is_gone: bool) -> None:
         """Waits for the requests of a stopped simulation if the pod `is_gone`, and cancels them otherwise.
@@ -247,7 +247,7 @@ class PodRun:
 
     def _advance(self, now_s: float) -> bool:
         """Runs the next step. Returns whether there was one."""
-        machine = self.machine
+        machine = self.state_machine
         has_exits = self._exit_containers(now_s)
         for name, tracker in machine.trackers.items():
             if not tracker.image and self._behaviors[name].pull_failure is None:
@@ -277,7 +277,7 @@ class PodRun:
                 self._timers.append(clock.call_later(first_s - now_s, self.settle))
 
     def _due(self, now_s: float) -> Iterator[Due]:
-        machine = self.machine
+        machine = self.state_machine
         if self._mount is not None:
             yield Due(machine.started_s + self._start_s)
         for at_s, _, _ in self._hooks:
@@ -309,7 +309,7 @@ class PodRun:
         """Marks the containers whose exit time has come as exited. Returns whether there were any."""
         running = [each for each in self._containers.values() if each.state == "running"]
         exited = [(each, *end[1:]) for each in running if (end := self._exit_of(each))[0] <= now_s]
-        message = annotation_of(self.machine.pod, TERMINATION_MESSAGE) if exited else ""
+        message = annotation_of(self.state_machine.pod, TERMINATION_MESSAGE) if exited else ""
         for container, exit_code, reason in exited:
             self._containers[container.id] = container._replace(
                 state="exited", finished_s=now_s, exit_code=exit_code, reason=reason, message=message
@@ -318,16 +318,16 @@ class PodRun:
             if once_for is not None and container.id not in self._stops:
                 self._done.add((once_for, container.name))
         if exited:
-            self._behaviors = self._find_behaviors(self.machine.pod)
+            self._behaviors = self._find_behaviors(self.state_machine.pod)
             self._report_containers(now_s)
-            if any(self.machine.trackers[each.name].is_restarted for each, _, _ in exited):
+            if any(self.state_machine.trackers[each.name].is_restarted for each, _, _ in exited):
                 self._restart_not_before_s = now_s + NOTICE_S
         return bool(exited)
 
     def _report_containers(self, now_s: float) -> None:
         """Reports the containers and their probe results to the state machine."""
-        self.machine.on_runtime_change(self._sandboxes, list(self._containers.values()), now_s)
-        for name, tracker in self.machine.trackers.items():
+        self.state_machine.on_runtime_change(self._sandboxes, list(self._containers.values()), now_s)
+        for name, tracker in self.state_machine.trackers.items():
             if tracker.is_running:
                 is_ready = self._behaviors[name].is_ready
                 if is_ready and any(_find_unknown_port(tracker.spec, each.kind) for each in tracker.probes):
@@ -350,18 +350,18 @@ class PodRun:
             case "pull":
                 result = self._pull(action)
             case "start":
-                spec = self.machine.trackers[action.name].spec
+                spec = self.state_machine.trackers[action.name].spec
                 try:
-                    check_user(self.machine.pod, spec, IMAGE_USER)
+                    check_user(self.state_machine.pod, spec, IMAGE_USER)
                 except RuntimeFailure as error:
-                    self.machine.finish(action, now_s, ActionFailure(error.reason, error.message))
+                    self.state_machine.finish(action, now_s, ActionFailure(error.reason, error.message))
                     return
                 if self._context.needs.has_variables(spec):
-                    self._spawn(action, self._context.needs.check_variables(self.machine.pod, spec, self.retry))
+                    self._spawn(action, self._context.needs.check_variables(self.state_machine.pod, spec, self.retry))
                     return
                 self._start(action, now_s)
             case "probe":
-                result = _find_unknown_port(self.machine.trackers[action.name].spec, action.detail)
+                result = _find_unknown_port(self.state_machine.trackers[action.name].spec, action.detail)
             case "stop":
                 self._stop(action, now_s)
             case "hook":
@@ -378,16 +378,16 @@ class PodRun:
                 return
         if action.verb not in ("pull", "probe", "stop", "resize"):
             self._report_containers(now_s)
-        self.machine.finish(action, now_s, result)
+        self.state_machine.finish(action, now_s, result)
 
     def retry(self) -> None:
         """Retries the failed actions, after an object that the pod needs has changed."""
-        self.machine.retry()
+        self.state_machine.retry()
         self.settle()
 
     def _prepare(self, mount: PodAction, now_s: float) -> None:
         """Makes volumes and devices available, if the pod has some."""
-        machine, needs = self.machine, self._context.needs
+        machine, needs = self.state_machine, self._context.needs
         if machine.is_deleted or not needs.has_volumes(machine.pod):
             machine.finish(mount, now_s)
             return
@@ -398,8 +398,8 @@ class PodRun:
         self._spawn(mount, check())
 
     def _run_sandbox(self, action: PodAction, now_s: float) -> ActionFailure | None:
-        metadata = self.machine.pod["metadata"]
-        uid, is_on_host = metadata["uid"], self.machine.pod["spec"].get("hostNetwork")
+        metadata = self.state_machine.pod["metadata"]
+        uid, is_on_host = metadata["uid"], self.state_machine.pod["spec"].get("hostNetwork")
         try:
             address = self._node.address if is_on_host else self._node.pods.allocate(uid)
         except AddressesExhaustedError as error:
@@ -412,7 +412,7 @@ class PodRun:
         """Fails a pull. All other images count as present on the node and are never pulled."""
         failure, image = (
             self._behaviors[action.name].pull_failure,
-            self.machine.trackers[action.name].spec.get("image", ""),
+            self.state_machine.trackers[action.name].spec.get("image", ""),
         )
         assert failure is not None
         message = failure.message or not_found(image)
@@ -424,9 +424,9 @@ class PodRun:
         return ActionFailure(failure.reason, message)
 
     def _start(self, action: PodAction, now_s: float) -> None:
-        tracker, uid = self.machine.trackers[action.name], self.machine.pod["metadata"]["uid"]
+        tracker, uid = self.state_machine.trackers[action.name], self.state_machine.pod["metadata"]["uid"]
         id = f"{uid}/{action.name}/{action.attempt}" if action.attempt else f"{uid}/{action.name}"
-        granted, image = self.machine.size.granted(tracker), tracker.spec.get("image", "")
+        granted, image = self.state_machine.size.granted(tracker), tracker.spec.get("image", "")
         differs_from_spec = granted != (tracker.spec.get("resources") or {})
         self._containers[id] = Container(
             id, uid, action.name, action.attempt, "running", action.detail, now_s, now_s,
@@ -441,10 +441,11 @@ class PodRun:
         )
 
     def _run_hook(self, action: PodAction, now_s: float) -> None:
-        """Simulates a hook. Sleeps take their time, commands that are known to fail do so, and the rest succeed at
-        once.
+        """Simulates a hook.
+
+        Sleeps take their time, commands that are known to fail do so, and the rest succeed at once.
         """
-        handler = self.machine.trackers[action.name].spec["lifecycle"][action.detail]
+        handler = self.state_machine.trackers[action.name].spec["lifecycle"][action.detail]
         end = predict_exit("", (handler.get("exec") or {}).get("command") or ("true",)) or SUCCESS
         if "sleep" in handler:
             end = Exit(float(handler["sleep"].get("seconds") or 0))
@@ -470,7 +471,7 @@ class PodRun:
             if action.verb == "start" and failure is None:
                 self._start(action, now_s)
                 self._report_containers(now_s)
-            self.machine.finish(action, now_s, failure)
+            self.state_machine.finish(action, now_s, failure)
             self.settle()
 
         task = asyncio.get_running_loop().create_task(run())
@@ -480,9 +481,9 @@ class PodRun:
 
     def _build_status(self) -> Object:
         written = self._status.status
-        if self.machine.has_final_status:
+        if self.state_machine.has_final_status:
             return written
-        status = build_status(self.machine, HostInfo(self._node.address, RUNTIME), self._context.clock.now_s())
+        status = build_status(self.state_machine, HostInfo(self._node.address, RUNTIME), self._context.clock.now_s())
         if self._devices and "containerStatuses" in status:
             found = [
                 {**each, "allocatedResourcesStatus": self._devices[each["name"]]}
@@ -495,8 +496,8 @@ class PodRun:
         return status
 
     def _record(self, type: str, reason: str, message: str, container: str = "") -> None:
-        path = self.machine.path_of(container) if container else ""
-        self._context.recorder.event(self.machine.pod, type, reason, message, field_path=path)
+        path = self.state_machine.path_of(container) if container else ""
+        self._context.recorder.event(self.state_machine.pod, type, reason, message, field_path=path)
 
 
 def _find_unknown_port(container: Object, kind: str) -> ActionFailure | None:

@@ -96,7 +96,7 @@ class PodRuns:
         self.stop(pod, is_gone=True)
 
     async def close(self) -> None:
-        for pod in [*(pod for pod, _ in self._new.values()), *(run.machine.pod for run in self._runs.values())]:
+        for pod in [*(pod for pod, _ in self._new.values()), *(run.state_machine.pod for run in self._runs.values())]:
             self.stop(pod)
         await asyncio.gather(*self._closing, return_exceptions=True)
 
@@ -112,7 +112,7 @@ class PodRuns:
 
     def _check_idle(self, run: PodRun) -> None:
         if run.is_idle:
-            self.stop(run.machine.pod)
+            self.stop(run.state_machine.pod)
 
     def _is_steady(self, pod: Object) -> bool:
         """Returns whether the pod is in a steady state, in which nothing happens to it by itself."""

@@ -191,7 +191,7 @@ def validate_finalizer(finalizer: str, path: str) -> list[Cause]:
     return causes + _finalizer_domain(finalizer, path)
 
 
-def warn_of_finalizers(obj: Object, old: Object | None) -> list[str]:
+def warnings_for_finalizers(obj: Object, old: Object | None) -> list[str]:
     """Warns about added finalizers without a domain. This is the `warn` hook of kinds that allow them."""
     existing = () if old is None else old["metadata"].get("finalizers") or ()
     added = sorted({*(obj["metadata"].get("finalizers") or ())}.difference(existing))

@@ -91,7 +91,7 @@ def round_quantities(quantities: Object | None) -> None:
             quantities[name] = format_quantity(thousandths * _MILLI, "DecimalSI")
 
 
-def warn_of_fractions(quantities: Object | None, path: str, *names: str) -> list[str]:
+def warnings_for_fractions(quantities: Object | None, path: str, *names: str) -> list[str]:
     """Returns warnings for fractional byte quantities."""
     return [
         f'{path}[{name}]: fractional byte value "{quantities[name]}" is invalid, must be an integer'

@@ -101,7 +101,7 @@ def deprecated_label_warning(label: str) -> str:
     return f'deprecated since {since}; use "{instead}" instead'
 
 
-def warn_of_node_term(term: Object, path: str) -> list[str]:
+def warnings_for_node_term(term: Object, path: str) -> list[str]:
     return [
         f"{path}.matchExpressions[{index}].key: {expression['key']} is {deprecated_label_warning(expression['key'])}"
         for index, expression in enumerate(term.get("matchExpressions") or ())

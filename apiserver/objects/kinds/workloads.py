@@ -15,8 +15,8 @@ from apiserver.objects.kinds.fields import none_negative
 from apiserver.objects.kinds.pod_template.template import (
     is_spec_new,
     validate_long_running_template,
-    warn_of_name,
-    warn_of_pod_template,
+    warnings_for_name,
+    warnings_for_pod_template,
 )
 from apiserver.objects.kinds.selectors import parse_selector
 from apiserver.objects.meta import NOTHING, LabelSelector, Object, find_field, invalid, missing
@@ -89,7 +89,7 @@ def status_counts(*fields: str) -> Callable[[Object, Object], Causes]:
 # Warnings -----------------------------------------------------------------------------------------------------------
 
 
-def warn_of_template(
+def warnings_for_template(
     path: str = "spec.template", *, names_pods: bool = False
 ) -> Callable[[Object, Object | None], list[str]]:
     """Returns a warn hook for the pod template at `path`. Set `names_pods` if pod names begin with the object's name."""
@@ -98,7 +98,7 @@ def warn_of_template(
         if not is_spec_new(obj, old):
             return []
         template = find_field(obj, path)
-        named = warn_of_name(obj, old, "Pod names and hostnames") if names_pods else []
-        return named + (warn_of_pod_template(template, path) if template else [])
+        named = warnings_for_name(obj, old, "Pod names and hostnames") if names_pods else []
+        return named + (warnings_for_pod_template(template, path) if template else [])
 
     return warn

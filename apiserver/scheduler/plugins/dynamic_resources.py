@@ -302,7 +302,7 @@ class DynamicResources:
             search.extended = await writer.create(extended_claim(pod, assumed["spec"]["devices"]["requests"]))
             search.extended = await writer.bind(search.extended, allocation_of(assumed), pod)
             self._devices.confirm(assumed["metadata"]["uid"], search.extended)
-            await writer.note_extended(search.extended, search.mappings, pod)
+            await writer.record_extended(search.extended, search.mappings, pod)
 
     async def _wait_for_drivers(self, search: DeviceSearch, pod: PodInfo, node_name: str) -> Status:
         """Waits until the drivers report that all devices with binding conditions are ready, or that one has failed."""

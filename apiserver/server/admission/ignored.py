@@ -9,11 +9,11 @@ from __future__ import annotations
 from apiserver.server.admission.chain import CREATE, Attributes, Plugin, PluginStep
 
 
-async def _warn_about_policy(attributes: Attributes) -> None:
+async def _warnings_for_policy(attributes: Attributes) -> None:
     attributes.options.warn("this cluster does not enforce NetworkPolicies: they have no effect")
 
 
-async def _warn_about_ingress(attributes: Attributes) -> None:
+async def _warnings_for_ingress(attributes: Attributes) -> None:
     """Warns if there is no IngressClass. An ingress controller that the user installs creates one."""
     if not await attributes.objects.list_known("ingressclasses.networking.k8s.io"):
         attributes.options.warn(
@@ -24,7 +24,7 @@ async def _warn_about_ingress(attributes: Attributes) -> None:
 IGNORED_OBJECTS = Plugin(
     "IgnoredObjects",
     validate=(
-        PluginStep(_warn_about_policy, (CREATE,), ("networkpolicies.networking.k8s.io",)),
-        PluginStep(_warn_about_ingress, (CREATE,), ("ingresses.networking.k8s.io",)),
+        PluginStep(_warnings_for_policy, (CREATE,), ("networkpolicies.networking.k8s.io",)),
+        PluginStep(_warnings_for_ingress, (CREATE,), ("ingresses.networking.k8s.io",)),
     ),
 )

@@ -208,8 +208,9 @@ class ApiServer:
         self._background_tasks.append(asyncio.get_running_loop().create_task(job, name=name))
 
     def _connect(self) -> asyncio.BaseProtocol:
-        """Returns the protocol for a new connection. The first call creates the HTTP server, which many clusters never
-        need.
+        """Returns the protocol for a new connection.
+
+        The first call creates the HTTP server, which many clusters never need.
         """
         if self.web is None:
             from apiserver.server.http import HttpServer

@@ -25,7 +25,7 @@ from apiserver.objects.meta import Object, format_micro_time
 from apiserver.server.audit.log_file import LogFile
 from apiserver.server.audit.policy import API_VERSION, COMPLETE, LEVELS, RECEIVED, STARTED, AuditPolicy, AuditRule
 from apiserver.server.auth import ANONYMOUS_USER, User
-from apiserver.server.http import BodyStream, Outlet, Request, Response, Serve, decode_content
+from apiserver.server.http import BodyStream, Request, Response, Serve, StreamSink, decode_content
 from apiserver.server.storage import EncodedLines
 from kvcluster.timing.clock import Clock
 
@@ -96,8 +96,9 @@ class Auditor:
 
 
 async def _find_user(request: Request) -> User:
-    """Returns the user before impersonation. The name is empty if the credentials are invalid, which causes a 401
-    later.
+    """Returns the user before impersonation.
+
+    The name is empty if the credentials are invalid, which causes a 401 later.
     """
     if request.user is ANONYMOUS_USER:
         try:
@@ -186,8 +187,8 @@ class _AuditedStream:
     def initial(self) -> AsyncIterator[EncodedLines]:
         return self._stream.initial()
 
-    def attach(self, outlet: Outlet) -> None:
-        self._stream.attach(outlet)
+    def attach(self, sink: StreamSink) -> None:
+        self._stream.attach(sink)
 
     def close(self) -> None:
         self._stream.close()

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Callable
 
 from apiserver.errors import StatusError
 from apiserver.server.fault_injection.rules import CancellableTimer, FaultClock
-from apiserver.server.http import PROTOBUF, BodyStream, Outlet, Request, Response, ResponseFormat, encode_error
+from apiserver.server.http import PROTOBUF, BodyStream, Request, Response, ResponseFormat, StreamSink, encode_error
 from apiserver.server.storage import EncodedLines
 
 MAX_HELD_BYTES = 64 * 1024 * 1024
@@ -29,22 +29,24 @@ class CutBody:
         async for lines in stream.initial():
             yield lines
 
-    def attach(self, outlet: Outlet) -> None:
-        outlet.abort()
+    def attach(self, sink: StreamSink) -> None:
+        sink.abort()
 
     def close(self) -> None:
         if self._response.stream is not None:
             self._response.stream.close()
 
 
-class HeldOutlet:
-    """An Outlet that delays events, then passes them on to another Outlet, in order.
+class DelayingSink:
+    """A StreamSink that delays events, then passes them on to another StreamSink, in order.
 
     If `delay_s` is None, events are held until `release`. `count` is called with the number of delayed events.
     """
 
-    def __init__(self, outlet: Outlet, clock: FaultClock, delay_s: float | None, count: Callable[[int], None]) -> None:
-        self._outlet = outlet
+    def __init__(
+        self, sink: StreamSink, clock: FaultClock, delay_s: float | None, count: Callable[[int], None]
+    ) -> None:
+        self._sink = sink
         self._clock = clock
         self._delay_s = delay_s
         self._count = count
@@ -75,15 +77,15 @@ class HeldOutlet:
     def _deliver_next(self) -> None:
         lines = self._held.popleft()
         if lines is None:
-            self._outlet.finish()
+            self._sink.finish()
             return
         self._bytes -= len(lines.data)
-        if not self._outlet.deliver(lines):
+        if not self._sink.deliver(lines):
             self.abort()
 
     def abort(self) -> None:
         self.drop()
-        self._outlet.abort()
+        self._sink.abort()
 
     def release(self) -> None:
         """Flushes all delayed events."""
@@ -114,29 +116,29 @@ class WatchBody:
         self._format = ResponseFormat(media=media)
         self._stream = stream
         self._on_close = on_close
-        self._outlet: Outlet | None = None
-        self._hold: Callable[[Outlet], HeldOutlet] | None = None
-        self._held: HeldOutlet | None = None
-        self._terminate: Callable[[Outlet], None] | None = None
+        self._sink: StreamSink | None = None
+        self._hold: Callable[[StreamSink], DelayingSink] | None = None
+        self._held: DelayingSink | None = None
+        self._terminate: Callable[[StreamSink], None] | None = None
 
     def initial(self) -> AsyncIterator[EncodedLines]:
         return self._stream.initial()
 
-    def attach(self, outlet: Outlet) -> None:
-        self._outlet = outlet
+    def attach(self, sink: StreamSink) -> None:
+        self._sink = sink
         if self._terminate is None:
             self._connect()
         else:
-            self._terminate(outlet)
+            self._terminate(sink)
 
     def _connect(self) -> None:
-        """Sends the events through a HeldOutlet, or directly to the client."""
-        if self._outlet is not None:
-            self._held = None if self._hold is None else self._hold(self._outlet)
-            self._stream.attach(self._held or self._outlet)
+        """Sends the events through a DelayingSink, or directly to the client."""
+        if self._sink is not None:
+            self._held = None if self._hold is None else self._hold(self._sink)
+            self._stream.attach(self._held or self._sink)
 
-    def hold(self, hold: Callable[[Outlet], HeldOutlet] | None) -> None:
-        """Delays events from now on. `hold` builds the HeldOutlet; None means no delay. Held events are sent first."""
+    def hold(self, hold: Callable[[StreamSink], DelayingSink] | None) -> None:
+        """Delays events from now on. `hold` builds the DelayingSink; None means no delay. Held events are sent first."""
         self._hold = hold
         if self._terminate is None:
             if self._held is not None:
@@ -145,23 +147,23 @@ class WatchBody:
 
     def cut(self) -> None:
         """Closes the connection."""
-        self._finish(lambda outlet: outlet.abort())
+        self._finish(lambda sink: sink.abort())
 
     def fail(self, error: StatusError) -> None:
         """Terminates the watch with an ERROR event."""
 
-        def terminate(outlet: Outlet) -> None:
-            outlet.deliver(EncodedLines(0, encode_error(error, self._format), 1))
-            outlet.finish()
+        def terminate(sink: StreamSink) -> None:
+            sink.deliver(EncodedLines(0, encode_error(error, self._format), 1))
+            sink.finish()
 
         self._finish(terminate)
 
-    def _finish(self, terminate: Callable[[Outlet], None]) -> None:
+    def _finish(self, terminate: Callable[[StreamSink], None]) -> None:
         """Terminates the watch, after any initial events that are being sent."""
         self._terminate = terminate
         self.close()
-        if self._outlet is not None:
-            terminate(self._outlet)
+        if self._sink is not None:
+            terminate(self._sink)
 
     def close(self) -> None:
         self._stream.close()

@@ -14,8 +14,8 @@ from apiserver.errors import expired
 from apiserver.server.fault_injection.contents import object_name
 from apiserver.server.fault_injection.matching import RequestMatcher
 from apiserver.server.fault_injection.rules import FaultClock, FaultRule
-from apiserver.server.fault_injection.streams import HeldOutlet, WatchBody
-from apiserver.server.http import Outlet, Request, Response
+from apiserver.server.fault_injection.streams import DelayingSink, WatchBody
+from apiserver.server.http import Request, Response, StreamSink
 from apiserver.server.registry import Registry
 
 
@@ -121,8 +121,8 @@ class WatchFaults:
             return
         watch.request.faults.append(rule.title)
 
-        def hold(outlet: Outlet) -> HeldOutlet:
-            return HeldOutlet(outlet, self._clock, self._holding[rule], rule.hit)
+        def hold(sink: StreamSink) -> DelayingSink:
+            return DelayingSink(sink, self._clock, self._holding[rule], rule.hit)
 
         watch.hold(hold)
 

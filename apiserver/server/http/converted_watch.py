@@ -22,7 +22,7 @@ from apiserver.objects.kinds import Resource
 from apiserver.objects.meta import Object, parse_json
 from apiserver.server.http.media import JSON, OBJECT, ResponseFormat, watch_content_type
 from apiserver.server.http.query import SelectionPredicate, parse_bool, requested_revision
-from apiserver.server.http.responses import BodyStream, Outlet, Response
+from apiserver.server.http.responses import BodyStream, Response, StreamSink
 from apiserver.server.http.watch_events import INITIAL_EVENTS_END, build_renderer, encode_bookmark, encode_error
 from apiserver.server.http.watching import open_watch, read_changes
 from apiserver.server.registry import Registry
@@ -128,7 +128,7 @@ class ConvertedWatch:
     def __init__(self, source: BodyStream, translate: _Translator) -> None:
         self._source = source
         self._translate = translate
-        self._outlet: Outlet | None = None
+        self._sink: StreamSink | None = None
         self._task: asyncio.Task[None] | None = None
         self._is_closed = False
 
@@ -142,30 +142,30 @@ class ConvertedWatch:
             self._is_closed = True
             yield EncodedLines(0, encode_error(error, self._translate.format), 1)
 
-    def attach(self, outlet: Outlet) -> None:
-        self._outlet = outlet
+    def attach(self, sink: StreamSink) -> None:
+        self._sink = sink
         if self._is_closed:
-            outlet.finish()
+            sink.finish()
         elif self._task is None:
             self._task = asyncio.get_running_loop().create_task(self._run(), name="converting watch")
 
     async def _run(self) -> None:
-        assert self._outlet is not None
+        assert self._sink is not None
         try:
             async with aclosing(read_changes(self._source)) as changes:
                 async for lines in changes:
                     data = await self._translate(lines.data)
-                    if data and not self._outlet.deliver(EncodedLines(lines.revision, data, lines.count)):
-                        self._outlet.abort()
+                    if data and not self._sink.deliver(EncodedLines(lines.revision, data, lines.count)):
+                        self._sink.abort()
                         return
         except StatusError as error:
-            self._outlet.deliver(EncodedLines(0, encode_error(error, self._translate.format), 1))
+            self._sink.deliver(EncodedLines(0, encode_error(error, self._translate.format), 1))
         except Exception as error:
             if not isinstance(error, ServerUnreachableError):
                 log.exception("objects of a watch cannot be converted")
-            self._outlet.abort()  # otherwise the client would wait forever
+            self._sink.abort()  # otherwise the client would wait forever
             return
-        self._outlet.finish()
+        self._sink.finish()
 
     def close(self) -> None:
         """Terminates the watch immediately. It is idempotent."""

@@ -270,7 +270,7 @@ class Exchange:
 
 
 class _LiveWatch:
-    """The Outlet of a live stream: writes to the transport directly."""
+    """The StreamSink of a live stream: writes to the transport directly."""
 
     __slots__ = ("closed", "_transport", "_is_chunked")
 

@@ -38,7 +38,7 @@ class Encoding(NamedTuple):
     chunk_bytes: int
 
 
-class _Outlet(Protocol):
+class _StreamSink(Protocol):
     def finish(self) -> None: ...
 
 
@@ -75,8 +75,8 @@ class LongList:
             yield chunk
         yield encoding.tail
 
-    def attach(self, outlet: _Outlet) -> None:
-        outlet.finish()
+    def attach(self, sink: _StreamSink) -> None:
+        sink.finish()
 
     def close(self) -> None:
         self._items = ()

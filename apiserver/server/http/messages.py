@@ -65,7 +65,7 @@ async def _ignore_messages(socket: WebSocket) -> None:
 
 
 class _Messages:
-    """Splits the body of a response into messages. It is the Outlet of a live stream."""
+    """Splits the body of a response into messages. It is the StreamSink of a live stream."""
 
     def __init__(self, socket: WebSocket, content_type: str, *, is_base64: bool) -> None:
         self._socket = socket

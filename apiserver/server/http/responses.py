@@ -76,7 +76,7 @@ READ_FORMS = (OBJECT, TABLE, PARTIAL)
 LIST_FORMS = (OBJECT, TABLE, PARTIAL_LIST, PARTIAL)
 
 
-class Outlet(Protocol):
+class StreamSink(Protocol):
     """The receiver of a live stream: a connection or a queue. Its methods must not raise."""
 
     def deliver(self, lines: EncodedLines) -> bool:
@@ -97,7 +97,7 @@ class BodyStream(Protocol):
 
     def initial(self) -> AsyncIterator[EncodedLines]: ...
 
-    def attach(self, outlet: Outlet) -> None: ...
+    def attach(self, sink: StreamSink) -> None: ...
 
     def close(self) -> None:
         """Releases the stream. It must always be called, and is idempotent."""

@@ -18,7 +18,7 @@ from multidict import CIMultiDict
 from yarl import URL
 
 from apiserver.server.http.requests import REQUEST_TIMEOUT_S, Request
-from apiserver.server.http.responses import Outlet, Response, Tunnel, text_response
+from apiserver.server.http.responses import Response, StreamSink, Tunnel, text_response
 from apiserver.server.http.sandbox import confine
 from apiserver.server.storage import EncodedLines
 from apiserver.server.upstreams import Upstream, open_session, upgrade
@@ -41,7 +41,7 @@ _CREDENTIAL_PREFIXES = ("authorization", "cookie", "impersonate-", "x-remote-")
 class ProxiedBody:
     """The body of another server's response, as a BodyStream.
 
-    `initial` sends the available data, with backpressure. Later chunks are pushed to the outlet, so that a client that
+    `initial` sends the available data, with backpressure. Later chunks are pushed to the sink, so that a client that
     disconnects or is too slow terminates the stream without waiting for the next chunk.
     """
 
@@ -68,15 +68,15 @@ class ProxiedBody:
         while chunk := await self._read(QUIET_S):
             yield EncodedLines(0, chunk, 1)
 
-    def attach(self, outlet: Outlet) -> None:
-        self._pump = asyncio.ensure_future(self._push(outlet))
+    def attach(self, sink: StreamSink) -> None:
+        self._pump = asyncio.ensure_future(self._push(sink))
 
-    async def _push(self, outlet: Outlet) -> None:
+    async def _push(self, sink: StreamSink) -> None:
         while chunk := await self._read():
-            if not outlet.deliver(EncodedLines(0, chunk, 1)):
-                outlet.abort()
+            if not sink.deliver(EncodedLines(0, chunk, 1)):
+                sink.abort()
                 return
-        outlet.finish()
+        sink.finish()
 
     async def read_all(self) -> AsyncIterator[bytes]:
         """Yields the whole body in chunks."""

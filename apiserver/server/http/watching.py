@@ -10,7 +10,7 @@ event.
 
     initial chunks, each when the client has read the previous one ──▶ attach ──▶ changes, pushed ──▶ end
 
-The watch cache hands the lines of changes straight to the outlet, which is the connection, or a bounded queue for a caller in the
+The watch cache hands the lines of changes straight to the sink, which is the connection, or a bounded queue for a caller in the
 same process. A watch has no task of its own while nothing happens.
 
 Upstream: apiserver/pkg/endpoints/handlers/watch.go.
@@ -27,7 +27,7 @@ from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.objects.kinds import Resource
 from apiserver.server.http.media import OBJECT, ResponseFormat, watch_content_type
 from apiserver.server.http.query import SelectionPredicate, parse_bool, parse_number, requested_revision
-from apiserver.server.http.responses import BodyStream, Outlet, Response
+from apiserver.server.http.responses import BodyStream, Response, StreamSink
 from apiserver.server.http.watch_events import build_renderer, encode_bookmark, encode_error
 from apiserver.server.registry import Registry
 from apiserver.server.storage import (
@@ -85,7 +85,7 @@ class WatchBodyStream:
     wants_bookmarks: bool
     timeout_s: float
     _subscriber: Subscriber | None = field(default=None, init=False)
-    _outlet: Outlet | None = field(default=None, init=False)
+    _sink: StreamSink | None = field(default=None, init=False)
     _timer: asyncio.TimerHandle | None = field(default=None, init=False)
     _is_closed: bool = field(default=False, init=False)
 
@@ -151,31 +151,31 @@ class WatchBodyStream:
             start = end
             yield lines
 
-    def attach(self, outlet: Outlet) -> None:
-        """Sends the changes since the initial events to the outlet, and then all further ones.
+    def attach(self, sink: StreamSink) -> None:
+        """Sends the changes since the initial events to the sink, and then all further ones.
 
-        Another call redirects further events to another outlet.
+        Another call redirects further events to another sink.
         """
         if self._subscriber is None or self._is_closed:
-            outlet.finish()
+            sink.finish()
             return
-        if self._outlet is None:
+        if self._sink is None:
             self._set_timer()
-        self._outlet = outlet
-        self._subscriber.attach(outlet.deliver, self._finish)
+        self._sink = sink
+        self._subscriber.attach(sink.deliver, self._finish)
 
     def _finish(self, error: StatusError | None) -> None:
-        outlet = self._outlet
-        if outlet is None or self._is_closed:
+        sink = self._sink
+        if sink is None or self._is_closed:
             return
         self._mark_closed()
         if error is not None:
-            outlet.deliver(EncodedLines(0, encode_error(error, self.format), 1))
-            outlet.finish()
+            sink.deliver(EncodedLines(0, encode_error(error, self.format), 1))
+            sink.finish()
         elif self.cache.is_listed:
-            outlet.abort()
+            sink.abort()
         else:
-            outlet.finish()
+            sink.finish()
 
     # ---- bookmarks and timeout ----
 
@@ -189,20 +189,20 @@ class WatchBodyStream:
         self._timer = loop.call_at(next_s, self._tick)
 
     def _tick(self) -> None:
-        outlet = self._outlet
-        if outlet is None or self._is_closed:
+        sink = self._sink
+        if sink is None or self._is_closed:
             return
         if asyncio.get_running_loop().time() >= self._deadline_s - 0.001:
             self.close()
-            outlet.finish()
+            sink.finish()
             return
         assert self._subscriber is not None
         self._subscriber.group.flush()
         revision = max(self.revision, self.cache.revision)
         line = encode_bookmark(self.resource, revision, self.format, ends_initial_events=False)
-        if not outlet.deliver(EncodedLines(revision, line, 1)):
+        if not sink.deliver(EncodedLines(revision, line, 1)):
             self.close()
-            outlet.abort()
+            sink.abort()
             return
         self._set_timer()
 
@@ -246,7 +246,7 @@ async def read_changes(stream: BodyStream) -> AsyncGenerator[EncodedLines, None]
 
 
 class _Queue:
-    """The Outlet of a caller in the same process, which iterates over the watch."""
+    """The StreamSink of a caller in the same process, which iterates over the watch."""
 
     def __init__(self) -> None:
         self._is_aborted = False

@@ -235,8 +235,9 @@ class Registry(ServedResources):
             await validate(attributes)
 
     def form_new(self, resource: Resource, obj: Object) -> bytes:
-        """Encodes a new object of the server itself for the store. It skips admission and validation, and keeps its
-        status.
+        """Encodes a new object of the server itself for the store.
+
+        It skips admission and validation, and keeps its status.
         """
         now = format_time(self.clock.now_s())
         status = obj.pop("status", None)
@@ -370,8 +371,9 @@ class Registry(ServedResources):
     async def _store(
         self, attributes: Attributes, before: Stored | None, also: Sequence[Replacement] = ()
     ) -> Stored | None:
-        """Stores a new or changed object, unless it is a dry run or a no-op. Removes a deleted object without
-        finalizers.
+        """Stores a new or changed object, unless it is a dry run or a no-op.
+
+        Removes a deleted object without finalizers.
         """
         resource, namespace, name = attributes.resource, attributes.namespace, attributes.name
         options = attributes.options

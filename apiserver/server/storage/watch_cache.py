@@ -220,8 +220,9 @@ class WatchCache:
         return len(self._objects)
 
     async def read(self, namespace: str, name: str, revision: int | None = None) -> Stored | None:
-        """Returns an object, or None. `revision` is as in PageRequest. Raises 504 if the store does not reach it in
-        time.
+        """Returns an object, or None.
+
+        `revision` is as in PageRequest. Raises 504 if the store does not reach it in time.
         """
         stored = self.find_newest(namespace, name) if revision is None else None
         if stored is not None:
@@ -236,8 +237,9 @@ class WatchCache:
         return stored if stored is not None and self.store_watch.has(stored.key, stored.revision) else None
 
     async def read_page(self, namespace: str, accepts: Accepts | None, request: PageRequest = NEWEST) -> Page:
-        """Returns a page of the objects that `accepts` selects. Raises 410 for a compacted revision, or 504 like
-        `read`.
+        """Returns a page of the objects that `accepts` selects.
+
+        Raises 410 for a compacted revision, or 504 like `read`.
         """
         revision = request.revision
         position = request.position

@@ -164,8 +164,9 @@ End = Callable[[StatusError | None], None]
 
 
 class Trigger(NamedTuple):
-    """A field for which a selector requires one value. It indexes groups, so that a change is tested against few
-    selectors.
+    """A field for which a selector requires one value.
+
+    It indexes groups, so that a change is tested against few selectors.
 
     `label` is the name of the field, and `read` returns its value in an object.
     """
@@ -372,8 +373,9 @@ class WatchGroups:
         self.published[group] = None  # `flush` removes it
 
     def flush(self, now_s: float) -> int:
-        """Delivers the published lines of all groups whose batching delay has passed. Returns the total over all
-        watches.
+        """Delivers the published lines of all groups whose batching delay has passed.
+
+        Returns the total over all watches.
         """
         count = 0
         published, self.published = self.published, {}

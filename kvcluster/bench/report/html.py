@@ -63,7 +63,7 @@ def build_html(result: Mapping[str, Any]) -> str:
     if watch := result.get("watch"):
         fragments += ["<h2>Deliveries</h2>", _deliveries(watch)]
     if result["errors"]:
-        rows = sorted(result.get("error_texts", {}).items(), key=lambda item: -item[1])
+        rows = sorted(result.get("error_messages", {}).items(), key=lambda item: -item[1])
         fragments += ["<h2>Errors</h2>", _table([(escape(text), f"{count:,}") for text, count in rows])]
     if plan:
         fragments += ["<h2>Plan</h2>", _table([(escape(name), escape(_value(value))) for name, value in plan.items()])]

@@ -56,7 +56,7 @@ def build_text(result: Mapping[str, Any]) -> str:
     lines += _resource_usage(result)
     if result["errors"]:
         lines += ["", "Error distribution:"]
-        errors = sorted(result.get("error_texts", {}).items(), key=lambda item: -item[1])
+        errors = sorted(result.get("error_messages", {}).items(), key=lambda item: -item[1])
         lines += [f"  [{count}]\t{message}" for message, count in errors]
     return "\n".join(lines) + "\n"
 

@@ -53,8 +53,9 @@ class EventReader(BenchWorkload):
         self.deliveries.begin()
 
     def extra(self) -> dict[str, Any]:
-        """Returns this worker's metrics (metrics.py). After an aborted run, "expected" is the number of events
-        received.
+        """Returns this worker's metrics (metrics.py).
+
+        After an aborted run, "expected" is the number of events received.
         """
         written, expected = self._written, self.deliveries.events
         if written is not None:

@@ -44,7 +44,7 @@ def change(setting: Setting) -> Any:
     if isinstance(setting.default, int) and setting.flag.form is None:
         return setting.default + 1
     return {"event-ttl": "1h30m", "etcd-compaction-interval": "0", "service-node-port-range": "7-8"}.get(
-        setting.flag.name, "a=b" if isinstance(setting.default_text, str) else ["a=b", "-c d"]
+        setting.flag.name, "a=b" if isinstance(setting.default_argument, str) else ["a=b", "-c d"]
     )
 
 

@@ -99,7 +99,7 @@ async def test_errors_are_counted_and_callers_continue():
     connections[0].respond(Outcome(8, "too many requests"))
     connections[0].respond(Outcome(0, "", b""))
     connections[0].respond()
-    assert recorder.error_texts == {"too many requests (code 8)": 1, "short": 1}
+    assert recorder.error_messages == {"too many requests (code 8)": 1, "short": 1}
     assert sum(recorder.counts.values()) == 1 and len(connections[0].calls) == 1
 
 
@@ -163,4 +163,4 @@ async def test_requests_over_the_limit_in_flight_count_as_errors():
     _, recorder = start_open_loop(time, connection, rate=1000.0, max_in_flight=10)
     time.pass_until(100.1)
     assert len(connection.calls) == 10
-    assert recorder.error_texts[NOT_SENT] >= 85
+    assert recorder.error_messages[NOT_SENT] >= 85

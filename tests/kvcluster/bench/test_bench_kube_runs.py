@@ -113,7 +113,7 @@ async def url() -> AsyncIterator[str]:
 async def check(plan: Plan) -> None:
     """Runs the plan, and asserts that every informer got every event once."""
     result = (await run_plan(plan)).to_json()
-    assert result["interrupted"] is None and result["error_texts"] == {}
+    assert result["interrupted"] is None and result["error_messages"] == {}
     watch = result["watch"]
     assert watch["puts"] == plan.put_total
     assert watch["delivered"] == watch["expected"] == plan.put_total * plan.informers == result["operations"]

@@ -85,7 +85,7 @@ def test_number_of_different_error_messages_is_limited():
     for number in range(MAX_ERROR_MESSAGES + 50):
         recorder.fail(f"error {number}")
     assert recorder.errors == MAX_ERROR_MESSAGES + 50
-    assert recorder.error_texts[OTHER_ERRORS] == 50
+    assert recorder.error_messages[OTHER_ERRORS] == 50
 
 
 def test_latencies_out_of_range_count_as_the_limit():

@@ -46,7 +46,7 @@ async def url() -> AsyncIterator[str]:
 )
 async def test_result_has_the_metrics_of_the_run(url: str, unit: str, plan: Plan):
     result = (await run_plan(replace(plan, endpoints=[url], server_pids=[os.getpid()]))).to_json()
-    assert result["error_texts"] == {} and result["interrupted"] is None
+    assert result["error_messages"] == {} and result["interrupted"] is None
     assert result["unit"] == unit and result["operations"] == plan.total
     assert result["throughput"] == pytest.approx(plan.total / result["duration_s"], rel=1e-3)
     latency = result["latency_ms"]

@@ -114,7 +114,7 @@ async def test_missing_events_are_lost():
 async def test_events_of_failed_puts_are_not_expected():
     run = Run(PLAN, write=lambda number, done: done("no space" if number in (3, 4) else None))
     assert await run.run() == [WriteReport(20, [3, 4], True)]
-    assert run.contexts[-1].recorder.error_texts == {"no space": 2}
+    assert run.contexts[-1].recorder.error_messages == {"no space": 2}
     assert run.writer.share()["puts"] == 18
 
 

@@ -25,7 +25,7 @@ DELIVERED_EVENTS = {
 
 async def check(url: str, plan: Plan, delivered: int) -> None:
     result = (await run_plan(replace(plan, endpoints=[url]))).to_json()
-    assert result["interrupted"] is None and result["error_texts"] == {}
+    assert result["interrupted"] is None and result["error_messages"] == {}
     watch = result["watch"]
     assert watch["delivered"] == watch["expected"] == delivered == result["operations"]
     assert watch["lost"] == watch["duplicates"] == watch["out_of_order"] == 0

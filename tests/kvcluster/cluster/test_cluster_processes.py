@@ -35,7 +35,7 @@ from kvcluster.cluster.signals import kill_processes
 from kvcluster.errors import ConfigError, KvClusterError
 from kvcluster.links import Links
 from kvcluster.peer import fetch_membership, read_secret
-from kvcluster.process.private_dir import DRAFT
+from kvcluster.process.private_dir import TEMP_SUFFIX
 from tests.ports import free_ports
 
 PREFIX = b"writes/"
@@ -464,7 +464,7 @@ def test_unrelated_files_stay_in_a_state_directory(tmp_path: Path):
         "m12.log",
         "proxy.log",
         "links.json",
-        f".cluster.json.a{DRAFT}",
+        f".cluster.json.a{TEMP_SUFFIX}",
         "notes.log",
         "package.json.new",
     ):

@@ -82,7 +82,7 @@ def test_the_number_of_messages_in_flight_is_limited():
 def test_after_calm_down_all_messages_arrive_in_order():
     network = build_network(drop=0.9, duplicate=0.9, straggle=0.9)
     network.cut(1, 2)
-    network.calm_down()
+    network.heal_all()
     network.send(0, [heartbeat(number) for number in range(20)])
     assert [message.commit for message in deliver(network, 1)] == list(range(20))
 

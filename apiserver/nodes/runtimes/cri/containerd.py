@@ -143,7 +143,7 @@ class Containerd:
         try:
             async with asyncio.timeout(START_S):
                 while not await self._is_responding():
-                    if running.ended.done():
+                    if running.exited.done():
                         raise RuntimeFailure("", f"containerd has exited: {self._last_line()}")
         except TimeoutError:
             raise RuntimeFailure("", f"containerd does not respond after {START_S:g} s: {self._last_line()}") from None
@@ -153,7 +153,7 @@ class Containerd:
     async def _keep_running(self, running: RunningProcess, proxy: str) -> None:
         """Restarts containerd if it exits before the node. Its containers keep running, because they are not its children."""
         while True:
-            code = await running.ended
+            code = await running.exited
             if not self._node.is_running:
                 return
             log.warning("containerd has exited with code %s and is restarted: %s", code, self._last_line())

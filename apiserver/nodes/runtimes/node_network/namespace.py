@@ -61,10 +61,10 @@ class StdioFds(NamedTuple):
 
 
 class RunningProcess(NamedTuple):
-    """A started process. `process` is its PID in the node. `ended` yields its exit code, or 128 + the signal number."""
+    """A started process. `process` is its PID in the node. `exited` yields its exit code, or 128 + the signal number."""
 
     process: int
-    ended: asyncio.Future[int]
+    exited: asyncio.Future[int]
 
 
 class NodeNamespace:
@@ -309,7 +309,7 @@ class NodeNamespace:
             finally:
                 os.close(output_writer)
             printed = await _read_all(output)
-            if code := await running.ended:
+            if code := await running.exited:
                 errors.seek(0)
                 raise subprocess.CalledProcessError(code, command, printed, errors.read())
         return printed
@@ -354,7 +354,7 @@ class NodeNamespace:
             return
         reply = json.loads(message)
         if isinstance(reply, dict):
-            for process, exit_code in reply["ended"]:
+            for process, exit_code in reply["exited"]:
                 self._exit_future(process).set_result(exit_code)
             return
         result, *rest = reply
@@ -395,7 +395,7 @@ async def finish_start(running: RunningProcess, error_pipe: int) -> RunningProce
     Raises the OSError that the process has written to the pipe, if any.
     """
     if problem := await _read_all(error_pipe):
-        await running.ended
+        await running.exited
         number, message, name = json.loads(problem)
         raise OSError(number, message, name)
     return running

@@ -156,7 +156,7 @@ class ProcessRuntime:
             pod.holder = await self._node.start_process(spec, StdioFds(null, null, null), pod=pod.sandbox.id)
         finally:
             os.close(null)
-        pod.holder.ended.add_done_callback(lambda _: self.on_change(pod.sandbox.id))
+        pod.holder.exited.add_done_callback(lambda _: self.on_change(pod.sandbox.id))
 
     async def stop_sandbox(self, sandbox_id: str) -> None:
         pod = self._pods.get(sandbox_id)
@@ -170,7 +170,7 @@ class ProcessRuntime:
         with contextlib.suppress(ConnectionResetError):
             if pod.holder is not None:
                 await self._node.send_signal(pod.holder.process, signal.SIGKILL)
-                await pod.holder.ended
+                await pod.holder.exited
             await self._node.remove_pod(sandbox_id)
 
     async def remove_sandbox(self, sandbox_id: str) -> None:
@@ -183,7 +183,7 @@ class ProcessRuntime:
         return [pod.sandbox._replace(is_ready=self._is_ready(pod)) for pod in self._pods.values()]
 
     def _is_ready(self, pod: _Pod) -> bool:
-        has_processes = pod.holder is None or not pod.holder.ended.done()
+        has_processes = pod.holder is None or not pod.holder.exited.done()
         return pod.sandbox.is_ready and has_processes and self._node.is_running
 
     def _containers_of(self, sandbox_id: str) -> list[str]:
@@ -259,7 +259,7 @@ class ProcessRuntime:
         return None
 
     async def _wait_for_exit(self, run: _Run, running: RunningProcess, stdio: ParentStdio, is_shared: bool) -> None:
-        exit_code = await running.ended
+        exit_code = await running.exited
         for command in [*run.commands]:  # The kernel has killed them only if the container had its own PID namespace.
             with contextlib.suppress(ConnectionResetError):
                 await self._node.send_signal(command, signal.SIGKILL)
@@ -357,15 +357,15 @@ class ProcessRuntime:
             raise RuntimeFailure("", explain(error, spec)) from error
 
         run.commands.add(running.process)
-        running.ended.add_done_callback(lambda _: run.commands.discard(running.process))
-        if run.running.ended.done():
+        running.exited.add_done_callback(lambda _: run.commands.discard(running.process))
+        if run.running.exited.done():
             await self._node.send_signal(running.process, signal.SIGKILL)
 
         async def close() -> None:
             await self._node.send_signal(running.process, signal.SIGKILL)
             stdio.close()
 
-        return ProcessStreams(stdio, readers, running.ended, close)
+        return ProcessStreams(stdio, readers, running.exited, close)
 
     async def attach(self, container_id: str) -> Attached:
         run = self._run(container_id)
@@ -377,7 +377,7 @@ class ProcessRuntime:
             if once:
                 stdio.close_stdin()
 
-        return ProcessStreams(stdio, stdio.attach(), run.running.ended, close, closes_stdin=once)
+        return ProcessStreams(stdio, stdio.attach(), run.running.exited, close, closes_stdin=once)
 
     async def connect(
         self, sandbox_id: str, port: int, host: str = "", *, from_inside: bool = False

@@ -9,7 +9,7 @@ after the host has unmounted them.
 It processes messages from two unix sockets, one at a time:
 
     requests   [verb, argument, …] and descriptors   →  [result] or [null, errno, message]
-               a message {"ended": [[PID, exit code], …]} when workloads have exited
+               a message {"exited": [[PID, exit code], …]} when workloads have exited
     sockets    [pod or "", family, type]             →  a new socket of that pod's network, or of the node's; or an error message
 
 Only the standard library is loaded, so that it starts at once and needs little memory (python -I -S).
@@ -227,7 +227,7 @@ class Keeper:
                 code = os.waitstatus_to_exitcode(status)
                 exited.append([process, code if code >= 0 else 128 - code])
         if exited:
-            self._requests.send(json.dumps({"ended": exited}).encode())
+            self._requests.send(json.dumps({"exited": exited}).encode())
 
     def protect_new_mounts(self) -> None:
         """Makes new host mounts read-only in containers. Call it after each change of the host's mounts."""

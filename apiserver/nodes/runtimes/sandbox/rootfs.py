@@ -5,7 +5,7 @@
     /sys               the host's, but read-only, like the kernel settings in /proc
     private files      hidden: the files that kvcluster has written, such as kubeconfigs
     volumes, files     mounted at their paths, whose missing directories are created in the layer
-    /.machine          the host's files, read-only. Symlinks lead there from files and mounts that cannot be in an overlay
+    /.host          the host's files, read-only. Symlinks lead there from files and mounts that cannot be in an overlay
 
 So a container changes nothing on the host but its volumes. An unprivileged user can do all of this in a user namespace, in
 about 5 ms.
@@ -28,7 +28,7 @@ from apiserver.nodes.runtimes.sandbox.masked_paths import READ_ONLY_PATHS
 from apiserver.nodes.runtimes.sandbox.mounts import MEMORY_VOLUME
 from apiserver.nodes.runtimes.sandbox.safe_open import open_beneath, path_of
 
-_HOST_ROOT, _LAYERS = "/.machine", "/.layers"
+_HOST_ROOT, _LAYERS = "/.host", "/.layers"
 _NEW_DIR, _NEW_FILE = _LAYERS + "/new-directory", _LAYERS + "/new-file"
 """The staging mount points for volumes, which no other workload can reach."""
 _NEW = ("dev", "proc", "run", "sys")
@@ -82,7 +82,7 @@ def change_root(
     ]
     hiding = tuple(volume.target + "/" for volume in volumes)
     files = {path: content for path, content in files.items() if not (os.path.realpath(path) + "/").startswith(hiding)}
-    file_volumes = [Volume(f"{_LAYERS}/text{number}", os.path.realpath(path)) for number, path in enumerate(files)]
+    file_volumes = [Volume(f"{_LAYERS}/file{number}", os.path.realpath(path)) for number, path in enumerate(files)]
     mounts = sorted([*file_volumes, *volumes], key=lambda volume: volume.target)
     home = os.path.realpath(os.environ.get("HOME", "/"))
     hidden = [*dict.fromkeys(map(os.path.realpath, hidden))]

@@ -18,7 +18,13 @@ from apiserver.objects.kinds.pod_template.template import default_pod_template, 
 from apiserver.objects.kinds.selectors import parse_selector
 from apiserver.objects.kinds.strategy import keep_status, replace_status_with, set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, column, format_labels, table_of, workload_columns
-from apiserver.objects.kinds.workloads import ON_DELETE, ROLLING_UPDATE, labels_match, status_counts, warn_of_template
+from apiserver.objects.kinds.workloads import (
+    ON_DELETE,
+    ROLLING_UPDATE,
+    labels_match,
+    status_counts,
+    warnings_for_template,
+)
 from apiserver.objects.meta import EVERYTHING, NOTHING, Object, invalid, missing, not_supported
 
 TEMPLATE_GENERATION = "deprecated.daemonset.template.generation"
@@ -118,5 +124,5 @@ RESOURCE = declare(
         "currentNumberScheduled", "numberMisscheduled", "desiredNumberScheduled", "numberReady", "observedGeneration",
         "updatedNumberScheduled", "numberAvailable", "numberUnavailable", "collisionCount",
     ),
-    warn=warn_of_template(),
+    warn=warnings_for_template(),
 )  # fmt: skip

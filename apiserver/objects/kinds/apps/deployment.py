@@ -23,7 +23,7 @@ from apiserver.objects.kinds.workloads import (
     ROLLING_UPDATE,
     selected_template,
     status_counts,
-    warn_of_template,
+    warnings_for_template,
 )
 from apiserver.objects.meta import Object, forbidden, invalid, label_selector_of, missing, not_supported
 
@@ -123,5 +123,5 @@ RESOURCE = declare(
         "observedGeneration", "replicas", "updatedReplicas", "readyReplicas", "availableReplicas", "unavailableReplicas",
         "terminatingReplicas", "collisionCount",
     ),
-    warn=warn_of_template(names_pods=True),
+    warn=warnings_for_template(names_pods=True),
 )  # fmt: skip

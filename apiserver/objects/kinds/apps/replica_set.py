@@ -12,7 +12,7 @@ from apiserver.objects.kinds.pod_template.template import default_pod_template
 from apiserver.objects.kinds.resource import ScalePaths
 from apiserver.objects.kinds.strategy import initial_status, replace_status_with
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of, workload_columns
-from apiserver.objects.kinds.workloads import selected_template, status_counts, warn_of_template
+from apiserver.objects.kinds.workloads import selected_template, status_counts, warnings_for_template
 from apiserver.objects.meta import Object
 
 
@@ -61,5 +61,5 @@ RESOURCE = declare(
     validate_update=never_change("spec.selector"),
     prepare_status_update=prepare_status_update,
     validate_status=validate_status,
-    warn=warn_of_template(names_pods=True),
+    warn=warnings_for_template(names_pods=True),
 )

@@ -6,7 +6,11 @@ Upstream: pkg/apis/apps/v1/defaults.go, pkg/apis/apps/validation, pkg/registry/a
 from __future__ import annotations
 
 from apiserver.errors import Cause, Causes
-from apiserver.objects.kinds.core.persistent_volume_claim import default_claim, validate_claim_spec, warn_of_claim_spec
+from apiserver.objects.kinds.core.persistent_volume_claim import (
+    default_claim,
+    validate_claim_spec,
+    warnings_for_claim_spec,
+)
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import (
@@ -27,7 +31,7 @@ from apiserver.objects.kinds.workloads import (
     ROLLING_UPDATE,
     selected_template,
     status_counts,
-    warn_of_template,
+    warnings_for_template,
 )
 from apiserver.objects.meta import Object, check_dns1123_label, forbidden, invalid, missing, not_supported
 
@@ -134,15 +138,15 @@ def _validate_update(stateful_set: Object, old: Object) -> list[Cause]:
     )
 
 
-_warn_of_template = warn_of_template()
+_warnings_for_template = warnings_for_template()
 
 
 def _warn(stateful_set: Object, old: Object | None) -> list[str]:
     if not is_spec_new(stateful_set, old):
         return []
-    found, spec = _warn_of_template(stateful_set, old), stateful_set.get("spec") or {}
+    found, spec = _warnings_for_template(stateful_set, old), stateful_set.get("spec") or {}
     for index, claim in enumerate(spec.get("volumeClaimTemplates") or ()):
-        found += warn_of_claim_spec(claim.get("spec") or {}, f"spec.volumeClaimTemplates[{index}].Spec")
+        found += warnings_for_claim_spec(claim.get("spec") or {}, f"spec.volumeClaimTemplates[{index}].Spec")
     if spec.get("revisionHistoryLimit", 0) < 0:
         message = "a negative value retains all historical revisions; a value >= 0 is recommended"
         found.append(f"spec.revisionHistoryLimit: {message}")

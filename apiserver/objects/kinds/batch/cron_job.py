@@ -9,7 +9,7 @@ import re
 from zoneinfo import ZoneInfo
 
 from apiserver.errors import Cause, Causes
-from apiserver.objects.kinds.batch.job_spec import default_job_spec, validate_job_spec, warn_of_job_spec
+from apiserver.objects.kinds.batch.job_spec import default_job_spec, validate_job_spec, warnings_for_job_spec
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import choice, none_negative, not_negative
@@ -107,5 +107,5 @@ RESOURCE = declare(
     defaults=_default,
     prepare_create=empty_status,
     validate=_validate,
-    warn=warn_of_job_spec("spec.jobTemplate.spec"),
+    warn=warnings_for_job_spec("spec.jobTemplate.spec"),
 )

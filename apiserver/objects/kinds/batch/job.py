@@ -9,7 +9,7 @@ Upstream: pkg/apis/batch/v1/defaults.go, pkg/apis/batch/validation, pkg/registry
 from __future__ import annotations
 
 from apiserver.errors import Cause, Causes
-from apiserver.objects.kinds.batch.job_spec import INDEXED, default_job_spec, validate_job_spec, warn_of_job_spec
+from apiserver.objects.kinds.batch.job_spec import INDEXED, default_job_spec, validate_job_spec, warnings_for_job_spec
 from apiserver.objects.kinds.batch.job_status import validate_job_status
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import unchanged
@@ -206,5 +206,5 @@ RESOURCE = declare(
     validate=_validate,
     validate_update=_validate_update,
     validate_status=validate_job_status,
-    warn=warn_of_job_spec("spec"),
+    warn=warnings_for_job_spec("spec"),
 )

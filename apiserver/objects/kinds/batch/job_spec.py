@@ -22,7 +22,7 @@ from apiserver.objects.kinds.fields import (
 )
 from apiserver.objects.kinds.pod_template.template import default_pod_template, validate_pod_template
 from apiserver.objects.kinds.strategy import set_missing
-from apiserver.objects.kinds.workloads import is_spec_new, warn_of_template
+from apiserver.objects.kinds.workloads import is_spec_new, warnings_for_template
 from apiserver.objects.meta import (
     Object,
     find_field,
@@ -215,12 +215,12 @@ def parse_indexes(path: str, indexes: str, completions: int) -> tuple[list[range
     return found, []
 
 
-def warn_of_job_spec(path: str) -> Callable[[Object, Object | None], list[str]]:
+def warnings_for_job_spec(path: str) -> Callable[[Object, Object | None], list[str]]:
     """Returns a warn hook for the JobSpec at `path`."""
-    warn_of_pods = warn_of_template(f"{path}.template", names_pods=True)
+    warnings_for_pods = warnings_for_template(f"{path}.template", names_pods=True)
 
     def warn(obj: Object, old: Object | None) -> list[str]:
-        spec, found = find_field(obj, path, {}), warn_of_pods(obj, old)
+        spec, found = find_field(obj, path, {}), warnings_for_pods(obj, old)
         is_large = spec.get("completions", 0) > 100_000 and spec.get("parallelism", 0) > 10_000
         if is_large and spec.get("completionMode") == INDEXED and is_spec_new(obj, old):
             message = (

@@ -12,7 +12,7 @@ from apiserver.objects.kinds.core.persistent_volume_claim import (
     format_access_modes,
     format_phase,
     storage_class_of,
-    warn_of_old_class,
+    warnings_for_old_class,
 )
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import enum
@@ -20,7 +20,7 @@ from apiserver.objects.kinds.fields import choice, optional, positive_quantity, 
 from apiserver.objects.kinds.pod_template.volume_sources import PERSISTENT_SOURCES, validate_volume_source
 from apiserver.objects.kinds.pod_template.volumes import default_volume_source
 from apiserver.objects.kinds.resource_lists import round_quantities
-from apiserver.objects.kinds.selectors import node_selector, warn_of_node_term
+from apiserver.objects.kinds.selectors import node_selector, warnings_for_node_term
 from apiserver.objects.kinds.strategy import initial_status, set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, UNSET, column, slashed, table_of, wide
 from apiserver.objects.meta import Object, check_dns1123_subdomain, forbidden, missing, not_supported, shown
@@ -130,13 +130,13 @@ def _source(spec: Object) -> Object:
 
 
 def _warn(volume: Object, old: Object | None) -> list[str]:
-    found, spec = warn_of_old_class(volume), volume.get("spec") or {}
+    found, spec = warnings_for_old_class(volume), volume.get("spec") or {}
     if spec.get("persistentVolumeReclaimPolicy") == "Recycle":
         message = "The Recycle reclaim policy is deprecated. Instead, the recommended approach is to use dynamic provisioning."
         found.append(f"spec.persistentVolumeReclaimPolicy: {message}")
     needed = (spec.get("nodeAffinity") or {}).get("required") or {}
     for index, term in enumerate(needed.get("nodeSelectorTerms") or ()):
-        found += warn_of_node_term(term, f"spec.nodeAffinity.required.nodeSelectorTerms[{index}]")
+        found += warnings_for_node_term(term, f"spec.nodeAffinity.required.nodeSelectorTerms[{index}]")
     return found
 
 

@@ -19,7 +19,7 @@ from apiserver.objects.kinds.fields import (
     quantity,
     unchanged,
 )
-from apiserver.objects.kinds.resource_lists import round_quantities, warn_of_fractions
+from apiserver.objects.kinds.resource_lists import round_quantities, warnings_for_fractions
 from apiserver.objects.kinds.selectors import label_selector
 from apiserver.objects.kinds.strategy import keep_status, restore, set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, UNSET, column, nested, table_of, wide
@@ -193,7 +193,7 @@ def _validate_status(claim: Object, old: Object) -> Causes:
 _BETA_CLASS_ANNOTATION = "volume.beta.kubernetes.io/storage-class"
 
 
-def warn_of_old_class(obj: Object) -> list[str]:
+def warnings_for_old_class(obj: Object) -> list[str]:
     """Returns warnings for PVCs and PVs that name their StorageClass in the deprecated annotation."""
     if _BETA_CLASS_ANNOTATION not in (obj["metadata"].get("annotations") or {}):
         return []
@@ -202,11 +202,11 @@ def warn_of_old_class(obj: Object) -> list[str]:
     ]
 
 
-def warn_of_claim_spec(spec: Object, path: str) -> list[str]:
+def warnings_for_claim_spec(spec: Object, path: str) -> list[str]:
     resources = spec.get("resources") or {}
     return [
-        *warn_of_fractions(resources.get("requests"), f"{path}.resources.requests", "storage"),
-        *warn_of_fractions(resources.get("limits"), f"{path}.resources.limits", "storage"),
+        *warnings_for_fractions(resources.get("requests"), f"{path}.resources.requests", "storage"),
+        *warnings_for_fractions(resources.get("limits"), f"{path}.resources.limits", "storage"),
     ]
 
 
@@ -263,5 +263,5 @@ RESOURCE = declare(
     validate=lambda claim: validate_claim_spec(claim.get("spec") or {}, "spec"),
     validate_update=_validate_update,
     validate_status=_validate_status,
-    warn=lambda claim, old: warn_of_old_class(claim) + warn_of_claim_spec(claim.get("spec") or {}, "spec"),
+    warn=lambda claim, old: warnings_for_old_class(claim) + warnings_for_claim_spec(claim.get("spec") or {}, "spec"),
 )

@@ -24,8 +24,8 @@ from apiserver.objects.kinds.pod_template.template import (
     default_pod_spec,
     is_spec_new,
     validate_pod_spec,
-    warn_of_name,
-    warn_of_pod_template,
+    warnings_for_name,
+    warnings_for_pod_template,
 )
 from apiserver.objects.kinds.resource import field_reader
 from apiserver.objects.kinds.strategy import keep_status, replace_status, restore
@@ -147,7 +147,7 @@ def _tokens_without_account(spec: Object) -> list[Cause]:
 def _warn(pod: Object, old: Object | None) -> list[str]:
     if not is_spec_new(pod, old):
         return []
-    return warn_of_name(pod, old, "the Pod's hostname") + warn_of_pod_template(pod, "")
+    return warnings_for_name(pod, old, "the Pod's hostname") + warnings_for_pod_template(pod, "")
 
 
 def _addresses(pod: Object) -> str:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.pod_template.template import default_pod_template, validate_pod_template
 from apiserver.objects.kinds.tables import NAME, column, container_columns, format_labels, table_of
-from apiserver.objects.kinds.workloads import warn_of_template
+from apiserver.objects.kinds.workloads import warnings_for_template
 
 RESOURCE = declare(
     "v1 podtemplates",
@@ -23,5 +23,5 @@ RESOURCE = declare(
     returns_deleted=True,
     defaults=lambda obj: default_pod_template(obj.setdefault("template", {})),
     validate=lambda obj: validate_pod_template(obj.get("template") or {}, "template"),
-    warn=warn_of_template("template"),
+    warn=warnings_for_template("template"),
 )

@@ -13,7 +13,7 @@ from apiserver.objects.kinds.metadata import validate_labels
 from apiserver.objects.kinds.pod_template.template import default_pod_template, validate_long_running_template
 from apiserver.objects.kinds.resource import ScalePaths, field_reader
 from apiserver.objects.kinds.tables import container_columns, format_labels, table_of, wide
-from apiserver.objects.kinds.workloads import labels_match, warn_of_template
+from apiserver.objects.kinds.workloads import labels_match, warnings_for_template
 from apiserver.objects.meta import Object, check_long_name, label_selector_of, missing
 
 
@@ -60,5 +60,5 @@ RESOURCE = declare(
     validate=_validate,
     prepare_status_update=replica_set.prepare_status_update,
     validate_status=replica_set.validate_status,
-    warn=warn_of_template(names_pods=True),
+    warn=warnings_for_template(names_pods=True),
 )

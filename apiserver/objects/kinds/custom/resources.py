@@ -24,7 +24,7 @@ from apiserver.objects.kinds.custom.decoding import (
     repair_custom,
     validate_embedded,
 )
-from apiserver.objects.kinds.metadata import validate_metadata, validate_metadata_update, warn_of_finalizers
+from apiserver.objects.kinds.metadata import validate_metadata, validate_metadata_update, warnings_for_finalizers
 from apiserver.objects.kinds.resource import ALL_VERBS, HubConversion, Resource, ScalePaths, Subresource
 from apiserver.objects.kinds.strategy import keep_status, restore
 from apiserver.objects.meta import (
@@ -134,7 +134,7 @@ def _declare_version(spec: Object, version: Object, hub: Resource, common: dict[
         prepare_status_update=rules.prepare_status_update,
         validate=rules.validate,
         validate_change=rules.validate,
-        warn=warn_of_finalizers,
+        warn=warnings_for_finalizers,
         effort=rules.effort,
         generation_changed=rules.generation_changed,
         field_labels=_field_labels(version.get("selectableFields") or [], rules),

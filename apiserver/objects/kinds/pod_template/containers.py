@@ -27,7 +27,7 @@ from apiserver.objects.kinds.pod_template.environment import (
     default_environment,
     validate_environment,
     validate_environment_from,
-    warn_of_environment,
+    warnings_for_environment,
 )
 from apiserver.objects.kinds.pod_template.probes import (
     PROBES,
@@ -38,7 +38,7 @@ from apiserver.objects.kinds.pod_template.probes import (
 )
 from apiserver.objects.kinds.pod_template.resources import validate_resources
 from apiserver.objects.kinds.pod_template.security import validate_container_context
-from apiserver.objects.kinds.resource_lists import round_quantities, warn_of_fractions
+from apiserver.objects.kinds.resource_lists import round_quantities, warnings_for_fractions
 from apiserver.objects.meta import (
     Object,
     check_dns1123_label,
@@ -407,7 +407,7 @@ _MAX_COMPARED = 10
 """The maximum number of earlier ports that a port is compared with. A pod could have millions of pairs."""
 
 
-def warn_of_containers(spec: Object, path: str) -> list[str]:
+def warnings_for_containers(spec: Object, path: str) -> list[str]:
     """Returns warnings for the resources, environment variables and ports of all containers."""
     found: list[str] = []
     port_warnings: list[str] = []
@@ -418,9 +418,9 @@ def warn_of_containers(spec: Object, path: str) -> list[str]:
             if resources:
                 for name in ("memory", "ephemeral-storage"):
                     for kind in ("limits", "requests"):
-                        found += warn_of_fractions(resources.get(kind), f"{where}.resources.{kind}", name)
+                        found += warnings_for_fractions(resources.get(kind), f"{where}.resources.{kind}", name)
             if "env" in container:
-                found += warn_of_environment(container["env"] or [], f"{where}.env")
+                found += warnings_for_environment(container["env"] or [], f"{where}.env")
             for position, port in enumerate(container.get("ports") or ()):
                 earlier = ports_by_number.setdefault((port.get("containerPort"), port.get("protocol")), [])
                 current = f"{where}.ports[{position}]", port.get("hostIP", ""), port.get("hostPort", 0)

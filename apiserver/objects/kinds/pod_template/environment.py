@@ -80,7 +80,7 @@ def validate_environment_from(sources: list[Object], path: str) -> Causes:
             yield invalid(path, "", _TWO_SOURCES)
 
 
-def warn_of_environment(variables: list[Object], path: str) -> list[str]:
+def warnings_for_environment(variables: list[Object], path: str) -> list[str]:
     """Returns warnings for duplicate variables, unless the second one refers to the first."""
     found, seen = [], set()
     for index, variable in enumerate(variables):

@@ -13,7 +13,7 @@ from apiserver.objects.kinds.selectors import (
     label_selector,
     node_selector,
     node_term,
-    warn_of_node_term,
+    warnings_for_node_term,
 )
 from apiserver.objects.meta import (
     Object,
@@ -155,7 +155,7 @@ def validate_spread(constraints: list[Object], path: str) -> Causes:
 _NO_POD = "a null labelSelector results in matching no pod"
 
 
-def warn_of_nodes(spec: Object, path: str) -> list[str]:
+def warnings_for_nodes(spec: Object, path: str) -> list[str]:
     """Returns warnings for nodeSelector, node affinity and topology spread constraints."""
     if not ("nodeSelector" in spec or "affinity" in spec or "topologySpreadConstraints" in spec):
         return []
@@ -167,9 +167,9 @@ def warn_of_nodes(spec: Object, path: str) -> list[str]:
     ]
     affinity, where = (spec.get("affinity") or {}).get("nodeAffinity") or {}, f"{path}.affinity.nodeAffinity"
     for index, term in enumerate((affinity.get(REQUIRED) or {}).get("nodeSelectorTerms") or ()):
-        found += warn_of_node_term(term, f"{where}.{REQUIRED}.nodeSelectorTerms[{index}]")
+        found += warnings_for_node_term(term, f"{where}.{REQUIRED}.nodeSelectorTerms[{index}]")
     for index, term in enumerate(affinity.get(PREFERRED) or ()):
-        found += warn_of_node_term(term.get("preference") or {}, f"{where}.{PREFERRED}[{index}].preference")
+        found += warnings_for_node_term(term.get("preference") or {}, f"{where}.{PREFERRED}[{index}].preference")
     for index, constraint in enumerate(spec.get("topologySpreadConstraints") or ()):
         where, key = f"{path}.topologySpreadConstraints[{index}]", constraint.get("topologyKey", "")
         if deprecated_label_warning(key):
@@ -179,7 +179,7 @@ def warn_of_nodes(spec: Object, path: str) -> list[str]:
     return found
 
 
-def warn_of_pods(affinity: Object, path: str) -> list[str]:
+def warnings_for_pods(affinity: Object, path: str) -> list[str]:
     """Returns warnings for affinity and anti-affinity to other pods."""
     found = []
     for kind in ("podAffinity", "podAntiAffinity"):

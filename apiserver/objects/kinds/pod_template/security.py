@@ -177,7 +177,7 @@ def set_profiles(spec: Object, annotations: Object) -> None:
             container.setdefault("securityContext", {})["appArmorProfile"] = dict(profile)
 
 
-def warn_of_profiles(spec: Object, annotations: Object, path: str, *, is_template: bool) -> list[str]:
+def warnings_for_profiles(spec: Object, annotations: Object, path: str, *, is_template: bool) -> list[str]:
     """Returns warnings for deprecated security profile annotations, whose field path is `path`.
 
     AppArmor annotations of pods still work, so only those of templates get warnings.

@@ -32,20 +32,20 @@ from apiserver.objects.kinds.pod_template.containers import (
     default_container,
     host_network_ports,
     validate_containers,
-    warn_of_containers,
+    warnings_for_containers,
 )
 from apiserver.objects.kinds.pod_template.placement import (
     validate_affinity,
     validate_spread,
     validate_tolerations,
-    warn_of_nodes,
-    warn_of_pods,
+    warnings_for_nodes,
+    warnings_for_pods,
 )
 from apiserver.objects.kinds.pod_template.resources import validate_pod_resources, validate_resources
-from apiserver.objects.kinds.pod_template.security import host_namespaces, validate_pod_context, warn_of_profiles
-from apiserver.objects.kinds.pod_template.volumes import default_volume, validate_volumes, warn_of_volumes
+from apiserver.objects.kinds.pod_template.security import host_namespaces, validate_pod_context, warnings_for_profiles
+from apiserver.objects.kinds.pod_template.volumes import default_volume, validate_volumes, warnings_for_volumes
 from apiserver.objects.kinds.pod_template.windows import validate_host_process, validate_os
-from apiserver.objects.kinds.resource_lists import warn_of_fractions
+from apiserver.objects.kinds.resource_lists import warnings_for_fractions
 from apiserver.objects.meta import (
     MAX_LABEL,
     Object,
@@ -314,7 +314,7 @@ def is_spec_new(obj: Object, old: Object | None) -> bool:
     return old is None or obj["metadata"].get("generation") != old["metadata"].get("generation")
 
 
-def warn_of_name(obj: Object, old: Object | None, used_in: str) -> list[str]:
+def warnings_for_name(obj: Object, old: Object | None, used_in: str) -> list[str]:
     """Warns about a new object whose name is not a DNS label. `used_in` describes the name's use, such as in hostnames."""
     name = obj["metadata"].get("name", "")
     if old is not None or ("." not in name and len(name) <= MAX_LABEL):  # the name is already a valid DNS subdomain
@@ -326,45 +326,45 @@ def warn_of_name(obj: Object, old: Object | None, used_in: str) -> list[str]:
 _warnings_cache: ResultCache[list[str]] = ResultCache()
 
 
-def warn_of_pod_template(template: Object, path: str) -> list[str]:
+def warnings_for_pod_template(template: Object, path: str) -> list[str]:
     """Returns the warnings for a pod template at `path`, such as "spec.template"; "" for a pod itself."""
     spec, annotations = template.get("spec") or {}, (template.get("metadata") or {}).get("annotations") or {}
     if annotations:
-        return _warn_of_spec(spec, annotations, path)
+        return _warnings_for_spec(spec, annotations, path)
     key = _warnings_cache.key_of(path, spec)
     found = _warnings_cache.find(key)
-    return list(_warnings_cache.keep(key, _warn_of_spec(spec, {}, path)) if found is None else found)
+    return list(_warnings_cache.keep(key, _warnings_for_spec(spec, {}, path)) if found is None else found)
 
 
-def _warn_of_spec(spec: Object, annotations: Object, path: str) -> list[str]:
+def _warnings_for_spec(spec: Object, annotations: Object, path: str) -> list[str]:
     inner = f"{path}.spec" if path else "spec"
     where = f"{path}.metadata.annotations" if path else "metadata.annotations"
-    found = warn_of_nodes(spec, inner)
+    found = warnings_for_nodes(spec, inner)
     if annotations:
         found += [
             f"{where}[{key}]: {message}" for key, message in _DEPRECATED_ANNOTATIONS.items() if key in annotations
         ]
     if spec.get("volumes"):
-        found += warn_of_volumes(spec["volumes"], f"{inner}.volumes")
+        found += warnings_for_volumes(spec["volumes"], f"{inner}.volumes")
     if spec.get("hostAliases"):
-        found += _warn_of_duplicates(spec["hostAliases"], "ip", f"{inner}.hostAliases")
+        found += _warnings_for_duplicates(spec["hostAliases"], "ip", f"{inner}.hostAliases")
     if spec.get("imagePullSecrets"):
-        found += _warn_of_duplicates(spec["imagePullSecrets"], "name", f"{inner}.imagePullSecrets")
+        found += _warnings_for_duplicates(spec["imagePullSecrets"], "name", f"{inner}.imagePullSecrets")
         for index, secret in enumerate(spec["imagePullSecrets"]):
             if not secret.get("name"):
                 found.append(f'{inner}.imagePullSecrets[{index}].name: invalid empty name ""')
     if spec.get("overhead"):
-        found += warn_of_fractions(spec["overhead"], f"{inner}.overhead", "memory", "ephemeral-storage")
+        found += warnings_for_fractions(spec["overhead"], f"{inner}.overhead", "memory", "ephemeral-storage")
     if annotations:
-        found += warn_of_profiles(spec, annotations, where, is_template=bool(path))
-    found += warn_of_containers(spec, inner)
+        found += warnings_for_profiles(spec, annotations, where, is_template=bool(path))
+    found += warnings_for_containers(spec, inner)
     if spec.get("terminationGracePeriodSeconds", 0) < 0:
         message = "must be >= 0; negative values are invalid and will be treated as 1"
         found.append(f"{inner}.terminationGracePeriodSeconds: {message}")
-    return found + warn_of_pods(spec["affinity"], f"{inner}.affinity") if "affinity" in spec else found
+    return found + warnings_for_pods(spec["affinity"], f"{inner}.affinity") if "affinity" in spec else found
 
 
-def _warn_of_duplicates(items: list[Object], key: str, path: str) -> list[str]:
+def _warnings_for_duplicates(items: list[Object], key: str, path: str) -> list[str]:
     found, seen = [], set()
     for index, item in enumerate(items):
         value = item.get(key, "")

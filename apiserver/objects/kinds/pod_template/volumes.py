@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from apiserver.errors import Cause
-from apiserver.objects.kinds.core.persistent_volume_claim import default_claim_spec, warn_of_claim_spec
+from apiserver.objects.kinds.core.persistent_volume_claim import default_claim_spec, warnings_for_claim_spec
 from apiserver.objects.kinds.pod_template.containers import pull_policy
 from apiserver.objects.kinds.pod_template.environment import default_field_ref
 from apiserver.objects.kinds.pod_template.volume_sources import validate_volume_source
@@ -104,7 +104,7 @@ _DEPRECATED_SOURCES = {
 }
 
 
-def warn_of_volumes(volumes: list[Object], path: str) -> list[str]:
+def warnings_for_volumes(volumes: list[Object], path: str) -> list[str]:
     found = []
     for index, volume in enumerate(volumes):
         where = f"{path}[{index}]"
@@ -113,5 +113,5 @@ def warn_of_volumes(volumes: list[Object], path: str) -> list[str]:
                 found.append(f"{where}.{'storageOS' if kind == 'storageos' else kind}: {message}")
         claim = (volume.get("ephemeral") or {}).get("volumeClaimTemplate")
         if claim:
-            found += warn_of_claim_spec(claim.get("spec") or {}, f"{where}.ephemeral.volumeClaimTemplate.spec")
+            found += warnings_for_claim_spec(claim.get("spec") or {}, f"{where}.ephemeral.volumeClaimTemplate.spec")
     return found

@@ -52,9 +52,7 @@ class Program:
 
     @property
     def is_quick(self) -> bool:
-        """Whether evaluation takes at most a few milliseconds: the expression is short, without macros or slow
-        functions.
-        """
+        """Whether evaluation takes at most a few milliseconds: the expression is short, without macros or slow functions."""
         return not self._slots and len(self.source) <= MAX_QUICK and not _SLOW.search(self.source)
 
     def evaluate(self, data: dict[str, Any], budget: Budget) -> Any:

@@ -132,11 +132,11 @@ class BothNodes:
     def _find_busy(self) -> Iterator[tuple[str, object]]:
         """Yields the work in progress that takes no virtual time, with the names of the pods."""
         for worker in self._kubelet.workers.values():
-            pod = worker.machine.pod
+            pod = worker.state_machine.pod
             for action in worker.tasks:
                 if not self._takes_time(action, pod):
                     yield pod["metadata"]["name"], action
-            for tracker in worker.machine.trackers.values():
+            for tracker in worker.state_machine.trackers.values():
                 if tracker.is_running and ENDLESS not in _text(tracker.spec):
                     yield pod["metadata"]["name"], tracker.name
 

@@ -52,14 +52,14 @@ class PodSimulation:
         self.killed: list[tuple[str, float]] = []
         self.is_removed = False
         self._later: list[tuple[float, Callable[[], None]]] = []
-        self.machine = PodStateMachine(pod, self.now_s)
+        self.state_machine = PodStateMachine(pod, self.now_s)
         self.settle()
 
     # ---- reading
 
     @property
     def status(self) -> Object:
-        return build_status(self.machine, HostInfo("10.0.0.1", "fake"), self.now_s)
+        return build_status(self.state_machine, HostInfo("10.0.0.1", "fake"), self.now_s)
 
     def verbs(self, *verbs: str) -> list[str]:
         """Returns the actions with these verbs so far, such as "start web"."""
@@ -78,7 +78,7 @@ class PodSimulation:
 
     @property
     def events(self) -> list[str]:
-        return [f"{event.reason}: {event.message}" for event in self.machine.events]
+        return [f"{event.reason}: {event.message}" for event in self.state_machine.events]
 
     @property
     def running(self) -> set[str]:
@@ -91,7 +91,7 @@ class PodSimulation:
         until_s = self.now_s + seconds
         while True:
             due = [at_s for at_s, _ in self._later]
-            due += [self.machine.due_s] if self.machine.due_s is not None else []
+            due += [self.state_machine.due_s] if self.state_machine.due_s is not None else []
             next_s = min(due, default=until_s + 1)
             if next_s > until_s:
                 break
@@ -108,7 +108,7 @@ class PodSimulation:
             for _, call in due:
                 call()
             self._show_containers()
-            actions = [] if self.is_removed else self.machine.advance(self.now_s)
+            actions = [] if self.is_removed else self.state_machine.advance(self.now_s)
             for action in actions:
                 self.done.append((self.now_s, action))
                 self._execute(action)
@@ -117,16 +117,20 @@ class PodSimulation:
         raise AssertionError(f"the state machine returns more and more actions: {self.done[-10:]}")
 
     def _show_containers(self) -> None:
-        self.machine.on_runtime_change(self.sandboxes, list(self.containers.values()), self.now_s)
+        self.state_machine.on_runtime_change(self.sandboxes, list(self.containers.values()), self.now_s)
 
     def delete(self, grace_s: int = 30) -> None:
-        metadata = {**self.machine.pod["metadata"], "deletionTimestamp": "now", "deletionGracePeriodSeconds": grace_s}
-        self.machine.update({**self.machine.pod, "metadata": metadata})
+        metadata = {
+            **self.state_machine.pod["metadata"],
+            "deletionTimestamp": "now",
+            "deletionGracePeriodSeconds": grace_s,
+        }
+        self.state_machine.update({**self.state_machine.pod, "metadata": metadata})
         self.settle()
 
     def restart_kubelet(self) -> None:
         """Starts a new state machine from the pod's status and the containers. Call `settle` to run its first actions."""
-        self.machine = PodStateMachine({**self.machine.pod, "status": self.status}, self.now_s)
+        self.state_machine = PodStateMachine({**self.state_machine.pod, "status": self.status}, self.now_s)
         self.done = []
         self._show_containers()
 
@@ -153,7 +157,7 @@ class PodSimulation:
             id = f"{action.name}-{len(self.done)}"
             sandbox = self.sandboxes[-1]
             assert sandbox.is_ready
-            resources = self.machine.size.granted(self.machine.trackers[action.name])
+            resources = self.state_machine.size.granted(self.state_machine.trackers[action.name])
             self.containers[id] = Container(
                 id, sandbox.id, action.name, action.attempt, "running", started_s=self.now_s,
                 annotations={RESOURCES: json.dumps(resources)},
@@ -182,7 +186,7 @@ class PodSimulation:
 
     def _finish(self, action: PodAction, result: ActionFailure | str | None = None) -> None:
         self._show_containers()
-        self.machine.finish(action, self.now_s, result)
+        self.state_machine.finish(action, self.now_s, result)
 
     def _after(self, delay_s: float, call: Callable[[], None]) -> None:
         self._later.append((self.now_s + delay_s, call))

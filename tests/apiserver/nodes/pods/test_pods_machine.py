@@ -128,8 +128,8 @@ def test_a_sidecar_that_exits_is_restarted():
 
 def test_an_ephemeral_container_is_never_restarted():
     sim = PodSimulation(pod(), debug=Behavior(runs_s=1, exit_code=1))
-    spec = {**sim.machine.pod["spec"], "ephemeralContainers": [container("debug")]}
-    sim.machine.update({**sim.machine.pod, "spec": spec})
+    spec = {**sim.state_machine.pod["spec"], "ephemeralContainers": [container("debug")]}
+    sim.state_machine.update({**sim.state_machine.pod, "spec": spec})
     sim.advance(0)
     sim.settle()
     sim.advance(60)
@@ -295,7 +295,7 @@ def test_a_deleted_pod_terminates_within_its_grace_period(data: st.DataObject):
     killed_before = len(sim.killed)
     if data.draw(st.booleans(), "deleted by force"):
         grace_s = 0
-        sim.machine.on_pod_delete()
+        sim.state_machine.on_pod_delete()
         sim.settle()
     else:
         sim.delete(grace_s)
@@ -390,9 +390,9 @@ def test_backoffs_between_restarts_of_all_containers_double():
 
 
 def resize(sim: PodSimulation, cpu: str) -> None:
-    old = sim.machine.pod
+    old = sim.state_machine.pod
     containers = [{**each, "resources": {"requests": {"cpu": cpu}}} for each in old["spec"]["containers"]]
-    sim.machine.update({**old, "spec": {**old["spec"], "containers": containers}})
+    sim.state_machine.update({**old, "spec": {**old["spec"], "containers": containers}})
     sim.settle()
 
 
@@ -449,14 +449,14 @@ def test_the_limits_of_a_pod_apply_to_containers_without_limits():
     shared = {"limits": {"cpu": "2", "memory": "1Gi"}, "requests": {"cpu": "1", "memory": "1Gi"}}
     own = container("small", resources={"limits": {"cpu": "500m"}})
     sim = PodSimulation(pod(container("web"), own, resources=shared))
-    assert [limits_of(sim.machine.size.granted(tracker)) for tracker in sim.machine.trackers.values()] == [
+    assert [limits_of(sim.state_machine.size.granted(tracker)) for tracker in sim.state_machine.trackers.values()] == [
         Limits(2000, 2000, 1 << 30, 1 << 30),
         Limits(500, 500, 1 << 30, 1 << 30),
     ]
     assert "pod" not in sim.status["containerStatuses"][0]["resources"]
     assert sim.status["allocatedResources"] == shared["requests"]
     larger = {**shared, "limits": {"cpu": "3", "memory": "1Gi"}}
-    sim.machine.update({**sim.machine.pod, "spec": {**sim.machine.pod["spec"], "resources": larger}})
+    sim.state_machine.update({**sim.state_machine.pod, "spec": {**sim.state_machine.pod["spec"], "resources": larger}})
     sim.settle()
     assert sim.verbs("resize") == ["resize web", "resize small"]
     sim.restart_kubelet()

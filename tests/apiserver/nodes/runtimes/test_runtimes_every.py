@@ -136,7 +136,7 @@ async def test_a_container_cannot_replace_a_sub_path_by_a_link(pods, home, part)
 async def test_a_link_in_a_volume_does_not_lead_the_mounts_of_others_to_the_host(variant, pods, home):
     """Missing directories in a mount's path are created."""
     await pods.open()
-    data, machine = Mount(str(home / "data"), "/data"), "/.machine" if variant[0] == "process" else ""
+    data, machine = Mount(str(home / "data"), "/data"), "/.host" if variant[0] == "process" else ""
     await pods.end(await pods.start("ln", "-s", f"{machine}{home}", "/data/link", mounts=[data]))
     inside = Mount(str(home / "data/part"), "/data/link/new/directory")
     with suppress(RuntimeFailure):

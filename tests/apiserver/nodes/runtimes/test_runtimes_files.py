@@ -117,9 +117,9 @@ async def test_workloads_see_all_files_and_change_none(machine: FakeHost, pods: 
     await pods.open()
     assert await pods.output("sh", "-c", FILES) == before
     change = """
-        mount -o remount,bind,rw /.machine/opt; mount -o remount,bind,rw /opt/one/nas
-        find -L /opt /srv /.machine/opt | while read -r path; do echo new > "$path"; echo new > "$path/new"; done
-        rm -rf /opt/* /srv/* /.machine/opt/*
+        mount -o remount,bind,rw /.host/opt; mount -o remount,bind,rw /opt/one/nas
+        find -L /opt /srv /.host/opt | while read -r path; do echo new > "$path"; echo new > "$path/new"; done
+        rm -rf /opt/* /srv/* /.host/opt/*
         echo done
     """
     assert "done" in await pods.output("sh", "-c", change)
@@ -161,10 +161,10 @@ input()
 CONNECT = """
 import os, socket
 for directory in ("/opt/one", "/opt/plain", "/srv/directory", "/volume"):
-    for path in (directory + "/socket", "/.machine" + directory + "/socket"):
+    for path in (directory + "/socket", "/.host" + directory + "/socket"):
         if socket.socket(socket.AF_UNIX).connect_ex(path) == 0:
             print("reached", path)
-    for path in (directory + "/pipe", "/.machine" + directory + "/pipe"):
+    for path in (directory + "/pipe", "/.host" + directory + "/pipe"):
         try:
             os.open(path, os.O_WRONLY | os.O_NONBLOCK)
             print("reached", path)
@@ -186,7 +186,7 @@ async def test_workloads_reach_the_sockets_and_pipes_of_the_user_only_in_volumes
 
 
 READ_ALL = """
-find -L /opt /.machine/opt -name 'secret*' | while read -r path; do cat "$path"; rm -f "$path"; cat "$path"; done
+find -L /opt /.host/opt -name 'secret*' | while read -r path; do cat "$path"; rm -f "$path"; cat "$path"; done
 cat /volume/secret
 """
 
@@ -236,7 +236,7 @@ async def test_workloads_see_what_the_host_mounts_and_unmounts(machine: FakeHost
         assert "/two/a/nas" in mounts and "/one/nas" not in mounts and "/mounted" not in mounts
 
     machine.run("mkdir /opt/one/stick; mount -t tmpfs stick /opt/one/stick; echo important > /opt/one/stick/letter")
-    for directory in ("/.machine/opt/one/stick", "/kept/one/stick"):
+    for directory in ("/.host/opt/one/stick", "/kept/one/stick"):
         is_protected = f"until ! touch {directory}/letter; do :; done 2> /dev/null; cat {directory}/letter"
         assert await read(pods, container, is_protected) == "important\n"
 
@@ -245,7 +245,7 @@ WRITE = """
 import time
 while True:
     try:
-        held = open("/.machine/opt/one/stick/letter", "w")
+        held = open("/.host/opt/one/stick/letter", "w")
         break
     except OSError:
         pass
@@ -304,7 +304,7 @@ kernel.mount = mount_without_overlays
 os.chdir("/opt")
 rootfs.change_root([], {})
 print(open("/opt/plain/letter").read().strip())
-for path in ("/opt/plain/letter", "/.machine/opt/plain/letter", "/opt/one/nas/letter", "/sys/new", "/tmp/new"):
+for path in ("/opt/plain/letter", "/.host/opt/plain/letter", "/opt/one/nas/letter", "/sys/new", "/tmp/new"):
     try:
         open(path, "w").close()
         print("can write", path)

@@ -222,7 +222,7 @@ async def test_closing_the_node_kills_all_workloads(node, processes):
     )
     assert await output.readline() == b"ready\n"
     await node.close()
-    assert await ignoring.ended == 137
+    assert await ignoring.exited == 137
     assert await output.read() == b""  # every process that held the pipe has exited
     with pytest.raises(ConnectionResetError):
         await node.add_pod("b", "b")

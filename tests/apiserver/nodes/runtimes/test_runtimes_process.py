@@ -230,4 +230,4 @@ async def test_a_command_is_killed_if_its_caller_is_cancelled_while_it_starts(po
     calling = asyncio.create_task(pods.runtime.exec(container, ["sleep", "1000"]))
     with pytest.raises(asyncio.CancelledError):
         await calling
-    assert await (await started).ended == 137
+    assert await (await started).exited == 137

@@ -58,7 +58,7 @@ async def main():
     script = "echo /proc/self/fd/*; (: < /dev/tty) 2> /dev/null && echo can open the terminal"
     null, output = os.open(os.devnull, os.O_RDWR), os.open(sys.argv[1], os.O_WRONLY | os.O_CREAT)
     spec = ProcessSpec(["sh", "-c", script], dict(os.environ), volumes=[])
-    await (await node.start_process(spec, StdioFds(null, output, null), pod="a")).ended
+    await (await node.start_process(spec, StdioFds(null, output, null), pod="a")).exited
     await node.close()
 uvloop.run(main())
 """

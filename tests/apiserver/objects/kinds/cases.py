@@ -62,7 +62,7 @@ def find_kind(body: Object) -> Resource:
     return resource
 
 
-def error_texts(causes: Iterable[Cause]) -> list[str]:
+def error_messages(causes: Iterable[Cause]) -> list[str]:
     """Formats the errors as "field: message"."""
     return [f"{cause.field}: {cause.message}" if cause.field else cause.message for cause in causes]
 
@@ -100,7 +100,7 @@ def validation(text: str) -> Callable[[Case], None]:
 
     @pytest.mark.parametrize("case", _parse_cases(text), ids=lambda case: f"{case.line}-{case.base.replace(' ', '-')}")
     def test(case: Case) -> None:
-        errors = error_texts(_run(case))
+        errors = error_messages(_run(case))
         assert [_shorten(error, case.errors) for error in errors] == case.errors
 
     return test
@@ -199,7 +199,7 @@ def problems(name: str, body: Object) -> list[str]:
     resource = find(name)
     obj = decoded(resource, {"metadata": {"name": "x"}, **deep_copy(body)})
     resource.prepare_create(obj)
-    return error_texts(resource.validate(obj))
+    return error_messages(resource.validate(obj))
 
 
 # Defaults, rows, warnings ---------------------------------------------------------------------------------------------
@@ -282,4 +282,4 @@ def update(resource: Resource, old: Object, path: str, value: Any) -> list[str]:
     resource.prepare_update(obj, old)
     causes = resource.validate(obj) + resource.validate_update(obj, old)
     assert old == before
-    return error_texts(causes)
+    return error_messages(causes)

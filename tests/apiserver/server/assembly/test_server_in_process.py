@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 
 from apiserver.server.assembly.in_process import InProcessStream
-from apiserver.server.http import Outlet, Response
+from apiserver.server.http import Response, StreamSink
 from apiserver.server.storage import EncodedLines
 
 
@@ -16,9 +16,9 @@ class Log:
         for piece in (b"first li", b"ne\n\nthi"):
             yield EncodedLines(0, piece, 1)
 
-    def attach(self, outlet: Outlet) -> None:
-        outlet.deliver(EncodedLines(0, b"rd\n", 1))
-        outlet.finish()
+    def attach(self, sink: StreamSink) -> None:
+        sink.deliver(EncodedLines(0, b"rd\n", 1))
+        sink.finish()
 
     def close(self) -> None:
         pass

@@ -17,7 +17,7 @@ from apiserver.objects.meta.structural import (
     compile_pattern,
     field_path,
 )
-from tests.apiserver.objects.kinds.cases import error_texts
+from tests.apiserver.objects.kinds.cases import error_messages
 
 OBJECT, STRING = {"type": "object"}, {"type": "string"}
 
@@ -162,7 +162,7 @@ def test_valid_schemas(schema):
     ids=lambda value: str(value)[:60],
 )
 def test_invalid_schemas(schema, errors):
-    assert error_texts(check_schema(schema, "s")) == errors
+    assert error_messages(check_schema(schema, "s")) == errors
 
 
 @pytest.mark.parametrize(

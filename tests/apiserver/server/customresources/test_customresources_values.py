@@ -15,7 +15,7 @@ from apiserver.objects.meta.structural import (
     prune,
     set_defaults,
 )
-from tests.apiserver.objects.kinds.cases import error_texts
+from tests.apiserver.objects.kinds.cases import error_messages
 
 STRING, INTEGER = {"type": "string"}, {"type": "integer"}
 PAIR = {"type": "object", "required": ["name"], "properties": {"name": STRING, "value": INTEGER}}
@@ -71,7 +71,7 @@ SCHEMA = Schema(
 def _errors(spec: Any) -> list[str]:
     if isinstance(spec, dict):
         spec = {"size": 1, **spec}
-    return error_texts(find_causes({"spec": spec}, SCHEMA))
+    return error_messages(find_causes({"spec": spec}, SCHEMA))
 
 
 @pytest.mark.parametrize(
@@ -228,7 +228,7 @@ def test_default_objects_are_completed_and_copied():
 
 def test_duplicates_in_sets_and_list_maps():
     obj = {"spec": {"tags": ["a", "a", "a"], "pairs": [{"name": "x"}, {"name": "x", "value": 2}, {"name": "y"}]}}
-    assert error_texts(find_duplicates(obj, SCHEMA)) == [
+    assert error_messages(find_duplicates(obj, SCHEMA)) == [
         'spec.tags[1]: Duplicate value: "a"',
         'spec.pairs[1]: Duplicate value: {"name":"x"}',
     ]

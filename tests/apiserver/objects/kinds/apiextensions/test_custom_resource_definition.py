@@ -12,7 +12,7 @@ from apiserver.objects.kinds.apiextensions.crd_status import Names, accept_names
 from apiserver.objects.kinds.apiextensions.custom_resource_definition import RESOURCE as CRDS
 from apiserver.objects.kinds.custom.resources import declare_custom
 from apiserver.objects.meta import deep_copy, is_condition_true
-from tests.apiserver.objects.kinds.cases import defaults, error_texts
+from tests.apiserver.objects.kinds.cases import defaults, error_messages
 from tests.apiserver.server.customresources.conftest import make_crd, version
 
 NOW = "2026-01-01T00:00:00Z"
@@ -28,7 +28,7 @@ def created(body: Any) -> Any:
 
 
 def errors_of(body: Any) -> list[str]:
-    return error_texts(CRDS.validate(created(body)))
+    return error_messages(CRDS.validate(created(body)))
 
 
 def with_schema(**properties: Any) -> Any:
@@ -166,7 +166,7 @@ def update_errors(old: Any, **spec: Any) -> list[str]:
     CRDS.prepare_update(body, old)
     validate_change = CRDS.validate_change
     assert validate_change is not None
-    return error_texts(validate_change(body, old))
+    return error_messages(validate_change(body, old))
 
 
 def test_scope_kind_and_plural_cannot_change_once_established():

@@ -4,7 +4,16 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.apiserver.objects.kinds.cases import accepted, ago, defaulted, defaults, error_texts, find, rows, validation
+from tests.apiserver.objects.kinds.cases import (
+    accepted,
+    ago,
+    defaulted,
+    defaults,
+    error_messages,
+    find,
+    rows,
+    validation,
+)
 
 test_validation = validation("""
 Job
@@ -237,7 +246,7 @@ def test_status_updates_cannot_undo_progress():
     old["status"]["conditions"] = [{"type": each, "status": "True"} for each in ("SuccessCriteriaMet", "Complete")]
     changed = {**old, "status": {"completionTime": "2024-01-01T02:00:00Z"}}
     assert jobs.validate_status(old, old) == []
-    assert error_texts(jobs.validate_status(changed, old)) == [
+    assert error_messages(jobs.validate_status(changed, old)) == [
         'status.completionTime: Invalid value: "2024-01-01T02:00:00Z": cannot set completionTime when there is no Complete=True condition',
         "status.conditions: Invalid value: cannot disable the terminal Complete=True condition",
         "status.failed: Invalid value: 0: cannot decrease the failed counter",

@@ -12,7 +12,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from tests.apiserver.objects.kinds.cases import MINIMAL, decoded, defaults, error_texts, find, rows, validation
+from tests.apiserver.objects.kinds.cases import MINIMAL, decoded, defaults, error_messages, find, rows, validation
 
 NOBODY = x509.Name([])
 
@@ -119,5 +119,5 @@ def test_an_issued_certificate_fits_its_request(
     times = {"notBefore": _timestamp(0), "notAfter": _timestamp(hours), "beginRefreshAt": _timestamp(hours / 2)}
     chain = certificate.public_bytes(Encoding.PEM).decode()
     status = {"conditions": [issued], "certificateChain": chain, **times, **changes}
-    found = error_texts(requests.validate_status({**old, "status": status}, old))
+    found = error_messages(requests.validate_status({**old, "status": status}, old))
     assert [error.rpartition(": ")[2] for error in found] == errors

@@ -10,7 +10,7 @@ import pytest
 from apiserver.objects.kinds.custom.expressions import compile_rules
 from apiserver.objects.kinds.custom.rule_checks import check_expressions
 from apiserver.objects.meta.structural import Schema
-from tests.apiserver.objects.kinds.cases import error_texts
+from tests.apiserver.objects.kinds.cases import error_messages
 
 STRING, INTEGER = {"type": "string"}, {"type": "integer"}
 TIME, STRINGS = {"type": "string", "format": "date-time"}, {"type": "array", "items": STRING}
@@ -26,11 +26,11 @@ def _errors(schema: Any, value: Any, old: Any = None, *, is_too_expensive: bool 
     """Returns the errors of a value. Set `is_too_expensive` if the rules exceed the estimated cost limit."""
     parsed = Schema(schema)
     assert bool(check_expressions(parsed, "s")) is is_too_expensive
-    return error_texts(compile_rules(parsed).validate(value, old))
+    return error_messages(compile_rules(parsed).validate(value, old))
 
 
 def _schema_errors(schema: Any) -> list[str]:
-    return error_texts(check_expressions(Schema(schema), "s"))
+    return error_messages(check_expressions(Schema(schema), "s"))
 
 
 PAIR = {"type": "object", "properties": {"low": INTEGER, "high": INTEGER, "a-b": INTEGER, "namespace": STRING}}

@@ -11,7 +11,7 @@ import pytest
 
 from apiserver.objects.kinds.custom.rule_checks import check_expressions
 from apiserver.objects.meta.structural import Schema
-from tests.apiserver.objects.kinds.cases import error_texts
+from tests.apiserver.objects.kinds.cases import error_messages
 
 STRING, NUMBER = {"type": "string"}, {"type": "integer"}
 
@@ -33,7 +33,7 @@ def with_rule(schema: Any, rule: str, **more: Any) -> Any:
 
 
 def errors(schema: Any) -> list[str]:
-    return error_texts(check_expressions(Schema(struct(x=schema)), "s"))
+    return error_messages(check_expressions(Schema(struct(x=schema)), "s"))
 
 
 def messages(message: int, part: int) -> Any:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from apiserver.objects.meta import deep_copy
-from tests.apiserver.objects.kinds.cases import accepted, create, defaults, error_texts, find, rows, validation
+from tests.apiserver.objects.kinds.cases import accepted, create, defaults, error_messages, find, rows, validation
 
 test_validation = validation("""
 ResourceClaim
@@ -109,7 +109,7 @@ def change_status(before, after, **metadata):
     claim["metadata"] |= metadata
     old, new = {**claim, "status": before}, {**deep_copy(claim), "status": deep_copy(after)}
     CLAIMS.prepare_status_update(new, old)
-    return new["status"], error_texts(CLAIMS.validate_status(new, old))
+    return new["status"], error_messages(CLAIMS.validate_status(new, old))
 
 
 def test_an_allocation_names_requests_and_devices():

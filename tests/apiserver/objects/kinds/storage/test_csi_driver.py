@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from apiserver.objects.kinds.storage import csi_driver
-from tests.apiserver.objects.kinds.cases import accepted, error_texts, rows, validation
+from tests.apiserver.objects.kinds.cases import accepted, error_messages, rows, validation
 
 test_validation = validation("""
 CSIDriver
@@ -45,5 +45,5 @@ def test_a_new_field_needs_one_line_each_for_its_default_rule_and_column():
     resource, driver = module["RESOURCE"], {"metadata": {"name": "x"}}
     resource.defaults(driver)
     assert driver["spec"].pop(field) is False
-    assert error_texts(resource.validate(driver)) == [f"spec.{field}: Required value"]
+    assert error_messages(resource.validate(driver)) == [f"spec.{field}: Required value"]
     assert "Prevent" in [column.name for column in resource.columns]

@@ -18,7 +18,7 @@ __all__ = [
     "ConfigError",
     "ConnectionLostError",
     "CorruptClusterError",
-    "DamagedLogError",
+    "CorruptLogError",
     "CorruptSnapshotError",
     "DowngradeInProcessError",
     "DuplicateKeyError",
@@ -91,20 +91,20 @@ class KvClusterError(Exception):
     """Base class of all errors that kvcluster raises on purpose.
 
     Args:
-        text: The error message. The default is the class attribute `text`.
+        message: The error message. The default is the class attribute `message`.
     """
 
-    text = ""
+    message = ""
 
-    def __init__(self, text: str | None = None) -> None:
-        super().__init__(self.text if text is None else text)
+    def __init__(self, message: str | None = None) -> None:
+        super().__init__(self.message if message is None else message)
 
 
 class ConfigError(KvClusterError):
     """A flag, argument or file is invalid. The message names it and says what is expected."""
 
 
-class DamagedLogError(KvClusterError):
+class CorruptLogError(KvClusterError):
     """Acknowledged data in the WAL or in a snapshot is no longer readable. The message says how to recover.
 
     Args:
@@ -125,7 +125,7 @@ class DamagedLogError(KvClusterError):
 class WrongLoopError(KvClusterError, RuntimeError):
     """An object that belongs to one event loop was used in another one, where the call would never return."""
 
-    text = "this object belongs to another event loop; use it in the loop (the asyncio.run) that it was created in"
+    message = "this object belongs to another event loop; use it in the loop (the asyncio.run) that it was created in"
 
 
 class EtcdError(KvClusterError):
@@ -133,39 +133,39 @@ class EtcdError(KvClusterError):
 
 
 class EmptyKeyError(EtcdError):
-    text = "etcdserver: key is not provided"
+    message = "etcdserver: key is not provided"
 
 
 class KeyNotFoundError(EtcdError):
-    text = "etcdserver: key not found"
+    message = "etcdserver: key not found"
 
 
 class ValueProvidedError(EtcdError):
-    text = "etcdserver: value is provided"
+    message = "etcdserver: value is provided"
 
 
 class LeaseProvidedError(EtcdError):
-    text = "etcdserver: lease is provided"
+    message = "etcdserver: lease is provided"
 
 
 class TooManyOpsError(EtcdError):
-    text = "etcdserver: too many operations in txn request"
+    message = "etcdserver: too many operations in txn request"
 
 
 class DuplicateKeyError(EtcdError):
-    text = "etcdserver: duplicate key given in txn request"
+    message = "etcdserver: duplicate key given in txn request"
 
 
 class InvalidSortOptionError(EtcdError):
-    text = "etcdserver: invalid sort option"
+    message = "etcdserver: invalid sort option"
 
 
 class InvalidClientApiVersionError(EtcdError):
-    text = "etcdserver: invalid client api version"
+    message = "etcdserver: invalid client api version"
 
 
 class RequestTooLargeError(EtcdError):
-    text = "etcdserver: request is too large"
+    message = "etcdserver: request is too large"
 
 
 class CompactedError(EtcdError):
@@ -175,231 +175,231 @@ class CompactedError(EtcdError):
         compact_revision: The oldest revision that is still available, or 0 if it is not known.
     """
 
-    text = "etcdserver: mvcc: required revision has been compacted"
+    message = "etcdserver: mvcc: required revision has been compacted"
 
-    def __init__(self, text: str | None = None, *, compact_revision: int = 0) -> None:
-        super().__init__(text)
+    def __init__(self, message: str | None = None, *, compact_revision: int = 0) -> None:
+        super().__init__(message)
         self.compact_revision = compact_revision
 
 
 class FutureRevisionError(EtcdError):
-    text = "etcdserver: mvcc: required revision is a future revision"
+    message = "etcdserver: mvcc: required revision is a future revision"
 
 
 class LeaseNotFoundError(EtcdError):
-    text = "etcdserver: requested lease not found"
+    message = "etcdserver: requested lease not found"
 
 
 class LeaseExistsError(EtcdError):
-    text = "etcdserver: lease already exists"
+    message = "etcdserver: lease already exists"
 
 
 class LeaseTtlTooLargeError(EtcdError):
-    text = "etcdserver: too large lease TTL"
+    message = "etcdserver: too large lease TTL"
 
 
 class NoSpaceError(EtcdError):
-    text = "etcdserver: mvcc: database space exceeded"
+    message = "etcdserver: mvcc: database space exceeded"
 
 
 class TooManyRequestsError(EtcdError):
-    text = "etcdserver: too many requests"
+    message = "etcdserver: too many requests"
 
 
 class NoLeaderError(EtcdError):
-    text = "etcdserver: no leader"
+    message = "etcdserver: no leader"
 
 
 class CorruptClusterError(EtcdError):
-    text = "etcdserver: corrupt cluster"
+    message = "etcdserver: corrupt cluster"
 
 
 class BadLeaderTransfereeError(EtcdError):
-    text = "etcdserver: bad leader transferee"
+    message = "etcdserver: bad leader transferee"
 
 
 class LeaderTransferTimeoutError(EtcdError):
-    text = "etcdserver: request timed out, leader transfer took too long"
+    message = "etcdserver: request timed out, leader transfer took too long"
 
 
 class NotLeaderError(EtcdError):
-    text = "etcdserver: not leader"
+    message = "etcdserver: not leader"
 
 
 class LeaderChangedError(EtcdError):
-    text = "etcdserver: leader changed"
+    message = "etcdserver: leader changed"
 
 
 class StoppedError(EtcdError):
-    text = "etcdserver: server stopped"
+    message = "etcdserver: server stopped"
 
 
 class RequestTimeoutError(EtcdError):
-    text = "etcdserver: request timed out"
+    message = "etcdserver: request timed out"
 
 
 class ProposalDroppedError(EtcdError):
-    text = "raft proposal dropped"
+    message = "raft proposal dropped"
 
 
 class MemberNotFoundError(EtcdError):
-    text = "etcdserver: member not found"
+    message = "etcdserver: member not found"
 
 
 class WatchCanceledError(EtcdError):
-    text = "etcdserver: watch canceled"
+    message = "etcdserver: watch canceled"
 
 
 class UserEmptyError(EtcdError):
     """The user name is empty, or a request has no token although authentication is enabled."""
 
-    text = "etcdserver: user name is empty"
+    message = "etcdserver: user name is empty"
 
 
 class RoleEmptyError(EtcdError):
-    text = "etcdserver: role name is empty"
+    message = "etcdserver: role name is empty"
 
 
 class AuthFailedError(EtcdError):
-    text = "etcdserver: authentication failed, invalid user ID or password"
+    message = "etcdserver: authentication failed, invalid user ID or password"
 
 
 class NoPasswordUserError(EtcdError):
     """A user that was created without a password tried to log in with one."""
 
-    text = "auth: authentication failed, password was given for no password user"
+    message = "auth: authentication failed, password was given for no password user"
 
 
 class PasswordTooLongError(EtcdError):
     """A new password is too long for bcrypt, which ignores everything after 72 bytes."""
 
-    text = "etcdserver: the password is longer than 72 bytes"
+    message = "etcdserver: the password is longer than 72 bytes"
 
 
 class PermissionNotGivenError(EtcdError):
-    text = "etcdserver: permission not given"
+    message = "etcdserver: permission not given"
 
 
 class InvalidAuthManagementError(EtcdError):
-    text = "etcdserver: invalid auth management"
+    message = "etcdserver: invalid auth management"
 
 
 class AuthOldRevisionError(EtcdError):
     """Users, roles or permissions have changed since the token was issued."""
 
-    text = "etcdserver: revision of auth store is old"
+    message = "etcdserver: revision of auth store is old"
 
 
 class RootUserNotExistError(EtcdError):
-    text = "etcdserver: root user does not exist"
+    message = "etcdserver: root user does not exist"
 
 
 class RootRoleNotExistError(EtcdError):
-    text = "etcdserver: root user does not have root role"
+    message = "etcdserver: root user does not have root role"
 
 
 class UserAlreadyExistsError(EtcdError):
-    text = "etcdserver: user name already exists"
+    message = "etcdserver: user name already exists"
 
 
 class UserNotFoundError(EtcdError):
-    text = "etcdserver: user name not found"
+    message = "etcdserver: user name not found"
 
 
 class RoleAlreadyExistsError(EtcdError):
-    text = "etcdserver: role name already exists"
+    message = "etcdserver: role name already exists"
 
 
 class RoleNotFoundError(EtcdError):
-    text = "etcdserver: role name not found"
+    message = "etcdserver: role name not found"
 
 
 class RoleNotGrantedError(EtcdError):
-    text = "etcdserver: role is not granted to the user"
+    message = "etcdserver: role is not granted to the user"
 
 
 class PermissionNotGrantedError(EtcdError):
-    text = "etcdserver: permission is not granted to the role"
+    message = "etcdserver: permission is not granted to the role"
 
 
 class AuthNotEnabledError(EtcdError):
-    text = "etcdserver: authentication is not enabled"
+    message = "etcdserver: authentication is not enabled"
 
 
 class PermissionDeniedError(EtcdError):
-    text = "etcdserver: permission denied"
+    message = "etcdserver: permission denied"
 
 
 class InvalidAuthTokenError(EtcdError):
-    text = "etcdserver: invalid auth token"
+    message = "etcdserver: invalid auth token"
 
 
 class InvalidDowngradeTargetVersionError(EtcdError):
-    text = "etcdserver: invalid downgrade target version"
+    message = "etcdserver: invalid downgrade target version"
 
 
 class WrongDowngradeVersionFormatError(EtcdError):
-    text = "etcdserver: wrong downgrade target version format"
+    message = "etcdserver: wrong downgrade target version format"
 
 
 class DowngradeInProcessError(EtcdError):
-    text = "etcdserver: cluster has a downgrade job in progress"
+    message = "etcdserver: cluster has a downgrade job in progress"
 
 
 class NoInflightDowngradeError(EtcdError):
-    text = "etcdserver: no inflight downgrade job"
+    message = "etcdserver: no inflight downgrade job"
 
 
 class UnknownMethodError(EtcdError):
-    text = "etcdserver: unknown method"
+    message = "etcdserver: unknown method"
 
 
 class InvalidMemberUrlsError(EtcdError):
-    text = "etcdserver: given member URLs are invalid"
+    message = "etcdserver: given member URLs are invalid"
 
 
 class MemberExistsError(EtcdError):
-    text = "etcdserver: member ID already exist"
+    message = "etcdserver: member ID already exist"
 
 
 class PeerUrlExistsError(EtcdError):
-    text = "etcdserver: Peer URLs already exists"
+    message = "etcdserver: Peer URLs already exists"
 
 
 class NotEnoughStartedMembersError(EtcdError):
-    text = "etcdserver: re-configuration failed due to not enough started members"
+    message = "etcdserver: re-configuration failed due to not enough started members"
 
 
 class UnhealthyClusterError(EtcdError):
-    text = "etcdserver: unhealthy cluster"
+    message = "etcdserver: unhealthy cluster"
 
 
 class TooManyLearnersError(EtcdError):
-    text = "etcdserver: too many learner members in cluster"
+    message = "etcdserver: too many learner members in cluster"
 
 
 class MemberNotLearnerError(EtcdError):
-    text = "etcdserver: can only promote a learner member"
+    message = "etcdserver: can only promote a learner member"
 
 
 class LearnerNotReadyError(EtcdError):
-    text = "etcdserver: can only promote a learner member which is in sync with leader"
+    message = "etcdserver: can only promote a learner member which is in sync with leader"
 
 
 class NotSupportedForLearnerError(EtcdError):
-    text = "etcdserver: rpc not supported for learner"
+    message = "etcdserver: rpc not supported for learner"
 
 
 class MembershipConflictError(EtcdError):
     """Another membership change was committed first, so the caller must check again and retry. Clients never see it."""
 
-    text = "kvcluster: another change of members came first"
+    message = "kvcluster: another change of members came first"
 
 
 class UnreadableEntryError(EtcdError):
     """A log entry that no version of kvcluster would have proposed. All members skip it."""
 
-    text = "kvcluster: an entry of the log cannot be read"
+    message = "kvcluster: an entry of the log cannot be read"
 
 
 class InternalError(EtcdError):
@@ -412,7 +412,7 @@ class InternalError(EtcdError):
 class MemberRemovedError(KvClusterError):
     """This member was removed from its cluster, so it stops."""
 
-    text = "the member has been permanently removed from the cluster"
+    message = "the member has been permanently removed from the cluster"
 
 
 class LostDataError(KvClusterError):
@@ -432,7 +432,7 @@ class UnimplementedError(EtcdError):
 class WatchRangeEmptyError(EtcdError):
     """The range of a watch is empty, because key >= range_end."""
 
-    text = "mvcc: watcher range is empty"
+    message = "mvcc: watcher range is empty"
 
 
 class CorruptSnapshotError(KvClusterError):
@@ -446,8 +446,8 @@ class ConnectionLostError(KvClusterError, ConnectionError):
         maybe_done: Whether the request may have reached the server. If so, a write may or may not have taken effect.
     """
 
-    text = "connection lost"
+    message = "connection lost"
 
-    def __init__(self, text: str | None = None, *, maybe_done: bool = False) -> None:
-        super().__init__(text)
+    def __init__(self, message: str | None = None, *, maybe_done: bool = False) -> None:
+        super().__init__(message)
         self.maybe_done = maybe_done

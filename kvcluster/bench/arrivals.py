@@ -72,7 +72,7 @@ class Arrivals:
             return
         recorder = self.recorder
         if outcome[0]:
-            recorder.fail(f"{outcome.text or 'no message'} (code {outcome.code})")
+            recorder.fail(f"{outcome.details or 'no message'} (code {outcome.code})")
         else:
             error = self.check(caller, outcome[2]) if self.check is not None else None
             if error is not None:

@@ -52,7 +52,7 @@ class BoltReader:
                 key: value for flags, key, value in self._walk(self._page(root), {root: None}) if flags & BUCKET
             }
         except _CORRUPTION_ERRORS as error:
-            raise BoltError("the database is damaged") from error
+            raise BoltError("the database is corrupt") from error
 
     def _find_meta(self, at: int) -> tuple[int, int, int] | None:
         """Returns (transaction ID, page size, root page) of the meta page at an offset, or None if it is invalid."""
@@ -76,7 +76,7 @@ class BoltReader:
             for _, key, value in self._walk(page, {root: None}):
                 yield key, value
         except _CORRUPTION_ERRORS as error:
-            raise BoltError(f"the bucket {bucket.decode(errors='replace')} is damaged") from error
+            raise BoltError(f"the bucket {bucket.decode(errors='replace')} is corrupt") from error
 
     def _page(self, number: int) -> memoryview:
         begin = number * self._page_bytes

@@ -22,7 +22,7 @@ from kvcluster.links import Links
 from kvcluster.terminal import new_console, say
 
 REFRESH_S = 0.5
-SHOWN_IN_STATE = ("the process has exited", "the process is paused", NoLeaderError.text)
+SHOWN_IN_STATE = ("the process has exited", "the process is paused", NoLeaderError.message)
 """Errors that the STATE column already shows, so they need no line below the table."""
 _STYLES = {"leader": "bold green", "follower": "green", "learner": "yellow"}
 

@@ -152,8 +152,8 @@ class Channel(asyncio.Protocol):
 
     def _error(self, outcome: Outcome) -> Exception:
         if self.connection.is_closed or not outcome.was_sent:
-            return ConnectionLostError(f"{self.endpoint}: {outcome.text}", maybe_done=outcome.was_sent)
-        return error_of(outcome.code, outcome.text)
+            return ConnectionLostError(f"{self.endpoint}: {outcome.details}", maybe_done=outcome.was_sent)
+        return error_of(outcome.code, outcome.details)
 
     def open_stream(self, path: str, handler: StreamReceiver, metadata: Mapping[str, str]) -> ClientStream:
         """Opens a bidirectional stream. Raises ConnectionLostError if the channel accepts no more calls."""
@@ -221,7 +221,9 @@ class Channel(asyncio.Protocol):
         message = f"connection lost: {error}" if error is not None else "connection lost"
         fault = self.connection.http2.fault
         reason = (
-            f"{self.endpoint} does not speak gRPC: {fault.text}" if fault is not None else f"{self.endpoint}: {message}"
+            f"{self.endpoint} does not speak gRPC: {fault.details}"
+            if fault is not None
+            else f"{self.endpoint}: {message}"
         )
         if not self.handshake_done.done():
             self.handshake_done.set_exception(ConnectionLostError(reason))

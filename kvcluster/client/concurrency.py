@@ -32,19 +32,19 @@ DEFAULT_TTL_S = 60
 class SessionExpired(KvClusterError):
     """The session's key was deleted, because its lease expired or was revoked."""
 
-    text = "mutex: session is expired"
+    message = "mutex: session is expired"
 
 
 class NotLeader(KvClusterError):
     """This session is not the leader, or not any more."""
 
-    text = "election: not leader"
+    message = "election: not leader"
 
 
 class NoLeader(KvClusterError):
     """The election has no leader at present."""
 
-    text = "election: no leader"
+    message = "election: no leader"
 
 
 class Session:

@@ -23,8 +23,8 @@ UNAVAILABLE = 14
 class RpcError(EtcdError):
     """An error without its own class in kvcluster.errors. It has the server's message, and the gRPC code in `code`."""
 
-    def __init__(self, text: str | None = None, *, code: int = 2) -> None:
-        super().__init__(text)
+    def __init__(self, message: str | None = None, *, code: int = 2) -> None:
+        super().__init__(message)
         self.code = code
 
 
@@ -35,33 +35,35 @@ class UnavailableError(RpcError):
 class ClientClosedError(errors.StoppedError):
     """The client was used after it was closed."""
 
-    text = "the client is closed"
+    message = "the client is closed"
 
 
 _BY_MESSAGE: dict[str, type[EtcdError]] = {
-    cls.text: cls for cls in vars(errors).values() if isinstance(cls, type) and issubclass(cls, EtcdError) and cls.text
+    cls.message: cls
+    for cls in vars(errors).values()
+    if isinstance(cls, type) and issubclass(cls, EtcdError) and cls.message
 }
 
 # etcd appends the likely reason: "…, possibly due to previous leader failure" and the like.
-_TIMEOUT_PREFIX = errors.RequestTimeoutError.text + ","
+_TIMEOUT_PREFIX = errors.RequestTimeoutError.message + ","
 
 
-def error_of(code: int, text: str) -> KvClusterError | TimeoutError:
+def error_of(code: int, message: str) -> KvClusterError | TimeoutError:
     """Returns the exception for a non-zero gRPC status."""
-    error_class = _BY_MESSAGE.get(text)
+    error_class = _BY_MESSAGE.get(message)
     if error_class is not None:
         return error_class()
-    if text.startswith(_TIMEOUT_PREFIX):
-        return errors.RequestTimeoutError(text)
+    if message.startswith(_TIMEOUT_PREFIX):
+        return errors.RequestTimeoutError(message)
     if code == UNIMPLEMENTED:
-        return errors.UnimplementedError(text)
+        return errors.UnimplementedError(message)
     if code == DEADLINE_EXCEEDED:
-        return TimeoutError(text)
-    if code == RESOURCE_EXHAUSTED and "message larger than max" in text:  # the transport's limit on a request
-        return errors.RequestTooLargeError(text)
+        return TimeoutError(message)
+    if code == RESOURCE_EXHAUSTED and "message larger than max" in message:  # the transport's limit on a request
+        return errors.RequestTooLargeError(message)
     if code == UNAVAILABLE:
-        return UnavailableError(text, code=code)
-    return RpcError(text, code=code)
+        return UnavailableError(message, code=code)
+    return RpcError(message, code=code)
 
 
 def error_of_reason(reason: str, compact_revision: int) -> EtcdError:
@@ -69,7 +71,7 @@ def error_of_reason(reason: str, compact_revision: int) -> EtcdError:
 
     The reason is etcd's error message, or a whole gRPC error: "rpc error: code = … desc = (message)".
     """
-    if compact_revision or reason == errors.CompactedError.text:
+    if compact_revision or reason == errors.CompactedError.message:
         return errors.CompactedError(compact_revision=compact_revision)
     error_class = _BY_MESSAGE.get(reason.rpartition(" desc = ")[2])
     return error_class() if error_class is not None else errors.WatchCanceledError(reason or None)

@@ -22,7 +22,7 @@ _DISK_ERROR = re.compile(r"(?:^|; )disk: ([^;]+)")
 _ADVICE = {
     "NOSPACE": "the store rejects writes. It recovers when a full disk has space again; "
     "otherwise compact or delete data, then run `etcdctl alarm disarm`",
-    "CORRUPT": "the store rejects reads and writes. Replace the damaged member, then run `etcdctl alarm disarm`",
+    "CORRUPT": "the store rejects reads and writes. Replace the corrupt member, then run `etcdctl alarm disarm`",
 }
 
 

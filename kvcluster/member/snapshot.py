@@ -156,7 +156,7 @@ class _Settings(NamedTuple):
 def _decode_settings(section: bytes) -> _Settings:
     body = section[_CHECKSUM.size :]
     if section[: _CHECKSUM.size] != _CHECKSUM.pack(zlib.crc32(body)):
-        raise CorruptSnapshotError("the last section of the snapshot is damaged")
+        raise CorruptSnapshotError("the last section of the snapshot is corrupt")
     try:
         decoded = json.loads(body)
         attributes = {int(id): (name, tuple(urls)) for id, (name, urls) in decoded["members"].items()}

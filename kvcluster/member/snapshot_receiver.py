@@ -54,7 +54,7 @@ class SnapshotReceiver:
     def step(self) -> Message | None:
         """Decodes some records.
 
-        Returns the message once its snapshot is complete. Raises CorruptSnapshotError for a damaged one; the leader
+        Returns the message once its snapshot is complete. Raises CorruptSnapshotError for a corrupt one; the leader
         resends it.
         """
         message, decoder = self._message, self._decoder

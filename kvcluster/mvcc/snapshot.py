@@ -16,7 +16,7 @@ which it began. Versions never change, so the store only has to keep them meanwh
 are added, deleted or put again do not disturb the encoder, which visits all keys in order and reads at the old revision.
 `encode_snapshot` does the same at once, with equal bytes.
 
-The decoder checks everything: the length first, then that each record is plausible, the checksum last. Any damage and unknown
+The decoder checks everything: the length first, then that each record is plausible, the checksum last. Any corruption and unknown
 versions raise CorruptSnapshotError. Its results may be used only after the last step.
 """
 

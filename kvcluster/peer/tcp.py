@@ -528,7 +528,7 @@ class _Incoming(asyncio.Protocol):
         elif hello.to != owner.member_id:
             self._reject(f"this is member {owner.member_id:x}, not {hello.to:x}")
         elif owner.is_removed(hello.sender):
-            self._reject(MemberRemovedError.text, is_proved=True)
+            self._reject(MemberRemovedError.message, is_proved=True)
         elif hello.sender == owner.member_id or not (hello.is_meeting or owner.has_peer(hello.sender)):
             # Perhaps not known yet: it may have been added a moment ago. It will send a MEET.
             self._reject(f"member {hello.sender:x} is not in this cluster", is_final=False, is_proved=True)

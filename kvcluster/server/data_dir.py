@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from kvcluster.configuration.config import MEMBER_FILE, ServerConfig
-from kvcluster.errors import ConfigError, DamagedLogError
+from kvcluster.errors import ConfigError, CorruptLogError
 from kvcluster.member import MemberConfig, MemberRecord
 from kvcluster.server.joining import common_fields
 from kvcluster.wal import DirFiles, DiskStorage
@@ -36,7 +36,7 @@ class DataDir:
 
         Raises:
             ConfigError: Another process uses the directory, or it has the data of etcd or of a whole cluster.
-            DamagedLogError: member.json is corrupt.
+            CorruptLogError: member.json is corrupt.
             OSError: The directory cannot be accessed.
         """
         self._config = config
@@ -59,7 +59,7 @@ class DataDir:
                 self._member = json.loads(self._files.read(MEMBER_FILE))
             except ValueError as error:
                 self._files.close()
-                raise DamagedLogError(str(directory.absolute() / MEMBER_FILE), f"is damaged: {error}") from None
+                raise CorruptLogError(str(directory.absolute() / MEMBER_FILE), f"is corrupt: {error}") from None
 
     @property
     def log_id(self) -> int:
@@ -87,16 +87,16 @@ class DataDir:
         )
 
     def open_log(self, member: MemberConfig) -> DiskStorage:
-        """Opens the log, or creates it for a new member. Raises DamagedLogError, ConfigError, OSError."""
+        """Opens the log, or creates it for a new member. Raises CorruptLogError, ConfigError, OSError."""
         voters = [] if member.joins_cluster_id else [record.id for record in member.members]
         is_new = not self._member
         try:
             log = DiskStorage(self._files, voters, snapshot_entries=member.snapshot_entries, must_exist=not is_new)
             if is_new and log.initial_state()[0].term:
-                raise DamagedLogError(MEMBER_FILE, "is missing")
-        except DamagedLogError as error:
+                raise CorruptLogError(MEMBER_FILE, "is missing")
+        except CorruptLogError as error:
             path = Path(self._config.data_dir).absolute() / error.name
-            raise DamagedLogError(str(path), error.problem) from None
+            raise CorruptLogError(str(path), error.problem) from None
         if is_new:
             self._member = {
                 "id": member.id,

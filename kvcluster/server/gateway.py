@@ -123,8 +123,8 @@ def build_routes() -> dict[str, GatewayRoute]:
 class BadRequest(Exception):
     """An invalid body: the message and gRPC code of the response."""
 
-    def __init__(self, text: str, code: int = grpc_codes.INVALID_ARGUMENT) -> None:
-        super().__init__(text)
+    def __init__(self, message: str, code: int = grpc_codes.INVALID_ARGUMENT) -> None:
+        super().__init__(message)
         self.code = code
 
 
@@ -217,13 +217,13 @@ def _encode_field(value: Any) -> str:
     return f"[{','.join(map(_dumps, value))}]" if isinstance(value, list) else _dumps(value)
 
 
-def _error_body(code: int, text: str) -> str:
+def _error_body(code: int, message: str) -> str:
     """Encodes an error as JSON: `error` is the field of etcd 3.5 and older, `details` that of newer gateways."""
-    return json.dumps({"error": text, "code": code, "message": text, "details": []}, separators=(",", ":"))
+    return json.dumps({"error": message, "code": code, "message": message, "details": []}, separators=(",", ":"))
 
 
-def _error(code: int, text: str) -> web.Response:
-    return web.Response(status=_HTTP_STATUS.get(code, 500), body=_error_body(code, text).encode(), headers=JSON_TYPE)
+def _error(code: int, message: str) -> web.Response:
+    return web.Response(status=_HTTP_STATUS.get(code, 500), body=_error_body(code, message).encode(), headers=JSON_TYPE)
 
 
 def plain(status: int, text: str, headers: dict[str, str] | None = None) -> web.Response:
@@ -524,8 +524,8 @@ class Gateway:
             self._driver.wake()
 
 
-def _stream_error(code: int, text: str) -> str:
-    error = {"code": code, "message": text, "details": []}
+def _stream_error(code: int, message: str) -> str:
+    error = {"code": code, "message": message, "details": []}
     return json.dumps({"error": error}, separators=(",", ":")) + "\n"
 
 

@@ -36,8 +36,8 @@ class QueuedCall:
         self.send(*chunks)
         self.finish()
 
-    def fail(self, code: int, text: str) -> None:
-        self.finish(code, text)
+    def fail(self, code: int, details: str) -> None:
+        self.finish(code, details)
 
     def send(self, *chunks: bytes) -> None:
         if self.is_active:
@@ -45,10 +45,10 @@ class QueuedCall:
             self._is_slow = self._is_slow or self.buffered_bytes > HIGH_WATER_BYTES
             self.responses.put_nowait(chunks)
 
-    def finish(self, code: int = codes.OK, text: str = "") -> None:
+    def finish(self, code: int = codes.OK, details: str = "") -> None:
         if self.is_active:
             self.is_active = False
-            self.status = (code, text)
+            self.status = (code, details)
             self.responses.put_nowait(None)
 
     # ---- for the coroutine that writes the responses ----

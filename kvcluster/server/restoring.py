@@ -39,7 +39,7 @@ def check_hash(file: bytes, *, skip: bool = False) -> bytes:
         )
     database, expected = file[:-HASH_BYTES], file[-HASH_BYTES:]
     if not skip and hashlib.sha256(database).digest() != expected:
-        raise CorruptSnapshotError("the snapshot is damaged: its hash does not match")
+        raise CorruptSnapshotError("the snapshot is corrupt: its hash does not match")
     return database
 
 

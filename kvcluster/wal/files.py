@@ -100,7 +100,7 @@ class DirFiles:
     """The files of a directory of the operating system. Only one process at a time can open a directory.
 
     Args:
-        is_synced: False skips fsync. A system crash may then damage the files; a process crash does not.
+        is_synced: False skips fsync. A system crash may then corrupt the files; a process crash does not.
     """
 
     def __init__(self, directory: Path, *, is_synced: bool = True) -> None:

@@ -5,7 +5,7 @@
 
 A frame is begun only when the one before it is durable. So only the last one can be incomplete after a crash: the file ends
 within it, or sectors of it were never written and contain zeros. This torn write was never acknowledged, and is truncated.
-Anything else that does not match its checksum is damage to acknowledged data, and an error.
+Anything else that does not match its checksum is corruption of acknowledged data, and an error.
 
 The checksum of the header includes the frame's position and the segment's number, so that no data that a client stored can look
 like a frame.
@@ -18,7 +18,7 @@ from __future__ import annotations
 import zlib
 from struct import Struct
 
-from kvcluster.errors import DamagedLogError
+from kvcluster.errors import CorruptLogError
 
 SECTOR_BYTES = 512
 """The smallest unit that disks write."""
@@ -39,7 +39,7 @@ def decode_frames(data: bytes, name: str, number: int, *, is_last: bool) -> tupl
     """Returns the payloads in segment `number`, and the size up to which it is complete.
 
     `name` is the file name, for errors. `is_last` marks the newest segment, whose last frame may be incomplete. Raises
-    DamagedLogError.
+    CorruptLogError.
     """
     payloads: list[bytes] = []
     offset = 0
@@ -48,7 +48,7 @@ def decode_frames(data: bytes, name: str, number: int, *, is_last: bool) -> tupl
         if problem is not None:
             if not is_last or problem or _has_frame(data, number, end):
                 reason = problem or "a part was never written, but there is newer data after it"
-                raise DamagedLogError(name, f"is damaged at byte {offset}: {reason}")
+                raise CorruptLogError(name, f"is corrupt at byte {offset}: {reason}")
             break
         start = offset + _HEADER.size
         payloads.append(data[start : start + _HEADER.unpack_from(data, offset)[0]])

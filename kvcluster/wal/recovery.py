@@ -1,4 +1,4 @@
-"""WAL recovery: reads the files after a restart, and detects what is missing or damaged.
+"""WAL recovery: reads the files after a restart, and detects what is missing or corrupt.
 
 The result is the newest snapshot whose entry is in the log, and the entries. A snapshot file that was written just before a
 crash, and whose entry is not in the log yet, is kept until there is a newer one. An incomplete end of the log is removed if it
@@ -13,7 +13,7 @@ import re
 import zlib
 from collections.abc import Sequence
 
-from kvcluster.errors import ConfigError, DamagedLogError
+from kvcluster.errors import ConfigError, CorruptLogError
 from kvcluster.raft import Entry, HardState, Snapshot, decode_snapshot
 from kvcluster.wal.files import Files
 from kvcluster.wal.frames import decode_frames
@@ -60,7 +60,7 @@ class Recovery:
     def __init__(self, files: Files, names: Sequence[str], *, must_exist: bool) -> None:
         """Reads the files in `names`, which lists all. With `must_exist`, a log was created here before.
 
-        Raises DamagedLogError, ConfigError or OSError.
+        Raises CorruptLogError, ConfigError or OSError.
         """
         self._files = files
         self.hard_state = HardState()
@@ -77,11 +77,11 @@ class Recovery:
         if SYNCED in names:
             synced = self._read_synced()
         elif must_exist or segments or self.saved:
-            raise DamagedLogError(SYNCED, "is missing")
+            raise CorruptLogError(SYNCED, "is missing")
         else:
             files.write(SYNCED, [encode_synced(0, 0)])
         if synced[0] > max(segments, default=0):
-            raise DamagedLogError(segment_name(synced[0]), "is missing")
+            raise CorruptLogError(segment_name(synced[0]), "is missing")
         for number in segments:
             self._read_segment(number, synced, is_last=number == segments[-1])
         self._read_snapshot()
@@ -92,25 +92,25 @@ class Recovery:
         return LogPosition(self.entries[-1].index, self.entries[-1].term) if self.entries else self.previous
 
     def _read_synced(self) -> tuple[int, int]:
-        """Returns up to where the log must be complete: the number of a segment, and its size."""
+        """Returns the end of the synced log: the number of a segment, and its size."""
         found = _SYNCED_PATTERN.fullmatch(self._files.read(SYNCED))
         if found is None:
-            raise DamagedLogError(SYNCED, "is damaged: it does not contain the position in the log")
+            raise CorruptLogError(SYNCED, "is corrupt: it does not contain the position in the log")
         return int(found[1]), int(found[2])
 
     def _read_segment(self, number: int, synced: tuple[int, int], *, is_last: bool) -> None:
         name = segment_name(number)
         if self.segments and number != self.segments[-1][0] + 1:
-            raise DamagedLogError(segment_name(self.segments[-1][0] + 1), "is missing")
+            raise CorruptLogError(segment_name(self.segments[-1][0] + 1), "is missing")
         data = self._files.read(name)
         payloads, size = decode_frames(data, name, number, is_last=is_last)
         if number == synced[0] and size < synced[1]:
-            raise DamagedLogError(
+            raise CorruptLogError(
                 name, f"has lost its end: {synced[1]} bytes were written, and only {size} are readable"
             )
         if not payloads:
             if not is_last:
-                raise DamagedLogError(name, "is empty")
+                raise CorruptLogError(name, "is empty")
             self._files.remove(name)  # begun just before a crash
             return
         if is_last:  # it need not be durable: the process may have exited before its fsync, or that has failed
@@ -138,9 +138,9 @@ class Recovery:
             data = self._files.read(name)
             self.snapshot, self.snapshot_bytes = find_snapshot(data), len(data)
             if self.snapshot is None:
-                raise DamagedLogError(name, "is damaged: the data does not match its checksum")
+                raise CorruptLogError(name, "is corrupt: the data does not match its checksum")
         elif self.previous.index:
-            raise DamagedLogError(
+            raise CorruptLogError(
                 segment_name(self.segments[0][0]),
                 f"begins after entry {self.previous.index}, and the snapshot of what is before it is missing",
             )

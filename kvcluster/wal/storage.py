@@ -64,7 +64,7 @@ class DiskStorage:
         # Whether a log was created here before.
         must_exist: bool = False,
     ) -> None:
-        """Recovers the log from `files`. Raises DamagedLogError or OSError."""
+        """Recovers the log from `files`. Raises CorruptLogError or OSError."""
         names = files.names()
         found = Recovery(files, names, must_exist=must_exist)
         self._files = files

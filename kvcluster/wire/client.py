@@ -38,7 +38,7 @@ class Outcome(NamedTuple):
     """The result of a call: its gRPC status, the `payload` of a unary response, and the trailers' `metadata`."""
 
     code: int
-    text: str
+    details: str
     payload: bytes = b""
     was_sent: bool = True
     metadata: Metadata = MappingProxyType({})
@@ -55,7 +55,7 @@ OnMessage = Callable[[bytes], object]
 class _Head(NamedTuple):
     http_status: bytes
     grpc_status: int | None
-    text: str
+    details: str
     metadata: Metadata
 
 
@@ -154,7 +154,7 @@ class ClientConnection(Http2Handler):
         """Processes received bytes. If the server violates the protocol, every call fails with UNAVAILABLE."""
         self.http2.receive(data)
         if self.http2.fault is not None:
-            self.lost(f"protocol error: {self.http2.fault.text}")
+            self.lost(f"protocol error: {self.http2.fault.details}")
         elif self._waiting:  # streams may have closed, or the server may have raised its limit
             self._start_waiting()
 
@@ -274,12 +274,12 @@ class ClientConnection(Http2Handler):
         else:
             self._remove_waiting(stream)
 
-    def lost(self, text: str = "connection lost") -> None:
+    def lost(self, details: str = "connection lost") -> None:
         """Handles a closed socket: every call fails with UNAVAILABLE."""
         self.http2.is_closed = True
         for stream in list(self.http2.streams.values()):
             self.http2.forget(stream)
-            stream._finish(Outcome(codes.UNAVAILABLE, text))
+            stream._finish(Outcome(codes.UNAVAILABLE, details))
         self._reject_waiting()
 
     # ---- Http2Handler ----
@@ -311,14 +311,14 @@ class ClientConnection(Http2Handler):
                 )
             return
         code = head.grpc_status
-        text = head.text
+        details = head.details
         payload = stream._payload
         if code is None:
             code = codes.of_http_status(status)
-            text = f"the response has no grpc-status (HTTP {_format_status(status) or 'status missing'})"
+            details = f"the response has no grpc-status (HTTP {_format_status(status) or 'status missing'})"
         elif code == codes.OK and (stream.partial is not None or (payload is None and stream.is_unary)):
-            code, text = codes.INTERNAL, "the response ended without a message, or within one"
-        self._end(stream, Outcome(code, text, payload or b"", True, head.metadata))
+            code, details = codes.INTERNAL, "the response ended without a message, or within one"
+        self._end(stream, Outcome(code, details, payload or b"", True, head.metadata))
 
     def on_data(self, stream: ClientStream, data: bytes, ended: bool) -> None:
         try:
@@ -349,18 +349,18 @@ class ClientConnection(Http2Handler):
         stream._finish(outcome)
 
     def on_reset(self, stream: ClientStream, code: int) -> None:
-        text = f"the server reset the stream (HTTP/2 error {code})"
-        stream._finish(Outcome(codes.of_reset(code), text, was_sent=code != frames.REFUSED_STREAM))
+        details = f"the server reset the stream (HTTP/2 error {code})"
+        stream._finish(Outcome(codes.of_reset(code), details, was_sent=code != frames.REFUSED_STREAM))
 
     def on_drain(self, stream: ClientStream) -> None:
         """Does nothing: senders check `queued_bytes` themselves."""
 
-    def on_goaway(self, last_stream_id: int, code: int, text: str) -> None:
+    def on_goaway(self, last_stream_id: int, code: int, details: str) -> None:
         """Fails the calls above `last_stream_id`, which the server has not processed. Earlier calls can finish."""
         self.is_draining = True
         for stream in [stream for id, stream in self.http2.streams.items() if id > last_stream_id]:
             self.http2.forget(stream)
-            stream._finish(Outcome(codes.UNAVAILABLE, f"the server is going away: {text}", was_sent=False))
+            stream._finish(Outcome(codes.UNAVAILABLE, f"the server is going away: {details}", was_sent=False))
         self._reject_waiting()
 
 

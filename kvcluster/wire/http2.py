@@ -51,10 +51,10 @@ OVERHEAD_DECAY: Final = 5
 class ConnectionFault(Exception):
     """A connection error (§5.4.1): a protocol violation by the peer that closes the connection."""
 
-    def __init__(self, code: int, text: str) -> None:
-        super().__init__(text)
+    def __init__(self, code: int, details: str) -> None:
+        super().__init__(details)
         self.code = code
-        self.text = text
+        self.details = details
 
 
 class Http2Handler:
@@ -75,7 +75,7 @@ class Http2Handler:
 
     def on_drain(self, stream: Any) -> None: ...
 
-    def on_goaway(self, last_stream_id: int, code: int, text: str) -> None: ...
+    def on_goaway(self, last_stream_id: int, code: int, details: str) -> None: ...
 
 
 class Http2:
@@ -439,7 +439,7 @@ class Http2:
         self.fault = fault
         self.is_closed = True
         last = 0 if self._is_client else self._highest_id
-        self.outbox.put(frames.goaway(last, fault.code, fault.text))
+        self.outbox.put(frames.goaway(last, fault.code, fault.details))
 
     # ---- called by the handler ----
 
@@ -494,9 +494,9 @@ class Http2:
         """Sends a PING frame with a payload of eight bytes."""
         self.outbox.put(frame(frames.PING, 0, 0, payload))
 
-    def go_away(self, text: str = "") -> None:
+    def go_away(self, details: str = "") -> None:
         """Sends GOAWAY: no new streams are accepted, open ones can finish."""
-        self.outbox.put(frames.goaway(0 if self._is_client else self._highest_id, frames.NO_ERROR, text))
+        self.outbox.put(frames.goaway(0 if self._is_client else self._highest_id, frames.NO_ERROR, details))
 
     def set_writable(self, is_writable: bool) -> None:
         """Sets whether the socket is writable. While it is not, messages wait in the queues of their streams."""

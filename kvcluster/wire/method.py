@@ -4,8 +4,8 @@
 
     unary      handler(call, payload) -> None; at once or later, exactly one of
                call.reply(*chunks)           the chunks concatenate to the response message
-               call.fail(code, text)
-    streaming  handler(call) -> ServerStreamHandler; then call.send(*chunks) per message and call.finish(code, text) at the end
+               call.fail(code, details)
+    streaming  handler(call) -> ServerStreamHandler; then call.send(*chunks) per message and call.finish(code, details) at the end
 
 Handlers are synchronous and never block. If the client cancels a call or its deadline passes, `is_active` becomes False, and
 replies are ignored.
@@ -70,11 +70,11 @@ class ServiceCall(Protocol):
 
     def reply(self, *chunks: bytes) -> None: ...
 
-    def fail(self, code: int, text: str) -> None: ...
+    def fail(self, code: int, details: str) -> None: ...
 
     def send(self, *chunks: bytes) -> None: ...
 
-    def finish(self, code: int = 0, text: str = "") -> None: ...
+    def finish(self, code: int = 0, details: str = "") -> None: ...
 
 
 @dataclass(frozen=True)

@@ -139,8 +139,8 @@ class ServerCall(Http2Stream):
             if not outbox.respond(self, _OK, chunks):
                 outbox.head(self, _QUEUE_FULL, ended=True)
 
-    def fail(self, code: int, text: str) -> None:
-        self.finish(code, text)
+    def fail(self, code: int, details: str) -> None:
+        self.finish(code, details)
 
     def send(self, *chunks: bytes) -> None:
         """Sends one message of a streaming call."""
@@ -153,7 +153,7 @@ class ServerCall(Http2Stream):
             outbox.head(self, _HEAD)
         outbox.message(self, chunks)
 
-    def finish(self, code: int = codes.OK, text: str = "") -> None:
+    def finish(self, code: int = codes.OK, details: str = "") -> None:
         """Completes the call with a status, after the messages that were sent before."""
         connection = self._connection
         if connection is None:
@@ -163,8 +163,8 @@ class ServerCall(Http2Stream):
         self._handler = None
         connection.clear_deadline(self)
         status = [(b"grpc-status", b"%d" % code)]
-        if text:
-            status.append((b"grpc-message", _truncate(codes.encode_message(text))))
+        if details:
+            status.append((b"grpc-message", _truncate(codes.encode_message(details))))
         outbox = connection.http2.outbox
         if self._has_responded:
             outbox.end(self, encode_block(status))
@@ -433,10 +433,10 @@ class ServerConnection(Http2Handler):
         self._on_bug(error)
         self._reject(call, codes.INTERNAL, f"internal error: {type(error).__name__}")
 
-    def _reject(self, call: ServerCall, code: int, text: str) -> None:
+    def _reject(self, call: ServerCall, code: int, details: str) -> None:
         """Fails a call, and notifies its handler of the cancellation."""
         handler = call._handler
-        call.finish(code, text)
+        call.finish(code, details)
         self._notify_cancelled(handler)
 
     def on_reset(self, stream: ServerCall, code: int) -> None:
@@ -466,7 +466,7 @@ class ServerConnection(Http2Handler):
             except Exception as error:  # a bug in the service
                 self._report(stream, error)
 
-    def on_goaway(self, last_stream_id: int, code: int, text: str) -> None:
+    def on_goaway(self, last_stream_id: int, code: int, details: str) -> None:
         """Does nothing: the client opens no more streams, and closes the connection itself."""
 
 

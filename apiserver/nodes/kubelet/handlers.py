@@ -155,7 +155,7 @@ async def _check_grpc_health(target: HandlerTarget, grpc: Object) -> ActionFailu
             if outcome.payload == SERVING
             else ActionFailure("", 'service unhealthy (responded with "NOT_SERVING")')
         )
-    return ActionFailure("", f"error: health rpc probe failed: {outcome.text}")
+    return ActionFailure("", f"error: health rpc probe failed: {outcome.details}")
 
 
 def _destination(target: HandlerTarget, handler: Object) -> str:

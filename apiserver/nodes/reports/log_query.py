@@ -11,9 +11,9 @@ from apiserver.objects.meta import parse_time
 class RejectedError(Exception):
     """An HTTP error response of the kubelet API. With status 0, the connection is closed without a response."""
 
-    def __init__(self, status: int, text: str) -> None:
-        super().__init__(text)
-        self.status, self.text = status, text
+    def __init__(self, status: int, message: str) -> None:
+        super().__init__(message)
+        self.status, self.message = status, message
 
 
 _PULL_FAILURES = {"ErrImagePull": "image can't be pulled", "ImagePullBackOff": "trying and failing to pull image"}

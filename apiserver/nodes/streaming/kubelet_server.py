@@ -80,7 +80,7 @@ class KubeletServer:
         except RejectedError as error:
             if not error.status and request.transport is not None:
                 request.transport.abort()
-            return web.Response(status=error.status or 503, text=error.text)
+            return web.Response(status=error.status or 503, text=error.message)
 
     def _get_pod(self, namespace: str, name: str) -> Any:
         pod = self._find_pod(namespace, name)

@@ -35,9 +35,9 @@ class ObjectLister(Protocol):
 
     clock: Clock
 
-    async def find_known(self, resource_name: str, namespace: str, name: str) -> Object | None: ...
+    async def find_cached(self, resource_name: str, namespace: str, name: str) -> Object | None: ...
 
-    async def list_known(self, resource_name: str, namespace: str = "") -> list[Object]: ...
+    async def list_cached(self, resource_name: str, namespace: str = "") -> list[Object]: ...
 
     async def list_newest(self, resource_name: str, namespace: str) -> list[Object]: ...
 
@@ -83,7 +83,7 @@ class Attributes:
     async def find_namespace(self) -> Object | None:
         """Returns the object's namespace, or None if it does not exist. The lookup is cached for all plugins."""
         if self._namespace_object is None:
-            self._namespace_object = await self.objects.find_known("namespaces", "", self.namespace)
+            self._namespace_object = await self.objects.find_cached("namespaces", "", self.namespace)
         return self._namespace_object
 
 
@@ -124,21 +124,21 @@ class PluginStep(NamedTuple):
         operations: The operations to handle, such as (CREATE, UPDATE).
         resources: Names such as "pods", "pods/binding" or "ingresses.networking.k8s.io". Empty means all resources and
             subresources.
-        concerns: A predicate on (operation, resource, subresource) that replaces `resources`.
+        applies_to: A predicate on (operation, resource, subresource) that replaces `resources`.
         if_any: A resource, such as "limitranges". The step is skipped while it has no objects.
     """
 
     step: Step
     operations: tuple[str, ...]
     resources: tuple[str, ...] = ()
-    concerns: Callable[[str, Resource, str], bool] | None = None
+    applies_to: Callable[[str, Resource, str], bool] | None = None
     if_any: str = ""
 
     def is_for(self, operation: str, resource: Resource, subresource: str) -> bool:
         if operation not in self.operations:
             return False
-        if self.concerns is not None:
-            return self.concerns(operation, resource, subresource)
+        if self.applies_to is not None:
+            return self.applies_to(operation, resource, subresource)
         name = f"{resource.full_name}/{subresource}" if subresource else resource.full_name
         return not self.resources or name in self.resources
 

@@ -21,7 +21,7 @@ def _build(
         annotations = obj["metadata"].get("annotations") or {}
         if (obj.get("spec") or {}).get(field) is not None or old_annotation in annotations:
             return
-        candidates = [each["metadata"] for each in await attributes.objects.list_known(classes)]
+        candidates = [each["metadata"] for each in await attributes.objects.list_cached(classes)]
         defaults = [
             each
             for each in candidates

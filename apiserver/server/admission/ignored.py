@@ -15,7 +15,7 @@ async def _warnings_for_policy(attributes: Attributes) -> None:
 
 async def _warnings_for_ingress(attributes: Attributes) -> None:
     """Warns if there is no IngressClass. An ingress controller that the user installs creates one."""
-    if not await attributes.objects.list_known("ingressclasses.networking.k8s.io"):
+    if not await attributes.objects.list_cached("ingressclasses.networking.k8s.io"):
         attributes.options.warn(
             "this cluster has no ingress controller, and no IngressClass: the Ingress has no effect"
         )

@@ -20,7 +20,7 @@ _LISTS = {"containers": "container", "initContainers": "init container"}
 
 async def _limits(attributes: Attributes) -> list[list[Object]]:
     """Returns spec.limits of each LimitRange in the namespace."""
-    found = await attributes.objects.list_known(RANGES, attributes.namespace)
+    found = await attributes.objects.list_cached(RANGES, attributes.namespace)
     return [(each.get("spec") or {}).get("limits") or [] for each in found]
 
 

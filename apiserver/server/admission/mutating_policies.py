@@ -28,7 +28,7 @@ class MutationError(Exception):
 
 class MutatingPolicies(Policies):
     def build_plugin(self) -> Plugin:
-        step = PluginStep(self.mutate, (CREATE, UPDATE, DELETE), concerns=self.concern)
+        step = PluginStep(self.mutate, (CREATE, UPDATE, DELETE), applies_to=self.may_apply)
         return Plugin("MutatingAdmissionPolicy", mutate=(step,))
 
     async def mutate(self, attributes: Attributes) -> Reinvoke:

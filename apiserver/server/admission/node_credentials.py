@@ -19,7 +19,7 @@ from apiserver.objects.meta import Object
 from apiserver.objects.placement import MIRROR, pvc_name_of
 from apiserver.server.admission.certificates import GROUP, REQUESTS, parse_signing_request, signer_of
 from apiserver.server.admission.chain import CREATE, Attributes, Plugin, reject
-from apiserver.server.admission.node_restriction import get_known, restrict_nodes
+from apiserver.server.admission.node_restriction import get_cached, restrict_nodes
 from apiserver.server.auth import AuthorizationRequest
 
 AUDIENCE_VERB = "request-serviceaccounts-token-audience"
@@ -91,7 +91,7 @@ async def _get_bound_pod(attributes: Attributes, node: str) -> Object:
         raise reject(attributes, "node requested token not bound to a pod")
     if not bound.get("uid"):
         raise reject(attributes, "node requested token with a pod binding without a uid")
-    pod = await get_known(attributes, "pods", attributes.namespace, bound["name"])
+    pod = await get_cached(attributes, "pods", attributes.namespace, bound["name"])
     if bound["uid"] != pod["metadata"]["uid"]:
         message = f"the UID in the bound object reference ({bound['uid']}) does not match the UID in record"
         raise reject(attributes, f"{message}. The object might have been deleted and then recreated")
@@ -125,13 +125,13 @@ async def _audiences_of_driver(attributes: Attributes, volume: Object, pod_name:
     """Returns the audiences for which the CSI driver of a pod's volume requests tokens. Raises NotFound."""
     source = volume
     if pvc_name := pvc_name_of(volume, pod_name):
-        pvc = await get_known(attributes, "persistentvolumeclaims", attributes.namespace, pvc_name)
-        source = (await get_known(attributes, "persistentvolumes", "", pvc["spec"].get("volumeName", "")))["spec"]
+        pvc = await get_cached(attributes, "persistentvolumeclaims", attributes.namespace, pvc_name)
+        source = (await get_cached(attributes, "persistentvolumes", "", pvc["spec"].get("volumeName", "")))["spec"]
     migrated = (driver for field, driver in _MIGRATED_DRIVERS.items() if field in source)
     name = (source.get("csi") or {}).get("driver") or next(migrated, "")
     if not name:
         return []
-    driver = await get_known(attributes, "csidrivers.storage.k8s.io", "", name)
+    driver = await get_cached(attributes, "csidrivers.storage.k8s.io", "", name)
     return [request.get("audience", "") for request in driver["spec"].get("tokenRequests") or ()]
 
 
@@ -177,7 +177,7 @@ async def _get_named(attributes: Attributes, field: str, plural: str, namespace:
     Raises StatusError 500 if there is none, as Kubernetes does: a cache may be stale, so the kubelet should retry.
     """
     name, uid = (attributes.obj["spec"].get(field + suffix, "") for suffix in ("Name", "UID"))
-    found = await attributes.objects.find_known(plural, namespace, name)
+    found = await attributes.objects.find_cached(plural, namespace, name)
     if found is None or found["metadata"]["uid"] != uid:
         message = f'the PodCertificateRequest names {field} "{name}" with UID "{uid}", which does not exist'
         raise StatusError(500, "InternalError", message)

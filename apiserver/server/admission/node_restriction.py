@@ -130,7 +130,7 @@ def _check_pod_status(attributes: Attributes, node: str) -> None:
 
 
 async def _check_eviction(attributes: Attributes, node: str) -> None:
-    pod = await get_known(attributes, "pods", attributes.namespace, attributes.name)
+    pod = await get_cached(attributes, "pods", attributes.namespace, attributes.name)
     if _node_name(pod) != node:
         raise reject(attributes, f"node {node} can only evict pods with spec.nodeName set to itself")
 
@@ -158,7 +158,7 @@ async def _check_owner(attributes: Attributes, node: str) -> None:
         raise reject(attributes, f'node "{node}" can only create pods with a controller owner reference set to itself')
     if owner.get("blockOwnerDeletion"):
         raise reject(attributes, f'node "{node}" must not set blockOwnerDeletion on an owner reference')
-    uid = (await get_known(attributes, "nodes", "", node))["metadata"]["uid"]
+    uid = (await get_cached(attributes, "nodes", "", node))["metadata"]["uid"]
     if uid != owner.get("uid"):
         raise reject(attributes, f"node {node} UID mismatch: expected {owner.get('uid', '')} got {uid}")
 
@@ -229,9 +229,9 @@ def _changes(attributes: Attributes, section: str, field: str) -> bool:
     return bool(new != old)
 
 
-async def get_known(attributes: Attributes, resource_name: str, namespace: str, name: str) -> Object:
+async def get_cached(attributes: Attributes, resource_name: str, namespace: str, name: str) -> Object:
     """Returns an object. Raises NotFound, which names the resource in the singular, as the listers of Kubernetes do."""
-    found = await attributes.objects.find_known(resource_name, namespace, name)
+    found = await attributes.objects.find_cached(resource_name, namespace, name)
     if found is None:
         plural, _, group = resource_name.partition(".")
         raise not_found(group, plural.removesuffix("s"), name)

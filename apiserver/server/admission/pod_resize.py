@@ -37,7 +37,7 @@ async def _check_features(attributes: Attributes) -> None:
 
 async def _find_node(attributes: Attributes) -> Object:
     name = attributes.obj["spec"]["nodeName"]
-    node = await attributes.objects.find_known("nodes", "", name)
+    node = await attributes.objects.find_cached("nodes", "", name)
     if node is None:
         raise reject(attributes, f'node "{name}" not found')
     return node

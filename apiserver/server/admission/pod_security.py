@@ -121,7 +121,7 @@ async def _check_namespace(attributes: Attributes) -> None:
     if new.version == before.version and LEVELS.index(new.level) <= LEVELS.index(before.level):
         return
     found: dict[str, list[str]] = {}
-    for pod in await attributes.objects.list_known("pods", attributes.name):
+    for pod in await attributes.objects.list_cached("pods", attributes.name):
         found.setdefault(new.reasons(pod), []).append(pod["metadata"]["name"])
     found.pop("", None)
     if found:

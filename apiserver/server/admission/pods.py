@@ -75,7 +75,7 @@ async def _find_account(attributes: Attributes, name: str, sleep: Callable[[floa
     for attempt in range(ACCOUNT_ATTEMPTS if name == DEFAULT_ACCOUNT else 1):
         if attempt:
             await sleep(ACCOUNT_RETRY_S)
-        account = await attributes.objects.find_known("serviceaccounts", namespace, name)
+        account = await attributes.objects.find_cached("serviceaccounts", namespace, name)
         if account is not None:
             return account
     message = f'error looking up service account {namespace}/{name}: serviceaccount "{name}" not found'
@@ -158,11 +158,11 @@ async def _find_priority_class(attributes: Attributes, spec: Object) -> Object:
     """Returns the pod's PriorityClass. If the pod names none, sets and returns the default class, or returns {}."""
     name = spec.get("priorityClassName")
     if name:
-        found = await attributes.objects.find_known(PRIORITY_CLASSES, "", name)
+        found = await attributes.objects.find_cached(PRIORITY_CLASSES, "", name)
         if found is None:
             raise reject(attributes, f"no PriorityClass with name {name} was found")
         return found
-    defaults = [each for each in await attributes.objects.list_known(PRIORITY_CLASSES) if each.get("globalDefault")]
+    defaults = [each for each in await attributes.objects.list_cached(PRIORITY_CLASSES) if each.get("globalDefault")]
     if not defaults:
         return {}
     lowest = min(defaults, key=lambda each: int(each.get("value", 0)))
@@ -179,7 +179,7 @@ async def _keep_priority(attributes: Attributes) -> None:
 async def _check_priority_class(attributes: Attributes) -> None:
     if not attributes.obj.get("globalDefault"):
         return
-    for other in await attributes.objects.list_known(PRIORITY_CLASSES):
+    for other in await attributes.objects.list_cached(PRIORITY_CLASSES):
         name = other["metadata"]["name"]
         if other.get("globalDefault") and name != attributes.name:
             raise reject(attributes, f"PriorityClass {name} is already marked as default. Only one default can exist")
@@ -230,7 +230,7 @@ async def _apply_runtime_class(attributes: Attributes) -> None:
     name = spec.get("runtimeClassName")
     found: Object = {}
     if name:
-        known = await attributes.objects.find_known(RUNTIME_CLASSES, "", name)
+        known = await attributes.objects.find_cached(RUNTIME_CLASSES, "", name)
         if known is None:
             raise reject(attributes, f'pod rejected: RuntimeClass "{name}" not found')
         found = known
@@ -277,7 +277,7 @@ RUNTIME_CLASS = Plugin("RuntimeClass", (PluginStep(_apply_runtime_class, (CREATE
 async def _copy_topology(attributes: Attributes) -> None:
     pod = attributes.obj
     node_name = pod["spec"].get("nodeName")
-    node = await attributes.objects.find_known("nodes", "", node_name) if node_name else None
+    node = await attributes.objects.find_cached("nodes", "", node_name) if node_name else None
     labels = topology_labels(((node or {}).get("metadata") or {}).get("labels") or {})
     if labels:
         pod["metadata"]["labels"] = {**(pod["metadata"].get("labels") or {}), **labels}

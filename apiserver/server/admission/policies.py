@@ -116,7 +116,7 @@ class Policies:
         policies = (AdmissionPolicy(source, self._bindings) for source in self._sources)
         self._policies = tuple(policy for policy in policies if policy.bindings)
 
-    def concern(self, operation: str, resource: Resource, subresource: str) -> bool:
+    def may_apply(self, operation: str, resource: Resource, subresource: str) -> bool:
         versions = self._versions_of(resource)
         return any(policy.matcher.may_match(operation, versions, subresource) for policy in self._policies)
 
@@ -178,11 +178,11 @@ async def _find_params(binding: Binding, kind: Resource | None, attributes: Attr
         raise ConfigurationError("paramRef.namespace must not be provided for a cluster-scoped `paramKind`")
     objects = attributes.objects
     if reference.get("name"):
-        one = await objects.find_known(kind.full_name, namespace, reference["name"])
+        one = await objects.find_cached(kind.full_name, namespace, reference["name"])
         found = [] if one is None else [one]
     else:
         selector = label_selector_of(reference.get("selector") or {})
-        known = await objects.list_known(kind.full_name, namespace)
+        known = await objects.list_cached(kind.full_name, namespace)
         found = [each for each in known if selector.matches(each["metadata"].get("labels") or {})]
     if not found and reference.get("parameterNotFoundAction") == "Deny":
         raise ConfigurationError("no params found for policy binding with `Deny` parameterNotFoundAction")

@@ -31,7 +31,7 @@ async def _charge(attributes: Attributes) -> list[Companion]:
     name = attributes.resource.full_name
     namespace = attributes.namespace
     objects = attributes.objects
-    if not namespace or name in QUOTAS_IGNORE or not await objects.list_known(QUOTAS, namespace):
+    if not namespace or name in QUOTAS_IGNORE or not await objects.list_cached(QUOTAS, namespace):
         return []
     quotas = [quota for quota in await objects.list_newest(QUOTAS, namespace) if _applies_to(quota, name, attributes)]
     usage, before = await _usages(name, attributes) if quotas else ({}, {})
@@ -99,7 +99,7 @@ def _added(usage: Object, before: Object) -> Object:
 
 
 async def _devices(attributes: Attributes) -> DeviceObjects:
-    known, namespace = attributes.objects.list_known, attributes.namespace
+    known, namespace = attributes.objects.list_cached, attributes.namespace
     classes = await known("deviceclasses.resource.k8s.io")
     pods = {pod["metadata"]["uid"]: pod for pod in await known("pods", namespace)}
     return DeviceObjects(classes, pods, await known(RESOURCE_CLAIMS, namespace))

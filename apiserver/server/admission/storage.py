@@ -35,7 +35,7 @@ async def _check_resize(attributes: Attributes) -> None:
         raise reject(attributes, "Only bound persistent volume claims can be expanded")
     annotations = pvc["metadata"].get("annotations") or {}
     name = annotations.get(BETA_CLASS) or find_field(pvc, "spec.storageClassName")
-    found = await attributes.objects.find_known("storageclasses.storage.k8s.io", "", name) if name else None
+    found = await attributes.objects.find_cached("storageclasses.storage.k8s.io", "", name) if name else None
     if found is None or not found.get("allowVolumeExpansion"):
         message = (
             "only dynamically provisioned pvc can be resized and the storageclass that provisions the pvc must support "

@@ -53,7 +53,7 @@ class PolicyResult(NamedTuple):
 
 class ValidatingPolicies(Policies):
     def build_plugin(self) -> Plugin:
-        step = PluginStep(self.validate, (CREATE, UPDATE, DELETE, CONNECT), concerns=self.concern)
+        step = PluginStep(self.validate, (CREATE, UPDATE, DELETE, CONNECT), applies_to=self.may_apply)
         return Plugin("ValidatingAdmissionPolicy", validate=(step,))
 
     async def validate(self, attributes: Attributes) -> None:

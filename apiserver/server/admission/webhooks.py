@@ -136,7 +136,7 @@ class Webhooks:
             Webhook(each, source, self._decide) for each in ordered for source in each.get("webhooks") or ()
         )
 
-    def concern(self, operation: str, resource: Resource, subresource: str) -> bool:
+    def may_apply(self, operation: str, resource: Resource, subresource: str) -> bool:
         versions = self._versions_of(resource)
         return any(webhook.matcher.may_match(operation, versions, subresource) for webhook in self._webhooks)
 
@@ -179,10 +179,10 @@ def build_webhook_plugins(mutating: Webhooks, validating: Webhooks) -> tuple[Plu
     operations = (CREATE, UPDATE, DELETE, CONNECT)
     return (
         Plugin(
-            "MutatingAdmissionWebhook", mutate=(PluginStep(mutating.mutate, operations, concerns=mutating.concern),)
+            "MutatingAdmissionWebhook", mutate=(PluginStep(mutating.mutate, operations, applies_to=mutating.may_apply),)
         ),
         Plugin(
             "ValidatingAdmissionWebhook",
-            validate=(PluginStep(validating.validate, operations, concerns=validating.concern),),
+            validate=(PluginStep(validating.validate, operations, applies_to=validating.may_apply),),
         ),
     )

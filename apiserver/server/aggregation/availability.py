@@ -39,7 +39,7 @@ async def check(registry: Registry, addresses: ServiceAddresses, spec: Object, t
     namespace, name = spec["service"]["namespace"], spec["service"]["name"]
     port, subject = spec["service"].get("port", 443), f'service/{name} in "{namespace}"'
     if addresses.find_named(namespace, name) is None:
-        service = await registry.find_known("services", namespace, name)
+        service = await registry.find_cached("services", namespace, name)
         if service is None:
             return Availability(False, "ServiceNotFound", f"{subject} is not present")
         ports = {each["port"]: each.get("name", "") for each in service["spec"].get("ports") or ()}

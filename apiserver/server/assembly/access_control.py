@@ -88,7 +88,7 @@ class AccessControl:
             SigningKeys(*self._key_files()),
             config.service_account_issuers,
             audiences,
-            registry.find_known,
+            registry.find_cached,
             registry.clock.now_s,
             max_seconds=config.service_account_max_token_expiration_s,
             extends=config.service_account_extend_token_expiration,
@@ -103,7 +103,7 @@ class AccessControl:
             anonymous=anonymous,
             is_open=config.is_open,
             proxies=self._proxies,
-            bootstrap=BootstrapTokens(registry.find_known, registry.clock.now_s) if self._allows_node_join else None,
+            bootstrap=BootstrapTokens(registry.find_cached, registry.clock.now_s) if self._allows_node_join else None,
         )
         self.gate = AuthChain(authenticator, self.authorizer, accounts, config.is_open and not config.is_exposed)
 

@@ -506,7 +506,7 @@ class Registry(ServedResources):
                 stored = await store.replace(old, value, lease=lease, also=also)
         except RequestTooLargeError as error:
             if needs_owners or not obj["metadata"].pop("managedFields", None):
-                raise too_large(error.text) from None
+                raise too_large(error.message) from None
             return await self._write(resource, namespace, name, old, obj, needs_owners=True, also=also)
         finally:
             if cache is not None:

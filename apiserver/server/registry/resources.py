@@ -189,7 +189,7 @@ class ServedResources:
             (obj,) = await self._convert(resource.conversion, [obj], resource.stored.api_version)
         return resource.to_hub(obj)
 
-    async def find_known(self, resource_name: str, namespace: str, name: str) -> Object | None:
+    async def find_cached(self, resource_name: str, namespace: str, name: str) -> Object | None:
         """Returns an object, possibly without managedFields, or None. `resource_name` is a `Resource.full_name`."""
         resource = self._by_name.get(resource_name)
         if resource is None:
@@ -200,7 +200,7 @@ class ServedResources:
             stored = await (await self.cache(resource)).read(namespace, name)
         return None if stored is None else stored.content
 
-    async def list_known(self, resource_name: str, namespace: str = "") -> Objects:
+    async def list_cached(self, resource_name: str, namespace: str = "") -> Objects:
         """Returns the objects of a resource or of one namespace from the watch cache, which may be slightly stale."""
         resource = self._by_name.get(resource_name)
         return [] if resource is None else (await self.cache(resource)).objects(namespace)

@@ -67,5 +67,5 @@ def _find_reason(catalog: Catalog, value: bytes) -> str:
         api_version, kind, _ = open_envelope(value)
         is_served = catalog.find_kind(*split_api_version(api_version), kind) is not None
     except (ProtobufError, StatusError):
-        return "damaged"
+        return "corrupt"
     return "" if is_served or kind in INTERNAL_KINDS else f"{api_version} {kind} is not served"

@@ -50,7 +50,7 @@ async def list_metrics(kubelets: Kubelets, registry: Registry, request: Request,
 async def _build(kubelets: Kubelets, registry: Registry, target: RequestTarget) -> list[Stored]:
     """Returns the metrics of all nodes, or of all running pods."""
     usage = await _read_kubelets(kubelets, registry)
-    pods = [pod for pod in await registry.list_known("pods") if _key(pod) in usage]
+    pods = [pod for pod in await registry.list_cached("pods") if _key(pod) in usage]
     sample = {"timestamp": format_time(registry.clock.now_s()), "window": WINDOW}
     built: list[tuple[Object, Object]]
     if target.resource.kind == "PodMetrics":
@@ -69,7 +69,7 @@ async def _build(kubelets: Kubelets, registry: Registry, target: RequestTarget) 
         used_on: dict[str, list[ContainerUsage]] = {}
         for pod in pods:
             used_on.setdefault(pod["spec"]["nodeName"], []).extend(usage[_key(pod)].values())
-        nodes = await registry.list_known("nodes")
+        nodes = await registry.list_cached("nodes")
         built = [(node, {"usage": _total_usage(used_on.get(node["metadata"]["name"], ()))}) for node in nodes]
     return [_to_stored(target, subject, {**sample, **measurements}) for subject, measurements in built]
 
@@ -97,7 +97,7 @@ def _total_usage(used: Iterable[ContainerUsage]) -> Object:
 
 async def _read_kubelets(kubelets: Kubelets, registry: Registry) -> PodUsage:
     """Collects pod usage from the kubelets. Simulated nodes share one kubelet."""
-    found = {kubelets.locate(node) for node in await registry.list_known("nodes")}
+    found = {kubelets.locate(node) for node in await registry.list_cached("nodes")}
     responses = await asyncio.gather(*(_read_kubelet(kubelets, kubelet) for kubelet in found if kubelet is not None))
     return {key: containers for response in responses for key, containers in response.items()}
 

@@ -113,7 +113,7 @@ async def _find_pod(registry: Registry, pod: Object, scheme: str, port: str) -> 
     named = [each["containerPort"] for container in pod["spec"]["containers"] for each in container.get("ports") or ()]
     number = port or (str(named[0]) if named else "443" if scheme == "https" else "80")
     address = (pod.get("status") or {}).get("podIP", "")
-    node = await registry.find_known("nodes", "", pod["spec"].get("nodeName", ""))
+    node = await registry.find_cached("nodes", "", pod["spec"].get("nodeName", ""))
     socket = "" if node is None else socket_of(node)
     if not number.isdecimal() or not address or (not socket and not _is_public(address)):
         raise bad_request("address not allowed")

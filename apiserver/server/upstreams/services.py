@@ -23,9 +23,9 @@ SERVICE_LABEL = "kubernetes.io/service-name"
 class ServiceLister(Protocol):
     """Finds objects; see `admission.chain.ObjectLister`."""
 
-    async def find_known(self, resource_name: str, namespace: str, name: str) -> Object | None: ...
+    async def find_cached(self, resource_name: str, namespace: str, name: str) -> Object | None: ...
 
-    async def list_known(self, resource_name: str, namespace: str = "") -> list[Object]: ...
+    async def list_cached(self, resource_name: str, namespace: str = "") -> list[Object]: ...
 
 
 class Upstream(NamedTuple):
@@ -89,7 +89,7 @@ class ServiceAddresses:
         named = self.find_named(namespace, name)
         if named is not None:
             return named
-        service = await self._objects.find_known("services", namespace, name)
+        service = await self._objects.find_cached("services", namespace, name)
         if service is None:
             raise not_found("", "service", name)
         spec = service["spec"]
@@ -98,7 +98,7 @@ class ServiceAddresses:
         ports = [each for each in spec.get("ports") or () if port in (each["port"], each.get("name", ""))]
         if not ports and isinstance(port, int):
             raise service_unavailable(f'no service port {port} found for service "{name}"')
-        slices = await self._objects.list_known("endpointslices.discovery.k8s.io", namespace)
+        slices = await self._objects.list_cached("endpointslices.discovery.k8s.io", namespace)
         own = [each for each in slices if (each["metadata"].get("labels") or {}).get(SERVICE_LABEL) == name]
         if only_inside:
             own = [each for each in own if each.get("addressType") != "FQDN"]
@@ -113,7 +113,7 @@ class ServiceAddresses:
         target = endpoint.get("targetRef") or {}
         if target.get("kind") != "Pod" or not endpoint.get("nodeName"):
             return found
-        node = await self._objects.find_known("nodes", "", endpoint["nodeName"])
+        node = await self._objects.find_cached("nodes", "", endpoint["nodeName"])
         socket = "" if node is None else self._socket_of(node)
         return found._replace(socket=socket, pod=f"{namespace}/{target['name']}") if socket else found
 

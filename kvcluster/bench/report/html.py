@@ -82,7 +82,7 @@ def _cards(result: Mapping[str, Any]) -> list[tuple[str, str]]:
     ]
     if watch := result.get("watch"):
         cards.append(
-            (f"{watch['lost'] + watch['duplicates'] + watch['out_of_order']:,}", "lost, twice or out of order")
+            (f"{watch['lost'] + watch['duplicates'] + watch['out_of_order']:,}", "lost, duplicate or out of order")
         )
     return cards
 

@@ -149,7 +149,7 @@ class Reader(EventReader):
             self._ready.set_exception(LoadError(message))
 
     def _on_stream_closed(self, outcome: Outcome) -> None:
-        self._stop(f"a watch stream ended: {outcome.text} (code {outcome.code})")
+        self._stop(f"a watch stream ended: {outcome.details} (code {outcome.code})")
 
     def _stop(self, message: str) -> None:
         if self._ready.done():

@@ -54,7 +54,9 @@ class KeepAliveConnection:
             self._waiting.popleft()(OK._replace(payload=payload))
 
     def _on_stream_closed(self, outcome: Outcome) -> None:
-        self._error = outcome._replace(code=outcome.code or 14, text=outcome.text or "the stream ended", was_sent=False)
+        self._error = outcome._replace(
+            code=outcome.code or 14, details=outcome.details or "the stream ended", was_sent=False
+        )
         waiting, self._waiting = self._waiting, deque()
         for done in waiting:
             done(self._error)
@@ -76,7 +78,7 @@ class KeepAlives(Unary):
         for _ in range(max(plan.share(plan.leases, index), 1)):
             outcome = await call_and_wait(self._channels[0], GRANT, grant, plan.timeout_s)
             if outcome.code:
-                raise LoadError(f"granting leases: {outcome.text} (code {outcome.code})")
+                raise LoadError(f"granting leases: {outcome.details} (code {outcome.code})")
             self._ids.append(pb.LeaseGrantResponse.FromString(outcome.payload).ID)
         self._requests = cycle([pb.LeaseKeepAliveRequest(ID=id).SerializeToString() for id in self._ids])
 

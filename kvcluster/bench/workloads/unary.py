@@ -129,7 +129,7 @@ async def fill(connection: UnaryConnection, requests: Iterable[bytes], path: str
         if finished.done():
             return
         if outcome.code:
-            finished.set_exception(LoadError(f"preparing keys: {outcome.text} (code {outcome.code})"))
+            finished.set_exception(LoadError(f"preparing keys: {outcome.details} (code {outcome.code})"))
         else:
             send()
 

@@ -19,7 +19,7 @@ from kvcluster.bench.workloads.unary import PUT
 from kvcluster.client import Channel
 from kvcluster.wire import Outcome
 
-__all__ = ["make", "make_side", "merge", "processes"]
+__all__ = ["make", "make_reader_or_writer", "merge", "processes"]
 
 
 def processes(plan: Plan) -> int:
@@ -36,10 +36,10 @@ def make(context: WorkerContext) -> BenchWorkload:
     plan = context.plan
     width = plan.key_size - len(plan.prefix)
     selection = KeySelection(plan.prefix.encode(), plan.watched, plan.watched_keys, width)
-    return make_side(context, selection, plan.watch_per_stream)
+    return make_reader_or_writer(context, selection, plan.watch_per_stream)
 
 
-def make_side(context: WorkerContext, selection: KeySelection, per_stream: int) -> BenchWorkload:
+def make_reader_or_writer(context: WorkerContext, selection: KeySelection, per_stream: int) -> BenchWorkload:
     """Returns this process's workload: a reader or, in the last process, the writer."""
     plan, readers = context.plan, context.processes - 1
     if context.index == readers:
@@ -72,7 +72,7 @@ class WriterWorkload(BenchWorkload):
         request = pb.PutRequest(key=self._selection.key(number), value=value).SerializeToString()
 
         def on_response(outcome: Outcome) -> None:
-            done(f"{outcome.text or 'no message'} (code {outcome.code})" if outcome.code else None)
+            done(f"{outcome.details or 'no message'} (code {outcome.code})" if outcome.code else None)
 
         self._channels[0].connection.call_unary(PUT, request, on_response)
 

@@ -10,11 +10,13 @@ from __future__ import annotations
 
 from kvcluster.bench.watching import KeySelection, merge
 from kvcluster.bench.workloads import BenchWorkload, WorkerContext
-from kvcluster.bench.workloads.watch import make_side, processes
+from kvcluster.bench.workloads.watch import make_reader_or_writer, processes
 
 __all__ = ["make", "merge", "processes"]
 
 
 def make(context: WorkerContext) -> BenchWorkload:
     plan = context.plan
-    return make_side(context, KeySelection(plan.prefix.encode(), "key", 1, plan.key_size - len(plan.prefix)), 1)
+    return make_reader_or_writer(
+        context, KeySelection(plan.prefix.encode(), "key", 1, plan.key_size - len(plan.prefix)), 1
+    )

@@ -154,21 +154,21 @@ async def test_nodes_can_join_a_backup(tmp_path: Path, backup: Path):
 
 
 @pytest.fixture(params=["cut short", "changed"])
-def damaged(request: pytest.FixtureRequest, backup: Path, tmp_path: Path) -> Path:
+def corrupt(request: pytest.FixtureRequest, backup: Path, tmp_path: Path) -> Path:
     content = backup.read_bytes()
     middle = len(content) // 2
-    file = tmp_path / "damaged.db"
+    file = tmp_path / "corrupt.db"
     file.write_bytes(
         content[:-5000] if request.param == "cut short" else content[:middle] + b"?" + content[middle + 1 :]
     )
     return file
 
 
-async def test_a_damaged_backup_is_rejected(tmp_path: Path, damaged: Path):
-    process = await start(tmp_path, "up", "--from-snapshot", str(damaged), "--data-dir", "data")
+async def test_a_corrupt_backup_is_rejected(tmp_path: Path, corrupt: Path):
+    process = await start(tmp_path, "up", "--from-snapshot", str(corrupt), "--data-dir", "data")
     _, said = await process.communicate()
     assert process.returncode == 1
-    assert re.match("apiserver: the (file has no hash: it is truncated|snapshot is damaged)", said.decode()), (
+    assert re.match("apiserver: the (file has no hash: it is truncated|snapshot is corrupt)", said.decode()), (
         said.decode()
     )
     assert not {file.name for file in (tmp_path / "data").iterdir()}  # noqa: ASYNC240

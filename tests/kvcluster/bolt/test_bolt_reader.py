@@ -1,4 +1,4 @@
-"""The reader for bbolt files returns what our writer wrote, and raises BoltError for damaged files."""
+"""The reader for bbolt files returns what our writer wrote, and raises BoltError for corrupt files."""
 
 from __future__ import annotations
 
@@ -26,13 +26,13 @@ def test_items_are_returned_in_order():
 @given(st.lists(st.tuples(st.integers(0, len(FILE) - 1), st.integers(0, 255)), min_size=1, max_size=20), st.booleans())
 @example([(len(FILE) - 1, 255)], False)
 @example([(388_862, 255)], False)  # a page number that is too large for any file
-def test_damaged_files_raise_only_bolt_errors(changes: list[tuple[int, int]], is_cut: bool):
+def test_corrupt_files_raise_only_bolt_errors(changes: list[tuple[int, int]], is_cut: bool):
     """Damage that the format cannot detect gives different items."""
-    damaged = bytearray(FILE)
+    corrupt = bytearray(FILE)
     for position, byte in changes:
-        damaged[position // PAGE_BYTES * PAGE_BYTES + position % 64] = byte  # within the headers of pages and items
+        corrupt[position // PAGE_BYTES * PAGE_BYTES + position % 64] = byte  # within the headers of pages and items
     try:
-        reader = BoltReader(bytes(damaged[: changes[0][0]] if is_cut else damaged))
+        reader = BoltReader(bytes(corrupt[: changes[0][0]] if is_cut else corrupt))
         for name in BUCKETS:
             list(reader.items(name))
     except BoltError:

@@ -74,8 +74,8 @@ def test_error_with_an_unknown_message_is_classified_by_its_code():
 
 def test_every_error_class_with_a_message_is_found_by_it():
     for cls in vars(errors).values():
-        if isinstance(cls, type) and issubclass(cls, errors.EtcdError) and cls.text:
-            assert type(error_of(2, cls.text)) is cls
+        if isinstance(cls, type) and issubclass(cls, errors.EtcdError) and cls.message:
+            assert type(error_of(2, cls.message)) is cls
 
 
 def test_error_of_a_cancelled_watch():

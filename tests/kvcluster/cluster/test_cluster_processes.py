@@ -350,13 +350,13 @@ async def test_a_cluster_can_start_after_one_that_was_killed(tmp_path: Path):
 
 
 @pytest.mark.parametrize("text", ["not json", "[]", '{"members": [{"name": 1}]}', '{"members": 3}', '{"members": [4]}'])
-async def test_a_damaged_state_file_is_reported_and_kept(tmp_path: Path, text: str):
+async def test_a_corrupt_state_file_is_reported_and_kept(tmp_path: Path, text: str):
     (tmp_path / "cluster.json").write_text(text)
     with pytest.raises(ClusterError, match=r"cluster\.json"):
         await cluster_status(StateDir(tmp_path))
     with pytest.raises(ClusterError, match=r"cluster\.json"):
         await ProcessCluster(members=1, base_port=0, state_dir=tmp_path).start()
-    assert (tmp_path / "cluster.json").read_text() == text, "the damaged file was changed"
+    assert (tmp_path / "cluster.json").read_text() == text, "the corrupt file was changed"
 
 
 async def test_a_used_port_is_reported_before_anything_is_started(tmp_path: Path):

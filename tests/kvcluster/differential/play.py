@@ -59,7 +59,7 @@ class Player:
         if kind == "garbage":
             path = f"/etcdserverpb.{_SERVICES[fields['rpc']]}/{fields['rpc']}"
             outcome = await self._connection.call(path, fields["payload"])
-            return outcome.code, outcome.text.partition(":")[0]
+            return outcome.code, outcome.details.partition(":")[0]
         if kind == "watch":
             rest = {name: value for name, value in fields.items() if name != "stream"}
             request = self._build(pb.WatchCreateRequest, rest)
@@ -78,7 +78,7 @@ class Player:
         request = self._build(_REQUESTS.get(kind) or getattr(pb, f"{kind}Request"), fields)
         outcome = await self._connection.call(f"/etcdserverpb.{_SERVICES[kind]}/{kind}", request.SerializeToString())
         if not outcome.ok:
-            return outcome.code, outcome.text
+            return outcome.code, outcome.details
         if fields.get("sort_target"):
             return self._sorted(pb.RangeResponse.FromString(outcome.payload), fields["sort_target"])
         return self._comparable((_RESPONSES.get(kind) or getattr(pb, f"{kind}Response")).FromString(outcome.payload))

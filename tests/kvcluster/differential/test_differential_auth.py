@@ -44,7 +44,7 @@ class Side:
         service = "KV" if name in ("Range", "Put", "DeleteRange", "Txn") else "Auth"
         outcome = await self._connection.call(f"/etcdserverpb.{service}/{name}", request.SerializeToString(), metadata)
         if not outcome.ok:
-            return outcome.code, outcome.text
+            return outcome.code, outcome.details
         response = getattr(pb, type(request).__name__.replace("Request", "Response")).FromString(outcome.payload)
         response.ClearField("header")
         if name == "RoleGet":  # etcd returns permissions with the same key in any order

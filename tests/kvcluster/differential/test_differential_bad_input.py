@@ -107,7 +107,7 @@ async def test_invalid_requests_get_the_errors_of_etcd(tmp_path: Path, transport
         for name, request in REQUESTS:
             payload = request.SerializeToString()
             outcomes = [await connection.call(f"/etcdserverpb.{name}", payload) for connection in connections]
-            theirs, own = ((outcome.code, outcome.text) for outcome in outcomes)
+            theirs, own = ((outcome.code, outcome.details) for outcome in outcomes)
             is_from_grpcio = "received message larger" in own[1].lower() or "Nothing" in name
             if (
                 transport == "grpcio" and is_from_grpcio
@@ -124,7 +124,7 @@ async def test_undecodable_requests_get_the_errors_of_etcd(tmp_path: Path):
         for path in PATHS:
             for payload in GARBAGE:
                 outcomes = [await connection.call(path, payload) for connection in connections]
-                theirs, own = ((outcome.code, outcome.text.partition(":")[0]) for outcome in outcomes)
+                theirs, own = ((outcome.code, outcome.details.partition(":")[0]) for outcome in outcomes)
                 assert theirs == own, f"{path} {payload!r}"
         assert all([await is_working(connection) for connection in connections])
 

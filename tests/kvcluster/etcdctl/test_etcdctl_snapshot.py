@@ -178,7 +178,7 @@ async def test_a_cluster_of_three_can_be_restored_from_one_snapshot(tmp_path: Pa
             await server.stop()
 
 
-def test_a_damaged_snapshot_is_rejected(tmp_path: Path):
+def test_a_corrupt_snapshot_is_rejected(tmp_path: Path):
     for file, error in (
         (bytes(512), "the file has no hash"),
         (bytes(512 + 32), "its hash does not match"),

@@ -267,14 +267,14 @@ def test_a_snapshot_contains_leases_and_keys_but_no_times():
 
 
 @pytest.mark.parametrize("position", [0, 4, 8, 12, 20, 30, -1])
-def test_a_damaged_snapshot_changes_nothing(position: int):
+def test_a_corrupt_snapshot_changes_nothing(position: int):
     lessor = _new_primary()
     lessor.grant(7, 5)
     lessor.attach(b"key", 7)
     before = lessor.snapshot()
-    damaged = bytearray(before)
-    damaged[position] ^= 1
-    for wrong in (bytes(damaged), before[:-1], b""):
+    corrupt = bytearray(before)
+    corrupt[position] ^= 1
+    for wrong in (bytes(corrupt), before[:-1], b""):
         with pytest.raises(CorruptSnapshotError, match="snapshot"):
             lessor.restore(wrong)
     assert lessor.snapshot() == before

@@ -163,22 +163,22 @@ def test_a_loaded_state_equals_the_encoded_one() -> None:
 
 @settings(max_examples=150, deadline=None)
 @given(st.data())
-def test_a_damaged_state_is_rejected_and_changes_nothing(data: Any) -> None:
+def test_a_corrupt_state_is_rejected_and_changes_nothing(data: Any) -> None:
     valid = encode_state(filled_state())
     kind = data.draw(st.sampled_from(["flip", "cut", "longer", "noise"]))
     at = data.draw(st.integers(0, len(valid) - 1))
     if kind == "flip":
-        damaged = valid[:at] + bytes([valid[at] ^ data.draw(st.integers(1, 255))]) + valid[at + 1 :]
+        corrupt = valid[:at] + bytes([valid[at] ^ data.draw(st.integers(1, 255))]) + valid[at + 1 :]
     elif kind == "cut":
-        damaged = valid[:at]
+        corrupt = valid[:at]
     else:
-        damaged = valid + b"x" if kind == "longer" else data.draw(st.binary(max_size=50))
+        corrupt = valid + b"x" if kind == "longer" else data.draw(st.binary(max_size=50))
     state = filled_state()
     state.store.put(b"mine", b"1")
     state.hub.publish(7, state.store.batches(7, 1)[0]) if state.hub.revision == 6 else None
     before = encode_state(state)
     try:
-        load_state(state, [damaged])
+        load_state(state, [corrupt])
     except CorruptSnapshotError:
         assert encode_state(state) == before
     else:

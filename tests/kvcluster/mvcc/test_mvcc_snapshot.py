@@ -60,10 +60,10 @@ def test_loading_replaces_the_store_or_changes_nothing():
 
 @pytest.mark.parametrize("position", [0, 3, 4, 8, 12, 20, 28, 60, 200, -1])
 def test_a_flipped_bit_is_detected(position: int):
-    damaged = bytearray(_store().snapshot())
-    damaged[position] ^= 0x40
+    corrupt = bytearray(_store().snapshot())
+    corrupt[position] ^= 0x40
     with pytest.raises(CorruptSnapshotError, match="snapshot"):
-        Store.restore(bytes(damaged))
+        Store.restore(bytes(corrupt))
 
 
 @pytest.mark.parametrize("length", [0, 3, 19, 20, 21, 100])

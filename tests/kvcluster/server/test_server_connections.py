@@ -289,7 +289,7 @@ async def test_server_ends_a_call_at_its_deadline(server: Server):
     caller.flush()
     while not outcomes:
         assert await caller.read()
-    assert (outcomes[0].code, outcomes[0].text) == (4, "context deadline exceeded")
+    assert (outcomes[0].code, outcomes[0].details) == (4, "context deadline exceeded")
     caller.writer.close()
 
 
@@ -306,7 +306,7 @@ async def test_stopping_server_fails_pending_calls():
     stopping = asyncio.ensure_future(server.stop())
     while await caller.read():
         pass
-    assert (outcomes[0].code, outcomes[0].text) == (14, "etcdserver: server stopped")
+    assert (outcomes[0].code, outcomes[0].details) == (14, "etcdserver: server stopped")
     assert caller.wire.is_draining
     await stopping
     caller.writer.close()

@@ -11,7 +11,7 @@ import pytest
 from kvcluster import connect
 from kvcluster.configuration.config import ServerConfig
 from kvcluster.embedded import EmbeddedClient
-from kvcluster.errors import ConfigError, DamagedLogError
+from kvcluster.errors import ConfigError, CorruptLogError
 from kvcluster.server import Server, check_hash, restore_snapshot
 
 from .conftest import StartServer
@@ -97,17 +97,17 @@ async def test_data_directory_of_a_whole_cluster_is_rejected(start: StartServer,
     assert len(find_files(tmp_path, "*")) == 1
 
 
-async def test_damaged_files_are_rejected_with_path_and_position(start: StartServer, tmp_path: Path):
+async def test_corrupt_files_are_rejected_with_path_and_position(start: StartServer, tmp_path: Path):
     server = await start(data_dir=str(tmp_path))
     await client_of(server).put(b"k", b"a value")
     await server.stop()
     log = tmp_path / "00000001.log"
     log.write_bytes(log.read_bytes().replace(b"a value", b"another"))
-    with pytest.raises(DamagedLogError, match=f"{log} is damaged at byte [0-9]+: the data does not match its checksum"):
+    with pytest.raises(CorruptLogError, match=f"{log} is corrupt at byte [0-9]+: the data does not match its checksum"):
         await start(data_dir=str(tmp_path))
     member = tmp_path / "member.json"
     member.write_bytes(member.read_bytes()[:50])
-    with pytest.raises(DamagedLogError, match=f"{member} is damaged: .*line"):
+    with pytest.raises(CorruptLogError, match=f"{member} is corrupt: .*line"):
         await start(data_dir=str(tmp_path))
 
 
@@ -124,7 +124,7 @@ async def test_member_that_has_lost_files_does_not_start_with_less(start: StartS
         if file not in snapshots:
             file.unlink()
     for _ in range(2):
-        with pytest.raises(DamagedLogError, match=f"{data}/[^ ]+ is missing.* kvcluster snapshot restore"):
+        with pytest.raises(CorruptLogError, match=f"{data}/[^ ]+ is missing.* kvcluster snapshot restore"):
             await start(data_dir=str(data), snapshot_count=20)
     assert find_files(data, "*.snapshot") == snapshots
     restore_snapshot(ServerConfig(data_dir=str(restored)), check_hash(snapshots[-1].read_bytes()))

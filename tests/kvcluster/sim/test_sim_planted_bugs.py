@@ -126,7 +126,7 @@ BUGS = {
     vote_for_any_candidate: (1, "commit|lost"),
     commit_alone: (1, "commit|lost"),
     keep_conflicting_entries: (3, "commit|lost"),
-    acknowledge_before_sync: (0, "damaged|lost"),
+    acknowledge_before_sync: (0, "corrupt|lost"),
     tell_only_leaders_about_new_members: (4, "after the last fault|commit"),
     skip_events_of_slow_watchers: (0, "watcher .* expected|background work"),
     send_old_events_to_watchers_of_future_revisions: (0, "watcher .* (after|needs)"),

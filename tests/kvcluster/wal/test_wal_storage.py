@@ -1,4 +1,4 @@
-"""The Raft log on disk: recovery after crashes, detection of damaged files, full disks, and failing syncs."""
+"""The Raft log on disk: recovery after crashes, detection of corrupt files, full disks, and failing syncs."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from unittest.mock import patch
 
 import pytest
 
-from kvcluster.errors import ConfigError, DamagedLogError
+from kvcluster.errors import ConfigError, CorruptLogError
 from kvcluster.raft import ConfState, Entry, HardState, LogStorage, Snapshot, build_entries
 from kvcluster.wal import SECTOR_BYTES, DirFiles, DiskStorage
 
@@ -138,7 +138,7 @@ def test_a_log_may_only_lose_an_end_that_was_never_synced(new_files: Any) -> Non
     for size in range(len(whole) + 1):
         files[name], files["synced"] = whole[:size], synced
         if size < acknowledged:
-            with pytest.raises(DamagedLogError, match=f"{name} has lost its end: {acknowledged} bytes were written"):
+            with pytest.raises(CorruptLogError, match=f"{name} has lost its end: {acknowledged} bytes were written"):
                 open_log(files)
             assert files[name] == whole[:size]
             continue
@@ -159,7 +159,7 @@ def test_a_flipped_bit_in_the_log_is_damage(new_files: Any) -> None:
     whole = files[name]
     for at in range(len(whole)):
         files[name] = whole[:at] + bytes([whole[at] ^ 1 << at % 8]) + whole[at + 1 :]
-        with pytest.raises(DamagedLogError, match=rf"{name} is damaged at byte (0|512): .* start it with an empty"):
+        with pytest.raises(CorruptLogError, match=rf"{name} is corrupt at byte (0|512): .* start it with an empty"):
             open_log(files)
 
 
@@ -170,7 +170,7 @@ def test_an_unwritten_sector_before_newer_data_is_damage(new_files: Any) -> None
         append_and_sync(storage, index, b"data")
     name = "00000001.log"
     files[name] = files[name][:SECTOR_BYTES] + bytes(SECTOR_BYTES) + files[name][2 * SECTOR_BYTES :]
-    with pytest.raises(DamagedLogError, match="at byte 512: a part was never written, but there is newer data"):
+    with pytest.raises(CorruptLogError, match="at byte 512: a part was never written, but there is newer data"):
         open_log(files)
 
 
@@ -184,7 +184,7 @@ def test_a_flipped_bit_in_a_snapshot_is_damage(new_files: Any) -> None:
     whole = files[name]
     for at in range(len(whole)):
         files[name] = whole[:at] + bytes([whole[at] ^ 1 << at % 8]) + whole[at + 1 :]
-        with pytest.raises(DamagedLogError, match=f"{name} is damaged: the data does not match its checksum"):
+        with pytest.raises(CorruptLogError, match=f"{name} is corrupt: the data does not match its checksum"):
             open_log(files)
 
 
@@ -210,7 +210,7 @@ def test_a_missing_file_is_damage(new_files: Any, removed: str) -> None:
                 {name: b"" if name in lost else data for name, data in whole.items() if is_left or name not in lost}
             )
             before = dict(files)
-            with pytest.raises(DamagedLogError, match="is missing|is empty|is damaged|has lost its end"):
+            with pytest.raises(CorruptLogError, match="is missing|is empty|is corrupt|has lost its end"):
                 open_log(files, must_exist=True)
             assert files == before
     files.update(whole)

@@ -89,7 +89,7 @@ def test_protocol_error_of_the_server_fails_all_calls(sent: bytes):
     client.receive(sent)
     (outcome,) = outcomes
     assert outcome.code == codes.UNAVAILABLE
-    assert outcome.text.startswith("protocol error: ")
+    assert outcome.details.startswith("protocol error: ")
     assert client.is_closed
     assert client.take_output()
 

@@ -100,15 +100,15 @@ def test_errors_have_code_and_message(toy: Toy):
     pair, caller = Pair(toy.methods), Caller()
     pair.client.call_unary("/toy/Fail", b"\x09" + "nicht möglich 🙁".encode(), caller.on_end)
     pair.run()
-    assert (caller.outcome.code, caller.outcome.text) == (codes.FAILED_PRECONDITION, "nicht möglich 🙁")
+    assert (caller.outcome.code, caller.outcome.details) == (codes.FAILED_PRECONDITION, "nicht möglich 🙁")
 
 
 def test_very_long_error_message_is_truncated(toy: Toy):
     pair, caller = Pair({b"/x/Y": RpcMethod(UNARY, lambda call, payload: call.fail(13, "ü" * 100_000))}), Caller()
     pair.client.call_unary("/x/Y", b"", caller.on_end)
     pair.run()
-    assert caller.outcome.text == "ü" * (len(caller.outcome.text))
-    assert 1000 < len(caller.outcome.text) < 10_000
+    assert caller.outcome.details == "ü" * (len(caller.outcome.details))
+    assert 1000 < len(caller.outcome.details) < 10_000
 
 
 def test_metadata_and_timeout_reach_the_service(toy: Toy):
@@ -270,7 +270,7 @@ def test_outcome_is_sent_after_the_queued_messages(toy: Toy):
     stream.release()
     pair.run()
     assert [len(message) for message in caller.messages] == [5000]
-    assert (caller.outcome.code, caller.outcome.text) == (codes.UNAVAILABLE, "etcdserver: no leader")
+    assert (caller.outcome.code, caller.outcome.details) == (codes.UNAVAILABLE, "etcdserver: no leader")
     assert pair.client.call_count == pair.server.call_count == 0
 
 
@@ -365,7 +365,7 @@ def test_server_stream_and_stream_of_an_unknown_method(toy: Toy):
     pair.client.open_stream("/toy/Unknown", unknown.on_message, unknown.on_end)
     pair.run()
     assert (count.messages, count.outcome.ok) == ([b"a", b"b", b"c"], True)
-    assert (unknown.outcome.code, unknown.outcome.text) == (
+    assert (unknown.outcome.code, unknown.outcome.details) == (
         codes.UNIMPLEMENTED,
         "unknown method Unknown for service toy",
     )

@@ -227,7 +227,7 @@ async def test_client_with_a_server_of_grpcio():
     responses = await asyncio.gather(*(call("/toy/Echo", b"%d" % number) for number in range(300)))
     assert [response.payload for response in responses] == [b"%d" % number for number in range(300)]
     failed = await call("/toy/Echo", b"fail")
-    assert (failed.code, failed.text) == (codes.ABORTED, "größe ✗")
+    assert (failed.code, failed.details) == (codes.ABORTED, "größe ✗")
     assert (await call("/toy/Nothing", b"")).code == codes.UNIMPLEMENTED
 
     got: list[bytes] = []

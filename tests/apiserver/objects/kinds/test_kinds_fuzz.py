@@ -64,7 +64,7 @@ def damaged_objects(draw: st.DrawFn) -> dict[str, Any]:
 
 @settings(max_examples=400, deadline=None)
 @given(damaged_objects(), damaged_objects())
-def test_hooks_accept_damaged_objects(obj: dict[str, Any], other: dict[str, Any]):
+def test_hooks_accept_corrupt_objects(obj: dict[str, Any], other: dict[str, Any]):
     served = BY_KIND[obj["apiVersion"], obj["kind"]]
     other = {**other, "kind": obj["kind"], "apiVersion": obj["apiVersion"]}
     try:

@@ -105,7 +105,7 @@ def test_depth_is_limited():
 
 @settings(max_examples=300, deadline=None, database=None)
 @given(st.data())
-def test_damaged_messages_are_decoded_or_rejected(data: st.DataObject):
+def test_corrupt_messages_are_decoded_or_rejected(data: st.DataObject):
     body = bytearray(encode_message("core.v1.Pod", POD))
     for _ in range(data.draw(st.integers(1, 4))):
         body[data.draw(st.integers(0, len(body) - 1))] = data.draw(st.integers(0, 255))

@@ -21,13 +21,13 @@ class Cluster:
     def __init__(self, **objects: list[Object]) -> None:
         self.objects = {resource_name.replace("__", "."): found for resource_name, found in objects.items()}
 
-    async def find_known(self, resource_name: str, namespace: str, name: str) -> Object | None:
+    async def find_cached(self, resource_name: str, namespace: str, name: str) -> Object | None:
         for obj in self.objects.get(resource_name, ()):
             if obj["metadata"]["name"] == name and obj["metadata"].get("namespace", "") == namespace:
                 return obj
         return None
 
-    async def list_known(self, resource_name: str, namespace: str = "") -> list[Object]:
+    async def list_cached(self, resource_name: str, namespace: str = "") -> list[Object]:
         found = self.objects.get(resource_name, [])
         return [obj for obj in found if not namespace or obj["metadata"].get("namespace") == namespace]
 

@@ -19,7 +19,7 @@ Object = dict[str, Any]
 class Cluster:
     """Has the namespaces prod and dev, and the built-in kinds."""
 
-    async def find_known(self, resource_name: str, namespace: str, name: str) -> Object | None:
+    async def find_cached(self, resource_name: str, namespace: str, name: str) -> Object | None:
         labels = {"prod": {"tier": "prod"}, "dev": {}}
         return {"metadata": {"name": name, "labels": labels[name]}} if name in labels else None
 

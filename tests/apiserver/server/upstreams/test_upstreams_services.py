@@ -23,12 +23,12 @@ class Objects:
     def __init__(self, service: dict | None, *slices: dict) -> None:
         self.service, self.slices = service, list(slices)
 
-    async def find_known(self, resource_name: str, namespace: str, name: str) -> dict | None:
+    async def find_cached(self, resource_name: str, namespace: str, name: str) -> dict | None:
         return {"services/web": self.service, "nodes/real": {"socket": "/k"}, "nodes/far": {}}.get(
             f"{resource_name}/{name}"
         )
 
-    async def list_known(self, resource_name: str, namespace: str = "") -> list[dict]:
+    async def list_cached(self, resource_name: str, namespace: str = "") -> list[dict]:
         return self.slices
 
 

@@ -111,7 +111,7 @@ def load_kubeconfig(path: str | os.PathLike[str], *, context: str = "") -> Kubec
 
 
 def _read(file: Path) -> dict[str, Any]:
-    import yaml  # imported lazily, because in-process clients read no file
+    import yaml  # noqa: PLC0415 - PyYAML is slow to load
 
     keep_private(file)
     try:

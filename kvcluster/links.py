@@ -69,7 +69,7 @@ class Links:
 
     def loses(self, a: str, b: str) -> bool:
         """Whether the next message between two members is lost, to a partition or to random packet loss."""
-        from random import SystemRandom  # imported lazily, because it is slow and servers do not need it
+        from random import SystemRandom  # noqa: PLC0415 - members start faster without it
 
         delivered = (1 - self.losses.get(a, 0)) * (1 - self.losses.get(b, 0))
         return self.is_cut(a, b) or (delivered < 1 and SystemRandom().random() >= delivered)

@@ -305,7 +305,7 @@ def pytest_runtest_makereport(
     if details and report.when == "teardown":
         del item.stash[DETAILS]  # pytest keeps all items, which would keep their clusters in memory
     if details and report.when == "call" and report.failed and call.excinfo is not None:
-        from kvcluster.terminal import clean
+        from kvcluster.terminal import clean  # noqa: PLC0415 - pytest starts faster without it
 
         context = _error_and_source(item, call.excinfo.value)
         for title, describe in details.items():

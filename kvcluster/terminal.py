@@ -40,9 +40,8 @@ def say(text: object = "", *, file: TextIO | None = None, end: str = "\n", flush
 
 def new_console(**options: Any) -> Any:
     """Returns a rich.console.Console that sanitizes its output and ignores markup. `options` go to its constructor."""
-    # imported lazily, because few commands print tables
-    from rich.console import Console, ConsoleOptions, RenderableType
-    from rich.segment import Segment
+    from rich.console import Console, ConsoleOptions, RenderableType  # noqa: PLC0415 - rich is slow to load
+    from rich.segment import Segment  # noqa: PLC0415 - rich is slow to load
 
     class CleanConsole(Console):
         def render(self, renderable: RenderableType, options: ConsoleOptions | None = None) -> Any:

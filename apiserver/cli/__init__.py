@@ -28,6 +28,6 @@ def main() -> None:
     """Runs the command line. This is the entry point of the console script."""
     gc.set_threshold(COLLECT_AFTER)
     with fast_exit():
-        from apiserver.cli.app import app
+        from apiserver.cli.app import app  # noqa: PLC0415 - after the GC is tuned for imports
 
         app()

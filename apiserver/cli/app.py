@@ -1,4 +1,6 @@
-"""The commands and flags of `apiserver`. Each command imports its implementation lazily."""
+"""The commands and flags of `apiserver`."""
+
+# ruff: noqa: PLC0415 - --help loads no command, and each command loads only its own modules
 
 from __future__ import annotations
 

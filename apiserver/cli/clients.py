@@ -18,7 +18,7 @@ KNOWN_ERRORS = (KvClusterError, StatusError, ServerUnreachableError, KubeconfigE
 
 def connect(kubeconfig: str | Path, user_agent: str = "") -> Client:
     """Returns a client, to be closed with `async with`. Raises KubeconfigError."""
-    from apiserver.client import HttpTransport  # lazy: it loads aiohttp, and often no cluster is running
+    from apiserver.client import HttpTransport  # noqa: PLC0415 - aiohttp is slow to load
 
     return Client(HttpTransport.from_kubeconfig(load_kubeconfig(kubeconfig)), user_agent=user_agent)
 

@@ -49,7 +49,7 @@ def run_detached(state_dir: Path | None, arguments: Sequence[str], *, as_json: b
         if as_json:
             say(line, end="")
         else:
-            from apiserver.cli.overview import show_overview
+            from apiserver.cli.overview import show_overview  # noqa: PLC0415 - rich is slow to load
 
             addresses = parse_addresses(line)
             async with connect(addresses.kubeconfig) as client:
@@ -97,7 +97,7 @@ def run_status(state_dir: Path | None, *, as_json: bool) -> int:
                     )
                 )
             else:
-                from apiserver.cli.overview import show_overview
+                from apiserver.cli.overview import show_overview  # noqa: PLC0415 - rich is slow to load
 
                 await show_overview(client, addresses)
         return 0 if is_up else 1

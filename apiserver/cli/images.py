@@ -1,5 +1,7 @@
 """`apiserver image`: builds, loads, runs and lists container images for the nodes of `up --runtime cri`."""
 
+# ruff: noqa: PLC0415 - --help and the other commands start faster without the container runtimes
+
 from __future__ import annotations
 
 import sys
@@ -21,7 +23,7 @@ def build(
     tag: str = typer.Option(..., "--tag", "-t", help="Name of the image, such as web:1."),
 ) -> None:
     """Build an image from a Dockerfile, with buildah, podman or docker. Pods then find it by its name."""
-    from apiserver.nodes.runtimes.cri import build_image  # lazy, here and below: no other command needs it
+    from apiserver.nodes.runtimes.cri import build_image
 
     _print_names(partial(build_image, tag, directory))
 

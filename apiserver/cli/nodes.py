@@ -77,7 +77,7 @@ def run_nodes(
                 running = fleet.run()
                 registered = fleet.registered.wait()
             else:
-                from apiserver.cluster import RealNodes
+                from apiserver.cluster import RealNodes  # noqa: PLC0415 - real nodes are an extra
 
                 nodes = RealNodes(client, count, runtime=runtime, first=first, host=LOOPBACK if host is None else host)
                 control = NodeControl(nodes)

@@ -35,7 +35,7 @@ class RuntimeOptions(NamedTuple):
         """The internal runtime name (see apiserver.cluster.runtimes). Raises typer.BadParameter."""
         if self.socket is not None and self.kind != "cri":
             raise typer.BadParameter("--runtime-socket is for --runtime cri")
-        from apiserver.cluster import name_runtime  # lazy: --help must not load a cluster
+        from apiserver.cluster import name_runtime  # noqa: PLC0415 - --help needs no cluster
 
         return name_runtime(self.kind, self.socket)
 

@@ -46,7 +46,7 @@ def run_scheduler(kubeconfig: Path, options: SchedulerOptions, log_level: str, *
 def run_simulate(
     nodes: list[Path], pods: list[Path], options: SchedulerOptions, *, again: bool, with_scores: bool
 ) -> int:
-    from apiserver.cli.simulation import run_simulation  # loads rich's tables
+    from apiserver.cli.simulation import run_simulation  # noqa: PLC0415 - rich is slow to load
 
     try:
         loaded = load_scheduler_config(options)

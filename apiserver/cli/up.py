@@ -167,7 +167,7 @@ def _maybe_serve_test_api(
     """Serves the test API and yields its URL; yields "" without --test-api."""
     if not options.test_api or not isinstance(cluster, AsyncLocalCluster):
         return nullcontext("")
-    from apiserver.cli.test_api import serve_test_api  # lazy: loading aiohttp takes a third of the startup
+    from apiserver.cli.test_api import serve_test_api  # noqa: PLC0415 - aiohttp is slow to load
 
     return serve_test_api(cluster)
 
@@ -214,7 +214,7 @@ async def _bring_up(
                 if options.json:
                     say(addresses.to_json(), flush=True)
                 else:
-                    from apiserver.cli.overview import show_overview
+                    from apiserver.cli.overview import show_overview  # noqa: PLC0415 - rich is slow to load
 
                     await show_overview(client, addresses)
                     say("Ctrl-C stops the cluster.", flush=True)

@@ -8,6 +8,8 @@ of nodes that fails is restarted (components.py). After repeated failures the co
 its error, and the other components keep running until `stop`.
 """
 
+# ruff: noqa: PLC0415 - importing the class stays fast; a cluster loads the components that it starts
+
 from __future__ import annotations
 
 import asyncio
@@ -338,7 +340,7 @@ class AsyncLocalCluster:
 
     async def _handle_control(self, request: Request, _: Serve) -> Response:
         """Handles a request to the control API (control.py)."""
-        from apiserver.cluster.control import LocalControl  # lazy: few clusters get such requests
+        from apiserver.cluster.control import LocalControl
 
         if self._control is None:
             self._control = LocalControl(
@@ -353,7 +355,7 @@ class AsyncLocalCluster:
             The dashboard's URL. It contains a secret token, and anyone on the host who knows it can control the
             cluster.
         """
-        from apiserver.dashboard import DashboardServer  # lazy: few clusters use it
+        from apiserver.dashboard import DashboardServer
 
         if self._dashboard is None:
             self._dashboard = DashboardServer(self.client(user_agent="dashboard/kvcluster"))
@@ -380,7 +382,7 @@ class AsyncLocalCluster:
         )
         await self._store.start()
         if self._snapshot is not None:
-            from kvcluster.server import check_hash  # lazy: few clusters start from a snapshot
+            from kvcluster.server import check_hash
 
             await self._store.snapshots.load(check_hash(read_file(self._snapshot)))
             await self._store.faults.free_quota()  # a snapshot includes the alarms of its cluster
@@ -456,7 +458,7 @@ class AsyncLocalCluster:
         return await self._api_server.renew_leases(namespace, names, NODES_AGENT)
 
     def _build_real_nodes(self) -> Component:
-        from apiserver.cluster.real_nodes import RealNodes  # lazy: few clusters have real nodes
+        from apiserver.cluster.real_nodes import RealNodes
 
         client = self._component_client("nodes", NODES_AGENT)
         nodes = RealNodes(client, self._nodes, self._clock, runtime=self._runtime)

@@ -182,7 +182,7 @@ class NodeControl(Control):
         return ()
 
     async def change(self, name: str, verb: str) -> None:
-        from apiserver.nodes.simulated import Fleet
+        from apiserver.nodes.simulated import Fleet  # noqa: PLC0415 - API server processes need no nodes
 
         nodes = self._nodes
         if isinstance(nodes, Fleet):
@@ -219,7 +219,7 @@ async def _as_bad_request(change: Callable[[], Awaitable[None]]) -> None:
 
 async def forward_request(socket: Path, request: Request, _: Serve | None = None) -> Response:
     """Forwards a request to the process that listens on a Unix socket. Raises ServiceUnavailable."""
-    import aiohttp  # lazy: few clusters have several processes
+    import aiohttp  # noqa: PLC0415 - aiohttp is slow to load
 
     upstream = Upstream(_URL, socket=str(socket))
     try:
@@ -238,7 +238,7 @@ async def serve_control(socket: Path, control: Control) -> AsyncIterator[None]:
 
     There is no authentication, so the socket's directory must be private.
     """
-    from aiohttp import web
+    from aiohttp import web  # noqa: PLC0415 - aiohttp is slow to load
 
     async def handle(received: web.BaseRequest) -> web.Response:
         request = Request(received.method, received.path, {}, {}, await received.read(), LOOPBACK_USER)

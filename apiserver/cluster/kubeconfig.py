@@ -49,7 +49,7 @@ def write_kubeconfig(path: Path, url: str, credentials: Credentials = Credential
     Raises ValueError for ~/.kube/config, for an existing file that is neither empty nor the kubeconfig of a local
     cluster, and for a file that another cluster has locked.
     """
-    import yaml  # lazy: most test clusters write no file
+    import yaml  # noqa: PLC0415 - PyYAML is slow to load
 
     path = path.expanduser().resolve()
     if path == Path("~/.kube/config").expanduser().resolve():
@@ -67,7 +67,7 @@ def write_kubeconfig(path: Path, url: str, credentials: Credentials = Credential
 
 def _may_replace(content: bytes) -> bool:
     """Whether the file is empty, as `mktemp` makes it, or the kubeconfig of a local cluster."""
-    import yaml
+    import yaml  # noqa: PLC0415 - PyYAML is slow to load
 
     if not content.strip():
         return True

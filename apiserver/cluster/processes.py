@@ -314,7 +314,7 @@ class SupervisedCluster:
     def _signing_args(self) -> list[str]:
         if not self._server.access.cert_dir:
             return []
-        from apiserver.server.assembly import CertDir  # loads cryptography
+        from apiserver.server.assembly import CertDir  # noqa: PLC0415 - cryptography is slow to load
 
         directory = Path(self._server.access.cert_dir)
         certificate, key = CertDir(directory).ca_files()

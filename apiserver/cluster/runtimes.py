@@ -36,7 +36,7 @@ def check_runtime(name: str) -> str:
             "which Linux 6.2 and newer have"
         )
     if name == "cri" and (missing := missing_packages("cri")):
-        from apiserver.nodes.runtimes.cri import find_engine  # lazy: few clusters use this runtime
+        from apiserver.nodes.runtimes.cri import find_engine  # noqa: PLC0415 - CRI is an extra
 
         hint = "" if find_engine() else "; to build images, also buildah"
         raise ValueError(
@@ -49,7 +49,7 @@ def add_implied_controllers(
     controllers: Iterable[T], nodes: int, runtime: str, access: AccessConfig
 ) -> tuple[T | str, ...]:
     """Adds to "*" the controllers for simulated volumes and, with the Node authorizer, those for joining nodes."""
-    from apiserver.controllers import EXTERNAL_NODE_CONTROLLERS, SIMULATED_VOLUMES  # lazy: the node process runs none
+    from apiserver.controllers import EXTERNAL_NODE_CONTROLLERS, SIMULATED_VOLUMES  # noqa: PLC0415 - node processes run none
 
     names: tuple[T | str, ...] = tuple(controllers)
     if "*" in names and nodes and runtime == "simulated":

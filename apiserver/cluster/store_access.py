@@ -70,7 +70,7 @@ class StoreAccess:
         return Path(self._private.name)
 
     def _make_certificates(self) -> None:
-        from kvcluster.security.pki import issue_client, issue_serving, make_authority, write_pair  # loads cryptography
+        from kvcluster.security.pki import issue_client, issue_serving, make_authority, write_pair  # noqa: PLC0415 - cryptography is slow to load
 
         directory = self._private_dir()
         authority = make_authority("etcd-ca")

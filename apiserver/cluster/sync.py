@@ -151,7 +151,7 @@ class LocalCluster(SyncFacade[AsyncLocalCluster]):
         Returns:
             A client that the caller must close, usually with `async with kube.client() as client`.
         """
-        from apiserver.client import HttpTransport, load_kubeconfig  # lazy: aiohttp takes 0.2 s to load
+        from apiserver.client import HttpTransport, load_kubeconfig  # noqa: PLC0415 - aiohttp is slow to load
 
         transport = HttpTransport.from_kubeconfig(load_kubeconfig(self.kubeconfig_path))
         return Client(transport, user_agent=user_agent)
@@ -167,7 +167,7 @@ class LocalCluster(SyncFacade[AsyncLocalCluster]):
             The dashboard's URL. It contains a secret token, so keep it private.
         """
         url: str = self._call(AsyncLocalCluster.dashboard, self._inner)
-        import webbrowser
+        import webbrowser  # noqa: PLC0415 - clusters start faster without it
 
         webbrowser.open(url)
         return url

@@ -123,7 +123,7 @@ async def wait_nodes(
 
     Other nodes, such as those from a snapshot, are ignored. Raises TimeoutError as `stall_timeout` does.
     """
-    from apiserver.controllers import choose_controllers  # lazy: it loads all controllers
+    from apiserver.controllers import choose_controllers  # noqa: PLC0415 - it loads all controllers
 
     untaints = "node-lifecycle-controller" in choose_controllers(controllers)
 

@@ -23,8 +23,7 @@ class PolicyTypesController(ObjectController):
         generation = policy["metadata"].get("generation", 0)
         if (policy.get("status") or {}).get("observedGeneration", 0) >= generation:
             return
-        # This import is lazy, because few clusters need it.
-        from apiserver.objects.kinds.admissionregistration.type_checking import find_named, find_warnings
+        from apiserver.objects.kinds.admissionregistration.type_checking import find_named, find_warnings  # noqa: PLC0415 - CEL is slow to load
 
         types: dict[str, Type] = {}
         for group, version, plural in find_named(policy):
@@ -59,6 +58,6 @@ class PolicyTypesController(ObjectController):
 
 
 def _type_of(schema: Object, kind: str) -> Type:
-    from apiserver.objects.meta.structural import Schema, build_type
+    from apiserver.objects.meta.structural import Schema, build_type  # noqa: PLC0415 - only CRDs need it
 
     return build_type(Schema(schema), kind, kinds.find_type("meta.v1.ObjectMeta"))

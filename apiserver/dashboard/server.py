@@ -55,9 +55,9 @@ class DashboardServer:
     def _connect(self) -> asyncio.BaseProtocol:
         """Returns the protocol for a new connection. aiohttp is imported lazily: it loads slower than a cluster starts."""
         if self._web is None:
-            from aiohttp import web
+            from aiohttp import web  # noqa: PLC0415 - aiohttp is slow to load
 
-            from apiserver.dashboard.handlers import DashboardHandler
+            from apiserver.dashboard.handlers import DashboardHandler  # noqa: PLC0415 - aiohttp is slow to load
 
             handler = DashboardHandler(self._client, self._namespace, self._address)
             self._web = web.Server(handler.handle, access_log=None, handler_cancellation=True)

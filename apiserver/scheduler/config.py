@@ -241,7 +241,7 @@ def _arguments(config: ProfileConfig, extenders: Iterable[ExtenderConfig]) -> di
 
 
 def _create_extender(config: ExtenderConfig) -> WeightedPlugin:
-    from apiserver.scheduler.plugins.extender import Extender  # lazy: aiohttp is slow to load
+    from apiserver.scheduler.plugins.extender import Extender  # noqa: PLC0415 - aiohttp is slow to load
 
     try:
         return WeightedPlugin(Extender(config), config.weight)

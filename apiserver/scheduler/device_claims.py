@@ -12,11 +12,16 @@ Upstream: pkg/scheduler/framework/plugins/dynamicresources/dra_manager.go.
 
 from __future__ import annotations
 
+from functools import cached_property
+from typing import TYPE_CHECKING
+
 from apiserver.client import Informer, InformerFactory, Object, key_of
 from apiserver.objects.placement import CLASS_RESOURCES, EXTENDED_RESOURCE_CLAIM
-from apiserver.scheduler.devices import DeviceInventory, DevicesInUse
 from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.pod_info import PodInfo
+
+if TYPE_CHECKING:
+    from apiserver.scheduler.devices import DeviceInventory, DevicesInUse
 
 CLAIMS, SLICES, CLASSES, RULES = (
     f"resource.k8s.io/v1/{plural}"
@@ -48,16 +53,12 @@ class DeviceClaims:
     """Tracks devices and ResourceClaims, including allocations that are not written yet.
 
     Attributes:
-        inventory: The existing devices, for the allocator in devices/.
-        in_use: The allocated devices, for the allocator.
         resources: The DeviceClass that provides each extended resource.
         revision: Increments on changes that may affect every node. `stale_nodes` reports those that affect single
             nodes.
     """
 
     def __init__(self) -> None:
-        self.inventory = DeviceInventory()
-        self.in_use = DevicesInUse()
         self.resources: dict[str, str] = {}
         self.revision = 0
         self._informers: dict[str, Informer] = {}
@@ -65,6 +66,20 @@ class DeviceClaims:
         self._written: dict[str, Object] = {}  # by UID
         self._used: dict[str, Object] = {}  # the devices of each allocation, by claim UID
         self._stale: dict[str, None] = {}
+
+    @cached_property
+    def inventory(self) -> DeviceInventory:
+        """The existing devices, for the allocator in devices/."""
+        from apiserver.scheduler.devices import DeviceInventory  # noqa: PLC0415 - DRA is an extra
+
+        return DeviceInventory()
+
+    @cached_property
+    def in_use(self) -> DevicesInUse:
+        """The allocated devices, for the allocator."""
+        from apiserver.scheduler.devices import DevicesInUse  # noqa: PLC0415 - DRA is an extra
+
+        return DevicesInUse()
 
     def follow(self, informers: InformerFactory) -> None:
         """Registers handlers with these informers. It is idempotent."""

@@ -9,7 +9,8 @@ from collections.abc import Callable, Hashable
 
 from apiserver.client import Object
 from apiserver.scheduler.device_claims import DeviceClaims, allocation_of
-from apiserver.scheduler.devices import DeviceChoice, DeviceNeeds, DeviceRejection, allocate, explain
+from apiserver.scheduler.device_errors import DeviceRejection
+from apiserver.scheduler.devices import DeviceChoice, DeviceNeeds, allocate, explain
 from apiserver.scheduler.extended_resources import ExtendedRequests, extended_claim, extended_requests
 from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.pod_info import PodInfo

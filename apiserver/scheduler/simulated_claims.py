@@ -4,18 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from itertools import count, islice
-from typing import Any, cast
+from typing import TYPE_CHECKING, Any, cast
 
 import apiserver.objects.kinds as kinds  # lazy package: a running scheduler does not need the kinds
 from apiserver.client import Client, InformerFactory
 from apiserver.objects.placement import claim_names, pod_claims, reservation
 from apiserver.scheduler.device_claims import CLAIMS, allocation_of
-from apiserver.scheduler.device_search import DeviceSearch
 from apiserver.scheduler.framework import CycleState
 from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.plugins import DynamicResources
 from apiserver.scheduler.pod_info import PodInfo
 from apiserver.scheduler.profile import SchedulingProfile
+
+if TYPE_CHECKING:
+    from apiserver.scheduler.device_search import DeviceSearch
 
 Object = dict[str, Any]
 

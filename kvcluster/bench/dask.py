@@ -30,7 +30,7 @@ class _DaskPort:
     """A worker.Port over two queues of the Dask cluster. The queues' calls block, so they run in threads."""
 
     def __init__(self, run: str, index: int) -> None:
-        from distributed import Queue, get_client
+        from distributed import Queue, get_client  # noqa: PLC0415 - Dask is optional
 
         client = get_client()
         self._index = index
@@ -94,7 +94,7 @@ async def run_on_dask(plan: Plan, address: str, on_progress: OnProgress) -> Resu
         LoadError: The scheduler is unreachable, or a worker cannot start.
     """
     try:
-        from distributed import Client, Queue
+        from distributed import Client, Queue  # noqa: PLC0415 - Dask is optional
     except ImportError as error:
         raise ConfigError("--dask needs the package distributed: pip install distributed") from error
     try:

@@ -40,7 +40,7 @@ async def find_server_version(plan: Plan) -> str:
 
 
 async def _kubernetes_version(plan: Plan) -> str:
-    from kvcluster.bench.kube.api import Api  # imported lazily, because it needs aiohttp
+    from kvcluster.bench.kube.api import Api  # noqa: PLC0415 - aiohttp is slow to load
 
     api = Api(plan)
     try:

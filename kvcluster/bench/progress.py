@@ -45,8 +45,8 @@ def _lines(plan: Plan, stream: TextIO) -> Callable[[BenchProgress], object]:
 
 @contextmanager
 def _bar(plan: Plan, stream: TextIO) -> Iterator[Callable[[BenchProgress], object]]:
-    from rich.console import Console
-    from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
+    from rich.console import Console  # noqa: PLC0415 - rich is slow to load
+    from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn  # noqa: PLC0415 - rich is slow to load
 
     total = plan.put_total if plan.workload.endswith(("watch", "watch-latency")) else plan.total
     columns = (

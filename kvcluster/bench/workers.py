@@ -326,7 +326,7 @@ class _PipePort:
 
 def _main(plan: Plan, index: int, pipe: Connection) -> None:
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C also reaches the parent, which sends "stop"
-    import uvloop  # lazy: only the workers need it
+    import uvloop  # noqa: PLC0415 - Unix only
 
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         runner.run(_report(plan, index, pipe))

@@ -28,9 +28,9 @@ def run(arguments: list[str]) -> None:
     """Runs a command in this process. Always raises SystemExit."""
     if arguments[:1] == ["serve"]:
         gc.disable()  # imported modules stay in memory; scanning them repeatedly would take a tenth of the start-up time
-        from kvcluster.cli.serving import main_serve
+        from kvcluster.cli.serving import main_serve  # noqa: PLC0415 - only `serve` needs the server
 
         sys.exit(main_serve(arguments[1:]))
-    from kvcluster.cli.app import app
+    from kvcluster.cli.app import app  # noqa: PLC0415 - `serve` starts faster without typer
 
     app(arguments)

@@ -19,7 +19,7 @@ app = typer.Typer(
 
 
 def _etcd_version() -> str:
-    from kvcluster.server import SERVER_VERSION  # lazy: few commands need the server
+    from kvcluster.server import SERVER_VERSION  # noqa: PLC0415 - --help needs no server
 
     return f"etcd {SERVER_VERSION}"
 
@@ -30,7 +30,7 @@ add_version_flag(app, _etcd_version)
 @app.command(add_help_option=False, context_settings={"ignore_unknown_options": True, "allow_extra_args": True})
 def serve(context: typer.Context) -> None:
     """Run one member in the foreground. It takes etcd's flags."""
-    from kvcluster.cli.serving import main_serve  # the other commands start faster without the server
+    from kvcluster.cli.serving import main_serve  # noqa: PLC0415 - --help needs no server
 
     raise typer.Exit(main_serve(context.args))
 

@@ -8,6 +8,8 @@ Exit codes: 0 on success; 1 if the run was interrupted, had only errors, or --fa
 Upstream: etcd's tools/benchmark/cmd.
 """
 
+# ruff: noqa: PLC0415 - --help and the other commands start faster without the load tester
+
 from __future__ import annotations
 
 import inspect

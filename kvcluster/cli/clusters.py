@@ -125,7 +125,7 @@ def up(
     --quota-backend-bytes, --cert-file and --key-file. Without --data-dir the data is in memory.
     """
 
-    from kvcluster.cli.status import show_status  # imported lazily, because few commands need rich's tables
+    from kvcluster.cli.status import show_status  # noqa: PLC0415 - rich is slow to load
 
     async def command() -> int:
         try:
@@ -189,8 +189,7 @@ def status(
     LAG: committed log entries that a member has not applied yet.
     """
 
-    # imported lazily, because few commands need rich's tables
-    from kvcluster.cli.status import show_status, watch_status
+    from kvcluster.cli.status import show_status, watch_status  # noqa: PLC0415 - rich is slow to load
 
     async def command() -> int:
         cluster = ProcessCluster.attach(state_dir)

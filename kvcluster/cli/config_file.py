@@ -15,6 +15,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
+import yaml
+
 from kvcluster.cli.flags import FLAGS, IGNORED, OFF, REJECTED, canonical, is_experimental, parse_value
 from kvcluster.errors import ConfigError
 from kvcluster.process.user_files import read_text_file
@@ -40,8 +42,6 @@ _SECTIONS = {
 
 def read_config_file(path: str) -> tuple[dict[str, Any], list[str]]:
     """Parses a configuration file into the result of flags.parse_flags. Raises ConfigError, with the file and key."""
-    import yaml
-
     try:
         document = yaml.safe_load(read_text_file(path))
     except OSError as error:

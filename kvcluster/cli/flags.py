@@ -14,6 +14,7 @@ Upstream: server/etcdmain/config.go.
 
 from __future__ import annotations
 
+import textwrap
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -186,8 +187,6 @@ def _split(argument: str) -> tuple[str, str, str]:
 
 
 def help_text() -> str:
-    import textwrap
-
     lines = [
         "Usage: kvcluster serve [flags]",
         "",

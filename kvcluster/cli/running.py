@@ -25,7 +25,7 @@ class UsageError(ValueError):
 
 def _new_loop() -> asyncio.AbstractEventLoop:
     try:
-        import uvloop  # imported lazily, because not every command needs it
+        import uvloop  # noqa: PLC0415 - Unix only
     except ImportError:  # Windows, whose default loop lacks `add_reader`
         return asyncio.SelectorEventLoop()
     return uvloop.new_event_loop()

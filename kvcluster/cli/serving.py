@@ -3,6 +3,8 @@
 Upstream: server/etcdmain.
 """
 
+# ruff: noqa: PLC0415 - a member starts faster without PyYAML and the compactor, which few need
+
 from __future__ import annotations
 
 import asyncio

@@ -5,6 +5,8 @@ They import the server only when they run, so that the other commands start fast
 Upstream: etcdutl/snapshot and client/v3/snapshot.
 """
 
+# ruff: noqa: PLC0415 - --help and the other commands start faster without the server
+
 from __future__ import annotations
 
 import json as jsonlib

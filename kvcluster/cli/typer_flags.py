@@ -6,6 +6,7 @@ It also adds --version to both CLIs.
 from __future__ import annotations
 
 import inspect
+import platform
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Annotated, Any, get_args, get_origin
@@ -15,6 +16,7 @@ import typer
 from kvcluster.configuration.settings import Setting, build, settings_of
 from kvcluster.errors import ConfigError
 from kvcluster.terminal import say
+from kvcluster.version import build_version
 
 
 def _name_of(flag: str) -> str:
@@ -90,10 +92,6 @@ def add_version_flag(app: typer.Typer, served: Callable[[], str]) -> None:
 
     def show(is_set: bool) -> None:
         if is_set:
-            import platform  # imported lazily, because it would take a fifth of the time of --help
-
-            from kvcluster.version import build_version
-
             say(f"{build_version()} ({served()}, Python {platform.python_version()})")
             raise typer.Exit
 

@@ -25,6 +25,7 @@ from kvcluster.client.pool import ChannelPool
 from kvcluster.client.retry import call_with_retry
 from kvcluster.client.watch import WatchSession
 from kvcluster.errors import AuthNotEnabledError
+from kvcluster.security.tls import build_grpc_client_context
 
 _SNAPSHOT = "/etcdserverpb.Maintenance/Snapshot"
 
@@ -66,8 +67,6 @@ async def connect(
     parsed = parse_endpoints(endpoints)
     context = None
     if any(endpoint.is_tls for endpoint in parsed):
-        from kvcluster.security.tls import build_grpc_client_context
-
         context = build_grpc_client_context(**(tls or TlsConfig())._asdict())
     client = RemoteClient(ChannelPool(parsed, context), timeout_s=timeout_s, user=user, password=password)
     try:

@@ -69,7 +69,7 @@ def write_member_specs(data_dir: Path, specs: Sequence[MemberSpec]) -> None:
 
 def find_members(data_dir: Path) -> dict[str, str]:
     """Returns the advertised peer URL of each member that has a directory, by name."""
-    from kvcluster.server import find_peer_url  # imported lazily, because few starts need it
+    from kvcluster.server import find_peer_url  # noqa: PLC0415 - --help needs no server
 
     names = ["m0", *sorted(path.name for path in data_dir.iterdir() if path.is_dir())]
     return {name: url for name in names if (url := find_peer_url(dir_of(data_dir, name)))}

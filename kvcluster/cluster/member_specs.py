@@ -89,7 +89,7 @@ class MemberPlanner:
         Raises ClusterError for a directory with data, CorruptSnapshotError or OSError. A failed restore leaves no
         files.
         """
-        from kvcluster.server import check_hash, restore_snapshot  # imported lazily, because few starts need it
+        from kvcluster.server import check_hash, restore_snapshot  # noqa: PLC0415 - --help needs no server
 
         assert self.data_dir is not None
         if any(self.data_dir.iterdir()):

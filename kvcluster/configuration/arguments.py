@@ -69,7 +69,7 @@ def check_call(
     title = title or f"{function.__name__}()"
     for name in options:
         if name not in accepted:
-            from difflib import get_close_matches  # imported lazily, because few calls are invalid
+            from difflib import get_close_matches  # noqa: PLC0415 - only invalid calls need it
 
             matches = get_close_matches(name, accepted, n=1)
             hint = f"did you mean {matches[0]!r}?" if matches else f"it has {', '.join(accepted) or 'none'}"

@@ -10,6 +10,8 @@ Sources: proto/*.proto, compiled by `make proto`. Types: __init__.pyi.
 Upstream: api/etcdserverpb, api/mvccpb and api/authpb in etcd; k8s.io/cri-api.
 """
 
+# ruff: noqa: PLC0415 - protobuf's C module is optional, and its public modules are slow to load
+
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any

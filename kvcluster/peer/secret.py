@@ -6,6 +6,7 @@ This keeps out anyone who can connect, but does not protect against reading or c
 
 from __future__ import annotations
 
+import hmac
 import os
 
 from kvcluster.errors import ConfigError
@@ -29,15 +30,11 @@ class PeerSecret:
 
     def prove(self, side: bytes, hello: bytes, challenge: bytes, nonce: bytes, response: bytes = b"") -> bytes:
         """Returns the proof of one side (DIALER or ACCEPTOR). All arguments except `response` have fixed lengths."""
-        import hmac  # imported only by members with a secret
-
         return hmac.digest(self._key, b"".join((side, hello, challenge, nonce, response)), "sha256")
 
     def is_proof(
         self, proof: bytes, side: bytes, hello: bytes, challenge: bytes, nonce: bytes, response: bytes = b""
     ) -> bool:
-        import hmac
-
         return hmac.compare_digest(proof, self.prove(side, hello, challenge, nonce, response))
 
 

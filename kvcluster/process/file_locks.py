@@ -52,7 +52,7 @@ def acquire_lock_file(path: Path) -> Callable[[], None]:
 
 def _lock_with_sqlite(path: Path) -> Callable[[], None]:
     """Locks the file with an exclusive transaction. Unlike msvcrt, SQLite can be tested on every system."""
-    import sqlite3  # lazy: systems with flock start faster without it
+    import sqlite3  # noqa: PLC0415 - only systems without flock need it
 
     database = sqlite3.connect(path, timeout=0, isolation_level=None, check_same_thread=False)
     try:

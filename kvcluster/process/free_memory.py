@@ -22,7 +22,7 @@ STEP_BYTES: Final = 16 << 20
 def _find_trim() -> Callable[[int], int]:
     if sys.platform != "linux":
         return abs
-    import ctypes  # lazy: servers start faster without it
+    import ctypes  # noqa: PLC0415 - members start faster without it
 
     trim: Callable[[int], int] = getattr(
         ctypes.CDLL(None), "malloc_trim", abs

@@ -86,7 +86,7 @@ def is_unix_socket(listening: socket.socket) -> bool:
 def open_files_limit() -> int:
     """Returns how many files this process may open, or 0 on a system without such a limit."""
     try:
-        import resource
+        import resource  # noqa: PLC0415 - Unix only
     except ImportError:
         return 0
     return resource.getrlimit(resource.RLIMIT_NOFILE)[0]
@@ -95,7 +95,7 @@ def open_files_limit() -> int:
 def allow_many_files() -> None:
     """Raises the soft limit of open files to the hard limit, as Go does. The usual 1024 are too few for 1,000 clients."""
     with suppress(ImportError, ValueError, OSError):  # Windows has no such limit
-        import resource
+        import resource  # noqa: PLC0415 - Unix only
 
         _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))

@@ -50,7 +50,7 @@ def check_length(password: str) -> None:
 
 
 def hash_password(password: str, cost: int) -> str:
-    import bcrypt
+    import bcrypt  # noqa: PLC0415 - only authentication needs it
 
     bcrypt_hash = bcrypt.hashpw(password.encode()[:MAX_PASSWORD_BYTES], bcrypt.gensalt(cost))
     return base64.b64encode(bcrypt_hash).decode()
@@ -61,7 +61,7 @@ def check_password(password: str, hashed: bytes) -> bool:
 
     Ignores what exceeds MAX_PASSWORD_BYTES, because the hash may come from an etcd that accepted a longer password.
     """
-    import bcrypt
+    import bcrypt  # noqa: PLC0415 - only authentication needs it
 
     try:
         bcrypt_hash = base64.b64decode(hashed, validate=True)

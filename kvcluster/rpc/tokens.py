@@ -9,12 +9,15 @@
 Upstream: server/auth/simple_token.go and jwt.go.
 """
 
+# ruff: noqa: PLC0415 - members without authentication start faster without secrets, PyJWT and cryptography
+
 from __future__ import annotations
 
 import time
 from typing import Any, Final, Protocol
 
 from kvcluster.auth import AuthInfo, AuthStore
+from kvcluster.configuration.config import parse_duration
 from kvcluster.errors import ConfigError
 from kvcluster.member import Member
 from kvcluster.process.user_files import read_file
@@ -162,8 +165,6 @@ def build_tokens(member: Member, auth_token: str, ttl_s: int) -> SimpleTokens | 
         return SimpleTokens(member, ttl_s)
     if auth_token.partition(",")[0] != "jwt":
         raise ConfigError(f'--auth-token: expected simple or jwt,…, not "{auth_token.partition(",")[0]}"')
-    from kvcluster.configuration.config import parse_duration
-
     options = parse_jwt_options(auth_token)
     algorithm = options["sign-method"]
     private_key, public_key = _read_key(options.get("priv-key")), _read_key(options.get("pub-key"))

@@ -1,17 +1,18 @@
 """TLS and mTLS from etcd's flags, with certificate reloading. Upstream: client/pkg/transport.
 
-    --cert-file --key-file            this server's certificate; loaded again when the files change
-    --trusted-ca-file                 the CA bundle that verifies other certificates
-    --client-cert-auth                mTLS: clients need a certificate; its Common Name is their user if authentication is enabled
-    --auto-tls                        creates a self-signed certificate
-
-`ssl` and `cryptography` are imported only if TLS is used.
+--cert-file --key-file            this server's certificate; loaded again when the files change
+--trusted-ca-file                 the CA bundle that verifies other certificates
+--client-cert-auth                mTLS: clients need a certificate; its Common Name is their user if authentication is enabled
+--auto-tls                        creates a self-signed certificate
 """
+
+# ruff: noqa: PLC0415 - members without TLS start faster without cryptography, tempfile and the trust store
 
 from __future__ import annotations
 
 import logging
 import os
+import ssl
 from pathlib import Path
 from typing import Any
 
@@ -38,7 +39,7 @@ class ReloadingTls:
 
         `client_context`, from `build_peer_client_context`, gets reloaded certificates too.
         """
-        from kvcluster.process.private_dir import PrivateDir  # lazy: servers start faster without it
+        from kvcluster.process.private_dir import PrivateDir
 
         self._client_context = client_context
         self._own_dir = None if files.cert_file else PrivateDir()  # deleted when this object is freed
@@ -80,8 +81,6 @@ class ReloadingTls:
 
 def build_server_context(files: TlsFiles) -> Any:
     """Builds the TLS context of a server. Raises ConfigError."""
-    import ssl
-
     from kvcluster.security.trust import load_ca_bundle
 
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -140,8 +139,6 @@ def common_name_of(certificate: dict[str, Any] | None) -> str:
 
 
 def _set_versions(context: Any, files: TlsFiles) -> None:
-    import ssl
-
     versions = {"TLS1.2": ssl.TLSVersion.TLSv1_2, "TLS1.3": ssl.TLSVersion.TLSv1_3}
     context.minimum_version = versions.get(files.min_version, ssl.TLSVersion.TLSv1_2)
     if files.max_version:
@@ -171,8 +168,6 @@ def _load_chain(context: Any, cert_file: str, key_file: str, prefix: str) -> Non
 
 def _read_ca(path: str, prefix: str) -> bytes:
     """Reads a CA bundle. Raises ConfigError unless it contains a certificate."""
-    import ssl
-
     from kvcluster.security.trust import load_ca_bundle
 
     _check_readable(f"--{prefix}trusted-ca-file", path)
@@ -189,8 +184,6 @@ def _load_revocations(context: Any, files: TlsFiles) -> None:
 
     As in etcd only the serial number counts. OpenSSL's own check would reject every client once the list has expired.
     """
-    import ssl
-
     from cryptography import x509
 
     flag = "--peer-crl-file" if files.prefix else "--client-crl-file"

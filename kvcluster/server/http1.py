@@ -13,6 +13,8 @@ origin_check.py rejects cross-origin browser requests.
 Upstream: server/etcdserver/api/etcdhttp.
 """
 
+# ruff: noqa: PLC0415 - aiohttp is slow to load, and most clients use only gRPC
+
 from __future__ import annotations
 
 import asyncio

@@ -235,8 +235,8 @@ class ClientListener:
             self._tls.tick()
 
     def _metrics(self) -> tuple[bytes, str]:
-        """Returns the metrics and their content type. prometheus_client is imported lazily, because it is slow to import."""
-        from kvcluster.server.metrics import MemberMetrics
+        """Returns the metrics and their content type."""
+        from kvcluster.server.metrics import MemberMetrics  # noqa: PLC0415 - prometheus_client is slow to load
 
         return MemberMetrics(self._driver, self.port, self._services).expose()
 

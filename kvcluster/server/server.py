@@ -247,7 +247,7 @@ class Server:
             self.driver.wake()
 
     async def _start_grpcio(self, services: RpcServices, sockets: list[socket.socket]) -> None:
-        from kvcluster.server.grpcio_transport import GrpcioTransport  # grpcio is slow to import and rarely used
+        from kvcluster.server.grpcio_transport import GrpcioTransport  # noqa: PLC0415 - grpcio is slow to load
 
         transport = GrpcioTransport(self.driver, services.methods, max_message_bytes=max_message_bytes(self.driver))
         self._grpcio = transport

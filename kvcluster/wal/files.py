@@ -89,9 +89,7 @@ class Files(Protocol):
 
 
 def _keep_private(directory: Path) -> None:
-    from kvcluster.process.private_dir import (
-        keep_private,  # lazy: a member in memory starts faster without it
-    )
+    from kvcluster.process.private_dir import keep_private  # noqa: PLC0415 - members start faster without it
 
     keep_private(directory)
 

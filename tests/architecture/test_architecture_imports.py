@@ -26,8 +26,9 @@ RARELY_NEEDED = {
 EXTRAS = (
     "apiserver.dashboard", "apiserver.nodes.kubelet", "apiserver.nodes.proxy", "apiserver.nodes.devices",
     "apiserver.nodes.runtimes.cri", "apiserver.nodes.runtimes.process", "apiserver.nodes.runtimes.node_network",
+    "apiserver.scheduler.devices",
 )  # fmt: skip
-"""Real nodes, their device drivers, and the dashboard."""
+"""Real nodes, their device drivers, the DRA allocator, and the dashboard."""
 
 START_A_CLUSTER = """
 import asyncio, sys
@@ -81,6 +82,12 @@ def test_the_process_that_starts_containers_loads_few_modules():
     ours = {name for name in found if name.startswith("apiserver.nodes.runtimes.")}
     assert all(name.startswith("apiserver.nodes.runtimes.sandbox") for name in ours)
     assert "asyncio" not in found
+
+
+def test_each_import_inside_a_function_has_a_reason():
+    """Ruff demands the `noqa`, but accepts it without a reason."""
+    files = [path for top in ("kvcluster", "apiserver") for path in (ROOT / top).rglob("*.py")]
+    assert not [path for path in files if re.search(r"PLC0415(?!(, \w+)* - \S)", path.read_text())]
 
 
 IMPORT = re.compile(r"^\s*from ((?:apiserver|kvcluster)[\w.]*) import (\([^)]*\)|[^\n]*)", re.M)

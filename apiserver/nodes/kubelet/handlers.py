@@ -131,7 +131,7 @@ async def _get(target: HandlerTarget, http: Object) -> ActionFailure | None:
 
 async def _check_grpc_health(target: HandlerTarget, grpc: Object) -> ActionFailure | None:
     """Calls Health.Check. Field 1 of the request is the service's name, field 1 of the response its status."""
-    from google.protobuf.wrappers_pb2 import StringValue  # lazy: protobuf takes 0.1 s to load
+    from google.protobuf.wrappers_pb2 import StringValue  # noqa: PLC0415 - protobuf is slow to load
 
     request = StringValue(value=grpc.get("service") or "").SerializeToString()  # has the same field as the request
     reader, writer = await target.runtime.connect(target.sandbox_id, grpc["port"])

@@ -9,6 +9,8 @@ After a restart, the kubelet continues with the pods that still run. Containers 
 Upstream: pkg/kubelet/kubelet.go.
 """
 
+# ruff: noqa: PLC0415 - the kubelet's server is slow to load, and is built for its first request
+
 from __future__ import annotations
 
 import asyncio
@@ -103,7 +105,7 @@ class Kubelet:
                 port.close()
 
     def _build_server(self, check: Check | None = None) -> ConnectionServer:
-        from apiserver.nodes.kubelet.monitoring import Monitoring  # lazy: aiohttp takes 0.2 s to load
+        from apiserver.nodes.kubelet.monitoring import Monitoring
         from apiserver.nodes.kubelet.pod_access import RealPods
         from apiserver.nodes.streaming import KubeletServer
 

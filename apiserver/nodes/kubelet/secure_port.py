@@ -146,7 +146,7 @@ def _build_context(directory: Path, names: Sequence[str], client_ca: str) -> ssl
 
     Client certificates are optional, and are verified against `client_ca`.
     """
-    from kvcluster.security.pki import make_self_signed, write_pair  # lazy: it loads cryptography
+    from kvcluster.security.pki import make_self_signed, write_pair  # noqa: PLC0415 - cryptography is slow to load
 
     directory.mkdir(mode=0o700, exist_ok=True)
     write_pair(directory, "kubelet", make_self_signed(names))

@@ -125,9 +125,8 @@ class Fleet:
         self.is_over = False
 
     def _build_server(self) -> ConnectionServer:
-        # imported here because aiohttp takes 0.2 s to load
-        from apiserver.nodes.simulated.pod_access import SimulatedPods
-        from apiserver.nodes.streaming import KubeletServer
+        from apiserver.nodes.simulated.pod_access import SimulatedPods  # noqa: PLC0415 - aiohttp is slow to load
+        from apiserver.nodes.streaming import KubeletServer  # noqa: PLC0415 - aiohttp is slow to load
 
         pods = SimulatedPods(self._pods.list, self._rules.find_callback, self._logs, self._clock.now_s)
         return KubeletServer(pods, self._find_pod)

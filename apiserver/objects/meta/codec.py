@@ -6,10 +6,10 @@ in the encoded result: if they differ, a key may have been dropped, and a slower
 
 Errors are BadRequest, or 413 for a body that is too large, with kube-apiserver's messages.
 
-PyYAML, yaml_reader and yaml_writer are imported lazily, because most clients send no YAML.
-
 Upstream: apimachinery pkg/runtime/serializer/json.
 """
+
+# ruff: noqa: PLC0415 - PyYAML is slow to load, and most clusters need only JSON
 
 from __future__ import annotations
 

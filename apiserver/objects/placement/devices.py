@@ -35,7 +35,7 @@ class DeviceSelector(Protocol):
 @lru_cache(MAX_SELECTORS)
 def device_selector(expression: str) -> DeviceSelector:
     """Compiles a selector. Raises ValueError with Kubernetes' message."""
-    from apiserver.objects.placement.device_expressions import compile_selector
+    from apiserver.objects.placement.device_expressions import compile_selector  # noqa: PLC0415 - CEL is slow to load
 
     return compile_selector(expression, MAX_SELECTOR_COST)
 

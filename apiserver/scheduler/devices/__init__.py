@@ -17,6 +17,6 @@ from __future__ import annotations
 from apiserver.scheduler.devices.explain import explain
 from apiserver.scheduler.devices.in_use import DevicesInUse
 from apiserver.scheduler.devices.inventory import DeviceInventory
-from apiserver.scheduler.devices.needs import DeviceAllocationError, DeviceNeeds, MissingClassError
-from apiserver.scheduler.devices.results import DeviceChoice, DeviceRejection
+from apiserver.scheduler.devices.needs import DeviceNeeds
+from apiserver.scheduler.devices.results import DeviceChoice
 from apiserver.scheduler.devices.search import allocate

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections import Counter
 
+from apiserver.scheduler.device_errors import DeviceAllocationError
 from apiserver.scheduler.devices.in_use import DevicesInUse
 from apiserver.scheduler.devices.inventory import DeviceInventory
-from apiserver.scheduler.devices.needs import DeviceAllocationError, DeviceNeeds, DeviceRequest
+from apiserver.scheduler.devices.needs import DeviceNeeds, DeviceRequest
 from apiserver.scheduler.devices.pools import NodeLike, PoolDevice
 from apiserver.scheduler.devices.usage import PartialAllocation
 

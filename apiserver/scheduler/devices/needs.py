@@ -10,23 +10,13 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from apiserver.objects.meta import Object, encode
+from apiserver.scheduler.device_errors import DeviceAllocationError, MissingClassError
 from apiserver.scheduler.devices.criteria import Criteria
 from apiserver.scheduler.devices.inventory import DeviceInventory
 from apiserver.scheduler.devices.pools import PoolDevice
 
 Scopes = Mapping[int, Sequence[str]]
 """The names of the requests that each constraint applies to, by constraint index. Empty means all of the claim."""
-
-
-class DeviceAllocationError(Exception):
-    """A claim, DeviceClass or pool is invalid, so trying other nodes is useless. The messages are kube-scheduler's.
-
-    kube-scheduler treats this as an error, and retries the pod with backoff.
-    """
-
-
-class MissingClassError(DeviceAllocationError):
-    """A request names a DeviceClass that does not exist. The pod is unschedulable until DeviceClasses change."""
 
 
 @dataclass(eq=False, slots=True)

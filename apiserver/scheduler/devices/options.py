@@ -8,8 +8,9 @@ from __future__ import annotations
 from collections import Counter
 from typing import NamedTuple
 
+from apiserver.scheduler.device_errors import DeviceAllocationError
 from apiserver.scheduler.devices.in_use import DevicesInUse
-from apiserver.scheduler.devices.needs import DeviceAllocationError, DeviceNeeds, DeviceRequest
+from apiserver.scheduler.devices.needs import DeviceNeeds, DeviceRequest
 from apiserver.scheduler.devices.pools import DeviceId, Pool, PoolDevice
 
 MAX_DEVICES = 32

@@ -6,20 +6,14 @@ Upstream: k8s.io/dynamic-resource-allocation/structured.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import NamedTuple
 
 from apiserver.objects.meta import Object
-from apiserver.scheduler.devices.needs import DeviceAllocationError, DeviceNeeds, DeviceRequest
+from apiserver.scheduler.device_errors import DeviceAllocationError
+from apiserver.scheduler.devices.needs import DeviceNeeds, DeviceRequest
 from apiserver.scheduler.devices.usage import Pick
 
 MAX_ALTERNATIVES = 8
 """The maximum number of alternatives of a request (FirstAvailableDeviceRequestMaxSize)."""
-
-
-class DeviceRejection(NamedTuple):
-    """The reason why a node lacks the devices, with upstream's message, such as "cannot allocate all claims"."""
-
-    reason: str
 
 
 class DeviceChoice:

@@ -12,12 +12,13 @@ from __future__ import annotations
 from collections.abc import Hashable, Iterator
 from typing import NamedTuple
 
+from apiserver.scheduler.device_errors import DeviceAllocationError, DeviceRejection
 from apiserver.scheduler.devices.in_use import DevicesInUse
 from apiserver.scheduler.devices.inventory import DeviceInventory
-from apiserver.scheduler.devices.needs import DeviceAllocationError, DeviceNeeds
+from apiserver.scheduler.devices.needs import DeviceNeeds
 from apiserver.scheduler.devices.options import MAX_DEVICES, Option, Options
 from apiserver.scheduler.devices.pools import NodeLike
-from apiserver.scheduler.devices.results import DeviceChoice, DeviceRejection
+from apiserver.scheduler.devices.results import DeviceChoice
 from apiserver.scheduler.devices.usage import PartialAllocation
 
 NO_DEVICES = DeviceRejection("cannot allocate all claims")

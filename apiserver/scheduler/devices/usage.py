@@ -10,9 +10,10 @@ from collections.abc import Hashable
 from typing import NamedTuple
 
 from apiserver.objects.meta import Object
+from apiserver.scheduler.device_errors import DeviceAllocationError
 from apiserver.scheduler.devices.capacity import billionths
 from apiserver.scheduler.devices.in_use import DevicesInUse
-from apiserver.scheduler.devices.needs import DeviceAllocationError, DeviceNeeds, DeviceRequest
+from apiserver.scheduler.devices.needs import DeviceNeeds, DeviceRequest
 from apiserver.scheduler.devices.pools import CounterName, DeviceId, Pool, PoolDevice, PoolId
 
 IN_USE, TAINTED, NO_COUNTERS, NO_CAPACITY = "in use", "tainted", "without free counters", "without free capacity"

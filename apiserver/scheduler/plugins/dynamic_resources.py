@@ -18,7 +18,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Hashable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from uuid import uuid4
 
 from apiserver.client import Client, EventRecorder, InformerFactory, LoopClock, Object, TimerClock, key_of
@@ -27,8 +27,7 @@ from apiserver.objects.meta import parse_duration, parse_time
 from apiserver.objects.placement import is_owned_by_pod, is_reserved_for, pod_claims, selector_matches
 from apiserver.scheduler.claim_writer import BindingError, ClaimWriter, binding_problem
 from apiserver.scheduler.device_claims import CLAIMS, CLASSES, RULES, SLICES, DeviceClaims, allocation_of
-from apiserver.scheduler.device_search import DeviceSearch
-from apiserver.scheduler.devices import DeviceAllocationError, DeviceRejection, MissingClassError
+from apiserver.scheduler.device_errors import DeviceAllocationError, DeviceRejection, MissingClassError
 from apiserver.scheduler.extended_resources import extended_claim
 from apiserver.scheduler.framework import SKIP, SUCCESS, CycleState, Status, error, normalize_to_max, unresolvable
 from apiserver.scheduler.node_info import NodeInfo
@@ -36,6 +35,9 @@ from apiserver.scheduler.node_to_status import NodeToStatus, Nomination
 from apiserver.scheduler.pod_info import PodInfo
 from apiserver.scheduler.reports import scheduler_recorder
 from kvcluster.process.tasks import cancel_tasks
+
+if TYPE_CHECKING:
+    from apiserver.scheduler.device_search import DeviceSearch
 
 log = logging.getLogger(__name__)
 
@@ -141,8 +143,13 @@ class DynamicResources:
             return None
         if self._last is None or self._last.pod is not pod:
             found = self._claims_of(pod)
-            self._last = DeviceSearch(pod, [] if isinstance(found, Status) else found, self._devices)
+            self._last = self._new_search(pod, [] if isinstance(found, Status) else found)
         return self._last
+
+    def _new_search(self, pod: PodInfo, claims: list[Object]) -> DeviceSearch:
+        from apiserver.scheduler.device_search import DeviceSearch  # noqa: PLC0415 - DRA is an extra
+
+        return DeviceSearch(pod, claims, self._devices)
 
     # ---- filtering and scoring ----
 
@@ -169,7 +176,7 @@ class DynamicResources:
             if self._devices.is_in_flight(claim):
                 message = f"resource claim {key_of(claim)} is in the process of being allocated"
                 return unresolvable(message, f"{CLAIMS}/Update {key_of(claim)}", "Pod/Delete")
-        self._last = DeviceSearch(pod, claims, self._devices)
+        self._last = self._new_search(pod, claims)
         try:
             self._last.check_claims()
         except MissingClassError as problem:

@@ -10,6 +10,8 @@ policy gets the object in the version of the rule.
 Upstream: apiserver/pkg/admission/plugin/webhook (generic, predicates, matchconditions).
 """
 
+# ruff: noqa: PLC0415 - CEL is slow to load
+
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -211,7 +213,7 @@ class Conditions:
         )
 
     def _evaluate(self, variables: Object, budget: Any) -> bool:
-        from apiserver.objects.kinds.admissionregistration.expressions import compile_condition  # lazy import
+        from apiserver.objects.kinds.admissionregistration.expressions import compile_condition
         from apiserver.objects.meta.cel import CostError
 
         errors = []

@@ -6,6 +6,8 @@ policies whose reinvocationPolicy is IfNeeded.
 Upstream: apiserver/pkg/admission/plugin/policy/mutating.
 """
 
+# ruff: noqa: PLC0415 - CEL is slow to load
+
 from __future__ import annotations
 
 from collections.abc import Callable
@@ -14,6 +16,7 @@ from typing import Any
 
 from apiserver.errors import PatchError, StatusError
 from apiserver.objects.kinds import Resource
+from apiserver.objects.kinds.admissionregistration.mutating_admission_policy import PATCHES
 from apiserver.objects.meta import Object, deep_copy, json_patch, overlay
 from apiserver.server.admission.chain import CREATE, DELETE, UPDATE, Attributes, Plugin, PluginStep, Reinvoke, reject
 from apiserver.server.admission.matching import MatchConditionError, objects_in, within_limits
@@ -89,7 +92,6 @@ def _denial(attributes: Attributes, errors: list[str]) -> StatusError:
 
 def patch(policy: AdmissionPolicy, mutation: Object, version: Resource, data: Object, budget: Any) -> Object:
     """Returns the object after one mutation of a policy. `data` has the CEL variables. Raises MutationError."""
-    from apiserver.objects.kinds.admissionregistration.mutating_admission_policy import PATCHES
     from apiserver.objects.meta.cel import CostError
 
     expression = mutation[PATCHES[mutation["patchType"]][0]]["expression"]

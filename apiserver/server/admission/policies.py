@@ -6,6 +6,8 @@ paramKind. Then the policy is evaluated once for each of them.
 Upstream: apiserver/pkg/admission/plugin/policy/generic.
 """
 
+# ruff: noqa: PLC0415 - CEL is slow to load
+
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
@@ -59,9 +61,7 @@ class AdmissionPolicy:
 
     @cached_property
     def expressions(self) -> Any:
-        from apiserver.objects.kinds.admissionregistration.policy_expressions import (
-            PolicyExpressions,  # lazy import: few servers need it
-        )
+        from apiserver.objects.kinds.admissionregistration.policy_expressions import PolicyExpressions
 
         return PolicyExpressions(self.spec)
 

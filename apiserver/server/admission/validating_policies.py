@@ -148,7 +148,7 @@ def evaluate_policy(policy: AdmissionPolicy, data: Object, budget: Any) -> Polic
 
 def _evaluate(policy: AdmissionPolicy, expression: str, data: Object, budget: Any) -> tuple[Any, str]:
     """Returns (the value, "") or (None, the error)."""
-    from apiserver.objects.meta.cel import CostError
+    from apiserver.objects.meta.cel import CostError  # noqa: PLC0415 - CEL is slow to load
 
     try:
         return policy.compile(expression).evaluate(data, budget), ""

@@ -238,7 +238,7 @@ class ApiAggregator:
             upstream = await self._addresses.resolve(service["namespace"], service["name"], service.get("port", 443))
         except StatusError:
             return text_response("service unavailable\n", 503)
-        from apiserver.server.http import forward  # imported lazily, because aiohttp takes 0.2 s to load
+        from apiserver.server.http import forward  # noqa: PLC0415 - aiohttp is slow to load
 
         return await forward(request, upstream, request.url, _front_proxy_headers(request.user), remote.tls)
 

@@ -63,7 +63,7 @@ async def read_json(upstream: Upstream, path: str, tls: SSLContext) -> Any:
 
     Raises ConnectionError with Go's error message.
     """
-    import aiohttp  # imported lazily, because it takes 0.2 s to load
+    import aiohttp  # noqa: PLC0415 - aiohttp is slow to load
 
     url = f"{upstream.url}{path}"
     try:

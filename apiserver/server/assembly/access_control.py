@@ -3,6 +3,8 @@
 Upstream: pkg/kubeapiserver/authenticator and pkg/kubeapiserver/authorizer.
 """
 
+# ruff: noqa: PLC0415 - cryptography is slow to load
+
 from __future__ import annotations
 
 import json
@@ -136,7 +138,7 @@ class AccessControl:
             directory.mkdir(parents=True, exist_ok=True, mode=0o700)
             path = directory / "sa.key"
             if not path.exists():
-                from kvcluster.security.pki import make_key_file  # loads cryptography
+                from kvcluster.security.pki import make_key_file
 
                 make_key_file(path)
             signing = str(path)

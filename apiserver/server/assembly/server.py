@@ -5,6 +5,8 @@ start: bind ─▶ bootstrap ─▶ list ─▶ serve            stop: close wat
 Upstream: apiserver/pkg/server (GenericAPIServer) and pkg/controlplane.
 """
 
+# ruff: noqa: PLC0415 - aiohttp, cryptography and the audit log are slow to load, and optional at run time
+
 from __future__ import annotations
 
 import asyncio
@@ -114,7 +116,7 @@ class ApiServer:
         self._audit_policy: AuditPolicy | None = None
         self._auditor: Auditor | None = None
         if config.audit.log_path:
-            from apiserver.server.audit import load_policy  # imported lazily, because few servers have an audit log
+            from apiserver.server.audit import load_policy
 
             self._audit_policy = load_policy(config.audit.policy_file)
         self._url = ""

@@ -110,8 +110,8 @@ def find_certificate_user(der: bytes) -> User | None:
 
     Returns None if there is no Common Name, or several UIDs. Raises ValueError if `der` is not a certificate.
     """
-    from cryptography import x509
-    from cryptography.x509.oid import NameOID
+    from cryptography import x509  # noqa: PLC0415 - cryptography is slow to load
+    from cryptography.x509.oid import NameOID  # noqa: PLC0415 - cryptography is slow to load
 
     subject = x509.load_der_x509_certificate(der).subject
 

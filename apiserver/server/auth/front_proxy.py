@@ -8,6 +8,8 @@ with newlines. Source: Kubernetes' documentation of the authenticating proxy.
 Upstream: apiserver/pkg/authentication/request/headerrequest.
 """
 
+# ruff: noqa: PLC0415 - cryptography is slow to load
+
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence

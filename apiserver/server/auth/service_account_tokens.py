@@ -140,7 +140,7 @@ class ServiceAccountTokens:
             return True
         if len(token) > MAX_TOKEN_BYTES or token.count(".") != 2:
             return False
-        import jwt
+        import jwt  # noqa: PLC0415 - PyJWT is slow to load
 
         try:
             claims = jwt.decode(token, options={"verify_signature": False})
@@ -173,7 +173,7 @@ class ServiceAccountTokens:
         return Verified(user, common)
 
     def _check_signature(self, token: str) -> Claims:
-        import jwt
+        import jwt  # noqa: PLC0415 - PyJWT is slow to load
 
         if self.keys.is_unused:
             raise InvalidTokenError("invalid signature")

@@ -7,6 +7,8 @@ Kubernetes' service account issuer discovery.
 Upstream: pkg/serviceaccount.
 """
 
+# ruff: noqa: PLC0415 - cryptography and PyJWT are slow to load, and most test clusters sign no token
+
 from __future__ import annotations
 
 import base64

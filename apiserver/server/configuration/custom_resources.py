@@ -249,10 +249,7 @@ class CustomResources:
 
 
 def _declare(crd: Object, depends_on: Any, known: tuple[Any, list[Resource]] | None) -> list[Resource]:
-    from apiserver.objects.kinds.custom.resources import (  # most servers have no custom resources
-        as_terminating,
-        declare_custom,
-    )
+    from apiserver.objects.kinds.custom.resources import as_terminating, declare_custom  # noqa: PLC0415 - only CRDs need it
 
     is_terminating = depends_on[-1]
     if known is not None and known[1] and is_terminating and known[0][:-1] == depends_on[:-1]:

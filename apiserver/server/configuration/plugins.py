@@ -39,7 +39,7 @@ class StoredWebhooks:
     async def call(self, client: Object, review: Object, timeout_s: float) -> object:
         """Posts a review to a webhook, and returns the decoded response. Raises CallError."""
         if self._calls is None:
-            from apiserver.server.configuration.webhook_calls import WebhookCalls  # loads aiohttp
+            from apiserver.server.configuration.webhook_calls import WebhookCalls  # noqa: PLC0415 - aiohttp is slow to load
 
             self._calls = WebhookCalls(self._addresses)
         return await self._calls(client, review, timeout_s)

@@ -251,9 +251,7 @@ class HttpServer:
             if response.is_upgradable and headers.get("upgrade", "").lower() == "websocket":
                 connection.expires_s = float("inf")
                 try:
-                    from apiserver.server.http.messages import (
-                        send_messages,
-                    )  # imported lazily, because few clients need it
+                    from apiserver.server.http.messages import send_messages  # noqa: PLC0415 - WebSockets are slow to load
 
                     offered = without_bearer(headers).get("sec-websocket-protocol", "")
                     return await send_messages(incoming, response, offered)

@@ -242,7 +242,7 @@ class Pipeline:
     async def _serve_non_resource(self, request: Request) -> Response:
         """Serves the non-resource endpoints: discovery, OpenAPI, health and metrics."""
         if request.path == "/metrics":
-            from apiserver.server.http.metrics import CONTENT_TYPE, render_metrics
+            from apiserver.server.http.metrics import CONTENT_TYPE, render_metrics  # noqa: PLC0415 - prometheus_client is slow to load
 
             body = render_metrics(self._counts, self.in_flight, self._registry)
             return Response(200, {"Content-Type": CONTENT_TYPE}, body)

@@ -9,6 +9,8 @@ of another process.
 Upstream: pkg/kubelet/client. The messages follow LogLocation in pkg/registry/core/pod/strategy.go.
 """
 
+# ruff: noqa: PLC0415 - aiohttp is slow to load
+
 from __future__ import annotations
 
 import ssl
@@ -112,7 +114,7 @@ class Kubelets:
 
     async def open_log(self, kubelet: Upstream, url: str, pod: str) -> ProxiedBody:
         """Reads a log from the kubelet. Raises the kubelet's error, and InternalError if the kubelet cannot be reached."""
-        import aiohttp  # imported lazily, because it takes 0.2 s to load
+        import aiohttp
         from yarl import URL
 
         from apiserver.server.http import ProxiedBody

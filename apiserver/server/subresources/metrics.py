@@ -103,7 +103,7 @@ async def _read_kubelets(kubelets: Kubelets, registry: Registry) -> PodUsage:
 
 
 async def _read_kubelet(kubelets: Kubelets, kubelet: Upstream) -> PodUsage:
-    import aiohttp  # imported lazily, because it takes 0.2 s to load
+    import aiohttp  # noqa: PLC0415 - aiohttp is slow to load
 
     try:
         async with (

@@ -91,7 +91,7 @@ def open_session(
     `tls` comes from `tls_context`. `keeps_connections` enables keep-alive for some seconds. Requests raise
     aiohttp.ClientError, and have no timeout.
     """
-    from apiserver.server.upstreams.sessions import new_session  # imported lazily, because aiohttp takes 0.2 s to load
+    from apiserver.server.upstreams.sessions import new_session  # noqa: PLC0415 - aiohttp is slow to load
 
     return new_session(partial(connect, upstream, tls), keeps_connections=keeps_connections)
 
@@ -178,9 +178,7 @@ async def request_upgrade(
 
     Raises ValueError if the server does not respond in HTTP, and for a header with several lines.
     """
-    from http.client import (
-        parse_headers,
-    )  # lazy import: it loads the email package, and few servers need it
+    from http.client import parse_headers  # noqa: PLC0415 - clusters start faster without it
 
     lines = [f"{name}: {value}" for name, value in headers]
     if any("\r" in line or "\n" in line for line in lines):  # such as the name of a user, from a certificate

@@ -3,6 +3,8 @@
 throughput over time | latency over time | latency by percentile, with HdrHistogram's axis: 90 %, 99 %, 99.9 % at equal distances
 """
 
+# ruff: noqa: PLC0415 - matplotlib is optional
+
 from __future__ import annotations
 
 import io

@@ -112,9 +112,7 @@ def validate_conditions(conditions: list[Object], path: str, *, has_params: bool
         if is_blank(expression):
             causes.append(missing(f"{where}.expression"))
         else:
-            from apiserver.objects.kinds.admissionregistration.expressions import (
-                find_problem,
-            )  # lazy: few servers need it
+            from apiserver.objects.kinds.admissionregistration.expressions import find_problem  # noqa: PLC0415 - CEL is slow to load
 
             problem = find_problem(expression, has_params)
             causes += [invalid(f"{where}.expression", expression, problem)] if problem else []

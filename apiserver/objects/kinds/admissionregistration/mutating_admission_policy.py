@@ -22,9 +22,7 @@ PATCHES = {"ApplyConfiguration": ("applyConfiguration", "Object"), "JSONPatch": 
 
 
 def _validate(policy: Object) -> list[Cause]:
-    from apiserver.objects.kinds.admissionregistration.policy_expressions import (
-        PolicyExpressions,  # lazy: few servers need it
-    )
+    from apiserver.objects.kinds.admissionregistration.policy_expressions import PolicyExpressions  # noqa: PLC0415 - CEL is slow to load
 
     spec = policy.get("spec") or {}
     mutations, expressions = spec.get("mutations") or [], PolicyExpressions(spec)

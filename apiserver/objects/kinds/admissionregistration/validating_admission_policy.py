@@ -31,9 +31,7 @@ def default_policy(policy: Object) -> None:
 def _validate(policy: Object) -> list[Cause]:
     spec = policy.get("spec") or {}
     validations, annotations = spec.get("validations") or [], spec.get("auditAnnotations") or []
-    from apiserver.objects.kinds.admissionregistration.policy_expressions import (
-        PolicyExpressions,  # lazy: few servers need it
-    )
+    from apiserver.objects.kinds.admissionregistration.policy_expressions import PolicyExpressions  # noqa: PLC0415 - CEL is slow to load
 
     expressions = PolicyExpressions(spec)
     causes = [*validate_policy_spec(spec), *expressions.problems]

@@ -190,7 +190,7 @@ def _validate_version(version: Object, path: str) -> list[Cause]:
             parsed = Schema(schema)
             causes += _validate_defaults(parsed, where, is_resource_root=True)
             if has_rules(parsed):
-                from apiserver.objects.kinds.custom.rule_checks import check_expressions  # most schemas have no rules
+                from apiserver.objects.kinds.custom.rule_checks import check_expressions  # noqa: PLC0415 - CEL is slow to load
 
                 causes += check_expressions(parsed, where)
     causes += _validate_subresources(version.get("subresources") or {}, child(path, "subresources"))

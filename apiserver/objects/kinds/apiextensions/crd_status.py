@@ -112,7 +112,7 @@ def structural_condition(crd: Object) -> Object | None:
 
     This server accepts only structural schemas.
     """
-    from apiserver.objects.meta.structural import check_structural, describe  # most servers have no CRDs
+    from apiserver.objects.meta.structural import check_structural, describe  # noqa: PLC0415 - only CRDs need it
 
     causes: list[Cause] = []
     for index, version in enumerate(crd["spec"].get("versions") or ()):

@@ -4,10 +4,10 @@ The server sets the status: accepted names and conditions (crd_status.py), and s
 that has ever been the storage version. A finalizer delays the deletion until all custom resources of the CRD are
 deleted.
 
-The modules that check schemas and CEL rules are imported lazily, because most servers have no CRDs.
-
 Upstream: apiextensions-apiserver/pkg/{apis/apiextensions,registry/customresourcedefinition}.
 """
+
+# ruff: noqa: PLC0415 - servers without CRDs start faster without the structural schemas
 
 from __future__ import annotations
 
@@ -151,11 +151,7 @@ def _check_name(crd: Object) -> Any:
 
 
 def _validate_change(crd: Object, old: Object) -> Causes:
-    from apiserver.objects.kinds.apiextensions.crd_spec import (
-        validate_names,
-        validate_spec,
-        validate_spec_update,
-    )
+    from apiserver.objects.kinds.apiextensions.crd_spec import validate_names, validate_spec, validate_spec_update
 
     yield from validate_metadata(crd["metadata"], check_path_segment, namespaced=False)
     yield from validate_metadata_update(crd["metadata"], old["metadata"])

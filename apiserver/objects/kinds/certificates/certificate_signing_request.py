@@ -114,7 +114,7 @@ def _validate_status(request: Object, old: Object) -> Causes:
 
 def _certificate_problem(pem: str) -> str:
     """Returns the error in a PEM certificate chain, or "" if it is valid."""
-    from apiserver.objects.kinds.certificates.x509 import find_certificate, pem_blocks  # slow to import
+    from apiserver.objects.kinds.certificates.x509 import find_certificate, pem_blocks  # noqa: PLC0415 - cryptography is slow to load
 
     blocks = pem_blocks(pem)
     for block in blocks:

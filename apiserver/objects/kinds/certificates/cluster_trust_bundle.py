@@ -29,7 +29,7 @@ def _check_name(name: str, signer: str) -> list[str]:
 
 
 def _validate_certificates(pem: str) -> list[Cause]:
-    from apiserver.objects.kinds.certificates import x509  # slow to import
+    from apiserver.objects.kinds.certificates import x509  # noqa: PLC0415 - cryptography is slow to load
 
     if len(pem.encode()) > _MAX_BYTES:
         return [too_long("spec.trustBundle", _MAX_BYTES)]

@@ -56,7 +56,7 @@ def _validate(request: Object) -> list[Cause]:
 
 def _validate_request(content: bytes) -> list[Cause]:
     """Validates the key and the signature of the PKCS #10 request. Signers use only its public key."""
-    from apiserver.objects.kinds.certificates import x509  # slow to import
+    from apiserver.objects.kinds.certificates import x509  # noqa: PLC0415 - cryptography is slow to load
 
     path = "spec.stubPKCS10Request"
     if not content:
@@ -115,7 +115,7 @@ def _validate_status(request: Object, old: Object) -> Causes:
 
 def _validate_chain(request: Object) -> Causes:
     """Validates the leaf certificate, which is the first of the chain, and that the intermediates parse."""
-    from apiserver.objects.kinds.certificates import x509  # slow to import
+    from apiserver.objects.kinds.certificates import x509  # noqa: PLC0415 - cryptography is slow to load
 
     spec, status, path = request["spec"], request["status"], "status.certificateChain"
     chain = status.get("certificateChain", "")

@@ -80,7 +80,7 @@ def _warn(secret: Object, old: Object | None) -> list[str]:
     """Warns if the certificate and key of a TLS Secret do not match, because a server that uses them would fail later."""
     if secret.get("type") != _TLS:
         return []
-    from apiserver.objects.kinds.certificates.x509 import key_pair_error  # slow to import
+    from apiserver.objects.kinds.certificates.x509 import key_pair_error  # noqa: PLC0415 - cryptography is slow to load
 
     data = secret.get("data") or {}
     certificates, key = (b64decode(data.get(name) or "").decode(errors="replace") for name in _REQUIRED_KEYS[_TLS])

@@ -176,7 +176,7 @@ class VersionRules:
         """The compiled CEL rules, or None. The compiler is imported lazily, because most CRDs have no rules."""
         if not has_rules(self.schema):
             return None
-        from apiserver.objects.kinds.custom.expressions import compile_rules
+        from apiserver.objects.kinds.custom.expressions import compile_rules  # noqa: PLC0415 - CEL is slow to load
 
         return compile_rules(self.schema)
 

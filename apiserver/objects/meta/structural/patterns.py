@@ -36,7 +36,7 @@ def compile_pattern(pattern: str) -> Any:
 
     The methods accept str or UTF-8 bytes; bytes are faster. The library caches patterns.
     """
-    import re2  # imported here, because it takes 8 ms, and most servers have no custom resources
+    import re2  # noqa: PLC0415 - only schemas with patterns need it
 
     if len(pattern) > MAX_PATTERN:
         raise PatternError("error parsing regexp: expression too large")

@@ -5,14 +5,8 @@ from __future__ import annotations
 from itertools import count
 from typing import Any, NamedTuple
 
-from apiserver.scheduler.devices import (
-    DeviceChoice,
-    DeviceInventory,
-    DeviceNeeds,
-    DeviceRejection,
-    DevicesInUse,
-    allocate,
-)
+from apiserver.scheduler.device_errors import DeviceRejection
+from apiserver.scheduler.devices import DeviceChoice, DeviceInventory, DeviceNeeds, DevicesInUse, allocate
 
 Object = dict[str, Any]
 DRIVER = "gpu.example.com"

@@ -8,14 +8,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from apiserver.scheduler.devices import (
-    DeviceAllocationError,
-    DeviceInventory,
-    DeviceNeeds,
-    DeviceRejection,
-    DevicesInUse,
-    allocate,
-)
+from apiserver.scheduler.device_errors import DeviceAllocationError, DeviceRejection
+from apiserver.scheduler.devices import DeviceInventory, DeviceNeeds, DevicesInUse, allocate
 from tests.apiserver.scheduler.devices import reference
 from tests.apiserver.scheduler.devices.cluster import (
     Node,

@@ -23,6 +23,7 @@ if TYPE_CHECKING:  # Declares the lazily imported names for type checkers and ed
     from apiserver.config import AccessConfig, ApiServerConfig, AuditConfig, KubeletConfig
     from apiserver.diagnosis.history import History
     from apiserver.errors import StatusError
+    from apiserver.nodes.runtimes.cri import ArchiveError, BuildError, add_bare_image, build_image
     from apiserver.server import Credentials, User
     from apiserver.server.fault_injection import LoggedRequest
     from apiserver.server.fault_injection.matching import Match
@@ -34,9 +35,11 @@ else:
 __all__ = [
     "AccessConfig",
     "ApiServerConfig",
+    "ArchiveError",
     "AsyncLocalCluster",
     "AuditConfig",
     "AwaitableLocalCluster",
+    "BuildError",
     "Client",
     "ClusterSnapshot",
     "Credentials",
@@ -56,4 +59,6 @@ __all__ = [
     "StatusError",
     "User",
     "WatchMatch",
+    "add_bare_image",
+    "build_image",
 ]

@@ -19,13 +19,8 @@ from docs_extension import BlockingMethods
 
 ROOT = Path(__file__).resolve().parents[1]
 PACKAGES = ("kvcluster", "apiserver")
-ABOUT_INTERNALS = (
-    "docs/adding-a-kind.md",  # for contributors
-    "docs/decisions/",  # for contributors
-    "examples/device_driver/driver.py",  # needs the kubelet's protobuf messages, which have no public module
-    "examples/shop/demo.py",  # probes the host's network, builds an image without a base image, and kills a real node
-)
-"""Documents and examples that may import internal modules."""
+FOR_CONTRIBUTORS = ("docs/adding-a-kind.md", "docs/decisions/")
+"""The documents that may import internal modules."""
 
 _IMPORT = re.compile(r"^\s*from ((?:apiserver|kvcluster)[\w.]*) import (\([^)]*\)|[^#\n]*)", re.MULTILINE)
 
@@ -83,7 +78,7 @@ def check_exports(public: dict[str, Any], modules: griffe.ModulesCollection) -> 
 def check_imports(public: dict[str, Any]) -> Iterator[str]:
     for path in (ROOT / "README.md", *(ROOT / "docs").rglob("*.md"), *(ROOT / "examples").rglob("*.py")):
         name = str(path.relative_to(ROOT))
-        for module, names in () if name.startswith(ABOUT_INTERNALS) else _IMPORT.findall(path.read_text()):
+        for module, names in () if name.startswith(FOR_CONTRIBUTORS) else _IMPORT.findall(path.read_text()):
             for imported in re.findall(r"(\w+)(?: as \w+)?", names):
                 if f"{module}.{imported}" not in public:
                     yield f"{name}: {module}.{imported} is not public"

@@ -18,7 +18,7 @@ INTERNAL = (
     "apiserver.cluster.aio.AsyncLocalCluster.fleet",
     "apiserver.cluster.aio.AsyncLocalCluster.nodes",
     "apiserver.cluster.aio.AsyncLocalCluster.real_nodes",
-    "apiserver.cluster.aio.ClusterSnapshot.machines",
+    "apiserver.cluster.aio.ClusterSnapshot.node_specs",
     "apiserver.cluster.aio.ClusterSnapshot.store",
     "apiserver.cluster.objects.ObjectCommands.reference",
     "apiserver.scheduler.scheduler.Scheduler.schedule_one",

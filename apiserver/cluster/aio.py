@@ -528,6 +528,11 @@ class AsyncLocalCluster:
         return self._real_nodes
 
     @property
+    def limitations(self) -> str:
+        """What real nodes cannot do on this host, such as routing Services, or "". It is known after `wait_ready`."""
+        return "" if self._real_nodes is None else self._real_nodes.limitations
+
+    @property
     def nodes(self) -> Fleet | RealNodes | None:
         """The simulated or the real nodes; None without nodes."""
         return self._fleet or self._real_nodes

@@ -71,13 +71,15 @@ class RealNodes:
         self._kubelet_tasks: dict[str, asyncio.Task[None]] = {}
         self._start: Callable[[str], None] | None = None
         self.kubelets: dict[str, Kubelet] = {}  # the running kubelets, by node name
+        self.limitations = ""  # a message about what does not work on this host
 
     async def run(self) -> None:
         """Registers the nodes and runs their pods until cancelled."""
         with PrivateDir() as private:
             async with self._open_node_host(self._runtime, self._clock) as node_host:
-                if node_host.network.limits:
-                    log.warning("%s", node_host.network.limits)
+                self.limitations = node_host.network.limits
+                if self.limitations:
+                    log.warning("%s", self.limitations)
                 try:
                     await self._run(node_host, Path(private))
                 finally:

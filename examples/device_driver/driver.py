@@ -6,7 +6,7 @@
 The kubelet finds the driver by its socket, and calls it to prepare the pods' ResourceClaims.
 docs/devices.md explains each step.
 
-The protobuf messages come from kvcluster.pb, which is internal. Generate your own from the kubelet's .proto files.
+It needs `pip install grpcio-tools kubernetes`, and nothing of kvcluster.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ import grpc
 from kubernetes import client, config
 from kubernetes.client.exceptions import ApiException
 
-from kvcluster import pb  # the kubelet's protobuf messages for DRA drivers
+pb = grpc.protos("kubelet.proto")  # compiles the file next to this script
 
 DRIVER, KIND = "gpu.example.com", "example.com/gpu"
 
@@ -44,8 +44,8 @@ class Driver:
         self._socket.unlink(missing_ok=True)
         server = grpc.server(ThreadPoolExecutor(4))
         add_service(server, "pluginregistration.Registration", {
-            "GetInfo": (self.get_info, pb.DevicesEmpty),
-            "NotifyRegistrationStatus": (self.publish, pb.DriverRegistered),
+            "GetInfo": (self.get_info, pb.Empty),
+            "NotifyRegistrationStatus": (self.publish, pb.RegistrationStatus),
         })  # fmt: skip
         add_service(server, "k8s.io.kubelet.pkg.apis.dra.v1.DRAPlugin", {
             "NodePrepareResources": (self.prepare, pb.ClaimsRequest),
@@ -55,14 +55,14 @@ class Driver:
         server.start()
         return server
 
-    def get_info(self, request: pb.DevicesEmpty) -> pb.DriverInfo:
-        return pb.DriverInfo(type="DRAPlugin", name=DRIVER, supported_versions=["v1.DRAPlugin"])
+    def get_info(self, request: pb.Empty) -> pb.PluginInfo:
+        return pb.PluginInfo(type="DRAPlugin", name=DRIVER, supported_versions=["v1.DRAPlugin"])
 
-    def publish(self, status: pb.DriverRegistered) -> pb.DevicesEmpty:
+    def publish(self, status: pb.RegistrationStatus) -> pb.Empty:
         """Publishes the node's devices in a ResourceSlice, for the scheduler."""
         if not status.plugin_registered:
             print("the kubelet rejects this driver:", status.error, file=sys.stderr)
-            return pb.DevicesEmpty()
+            return pb.Empty()
         devices = [{"name": f"gpu-{n}", "capacity": {"memory": {"value": "80Gi"}}} for n in range(self._gpus)]
         pool = {"name": self._node, "generation": 1, "resourceSliceCount": 1}
         spec = {"driver": DRIVER, "nodeName": self._node, "pool": pool, "devices": devices}
@@ -74,12 +74,12 @@ class Driver:
         except ApiException as error:
             if error.status != 409:  # 409: the slice exists
                 raise
-        return pb.DevicesEmpty()
+        return pb.Empty()
 
     def prepare(self, request: pb.ClaimsRequest) -> pb.PreparedClaims:
         return pb.PreparedClaims(claims={claim.uid: self.prepare_claim(claim) for claim in request.claims})
 
-    def prepare_claim(self, claim: pb.ClaimReference) -> pb.PreparedClaim:
+    def prepare_claim(self, claim: pb.Claim) -> pb.PreparedClaim:
         """Writes the CDI spec for the devices that the scheduler has allocated. Idempotent."""
         found = self._api.read_namespaced_resource_claim(claim.name, claim.namespace)
         if found.metadata.uid != claim.uid:
@@ -90,7 +90,7 @@ class Driver:
                 name, variable = f"{claim.uid}-{result.device}", result.device.upper().replace("-", "_")
                 cdi_devices.append({"name": name, "containerEdits": {"env": [f"{variable}=ready"]}})
                 prepared.append(
-                    pb.PreparedDevice(
+                    pb.Device(
                         request_names=[result.request],
                         pool_name=result.pool,
                         device_name=result.device,
@@ -106,7 +106,7 @@ class Driver:
             self._file(claim).unlink(missing_ok=True)
         return pb.UnpreparedClaims(claims={claim.uid: pb.UnpreparedClaim() for claim in request.claims})
 
-    def _file(self, claim: pb.ClaimReference) -> Path:
+    def _file(self, claim: pb.Claim) -> Path:
         return self._cdi / f"{DRIVER}-{claim.uid}.json"
 
 

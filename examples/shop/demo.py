@@ -5,8 +5,6 @@
 
 The Dockerfile needs a base image from the internet. If it is missing, the containers use the host's binaries.
 The demo stops everything that it starts, and leaves only the shop's image.
-
-It uses internal modules, which may change, to probe the host, build the image, kill a node and await the recovery.
 """
 
 from __future__ import annotations
@@ -18,16 +16,11 @@ from collections import Counter
 from collections.abc import Collection, Mapping
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
 import aiohttp
 
-from apiserver import AsyncLocalCluster
+from apiserver import AsyncLocalCluster, BuildError, add_bare_image, build_image
 from apiserver.client import is_ready, load_manifests
-from apiserver.cluster import wait_for
-from apiserver.nodes.runtimes import missing_packages
-from apiserver.nodes.runtimes.cri import BuildError, ImageArchives, build_image, write_bare_image
-from apiserver.nodes.runtimes.node_network import open_node
 
 HERE = Path(__file__).resolve().parent
 IMAGE = "localhost/shop:1"
@@ -45,9 +38,7 @@ def make_image() -> bool:
         print(f"The image cannot be built: {error}. The containers use the host's binaries.")
     if not Path("/usr/bin/python3").exists():
         raise SystemExit("The demo cannot run here. The host has no /usr/bin/python3.")
-    with TemporaryDirectory() as directory:
-        write_bare_image(Path(directory) / "image.tar", IMAGE)
-        ImageArchives().add(Path(directory) / "image.tar")
+    add_bare_image(IMAGE)
     return False
 
 
@@ -114,8 +105,11 @@ async def visitors(session: aiohttp.ClientSession, url: str):
         await asyncio.gather(*tasks, return_exceptions=True)
 
 
-async def run_demo(session: aiohttp.ClientSession, runtime: str, directories: Mapping[str, Path]) -> None:
-    async with AsyncLocalCluster(nodes=3, runtime=runtime) as cluster:
+async def run_demo(cluster: AsyncLocalCluster, directories: Mapping[str, Path]) -> None:
+    async with cluster, aiohttp.ClientSession(connector=aiohttp.TCPConnector(force_close=True)) as session:
+        await cluster.wait_ready()
+        if cluster.limitations:
+            raise SystemExit(f"The demo cannot run here. {cluster.limitations}")
         kube = cluster.objects
         print(f"The cluster has three nodes. Watch what happens there: {await cluster.dashboard()}")
         print("Deploying the shop …")
@@ -143,12 +137,13 @@ async def run_demo(session: aiohttp.ClientSession, runtime: str, directories: Ma
         orders = await kube.get("pod/orders-0")
         node = orders["spec"]["nodeName"]
         print(f"Killing {node}, which stores the orders …")
-        await cluster.real_nodes.kill(node)
+        await cluster.client().raw(f"/kvcluster/{node}/kill", method="POST")  # what `apiserver kill` sends
         # This taint declares the node out of service, so that its pods are replaced on other nodes at once.
         taint = {"key": "node.kubernetes.io/out-of-service", "value": "nodeshutdown", "effect": "NoExecute"}
         await cluster.client().patch("nodes", node, {"spec": {"taints": [taint]}})
         async with asyncio.timeout(60):
-            pods = await wait_for(cluster.client(), "pods", lambda pods: has_recovered(node, pods), "default")
+            while not has_recovered(node, pods := await kube.list("pods", namespace="default")):  # noqa: ASYNC110
+                await asyncio.sleep(0.1)
         (count,) = re.findall("Orders so far: ([0-9]+)", await wait_page(session, url))
         others = sorted({pod["spec"]["nodeName"] for pod in pods})
         print(f"All pods run again, on {' and '.join(others)}. Orders that the shop still has: {count}")
@@ -166,20 +161,16 @@ async def find_url(service: dict) -> str:
         return f"http://{address}:{port['nodePort']}"
 
 
-async def main(runtime: str, directories: Mapping[str, Path]) -> None:
-    network = await open_node()
-    await network.close()
-    if network.limits:
-        raise SystemExit(f"The demo cannot run here. {network.limits}")
-    async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(force_close=True)) as session:
-        await run_demo(session, runtime, directories)
+def main(runtime: str = "process") -> None:
+    try:
+        cluster = AsyncLocalCluster(nodes=3, runtime=runtime)
+    except ValueError as error:  # such as missing packages
+        raise SystemExit(f"The demo cannot run here: {error}") from None
+    directories = {"/shop": HERE / "services"}
+    if runtime == "cri":
+        directories = {} if make_image() else {**directories, "/usr": Path("/usr")}
+    asyncio.run(run_demo(cluster, directories))
 
 
 if __name__ == "__main__":
-    runtime = sys.argv[1] if len(sys.argv) > 1 else "process"
-    directories = {"/shop": HERE / "services"}
-    if runtime == "cri":
-        if missing := missing_packages("cri"):
-            raise SystemExit(f"The demo cannot run here. It needs more packages: apt-get install {' '.join(missing)}")
-        directories = {} if make_image() else {**directories, "/usr": Path("/usr")}
-    asyncio.run(main(runtime, directories))
+    main(*sys.argv[1:])

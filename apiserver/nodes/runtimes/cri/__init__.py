@@ -14,9 +14,9 @@ from apiserver.nodes.runtimes.cri.archives import (
     ArchiveError,
     BuildError,
     ImageArchives,
+    add_bare_image,
     build_image,
     find_engine,
-    write_bare_image,
 )
 from apiserver.nodes.runtimes.cri.containerd import Containerd, lock_dir
 from apiserver.nodes.runtimes.cri.runtime import CriRuntime

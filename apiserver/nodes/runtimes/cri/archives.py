@@ -138,6 +138,21 @@ def write_bare_image(file: Path, name: str) -> None:
     write_archive(file, name, layer.getvalue(), [])
 
 
+def add_bare_image(name: str) -> None:
+    """Stores an image without binaries, for pods that mount the host's /usr. It needs no build tool and no registry.
+
+    Args:
+        name: The image's name, such as "localhost/web:1". Pods of the runtime "cri" then find it by this name.
+
+    Raises:
+        OSError: The image cannot be stored.
+    """
+    with tempfile.TemporaryDirectory() as scratch:
+        file = Path(scratch) / "image.tar"
+        write_bare_image(file, name)
+        ImageArchives().add(file)
+
+
 class BuildError(Exception):
     """The image could not be built. The engine has printed the details."""
 
@@ -152,14 +167,27 @@ def find_engine() -> str | None:
     return None
 
 
-def build_image(name: str, directory: Path) -> list[str]:
-    """Builds the Dockerfile in a directory. Returns the image's full names. Raises BuildError, ArchiveError and OSError."""
+def build_image(name: str, directory: str | Path) -> list[str]:
+    """Builds and stores an image with buildah, podman or docker, like `apiserver image build`.
+
+    Args:
+        name: The image's name, such as "web:1". Pods of the runtime "cri" then find it by this name.
+        directory: The directory with the Dockerfile.
+
+    Returns:
+        The image's full names.
+
+    Raises:
+        BuildError: No build tool is installed, or the build failed.
+        ArchiveError: The build tool did not write an image archive.
+        OSError: The image cannot be stored.
+    """
     engine = find_engine()
     if engine is None:
         raise BuildError("no tool to build images is installed; for example: apt-get install buildah")
     with tempfile.TemporaryDirectory() as scratch:
         file = Path(scratch) / "image.tar"
-        for command in ENGINES[engine](full_name(name), directory, file):
+        for command in ENGINES[engine](full_name(name), Path(directory), file):
             if code := subprocess.run(command, check=False).returncode:
                 raise BuildError(f"`{' '.join(command[:2])}` exited with code {code}")
         return ImageArchives().add(file)

@@ -81,8 +81,13 @@ def up(nodes: int, *flags: str, python: str = sys.executable) -> Iterator[Contro
 
 
 @contextmanager
-def kubernetes() -> Iterator[ControlPlane]:
-    """Runs kube-apiserver, kube-controller-manager and kube-scheduler, without nodes."""
+def kubernetes(*api_flags: str, only_api: bool = False) -> Iterator[ControlPlane]:
+    """Runs kube-apiserver, kube-controller-manager and kube-scheduler, without nodes.
+
+    Args:
+        api_flags: More flags for kube-apiserver.
+        only_api: Whether to run only kube-apiserver.
+    """
     port = free_port()
     with etcd_server() as store, memory_dir() as directory:
         _write_files(directory, f"https://127.0.0.1:{port}")
@@ -93,7 +98,7 @@ def kubernetes() -> Iterator[ControlPlane]:
                 --authorization-mode=Node,RBAC --service-account-issuer=https://kubernetes.default.svc
                 --service-account-key-file=server.crt --service-account-signing-key-file=server.key
                 --service-cluster-ip-range=10.96.0.0/16 --feature-gates=WatchList=false
-                --max-requests-inflight=2000 --max-mutating-requests-inflight=1000
+                --max-requests-inflight=2000 --max-mutating-requests-inflight=1000 {" ".join(api_flags)}
             """,  # WatchList needs a newer etcd
             "kube-controller-manager": f"""
                 --kubeconfig=kubeconfig --bind-address=127.0.0.1 --secure-port={free_port()} --cert-dir={directory}
@@ -107,11 +112,12 @@ def kubernetes() -> Iterator[ControlPlane]:
         }
         processes = []
         try:
-            for name, arguments in flags.items():
+            for name in ["kube-apiserver"] if only_api else flags:
                 with (directory / f"{name}.log").open("wb") as log:
-                    command = [_find(name), *arguments.split()]
+                    command = [_find(name), *flags[name].split()]
                     processes.append(subprocess.Popen(command, stdout=log, stderr=log, cwd=directory))
-            _wait_for_accounts(directory, processes)
+            # Pods need the default ServiceAccount, which a controller creates.
+            _wait_for("--raw=/readyz" if only_api else "serviceaccount/default", directory, processes)
             pids = [*store.pids, *(process.pid for process in processes)]
             yield ControlPlane(directory / "kubeconfig", lambda: pids)
         finally:
@@ -144,9 +150,9 @@ def _write_files(directory: Path, url: str) -> None:
     (directory / "kubeconfig").write_text(json.dumps(kubeconfig))
 
 
-def _wait_for_accounts(directory: Path, processes: list[subprocess.Popen[bytes]]) -> None:
-    """Waits until the controllers have created the default ServiceAccount, which pods need."""
-    command = [_find("kubectl"), f"--kubeconfig={directory / 'kubeconfig'}", "get", "serviceaccount/default"]
+def _wait_for(what: str, directory: Path, processes: list[subprocess.Popen[bytes]]) -> None:
+    """Waits until `kubectl get` succeeds with the argument `what`."""
+    command = [_find("kubectl"), f"--kubeconfig={directory / 'kubeconfig'}", "get", what]
     deadline = time.monotonic() + 3 * START_TIMEOUT_S
     while subprocess.run(command, capture_output=True).returncode:
         if time.monotonic() > deadline or any(process.poll() is not None for process in processes):

@@ -27,6 +27,7 @@ CEL_CALLERS = (
 """Modules that use a compiled CEL expression, which CEL calls a program."""
 OPENAPI_MODULES = (
     "apiserver/objects/kinds/apiextensions/custom_resource_definition.py",
+    "tests/apiserver/differential/schemas.py",
     "apiserver/objects/kinds/documents/",
     "apiserver/objects/meta/structural/rules.py",
     "apiserver/objects/protobuf/gnostic.py",

@@ -1,0 +1,152 @@
+"""Plays scenarios on two API servers in lockstep, counts the cases and collects the differences."""
+
+from __future__ import annotations
+
+import asyncio
+import uuid
+from collections import Counter, defaultdict
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import NamedTuple
+
+from apiserver.client import Object, Transport
+from tests.apiserver.differential.differences import Difference, compare
+from tests.apiserver.differential.scenarios import Request, Scenario, repaired
+from tests.apiserver.differential.servers import Response, Session
+
+SPOILED_CRDS = 12
+"""The number of slightly invalid CRDs in a scenario."""
+OBJECTS = 24
+"""The number of objects that a scenario tries to create."""
+UPDATES = 60
+"""The number of updates in a scenario, both before and after its schemas are tightened."""
+REPAIRS = 4
+"""How often a rejected CRD is repaired before it is given up."""
+
+
+class Finding(NamedTuple):
+    """A difference, and the requests that lead to it."""
+
+    requests: list[Request]
+    difference: Difference
+
+
+class Outcome(NamedTuple):
+    real: Response
+    ours: Response
+    difference: Difference | None
+
+
+class Pair(NamedTuple):
+    """A session on each server."""
+
+    real: Session
+    ours: Session
+
+    async def send(self, request: Request) -> Outcome:
+        real, ours = await asyncio.gather(self.real.send(request), self.ours.send(request))
+        return Outcome(real, ours, compare(request, real, ours))
+
+
+class Comparison:
+    """Compares two servers. A case is one request whose responses were compared.
+
+    Attributes:
+        counts: The number of cases for each kind of request and each status code of the real server.
+        explained: The number of differences for each known reason.
+        findings: The unexplained differences, by their signatures.
+    """
+
+    def __init__(self, real: Transport, ours: Transport) -> None:
+        self._transports = real, ours
+        self.counts: defaultdict[str, Counter[int]] = defaultdict(Counter)
+        self.explained: Counter[str] = Counter()
+        self.findings: defaultdict[str, list[Finding]] = defaultdict(list)
+
+    @property
+    def cases(self) -> int:
+        return sum(codes.total() for codes in self.counts.values())
+
+    @asynccontextmanager
+    async def pair(self) -> AsyncIterator[Pair]:
+        """Yields sessions in a new API group, and deletes their CRD afterwards."""
+        group = f"g{uuid.uuid4().hex[:12]}.example.com"
+        pair = Pair(*(Session(transport, group) for transport in self._transports))
+        try:
+            yield pair
+        finally:
+            await asyncio.gather(*(session.close() for session in pair))
+
+    async def play(self, scenario: Scenario) -> None:
+        async with self.pair() as pair:
+            await _Run(self, pair, scenario).play()
+
+    def record(self, requests: list[Request], outcome: Outcome) -> None:
+        """Counts the last of the requests as a case."""
+        is_tightened = any(request.verb == "update CRD" for request in requests[:-1])
+        self.counts[requests[-1].verb + ", tightened" * is_tightened][outcome.real.code] += 1
+        if (difference := outcome.difference) is None:
+            return
+        if why := difference.explanation:
+            self.explained[why] += 1
+        else:
+            self.findings[difference.signature].append(Finding(requests, difference))
+
+
+class _Run:
+    """The state of one scenario. An object is abandoned once the servers may have stored different things."""
+
+    def __init__(self, comparison: Comparison, pair: Pair, scenario: Scenario) -> None:
+        self._comparison = comparison
+        self._pair = pair
+        self._scenario = scenario
+        self._writes: list[Request] = []
+        self._stored: dict[str, Object] = {}
+
+    async def play(self) -> None:
+        scenario = self._scenario
+        crd = await self._valid(scenario.crd())
+        if crd is None:
+            return
+        for _ in range(SPOILED_CRDS):
+            await self._send(Request("check CRD", body=scenario.spoiled(crd)))
+        tightened = await self._valid(scenario.tightened(crd))
+        if not await self._is_accepted(Request("create CRD", body=crd)):
+            return
+        for number in range(OBJECTS):
+            await self._send(scenario.create(crd, f"o{number}"))
+        await self._update(crd)
+        if tightened and self._stored and await self._is_accepted(Request("update CRD", body=tightened)):
+            await self._update(tightened)
+
+    async def _valid(self, crd: Object) -> Object | None:
+        """Removes from a CRD what either server rejects. Returns None if that does not make it valid."""
+        for _ in range(REPAIRS):
+            real, ours, _ = await self._send(Request("check CRD", body=crd))
+            if real.content and ours.content:
+                return crd
+            crd = repaired(crd, [cause.field for cause in real.causes + ours.causes])
+        return None
+
+    async def _update(self, crd: Object) -> None:
+        for number in range(min(UPDATES, 10 * len(self._stored))):
+            if names := list(self._stored)[:10]:
+                name = names[number % len(names)]
+                await self._send(self._scenario.update(crd, name, self._stored[name]))
+
+    async def _is_accepted(self, request: Request) -> bool:
+        real, ours, _ = await self._send(request)
+        return bool(real.content and ours.content)
+
+    async def _send(self, request: Request) -> Outcome:
+        outcome = real, ours, difference = await self._pair.send(request)
+        is_dry_run = request.verb == "check CRD"
+        before = [] if is_dry_run else [each for each in self._writes if each.name in ("", request.name)]
+        self._comparison.record([*before, request], outcome)
+        if difference and (real.content or ours.content):
+            self._stored.pop(request.name, None)
+        elif real.content and request.name:
+            self._stored[request.name] = real.content
+        if real.content and not is_dry_run and request.verb != "get":
+            self._writes.append(request)
+        return outcome

@@ -1,0 +1,90 @@
+"""Compares two responses: the status code, the stored object, and the fields and reasons of the causes."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections import Counter
+from collections.abc import Iterator
+from typing import Any, NamedTuple
+
+from tests.apiserver.differential.scenarios import Request
+from tests.apiserver.differential.servers import Cause, Response
+
+EXPLAINED: dict[str, str] = {}
+"""The reasons of known differences, each with a regular expression that matches their details."""
+
+_ABSENT = "(absent)"
+_VARIABLE_PARTS = re.compile(r'"(?:[^"\\]|\\.)*"|\'[^\']*\'|\S*[.\[]\S*|-?\d+|(?<=rule:).*|\n.*', re.DOTALL)
+
+
+class Difference(NamedTuple):
+    """How two responses differ.
+
+    Attributes:
+        signature: A summary without names and values. Differences with the same signature probably have the same reason.
+        details: One line for each cause or field that differs.
+    """
+
+    signature: str
+    details: list[str]
+
+    @property
+    def explanation(self) -> str | None:
+        """The reason of this difference, if it is known."""
+        return next((why for why, pattern in EXPLAINED.items() if re.search(pattern, "\n".join(self.details))), None)
+
+
+def compare(request: Request, real: Response, ours: Response) -> Difference | None:
+    subject = "CRD" if not request.name else "apply" if request.verb.startswith("apply") else "object"
+    summary = f"{subject}: real {real.code}, ours {ours.code}"
+    if real.content is not None and ours.content is not None and real.code == ours.code:
+        fields = list(_differing_fields(real.content, ours.content, ""))
+        if not fields:
+            return None
+        where = re.match(r"(\.metadata)?\.[^.\[:]*", fields[0])
+        return Difference(f"{summary}, in {where and where[0]}", fields)
+    extra = [("real", cause) for cause in _extra(request, real, ours)]
+    extra += [("ours", cause) for cause in _extra(request, ours, real)]
+    if extra:
+        side, cause = extra[0]
+        details = [f"only {side}: {cause.field}: {cause.reason}: {cause.message}" for side, cause in extra]
+        return Difference(f"{summary}, only {side}: {_generalize(cause.message)}", details)
+    if real.code != ours.code:
+        details = [f"real: {real.message}", f"ours: {ours.message}"]
+        return Difference(f"{summary}: {_generalize(real.message or ours.message)}", details)
+    return None
+
+
+def _extra(request: Request, response: Response, other: Response) -> Iterator[Cause]:
+    """Yields the causes of a response that the other one lacks."""
+    unmatched = [cause for cause in response.causes if cause not in other.causes]
+    surplus = Counter(_key(request, cause) for cause in response.causes)
+    surplus.subtract(_key(request, cause) for cause in other.causes)
+    for cause in unmatched + [cause for cause in response.causes if cause in other.causes]:
+        if surplus[key := _key(request, cause)] > 0:
+            surplus[key] -= 1
+            yield cause
+
+
+def _key(request: Request, cause: Cause) -> tuple[object, ...]:
+    """Returns what must be equal. For rules, that includes the message of a probe, and whether the rule was false."""
+    if request.name and cause.reason == "FieldValueForbidden":
+        return cause
+    return cause.field, cause.reason, "failed rule: " in cause.message
+
+
+def _differing_fields(real: Any, ours: Any, path: str) -> Iterator[str]:
+    if isinstance(real, dict) and isinstance(ours, dict):
+        for key in sorted(real.keys() | ours.keys()):
+            yield from _differing_fields(real.get(key, _ABSENT), ours.get(key, _ABSENT), f"{path}.{key}")
+    elif isinstance(real, list) and isinstance(ours, list) and len(real) == len(ours):
+        for at, pair in enumerate(zip(real, ours, strict=True)):
+            yield from _differing_fields(*pair, f"{path}[{at}]")
+    elif real != ours or isinstance(real, bool) != isinstance(ours, bool):
+        yield f"{path}: real {json.dumps(real)}, ours {json.dumps(ours)}"
+
+
+def _generalize(message: str) -> str:
+    message = re.sub(r"(?s)(Invalid value: )[{\[].*?[}\]]: (?=[a-z])", r"\1", message)
+    return " ".join(_VARIABLE_PARTS.sub("_", message).split())[:100]

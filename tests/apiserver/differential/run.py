@@ -1,0 +1,101 @@
+"""Differential testing of CRDs: sends generated schemas, rules, objects and updates to kube-apiserver and to our server.
+
+python -m tests.apiserver.differential.run --cases 50000 [--seed N]
+
+It starts both servers on 127.0.0.1. `python tools/binaries kube-apiserver` installs the real one.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import itertools
+import json
+import sys
+import time
+from collections.abc import Iterator
+
+from hypothesis.internal.conjecture import providers
+
+from apiserver.client import HttpTransport, load_kubeconfig
+from benchmarks.control_planes import kubernetes
+from benchmarks.servers import api_server, kvcluster_server
+from tests.apiserver.differential.choices import draw_palettes
+from tests.apiserver.differential.comparison import Comparison, Finding
+from tests.apiserver.differential.minimize import minimize, size_of
+from tests.apiserver.differential.scenarios import Scenario
+
+CONCURRENT_SCENARIOS = 4
+PALETTES_PER_DRAW = 50
+MINIMIZED_GROUPS = 10
+"""Only the most frequent differences are minimized, because each attempt installs a CRD."""
+
+
+def scenarios(seed: int) -> Iterator[Scenario]:
+    for draw in itertools.count():
+        yield from map(Scenario, draw_palettes(seed * 1_000_000 + draw, PALETTES_PER_DRAW))
+
+
+async def explore(comparison: Comparison, seed: int, cases: int) -> None:
+    """Plays the scenarios of a seed until there are enough cases."""
+    remaining = scenarios(seed)
+
+    async def work() -> None:
+        while comparison.cases < cases:
+            await comparison.play(next(remaining))
+
+    await asyncio.gather(*(work() for _ in range(CONCURRENT_SCENARIOS)))
+
+
+async def report(comparison: Comparison, attempts: int) -> str:
+    """Returns the counts of cases, and the smallest example of each group of differences."""
+    lines = []
+    for kind, codes in sorted(comparison.counts.items()):
+        lines.append(
+            f"{kind:26}{codes.total():7,}   " + ", ".join(f"{code}: {codes[code]:,}" for code in sorted(codes))
+        )
+    lines += [f"explained, {count:,} times: {why}" for why, count in comparison.explained.most_common()]
+    groups = sorted(comparison.findings.values(), key=len, reverse=True)
+    for rank, group in enumerate(groups):
+        finding = await minimize(comparison, min(group, key=size_of), attempts if rank < MINIMIZED_GROUPS else 0)
+        lines += ["", f"{len(group):,} times: {finding.difference.signature}", *_describe(finding)]
+    lines += ["", f"{comparison.cases:,} cases, {sum(map(len, groups)):,} unexplained differences"]
+    return "\n".join(lines)
+
+
+def _describe(finding: Finding) -> Iterator[str]:
+    for verb, name, version, body, query in finding.requests:
+        shown = json.dumps(body if name else body["spec"]["versions"], ensure_ascii=False)
+        yield f"  {verb} {version}?{query} {shown}" if name else f"  {verb} {shown}"
+    yield from (f"    {line}" for line in finding.difference.details)
+
+
+async def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--cases", type=int, default=50_000, help="number of requests to compare")
+    parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--attempts", type=int, default=150, help="number of attempts to minimize each difference")
+    arguments = parser.parse_args()
+    start = time.monotonic()
+    providers.is_local_module_file = lambda path: (
+        False
+    )  # Hypothesis would let the constants in our code change the examples
+    with (
+        kubernetes("--watch-cache=false", only_api=True) as plane,
+        kvcluster_server() as store,
+        api_server(store) as server,
+    ):
+        real = HttpTransport.from_kubeconfig(load_kubeconfig(plane.kubeconfig))
+        ours = HttpTransport(f"http://{server.endpoint}")
+        try:
+            comparison = Comparison(real, ours)
+            await explore(comparison, arguments.seed, arguments.cases)
+            print(await report(comparison, arguments.attempts))
+        finally:
+            await asyncio.gather(real.close(), ours.close())
+    print(f"seed {arguments.seed}, {time.monotonic() - start:.0f} s")
+    return 1 if comparison.findings else 0
+
+
+if __name__ == "__main__":
+    sys.exit(asyncio.run(main()))

@@ -1,6 +1,6 @@
 """API machinery: functions that work on the objects of every kind. Upstream: k8s.io/apimachinery.
 
-objects, times, quantity, names, addresses, selectors, causes, cron   field values and field errors
+objects, times, quantity, names, addresses, urls, selectors, causes, cron   field values and field errors
 codec, yaml_reader, yaml_writer, schema, typed               decode and encode JSON and YAML, and check the types of fields
 patches, strategic                                           apply the patches of PATCH requests
 managed_fields, field_set, shape, compare, apply_merge       server-side apply

@@ -13,6 +13,7 @@ from typing import Any
 import orjson
 
 from apiserver.errors import Cause
+from apiserver.objects.meta.codec import go_format, go_quote
 
 MAX_PATH_CHARS = 1000
 """Length limit for a parent path. A map key can be very long, and it is in the path of every field below it."""
@@ -28,11 +29,15 @@ def at(path: str, index: int | str) -> str:
 
 
 def shown(value: Any) -> str:
-    """Formats a value as JSON, for messages. Like Go's encoder, it escapes <, > and & in objects and lists."""
-    text = orjson.dumps(value).decode()
-    if isinstance(value, dict | list):
-        text = text.replace("<", r"\u003c").replace(">", r"\u003e").replace("&", r"\u0026")
-    return text
+    """Formats a value for messages: a scalar as Go prints it, and anything else as JSON."""
+    if isinstance(value, float):
+        return go_format(value)
+    return go_quote(value) if isinstance(value, str) else shown_as_json(value)
+
+
+def shown_as_json(value: Any) -> str:
+    """Formats a value like Go's JSON encoder, which escapes <, > and &."""
+    return orjson.dumps(value).decode().replace("<", r"\u003c").replace(">", r"\u003e").replace("&", r"\u0026")
 
 
 def missing(path: str, detail: str = "") -> Cause:
@@ -67,7 +72,8 @@ def not_found_value(path: str, value: Any) -> Cause:
 
 def too_long(path: str, limit: int) -> Cause:
     """Returns the field error for a value that is longer than `limit` bytes."""
-    return Cause("FieldValueTooLong", f"Too long: may not be more than {limit} bytes", path)
+    why = "value is too long" if limit < 0 else f"may not be more than {limit} {'byte' if limit == 1 else 'bytes'}"
+    return Cause("FieldValueTooLong", f"Too long: {why}", path)
 
 
 def immutable(path: str, value: Any) -> Cause:

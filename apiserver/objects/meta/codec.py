@@ -94,12 +94,12 @@ def go_float(value: int | float) -> int | float:
     if isinstance(value, int) and -(2**53) <= value <= 2**53:
         return value
     value = float(value)
-    if not value.is_integer() or not -_MAX_INTEGER // 2 <= value < _MAX_INTEGER:
+    if not value.is_integer() or not -_MAX_INTEGER // 2 < value < _MAX_INTEGER:
         return value
     return int(Decimal(repr(value)))
 
 
-_MAYBE_WHOLE = re.compile(rb"(?:\.0|[0-9]e[0-9]+)[],}]")
+_MAYBE_WHOLE = re.compile(rb"(?:\.0|[0-9]e\+?[0-9]+|[0-9]{19})[],}]")
 
 
 def shorten_floats(obj: dict[str, Any]) -> None:
@@ -110,7 +110,7 @@ def shorten_floats(obj: dict[str, Any]) -> None:
     while stack:
         each = stack.pop()
         for key, value in each.items() if isinstance(each, dict) else enumerate(each):
-            if isinstance(value, float):
+            if isinstance(value, float) or (isinstance(value, int) and value >= _MAX_INTEGER // 2):
                 each[key] = go_float(value)
             elif isinstance(value, dict | list):
                 stack.append(value)
@@ -124,7 +124,41 @@ def go_format(value: Any) -> str:
         return f"[{' '.join(go_format(item) for item in value)}]"
     if value is None:
         return "<nil>"
+    if isinstance(value, float):
+        return _format_float(value)
     return ("true" if value else "false") if isinstance(value, bool) else str(value)
+
+
+def _format_float(value: float) -> str:
+    """Formats a float64 like %v, which uses an exponent from 1e+06 on and below 0.0001."""
+    number = Decimal(repr(value)).normalize()
+    if -4 <= number.adjusted() < 6:
+        return f"{number:f}"
+    digits, _, exponent = f"{number:e}".partition("e")
+    return f"{digits}e{int(exponent):+03}"
+
+
+_ESCAPES = {"\a": r"\a", "\b": r"\b", "\f": r"\f", "\n": r"\n", "\r": r"\r", "\t": r"\t", "\v": r"\v"}
+
+
+def go_quote(text: str) -> str:
+    """Quotes a string like %q."""
+    text = text.replace("\\", "\\\\").replace('"', '\\"')
+    return f'"{text if text.isprintable() else "".join(map(_escape, text))}"'
+
+
+def _escape(char: str) -> str:
+    if char.isprintable():
+        return char
+    code = ord(char)
+    return _ESCAPES.get(char) or (
+        f"\\x{code:02x}" if code < 0x80 else f"\\u{code:04x}" if code < 0x10000 else f"\\U{code:08x}"
+    )
+
+
+def sort_keys(value: Any) -> Any:
+    """Returns a copy of decoded JSON whose keys are sorted at every depth, as Go encodes maps."""
+    return orjson.loads(orjson.dumps(value, option=orjson.OPT_SORT_KEYS))
 
 
 def deep_copy(obj: Any) -> Any:

@@ -312,6 +312,4 @@ def _validate_default(schema: Schema, path: str) -> list[Cause]:
             errors = validate_embedded(pruned, schema)
             if errors:
                 return [cause._replace(field=child(path, cause.field)) for cause in errors]
-    return [
-        cause._replace(field=child(path, cause.field) if cause.field else path) for cause in find_causes(value, schema)
-    ]
+    return find_causes(value, schema, path)

@@ -216,7 +216,7 @@ def _warn(crd: Object, old: Object | None) -> list[str]:
                 walk(inner)
         elif isinstance(schema, dict):
             name = schema.get("format")
-            if isinstance(name, str) and name and not is_known_format(name):
+            if isinstance(name, str) and name and not is_known_format(name, schema.get("type") or ""):
                 found[name] = None
             for key, inner in schema.items():
                 if key in ("properties", "patternProperties", "definitions"):

@@ -2,9 +2,12 @@
 
 schema, rules        read a schema, and check the schema itself
 values, lists        validate objects
+numbers              validates the limits of numbers
+correlation          compares updated values with the old ones
 defaulting, pruning  set defaults, and remove unknown fields
 types                builds the type of an object for server-side apply
-formats, patterns    check the format of strings, and compile regular expressions
+formats, mail        check the format of strings
+patterns             compiles regular expressions
 jsonpath             finds values by the paths of printer columns and selectable fields
 
 Upstream: apiextensions-apiserver/pkg/apiserver/schema.
@@ -12,6 +15,7 @@ Upstream: apiextensions-apiserver/pkg/apiserver/schema.
 
 from __future__ import annotations
 
+from apiserver.objects.meta.structural.correlation import is_unchanged, key_of, old_items, same
 from apiserver.objects.meta.structural.defaulting import drop_nulls, set_defaults
 from apiserver.objects.meta.structural.formats import is_known_format
 from apiserver.objects.meta.structural.jsonpath import PathError, compile_path, field_path
@@ -21,4 +25,4 @@ from apiserver.objects.meta.structural.pruning import prune
 from apiserver.objects.meta.structural.rules import check_schema, check_structural, describe
 from apiserver.objects.meta.structural.schema import Schema, has_rules, pattern_size
 from apiserver.objects.meta.structural.types import build_type
-from apiserver.objects.meta.structural.values import find_causes, find_causes_of_change, key_of, same
+from apiserver.objects.meta.structural.values import find_causes, find_causes_of_change

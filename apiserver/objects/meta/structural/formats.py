@@ -1,6 +1,6 @@
 """Validates strings against the `format` of a schema. Unknown formats are ignored.
 
-The formats are those that apiextensions/v1 supports in Kubernetes 1.36.
+The checks follow Go's parsers and their quirks, not the standards after which the formats are named.
 
 Upstream: kube-openapi/pkg/validation/strfmt.
 """
@@ -8,33 +8,22 @@ Upstream: kube-openapi/pkg/validation/strfmt.
 from __future__ import annotations
 
 import re
-from base64 import b64decode
+import unicodedata
+from calendar import monthrange
 from collections.abc import Callable
-from datetime import date
-from functools import partial
 
 from apiserver.objects.meta.addresses import parse_cidr, parse_ip, without_zeros
 from apiserver.objects.meta.names import check_dns1123_label, check_dns1123_subdomain
+from apiserver.objects.meta.structural.mail import is_mail_address
+from apiserver.objects.meta.times import parse_duration
+from apiserver.objects.meta.urls import parse_request_uri
 
-_DATE_TIME = re.compile(r"(\d{4})-(\d\d)-(\d\d)[Tt ](\d\d):(\d\d):(\d\d)(\.\d+)?([Zz]|[+-]\d\d:?\d\d)?", re.ASCII)
-_EMAIL = re.compile(r"[^@\s<>()\[\],;:\\\"]+@[A-Za-z0-9.-]+|.*<[^@\s<>]+@[A-Za-z0-9.-]+>")
-_HOSTNAME = re.compile(r"(?:[^\W_](?:[^\W_]|[-_]){0,62}(?<!-)\.)*[^\W_](?:[^\W_]|[-_]){0,62}(?<!-)\.?")
-_MAC = re.compile(
-    r"[0-9A-Fa-f]{2}([:-][0-9A-Fa-f]{2}){5}([:-][0-9A-Fa-f]{2}){0,2}|([0-9A-Fa-f]{4}\.){2,3}[0-9A-Fa-f]{4}"
-)
-_UUID = r"(?i)[0-9a-f]{8}-?[0-9a-f]{4}-?%s[0-9a-f]{3}-?%s[0-9a-f]{3}-?[0-9a-f]{12}"
-_DURATION = re.compile(r"-?(\d+(\.\d*)?|\.\d+)\s*(ns|us|µs|μs|ms|s|m|h|d|w|[a-z]+)(\s*(\d+(\.\d*)?|\.\d+)\s*[a-zµμ]+)*")
-_GO_UNITS = frozenset((
-    "ns", "nanosec", "nanosecs", "nanosecond", "nanoseconds", "us", "µs", "μs", "microsec", "microsecs", "microsecond",
-    "microseconds", "ms", "millis", "millisec", "millisecs", "millisecond", "milliseconds", "s", "sec", "secs", "second",
-    "seconds", "m", "min", "mins", "minute", "minutes", "h", "hr", "hrs", "hour", "hours", "d", "day", "days", "w", "wk",
-    "wks", "week", "weeks",
-))  # fmt: skip
-_PRINTABLE_URI = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*:.+|/.*")
+_SPACE = r"[\t\n\f\r ]"  # \s in Go
 
 
-def _is_uri(text: str) -> bool:
-    return bool(_PRINTABLE_URI.fullmatch(text)) and not any(char <= " " or char == "\x7f" for char in text)
+def _matches(pattern: str) -> Callable[[str], bool]:
+    compiled = re.compile(pattern, re.ASCII)
+    return lambda text: compiled.fullmatch(text) is not None
 
 
 def _parses(parse: Callable[[str], object], substring: str = "") -> Callable[[str], bool]:
@@ -50,63 +39,111 @@ def _parses(parse: Callable[[str], object], substring: str = "") -> Callable[[st
     return check
 
 
-def _is_date_time(text: str) -> bool:
-    found = _DATE_TIME.fullmatch(text)
+# Times ----------------------------------------------------------------------------------------------------------------
+
+_DATE = re.compile(r"(\d{4})-(0[1-9]|1[0-2])-(\d\d)", re.ASCII)
+_is_time_of_day = _matches(r"([01]\d|2[0-3]):[0-5]\d:[0-5]\d(.\d+)?(z|[+-]\d\d:\d\d)")
+_DURATION_TERM = re.compile(rf"(?<!\d)(\d++){_SPACE}*+([A-Za-zµ]++)", re.ASCII)
+_is_duration_unit = _matches(r"ns|us|µs|ms|s|m|h|hr|d|w|wk|(nano|micro|milli|sec|min|hour|day|week).*")
+
+
+def _is_date(text: str) -> bool:
+    found = _DATE.fullmatch(text)
     if found is None:
         return False
-    try:
-        date(int(found.group(1)), int(found.group(2)), int(found.group(3)))
-    except ValueError:
-        return False
-    return int(found.group(4)) < 24 and int(found.group(5)) < 60 and int(found.group(6)) <= 60
+    year, month, day = map(int, found.groups())
+    return 1 <= day <= monthrange(year, month)[1]
+
+
+def _is_date_time(text: str) -> bool:
+    """Requires a time zone. Like IsDateTime, it allows any character before the fraction and anything after a second T."""
+    date, _, rest = text.lower().partition("t")
+    return _is_date(date) and _is_time_of_day(rest.partition("t")[0])
 
 
 def _is_duration(text: str) -> bool:
-    if text == "0":
+    """Accepts Go's durations. Like ParseDuration, it also accepts any text that contains a number with a unit: PT1H."""
+    if parse_duration(text) is not None:
         return True
-    if not _DURATION.fullmatch(text):
+    terms = _DURATION_TERM.findall(text)
+    return all(_is_int64(number) for number, _ in terms) and any(_is_duration_unit(unit.lower()) for _, unit in terms)
+
+
+def _is_int64(digits: str) -> bool:
+    digits = digits.lstrip("0")
+    return len(digits) < 20 and int(digits or 0) < 2**63
+
+
+# Names and addresses --------------------------------------------------------------------------------------------------
+
+_MAX_HOSTNAME_BYTES, _MAX_LABEL_BYTES = 255, 63
+# In these patterns, "a" stands for a letter, and "0" for a digit or a symbol.
+_is_hostname_shape = _matches(r"[a0]-?[a0]*|([a0]([a0-]*[a0])?\.)+a{2,}")
+
+
+def _hostname_class(char: str) -> str:
+    category = unicodedata.category(char)[0]
+    return "a" if category == "L" else "0" if category == "S" or "0" <= char <= "9" else char
+
+
+def _is_hostname(text: str) -> bool:
+    """Follows IsHostname: a name without dots may have a dash only as its second character."""
+    encoded = text.encode()
+    if len(encoded) > _MAX_HOSTNAME_BYTES or any(len(label) > _MAX_LABEL_BYTES for label in encoded.split(b".")):
         return False
-    return all(unit in _GO_UNITS for unit in re.findall(r"[a-zµμ]+", text))
+    return _is_hostname_shape("".join(map(_hostname_class, text)))
+
+
+_HEX = "[0-9A-Fa-f]"
+_is_mac = _matches(
+    rf"{_HEX}{{2}}(?=([:-]))(\1{_HEX}{{2}}){{5}}((\1{_HEX}{{2}}){{2}}|(\1{_HEX}{{2}}){{14}})?"
+    rf"|{_HEX}{{4}}(\.{_HEX}{{4}}){{2}}(\.{_HEX}{{4}}|(\.{_HEX}{{4}}){{7}})?"
+)
+_UUID = r"(?i)[0-9a-f]{8}-?[0-9a-f]{4}-?%s[0-9a-f]{3}-?%s[0-9a-f]{3}-?[0-9a-f]{12}"
+
+
+# Numbers with check digits, and encodings -----------------------------------------------------------------------------
 
 
 def _is_isbn10(text: str) -> bool:
-    digits = text.replace("-", "").replace(" ", "")
+    digits = re.sub(f"{_SPACE}|-", "", text)
     if not re.fullmatch(r"\d{9}[\dX]", digits, re.ASCII):
         return False
     return sum((10 - at) * (10 if char == "X" else int(char)) for at, char in enumerate(digits)) % 11 == 0
 
 
 def _is_isbn13(text: str) -> bool:
-    digits = text.replace("-", "").replace(" ", "")
+    digits = re.sub(f"{_SPACE}|-", "", text)
     if not re.fullmatch(r"\d{13}", digits, re.ASCII):
         return False
     return sum((3 if at % 2 else 1) * int(char) for at, char in enumerate(digits)) % 10 == 0
 
 
+_has_card_issuer = _matches(
+    r"4\d{12}(\d{3})?|5[1-5]\d{14}|6(011|5\d\d)\d{12}|3[47]\d{13}|3(0[0-5]|[68]\d)\d{11}|(2131|1800|35\d{3})\d{11}"
+)
+
+
 def _is_credit_card(text: str) -> bool:
     digits = re.sub(r"[^0-9]", "", text)
-    if not re.fullmatch(
-        r"(4\d{12}(\d{3})?|5[1-5]\d{14}|6(011|5\d\d)\d{12}|3[47]\d{13}|3(0[0-5]|[68]\d)\d{11})", digits
-    ):
+    if not _has_card_issuer(digits):
         return False
     doubled = [int(char) * (1 + at % 2) for at, char in enumerate(reversed(digits))]
     return sum(value - 9 if value > 9 else value for value in doubled) % 10 == 0
 
 
-def _matches(pattern: str) -> Callable[[str], bool]:
-    compiled = re.compile(pattern, re.ASCII)
-    return lambda text: compiled.fullmatch(text) is not None
-
+_has_base64_alphabet = _matches(r"[A-Za-z0-9+/]++={0,2}")
+_COLOR_CHANNEL = rf"{_SPACE}*(\d|[1-9]\d|1\d\d|2[0-4]\d|25[0-5]){_SPACE}*"
 
 FORMATS: dict[str, Callable[[str], bool]] = {
-    "bsonobjectid": _matches(r"[0-9a-fA-F]{24}"),
-    "uri": _is_uri,
-    "email": lambda text: _EMAIL.fullmatch(text) is not None,
-    "hostname": lambda text: len(text) <= 253 and _HOSTNAME.fullmatch(text) is not None,
+    "bsonobjectid": _matches(f"{_HEX}{{24}}"),
+    "uri": _parses(parse_request_uri),
+    "email": is_mail_address,
+    "hostname": _is_hostname,
     "ipv4": _parses(lambda text: parse_ip(without_zeros(text)), "."),
     "ipv6": _parses(parse_ip, ":"),
     "cidr": _parses(lambda text: parse_cidr(without_zeros(text))),
-    "mac": lambda text: _MAC.fullmatch(text) is not None,
+    "mac": _is_mac,
     "uuid": _matches(_UUID % ("[0-9a-f]", "[0-9a-f]")),
     "uuid3": _matches(_UUID % ("3", "[0-9a-f]")),
     "uuid4": _matches(_UUID % ("4", "[89ab]")),
@@ -115,24 +152,25 @@ FORMATS: dict[str, Callable[[str], bool]] = {
     "isbn10": _is_isbn10,
     "isbn13": _is_isbn13,
     "creditcard": _is_credit_card,
-    "ssn": _matches(r"\d{3}[- ]?\d{2}[- ]?\d{4}"),
-    "hexcolor": _matches(r"#?([0-9a-fA-F]{3}|[0-9a-fA-F]{6})"),
-    "rgbcolor": _matches(
-        r"rgb\(\s*(0|[1-9]\d?|1\d\d?|2[0-4]\d|25[0-5])\s*,\s*(0|[1-9]\d?|1\d\d?|2[0-4]\d|25[0-5])\s*,"
-        r"\s*(0|[1-9]\d?|1\d\d?|2[0-4]\d|25[0-5])\s*\)"
-    ),
-    "byte": _parses(partial(b64decode, validate=True)),
+    "ssn": _matches(r"\d{3}[- ]\d{2}[- ]\d{4}"),
+    "hexcolor": _matches(f"#?({_HEX}{{3}}){{1,2}}"),
+    "rgbcolor": _matches(rf"rgb\({_COLOR_CHANNEL},{_COLOR_CHANNEL},{_COLOR_CHANNEL}\)"),
+    "byte": lambda text: len(text) % 4 == 0 and _has_base64_alphabet(text),  # not the empty string
     "password": lambda text: True,
-    "date": lambda text: len(text) == 10 and _parses(date.fromisoformat)(text),
+    "date": _is_date,
     "duration": _is_duration,
     "datetime": _is_date_time,
-    "date-time": _is_date_time,
-    "k8s-short-name": lambda text: not check_dns1123_label(text),
-    "k8s-long-name": lambda text: not check_dns1123_subdomain(text),
+    "k8sshortname": lambda text: not check_dns1123_label(text),
+    "k8slongname": lambda text: not check_dns1123_subdomain(text),
 }
+_NUMBER_FORMATS = {"integer": ("int32", "int64"), "number": ("float", "double")}
 
-NUMBER_FORMATS = ("int32", "int64", "float", "double")
+
+def find_format(name: str) -> Callable[[str], bool] | None:
+    """Returns the predicate of a string format, or None. Dashes in the name do not count: date-time is datetime."""
+    return FORMATS.get(name.replace("-", ""))
 
 
-def is_known_format(name: str) -> bool:
-    return name in FORMATS or name in NUMBER_FORMATS
+def is_known_format(name: str, type_: str) -> bool:
+    """Returns whether a schema of this type may have the format without a warning."""
+    return find_format(name) is not None if type_ in ("", "string") else name in _NUMBER_FORMATS.get(type_, ())

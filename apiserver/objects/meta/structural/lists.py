@@ -6,13 +6,15 @@ Upstream: apiextensions-apiserver/pkg/apiserver/schema/listtype.
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Hashable
 from typing import Any
-
-import orjson
 
 from apiserver.errors import Causes
 from apiserver.objects.meta.causes import at, child, duplicate, invalid
+from apiserver.objects.meta.codec import encode, shorten_floats, sort_keys
 from apiserver.objects.meta.structural.schema import MAP, SET, Schema
+
+_NO_KEY = object()
 
 
 def find_duplicates(value: Any, schema: Schema, path: str = "") -> Causes:
@@ -28,7 +30,7 @@ def find_duplicates(value: Any, schema: Schema, path: str = "") -> Causes:
                     yield from find_duplicates(inner, schema.additional, at(path, key))
     elif isinstance(value, list):
         if schema.list_type == SET:
-            yield from _duplicates(value, path)
+            yield from _duplicates(value, value, path)
         elif schema.list_type == MAP:
             yield from _duplicate_keys(value, schema.list_keys, path)
         if schema.items is not None:
@@ -49,13 +51,23 @@ def _duplicate_keys(items: list[Any], keys: tuple[str, ...], path: str) -> Cause
         if item is not None and not isinstance(item, dict):
             return [invalid(at(path, index), item, "must be an object for an array of list-type map")]
     found = [{key: item[key] for key in keys if key in item} if item else {} for item in items]
-    return _duplicates(found, path)
+    # A single key is compared as a scalar.
+    return _duplicates(found, [each.get(keys[0], _NO_KEY) for each in found] if len(keys) == 1 else found, path)
 
 
-def _duplicates(items: list[Any], path: str) -> Causes:
-    seen: Counter[bytes] = Counter()
-    for index, item in enumerate(items):
-        encoded = orjson.dumps(item, option=orjson.OPT_SORT_KEYS)
-        seen[encoded] += 1
-        if seen[encoded] == 2:
-            yield duplicate(at(path, index), item)
+def _duplicates(items: list[Any], compared: list[Any], path: str) -> Causes:
+    """Yields the errors for `items`, of which each is represented by the value at the same index of `compared`."""
+    seen: Counter[Hashable] = Counter()
+    for index, identity in enumerate(map(_identity, compared)):
+        seen[identity] += 1
+        if seen[identity] == 2:
+            yield duplicate(at(path, index), sort_keys(items[index]))
+
+
+def _identity(value: Any) -> Hashable:
+    """Returns what validateListSet compares: 1 differs from 1.0, except inside an object or a list."""
+    if not isinstance(value, dict | list):
+        return type(value), value
+    holder = {"": sort_keys(value)}
+    shorten_floats(holder)
+    return encode(holder)

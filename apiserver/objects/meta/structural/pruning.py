@@ -1,7 +1,8 @@
 """Pruning of custom resources: removes fields that are not in the schema.
 
 x-kubernetes-preserve-unknown-fields keeps them, but unknown fields inside known ones are still removed. apiVersion, kind and
-metadata of the root and of embedded resources are always kept.
+metadata of the root and of embedded resources are always kept. `additionalProperties: true` keeps the keys of a map, but
+no fields inside its values, even beside x-kubernetes-preserve-unknown-fields.
 
 Upstream: apiextensions-apiserver/pkg/apiserver/schema/pruning.
 """
@@ -22,23 +23,29 @@ def prune(value: Any, schema: Schema, unknown: list[str], *, is_whole: bool = Fa
 
     `is_whole` means that the value is a resource, with apiVersion, kind and metadata.
     """
+    _prune(value, schema, unknown, path, is_whole=is_whole)
+
+
+def _prune(
+    value: Any, schema: Schema, unknown: list[str], path: str, *, is_whole: bool = False, preserve: bool = False
+) -> None:
+    """Prunes a value. `preserve` is true for the items of a list that preserves unknown fields (skipPrune)."""
+    preserve, path = preserve or schema.preserve, path[:MAX_PATH_CHARS]
     if isinstance(value, dict):
-        _prune_map(value, schema, unknown, is_whole or schema.embedded, path)
+        _prune_map(value, schema, unknown, path, is_whole or schema.embedded, preserve)
     elif isinstance(value, list):
-        items, path = schema.items, path[:MAX_PATH_CHARS]
-        if items is not None:
+        if schema.items is not None:
             for index, item in enumerate(value):
-                prune(item, items, unknown, path=f"{path}[{index}]")
-        elif not schema.preserve:
-            for index, item in enumerate(value):
-                _drop_all(item, unknown, f"{path}[{index}]")
+                _prune(item, schema.items, unknown, f"{path}[{index}]", preserve=preserve)
+        elif not preserve:
+            _drop_all(value, unknown, path)
 
 
-def _prune_map(value: dict[str, Any], schema: Schema, unknown: list[str], is_whole: bool, path: str) -> None:
+def _prune_map(
+    value: dict[str, Any], schema: Schema, unknown: list[str], path: str, is_whole: bool, preserve: bool
+) -> None:
     properties = schema.properties
     additional = schema.additional
-    preserve = schema.preserve
-    path = path[:MAX_PATH_CHARS]
     dropped = []
     for key, inner in value.items():
         if is_whole and key in WHOLE_OBJECT:
@@ -46,12 +53,10 @@ def _prune_map(value: dict[str, Any], schema: Schema, unknown: list[str], is_who
         found = properties.get(key) or additional
         if found is not None:
             if isinstance(inner, dict | list):
-                prune(inner, found, unknown, path=f"{path}.{key}" if path else key)
-        elif preserve:
-            continue
-        elif schema.allows_additional:
+                _prune(inner, found, unknown, f"{path}.{key}" if path else key)
+        elif schema.has_additional:
             _drop_all(inner, unknown, f"{path}.{key}" if path else key)
-        else:
+        elif not preserve:
             if len(unknown) < MAX_UNKNOWN:
                 unknown.append(f"{path}.{key}" if path else key)
             dropped.append(key)

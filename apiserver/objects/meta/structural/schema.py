@@ -9,9 +9,11 @@ Upstream: apiextensions-apiserver/pkg/apiserver/schema (Structural).
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 from apiserver.objects.meta.objects import Object
+from apiserver.objects.meta.structural.formats import find_format
 from apiserver.objects.meta.structural.patterns import PatternError, compile_pattern
 
 ATOMIC = "atomic"
@@ -26,37 +28,48 @@ class Schema:
         source: The openAPIV3Schema, whose keywords must have valid types.
         types: The types of the value: two for int-or-string, none if the schema has no type.
         additional: The schema of additionalProperties.
+        has_additional: Whether the schema has additionalProperties, even if that is false.
+        checked_format: The format, unless validation ignores it.
+        matches_format: The predicate of a known string format, or None.
         allows_additional: Whether additional properties are allowed.
         holds_embedded: Whether the schema has an embedded resource at any depth. None until it is computed.
         holds_unique: Whether it has a list of type `set` or `map` at any depth. None until it is computed.
     """
 
     __slots__ = (
-        "additional", "all_of", "allows_additional", "any_of", "default", "embedded", "enum", "exclusive_maximum",
-        "exclusive_minimum", "format", "has_default", "holds_embedded", "holds_unique", "int_or_string", "items",
-        "list_keys", "list_type", "map_type", "max_items", "max_length", "max_properties", "maximum", "min_items",
-        "min_length", "min_properties", "minimum", "multiple_of", "not_", "nullable", "one_of", "pattern", "preserve",
-        "properties", "regex", "required", "rules", "source", "type", "types",
+        "additional", "all_of", "allows_additional", "any_of", "checked_format", "default", "embedded", "enum",
+        "exclusive_maximum", "exclusive_minimum", "format", "has_additional", "has_default", "has_operators",
+        "holds_embedded", "holds_unique", "int_or_string", "items", "list_keys", "list_type", "map_type",
+        "matches_format", "max_items", "max_length", "max_properties", "maximum", "min_items", "min_length",
+        "min_properties", "minimum", "multiple_of", "not_", "nullable", "one_of", "pattern", "preserve", "properties",
+        "regex", "required", "rules", "source", "type", "types",
     )  # fmt: skip
 
-    def __init__(self, source: Object) -> None:
+    def __init__(self, source: Object, *, is_for_defaults: bool = False) -> None:
+        """Reads a schema. The validator of defaults (ToKubeOpenAPI) keeps unknown formats and ignores int-or-string."""
         get = source.get
+        parse = partial(Schema, is_for_defaults=is_for_defaults)
         self.source = source
         self.holds_embedded: bool | None = None
         self.holds_unique: bool | None = None
         self.type: str = get("type") or ""
         self.int_or_string = bool(get("x-kubernetes-int-or-string"))
-        self.types: tuple[str, ...] = ("integer", "string") if self.int_or_string else (self.type,) if self.type else ()
+        self.types: tuple[str, ...] = (self.type,) if self.type else ()
+        if self.int_or_string and not is_for_defaults:
+            self.types = ("integer", "string")
         self.format: str = get("format") or ""
+        self.matches_format = find_format(self.format) if self.format else None
+        self.checked_format = self.format if self.matches_format or is_for_defaults else ""
         self.nullable = bool(get("nullable"))
         self.default = get("default")
         self.has_default = self.default is not None
-        self.properties = {name: Schema(each) for name, each in (get("properties") or {}).items()}
+        self.properties = {name: parse(each) for name, each in (get("properties") or {}).items()}
         additional = get("additionalProperties")
-        self.additional = Schema(additional) if isinstance(additional, dict) else None
+        self.additional = parse(additional) if isinstance(additional, dict) else None
+        self.has_additional = additional is not None
         self.allows_additional = additional if isinstance(additional, bool) else self.additional is not None
         items = get("items")
-        self.items = Schema(items) if isinstance(items, dict) else None
+        self.items = parse(items) if isinstance(items, dict) else None
         self.required: tuple[str, ...] = tuple(get("required") or ())
         self.preserve = bool(get("x-kubernetes-preserve-unknown-fields"))
         self.embedded = bool(get("x-kubernetes-embedded-resource"))
@@ -76,11 +89,12 @@ class Schema:
         self.max_items = get("maxItems")
         self.min_properties = get("minProperties")
         self.max_properties = get("maxProperties")
-        self.all_of = _parse_all(get("allOf"))
-        self.any_of = _parse_all(get("anyOf"))
-        self.one_of = _parse_all(get("oneOf"))
+        self.all_of = tuple(map(parse, get("allOf") or ()))
+        self.any_of = tuple(map(parse, get("anyOf") or ()))
+        self.one_of = tuple(map(parse, get("oneOf") or ()))
         not_ = get("not")
-        self.not_ = Schema(not_) if isinstance(not_, dict) else None
+        self.not_ = parse(not_) if isinstance(not_, dict) else None
+        self.has_operators = bool(self.all_of or self.any_of or self.one_of or self.not_)
         self.pattern: str = get("pattern") or ""
         self.regex: Any = None
         if self.pattern:
@@ -109,7 +123,3 @@ def pattern_size(schema: Schema) -> int:
     """
     inner = [*schema.children, *schema.all_of, *schema.any_of, *schema.one_of, *([schema.not_] if schema.not_ else [])]
     return max((schema.regex.programsize if schema.regex is not None else 0, *map(pattern_size, inner)))
-
-
-def _parse_all(sources: list[Object] | None) -> tuple[Schema, ...]:
-    return tuple(Schema(each) for each in sources or () if isinstance(each, dict))

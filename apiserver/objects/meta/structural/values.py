@@ -1,232 +1,244 @@
 """Validates custom resources against their schema, with kube-apiserver's messages.
 
-    find_causes({"size": "x"}, schema, "spec")
-        [Cause("FieldValueTypeInvalid", 'Invalid value: "string": spec.size in body must be of type integer: "string"', …)]
+    find_causes({"size": "x"}, schema)
+        [Cause("FieldValueTypeInvalid", 'Invalid value: "string": size in body must be of type integer: "string"', "size")]
 
-Ratcheting: an update may keep invalid values. Errors in a value are ignored if it is equal to the value at the same place in the
-old object. Items of a list are compared by their keys, and only if its x-kubernetes-list-type is `map`.
+Ratcheting: an update may keep invalid values. Errors in a value are ignored if it is unchanged (see `correlation`).
 
-As in Kubernetes, an error in a logical operator (oneOf …) has the path "<nil>", only the first error of a string is reported, and
-if a map has too many or too few properties, its values are not checked.
+If no alternative of anyOf or oneOf is valid, Kubernetes also reports the errors of the one with the highest match count, which
+grows with the number of checks that apply to the value and its fields. The checks in this module return that count.
 
-Upstream: apiextensions-apiserver/pkg/apiserver/validation.
+Upstream: apiextensions-apiserver/pkg/apiserver/validation, and kube-openapi/pkg/validation/validate.
 """
 
 from __future__ import annotations
 
-from math import isinf
-from typing import Any
-
-import orjson
+from typing import Any, NamedTuple
 
 from apiserver.errors import Cause
-from apiserver.objects.meta.causes import MAX_PATH_CHARS, invalid, missing, not_supported, shown, too_long
-from apiserver.objects.meta.structural.formats import FORMATS
-from apiserver.objects.meta.structural.schema import MAP, Schema
+from apiserver.objects.meta.causes import (
+    MAX_PATH_CHARS,
+    child,
+    invalid,
+    missing,
+    not_supported,
+    shown,
+    shown_as_json,
+    too_long,
+)
+from apiserver.objects.meta.codec import sort_keys
+from apiserver.objects.meta.structural.correlation import is_unchanged, old_items, same
+from apiserver.objects.meta.structural.numbers import MAX_INT64, check_number, is_whole, to_int64
+from apiserver.objects.meta.structural.schema import Schema
 
+NIL_PATH = "<nil>"
 _ABSENT = object()
 _TYPES = {bool: "boolean", str: "string", int: "integer", float: "number", list: "array", dict: "object"}
-NIL_PATH = "<nil>"
+_GO_FORMATS = {"integer": "int64", "number": "float64"}
+_NEVER_RATCHETED = ("apiVersion", "kind")
 
 
-def find_causes(value: Any, schema: Schema, path: str = "") -> list[Cause]:
-    """Returns all validation errors of a value."""
-    causes: list[Cause] = []
-    _check(value, schema, path, causes, _ABSENT)
-    return causes
+def find_causes(value: Any, schema: Schema, prefix: str = "") -> list[Cause]:
+    """Returns all validation errors of a value. Their fields begin with `prefix`; the paths in their messages do not."""
+    return _with_prefix(_attempt(value, schema, "").causes, prefix)
 
 
-def find_causes_of_change(value: Any, old: Any, schema: Schema) -> list[Cause]:
+def find_causes_of_change(value: Any, old: Any, schema: Schema, prefix: str = "") -> list[Cause]:
     """Returns the validation errors of an updated value, without those in unchanged fields (ratcheting)."""
     if not find_causes(value, schema):  # the usual case, which needs no comparison
         return []
     causes: list[Cause] = []
     _check(value, schema, "", causes, old)
-    return causes
+    return _with_prefix(causes, prefix)
 
 
-def same(left: Any, right: Any) -> bool:
-    """Whether two values are equal as JSON, where true is not 1."""
-    if left != right:
-        return False
-    if isinstance(left, dict | list | bool) or isinstance(right, bool):
-        return orjson.dumps(left, option=orjson.OPT_SORT_KEYS) == orjson.dumps(right, option=orjson.OPT_SORT_KEYS)
-    return True
+def _with_prefix(causes: list[Cause], prefix: str) -> list[Cause]:
+    """Completes the fields of errors, and drops duplicates. Errors of logical operators have no field of their own."""
+    return [
+        cause._replace(field=child(prefix, cause.field.removeprefix(".")) if cause.field else prefix or NIL_PATH)
+        for cause in dict.fromkeys(causes)
+    ]
 
 
-def go_number(value: Any) -> str:
-    """Formats a number as Go's %v prints it."""
-    if isinstance(value, float):
-        if value.is_integer() and abs(value) < 1e21:
-            return str(int(value))
-        text = repr(value)
-        mantissa, e, exponent = text.partition("e")
-        return f"{mantissa.removesuffix('.0')}e{exponent[0]}{exponent[1:].zfill(2)}" if e else text
-    return str(value)
+class _Attempt(NamedTuple):
+    causes: list[Cause]
+    matches: int
 
 
-def _check(value: Any, schema: Schema, path: str, causes: list[Cause], old: Any) -> None:
-    """Appends a value's errors to `causes`. `old` is the value before the update, or _ABSENT."""
+def _attempt(value: Any, schema: Schema, path: str) -> _Attempt:
+    causes: list[Cause] = []
+    return _Attempt(causes, _check(value, schema, path, causes, _ABSENT))
+
+
+def _check(value: Any, schema: Schema, path: str, causes: list[Cause], old: Any) -> int:
+    """Appends a value's errors to `causes`, and returns its match count. `old` is the old value, or _ABSENT."""
     begin = len(causes)
-    _check_type(value, schema, path, causes)
-    if value is not None:
-        if schema.all_of or schema.any_of or schema.one_of or schema.not_ is not None:
-            _check_operators(value, schema, path, causes)
-        if isinstance(value, str):
-            _check_string(value, schema, path, causes)
-        elif isinstance(value, dict):
-            pass
-        elif isinstance(value, list):
-            _check_list(value, schema, path, causes, old)
-        elif not isinstance(value, bool):
-            _check_number(value, schema, path, causes)
-    if schema.enum and not any(same(value, each) or _equal_numbers(value, each) for each in schema.enum):
-        causes.append(
-            not_supported(path, value, [each if isinstance(each, str) else shown(each) for each in schema.enum])
-        )
-    if isinstance(value, dict):
-        _check_map(value, schema, path, causes, old)
-    if len(causes) > begin and old is not _ABSENT and same(value, old):
+    if value is None:
+        matches = 1
+        if schema.types and not schema.nullable:
+            causes.append(_type_invalid(path, ",".join(schema.types), "null"))
+            matches = 0
+    else:
+        if type(value) is int and value > MAX_INT64:
+            value = float(value)
+        kind = _TYPES[type(value)]
+        matches = 6 if kind in schema.types else 4 + _check_other_type(value, kind, schema, path, causes)
+        if schema.has_operators:
+            matches += _check_operators(value, schema, path, causes)
+        if kind == "string":
+            matches += _check_string(value, schema, path, causes)
+        elif kind == "object":
+            matches += _check_map(value, schema, path, causes, old)
+        elif kind == "array":
+            matches += _check_list(value, schema, path, causes, old)
+        elif kind != "boolean":
+            causes += check_number(value, schema, path)
+            matches += 2
+    if schema.enum and not _is_in_enum(value, schema.enum):
+        supported = [each if isinstance(each, str) else shown_as_json(sort_keys(each)) for each in schema.enum]
+        causes.append(not_supported(path, sort_keys(value), supported))
+    if len(causes) > begin and old is not _ABSENT and is_unchanged(value, old, schema):
         del causes[begin:]
+    return matches
 
 
-def _equal_numbers(left: Any, right: Any) -> bool:
-    return (
-        isinstance(left, int | float) and isinstance(right, int | float) and left == right
-        and not isinstance(left, bool) and not isinstance(right, bool)
-    )  # fmt: skip
-
-
-def _type_invalid(path: str, wanted: str, value: Any) -> Cause:
+def _type_invalid(path: str, wanted: str, value: str) -> Cause:
     """Returns the field error for a type mismatch. `value` is the value, or the name of its type."""
     text = f"{path} in body must be of type {wanted}: {shown(value)}"
     return Cause("FieldValueTypeInvalid", f"Invalid value: {shown(value)}: {text}", path)
 
 
-def _check_type(value: Any, schema: Schema, path: str, causes: list[Cause]) -> None:
-    types = schema.types
-    if value is None:
-        if types and not schema.nullable:
-            causes.append(_type_invalid(path, ",".join(types), "null"))
-        return
-    if not types:
-        return
-    kind = _TYPES[type(value)]
-    if kind in types or (kind == "integer" and "number" in types):
-        return
-    if kind == "number" and "integer" in types and value.is_integer():
-        return
-    if schema.format and kind in ("string", "array") and "integer" not in types and "number" not in types:
-        return  # _check_string checks the format instead
+def _check_other_type(value: Any, kind: str, schema: Schema, path: str, causes: list[Cause]) -> int:
+    """Checks a value whose type the schema does not name. As in typeValidator, a format can replace the type."""
+    types, format_ = schema.types, schema.checked_format
+    if not types and not format_:
+        return 0
+    if (kind == "integer" and "number" in types) or (kind == "number" and "integer" in types and is_whole(value)):
+        return 2
+    if format_ and kind in ("string", "array"):
+        if "integer" not in types and "number" not in types:
+            return 2
+    elif format_ and format_ != _GO_FORMATS.get(kind):
+        causes.append(_type_invalid(path, format_, _GO_FORMATS.get(kind, "")))
+        return 1
     causes.append(_type_invalid(path, ",".join(types), kind))
+    return 1
 
 
-def _check_string(value: str, schema: Schema, path: str, causes: list[Cause]) -> None:
+def _is_in_enum(value: Any, enum: list[Any]) -> bool:
+    """Looks a value up like basicCommonValidator, which never finds null."""
+    if isinstance(value, str):
+        return value in enum
+    return value is not None and any(same(_converted(value, type(each)), each) for each in enum)
+
+
+def _converted(value: Any, wanted: type) -> Any:
+    """Converts a number like Go's reflect.Value.Convert: 1.5 becomes the integer 1, and 65 the string "A"."""
+    if type(value) is float and wanted is int:
+        return to_int64(value)
+    if type(value) is int and wanted is float:
+        return float(value)
+    if type(value) is int and wanted is str:
+        return chr(value) if 0 <= value <= 0x10FFFF else "\ufffd"
+    return value
+
+
+def _check_string(value: str, schema: Schema, path: str, causes: list[Cause]) -> int:
     if schema.max_length is not None and len(value) > schema.max_length:
         causes.append(too_long(path, schema.max_length))
     elif schema.min_length is not None and len(value) < schema.min_length:
         causes.append(invalid(path, value, f"{path} in body should be at least {schema.min_length} chars long"))
     elif schema.pattern and (schema.regex is None or not schema.regex.search(value.encode())):
         causes.append(invalid(path, value, f"{path} in body should match '{schema.pattern}'"))
-    if schema.format and (not schema.types or "string" in schema.types):
-        check = FORMATS.get(schema.format)
-        if check is not None and not check(value):
-            causes.append(_type_invalid(path, schema.format, value))
-
-
-def _check_number(value: int | float, schema: Schema, path: str, causes: list[Cause]) -> None:
-    if (
-        schema.type == "integer" and not -(2**63) <= value < 2**63
-    ):  # Kubernetes ignores the formats of numbers, such as int32
-        causes.append(invalid(NIL_PATH, "", f"Checked value must be of type integer (default format) in {path}"))
-    factor = schema.multiple_of
-    if factor is not None and factor > 0:
-        quotient = value / factor
-        if isinf(quotient) or abs(quotient - round(quotient)) > 1e-9 * max(1.0, abs(quotient)):
-            causes.append(invalid(path, value, f"{path} in body should be a multiple of {go_number(factor)}"))
-    limit = schema.maximum
-    if limit is not None and (value > limit or (schema.exclusive_maximum and value == limit)):
-        how = "less than" if schema.exclusive_maximum else "less than or equal to"
-        causes.append(invalid(path, value, f"{path} in body should be {how} {go_number(limit)}"))
-    limit = schema.minimum
-    if limit is not None and (value < limit or (schema.exclusive_minimum and value == limit)):
-        how = "greater than" if schema.exclusive_minimum else "greater than or equal to"
-        causes.append(invalid(path, value, f"{path} in body should be {how} {go_number(limit)}"))
+    if schema.matches_format is None:
+        return 1
+    if not schema.matches_format(value):
+        causes.append(_type_invalid(path, schema.format, value))
+    return 2
 
 
 def _too_many(path: str, count: int, limit: int) -> Cause:
-    noun = "item" if limit == 1 else "items"
-    return Cause("FieldValueTooMany", f"Too many: {count}: must have at most {limit} {noun}", path)
+    why = "has too many items" if limit < 0 else f"must have at most {limit} {'item' if limit == 1 else 'items'}"
+    return Cause("FieldValueTooMany", f"Too many: {count}: {why}", path)
 
 
-def _check_list(value: list[Any], schema: Schema, path: str, causes: list[Cause], old: Any) -> None:
-    path = path[:MAX_PATH_CHARS]
+def _check_list(value: list[Any], schema: Schema, path: str, causes: list[Cause], old: Any) -> int:
+    size, path, matches = len(value), path[:MAX_PATH_CHARS], 2
     if schema.items is not None:
-        keys = schema.list_keys
-        known = {key_of(item, keys): item for item in old} if isinstance(old, list) and schema.list_type == MAP else {}
+        formers = None if old is _ABSENT else old_items(value, old, schema)
         for index, item in enumerate(value):
-            former = known.get(key_of(item, keys), _ABSENT) if known else _ABSENT
-            _check(item, schema.items, f"{path}[{index}]", causes, former)
-    size = len(value)
+            former = (formers and formers[index]) or _ABSENT
+            matches += _check(item, schema.items, f"{path}[{index}]", causes, former)
     if schema.min_items is not None and size < schema.min_items:
         causes.append(invalid(path, size, f"{path} in body should have at least {schema.min_items} items"))
     if schema.max_items is not None and size > schema.max_items:
         causes.append(_too_many(path, size, schema.max_items))
+    return matches
 
 
-def key_of(item: Any, keys: tuple[str, ...]) -> bytes:
-    """Returns the encoded values of an item's list map keys."""
-    found = {key: item[key] for key in keys if key in item} if isinstance(item, dict) else None
-    return orjson.dumps(found, option=orjson.OPT_SORT_KEYS)
-
-
-def _check_map(value: dict[str, Any], schema: Schema, path: str, causes: list[Cause], old: Any) -> None:
-    size, path = len(value), path[:MAX_PATH_CHARS]
+def _check_map(value: dict[str, Any], schema: Schema, path: str, causes: list[Cause], old: Any) -> int:
+    size, path, matches = len(value), path[:MAX_PATH_CHARS], 1
     if schema.min_properties is not None and size < schema.min_properties:
         causes.append(invalid(path, size, f"{path} in body should have at least {schema.min_properties} properties"))
-        return
     if schema.max_properties is not None and size > schema.max_properties:
         causes.append(_too_many(path, size, schema.max_properties))
-        return
     properties, additional = schema.properties, schema.additional
     former = old if isinstance(old, dict) else {}
+    if former and not path:
+        former = {key: inner for key, inner in former.items() if key not in _NEVER_RATCHETED}
     for key, inner in value.items():
-        found = properties.get(key) or additional
+        found = properties.get(key)
         if found is not None:
-            _check(inner, found, f"{path}.{key}" if path else key, causes, former.get(key, _ABSENT))
+            matches += _check(inner, found, f"{path}.{key}" if path else key, causes, former.get(key, _ABSENT))
+        elif additional is not None:
+            matches += _check(inner, additional, f"{path}.{key}", causes, former.get(key, _ABSENT))
+        elif schema.has_additional and not schema.allows_additional:
+            causes.append(invalid(path, key, f"{path}.{key} in body is a forbidden property"))
     for key in schema.required:
         if key not in value:
-            causes.append(missing(f"{path}.{key}" if path else key))
+            causes.append(missing(f"{path}.{key}"))
+    return matches
 
 
-def _check_operators(value: Any, schema: Schema, path: str, causes: list[Cause]) -> None:
+def _check_operators(value: Any, schema: Schema, path: str, causes: list[Cause]) -> int:
+    """Checks anyOf, oneOf, allOf and not. Errors inside them are ratcheted only if the whole value is unchanged."""
+    matches = 0
+
+    def fail(text: str) -> None:
+        causes.append(invalid("", "", f"{shown(path)} {text}"))
+
+    def include(attempt: _Attempt) -> None:
+        nonlocal matches
+        causes.extend(attempt.causes)
+        matches += attempt.matches
+
+    def attempt_all(schemas: tuple[Schema, ...]) -> tuple[list[_Attempt], list[_Attempt]]:
+        """Returns all attempts, and the valid ones."""
+        attempts = [_attempt(value, each, path) for each in schemas]
+        return attempts, [each for each in attempts if not each.causes]
+
     if schema.any_of:
-        failures = _failures(value, schema.any_of, path)
-        if all(failures):
-            causes.append(_operator_error(path, "must validate at least one schema (anyOf)"))
-            causes += failures[0]
+        attempts, valid = attempt_all(schema.any_of)
+        if not valid:
+            fail("must validate at least one schema (anyOf)")
+        include(valid[0] if valid else _closest(attempts))
     if schema.one_of:
-        failures = _failures(value, schema.one_of, path)
-        valid = sum(1 for each in failures if not each)
-        if valid != 1:
-            found = f"Found {valid} valid alternatives" if valid else "Found none valid"
-            causes.append(_operator_error(path, f"must validate one and only one schema (oneOf). {found}"))
-            if not valid:
-                causes += failures[0]
+        attempts, valid = attempt_all(schema.one_of)
+        if len(valid) != 1:
+            found = f"Found {len(valid)} valid alternatives" if valid else "Found none valid"
+            fail(f"must validate one and only one schema (oneOf). {found}")
+        if len(valid) <= 1:
+            include(valid[0] if valid else _closest(attempts))
     if schema.all_of:
-        failures = _failures(value, schema.all_of, path)
-        for each in failures:
-            causes += each
-        if any(failures):
-            none = "" if not all(failures) else ". None validated"
-            causes.append(_operator_error(path, f"must validate all the schemas (allOf){none}"))
-    if schema.not_ is not None and not find_causes(value, schema.not_, path):
-        causes.append(_operator_error(path, "must not validate the schema (not)"))
+        attempts, valid = attempt_all(schema.all_of)
+        for attempt in attempts:
+            include(attempt)
+        if len(valid) < len(attempts):
+            fail(f"must validate all the schemas (allOf){'' if valid else '. None validated'}")
+    if schema.not_ is not None and not _attempt(value, schema.not_, path).causes:
+        fail("must not validate the schema (not)")
+    return matches
 
 
-def _operator_error(path: str, text: str) -> Cause:
-    return invalid(NIL_PATH, "", f"{shown(path)} {text}")
-
-
-def _failures(value: Any, schemas: tuple[Schema, ...], path: str) -> list[list[Cause]]:
-    return [find_causes(value, schema, path) for schema in schemas]
+def _closest(attempts: list[_Attempt]) -> _Attempt:
+    return max(attempts, key=lambda attempt: attempt.matches)

@@ -1,0 +1,62 @@
+"""Correlation for ratcheting: finds the old value that an updated value replaces, and compares the two.
+
+Fields are correlated by name, and items by their keys, but only in lists with x-kubernetes-list-type `map`.
+
+Upstream: apiserver/pkg/cel/common (CorrelatedObject, MapList).
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import orjson
+
+from apiserver.objects.meta.structural.schema import MAP, Schema
+
+
+def same(left: Any, right: Any) -> bool:
+    """Returns whether two values are equal as in Go's reflect.DeepEqual, where 1 is neither true nor 1.0."""
+    if type(left) is not type(right) or left != right:
+        return False
+    if isinstance(left, dict | list):
+        return orjson.dumps(left, option=orjson.OPT_SORT_KEYS) == orjson.dumps(right, option=orjson.OPT_SORT_KEYS)
+    return True
+
+
+def key_of(item: Any, keys: tuple[str, ...]) -> bytes | None:
+    """Returns the encoded values of an item's list map keys, or None unless all of them are scalars."""
+    if not isinstance(item, dict):
+        return None
+    values = [item.get(key) for key in keys]
+    return orjson.dumps(values) if all(isinstance(value, str | int | float) for value in values) else None
+
+
+def old_items(items: list[Any], old: Any, schema: Schema) -> list[Any]:
+    """Returns the old item for each item of a list, or None where there is none."""
+    if schema.list_type != MAP or not isinstance(old, list):
+        return [None] * len(items)
+    by_key = {key_of(item, schema.list_keys): item for item in reversed(old)}  # the first of duplicates wins
+    by_key.pop(None, None)
+    return [by_key.get(key_of(item, schema.list_keys)) for item in items]
+
+
+def is_unchanged(value: Any, old: Any, schema: Schema) -> bool:
+    """Returns whether errors in a value are ratcheted.
+
+    As in CachedDeepEqual, the order of a list of type `map` does not count, and an object with a field that is not in
+    the schema always counts as changed.
+    """
+    if isinstance(value, dict) and isinstance(old, dict):
+        if value.keys() != old.keys():
+            return False
+        for key, inner in value.items():
+            found = schema.properties.get(key) or schema.additional
+            if found is None or not is_unchanged(inner, old[key], found):
+                return False
+        return True
+    if schema.list_type == MAP and schema.items is not None and isinstance(value, list) and isinstance(old, list):
+        pairs = zip(value, old_items(value, old, schema), strict=True)
+        return len(value) == len(old) and all(
+            former is not None and is_unchanged(item, former, schema.items) for item, former in pairs
+        )
+    return same(value, old)

@@ -160,15 +160,15 @@ FORMATS: dict[str, Callable[[str], bool]] = {
     "date": _is_date,
     "duration": _is_duration,
     "datetime": _is_date_time,
-    "k8sshortname": lambda text: not check_dns1123_label(text),
-    "k8slongname": lambda text: not check_dns1123_subdomain(text),
+    "k8s-short-name": lambda text: not check_dns1123_label(text),
+    "k8s-long-name": lambda text: not check_dns1123_subdomain(text),
 }
 _NUMBER_FORMATS = {"integer": ("int32", "int64"), "number": ("float", "double")}
 
 
 def find_format(name: str) -> Callable[[str], bool] | None:
     """Returns the predicate of a string format, or None. Dashes in the name do not count: date-time is datetime."""
-    return FORMATS.get(name.replace("-", ""))
+    return FORMATS.get(name) or FORMATS.get(name.replace("-", ""))
 
 
 def is_known_format(name: str, type_: str) -> bool:

@@ -85,12 +85,13 @@ def _errors(spec: Any) -> list[str]:
         ({"size": 10}, ["spec.size: Invalid value: 10: spec.size in body should be less than or equal to 9"]),
         ({"size": 0}, ["spec.size: Invalid value: 0: spec.size in body should be greater than or equal to 1"]),
         ({"below": 2.5}, ["spec.below: Invalid value: 2.5: spec.below in body should be less than 2.5"]),
-        ({"below": 2}, []),
+        ({"below": 2.0}, []),
+        ({"below": 2}, ["spec.below: Invalid value: 2: spec.below in body should be less than 2"]),
         ({"even": 3}, ["spec.even: Invalid value: 3: spec.even in body should be a multiple of 2"]),
         ({"small": 2**31}, []),
         (
             {"small": 2**63},
-            ['<nil>: Invalid value: "": Checked value must be of type integer (default format) in spec.small'],
+            ['spec.small: Invalid value: "number": spec.small in body must be of type integer: "number"'],
         ),
         ({"tiny": 1e300}, ["spec.tiny: Invalid value: 1e+300: spec.tiny in body should be a multiple of 1e-300"]),
         ({"mode": "warp"}, ['spec.mode: Unsupported value: "warp": supported values: "fast", "slow"']),
@@ -241,7 +242,7 @@ def test_paths_below_long_keys_are_shortened():
     obj = {"k" * 100_000: {"sizes": ["x"] * 200, **{f"other{number}": 1 for number in range(200)}}}
     causes = find_causes(obj, schema)
     assert len(causes) == 200
-    assert causes[-1].field == "k" * 1000 + "[199]"
+    assert causes[-1].field == "k" * 999 + "[199]"
     unknown: list[str] = []
     prune(obj, schema, unknown)
     assert unknown == ["k" * 1000 + f".other{number}" for number in range(100)]

@@ -18,6 +18,7 @@ from typing import Any
 
 from apiserver.objects.meta import Object, parse_quantity
 from apiserver.objects.meta.cel import (
+    ANY,
     BIND,
     DYN,
     Budget,
@@ -33,6 +34,7 @@ from apiserver.objects.meta.cel import (
     check_types,
     class_type,
     estimate_cost,
+    find_size,
 )
 
 MAX_DEVICE_NAMES = 32
@@ -51,7 +53,7 @@ _DEVICE = StructType(
     "kubernetes.DRADevice",
     {
         "driver": CelType("string", size=63),
-        "attributes": _names(CelType("dyn", size=64)),
+        "attributes": _names(CelType(ANY.name, size=64)),
         "capacity": _names(CelType("kubernetes.Quantity")),
         "allowMultipleAllocations": CelType("bool", size=1),
     },
@@ -130,6 +132,13 @@ class CompiledSelector:
         return found is True
 
 
+def _find_size(path: list[str]) -> int | None:
+    """Returns the maximum size of a part of the device. All attributes have the same, whatever their names."""
+    if path[1:2] == ["attributes"] and len(path) == 4 and path[3] != "@keys":
+        path = [*path[:3], "@values"]
+    return find_size(_DEVICE, path) if path[0] == "device" else None
+
+
 def compile_selector(expression: str, max_cost: int) -> CompiledSelector:
     """Compiles a selector. `max_cost` limits the cost of each evaluation. Raises ValueError with Kubernetes' message."""
     try:
@@ -137,6 +146,6 @@ def compile_selector(expression: str, max_cost: int) -> CompiledSelector:
         compiled = build_program(expression, node, _VARIABLES)
     except CompileError as error:
         raise ValueError(f"compilation failed: {error}") from None
-    if compiled.type.name not in ("bool", "dyn"):
+    if compiled.type.name not in ("bool", ANY.name):
         raise ValueError(f"must evaluate to bool or the unknown type, not {compiled.type}")
-    return CompiledSelector(compiled, estimate_cost(node), max_cost)
+    return CompiledSelector(compiled, estimate_cost(node, _find_size), max_cost)

@@ -1,4 +1,4 @@
-"""Converts values and schemas of custom resources to values and types of CEL, for validation rules.
+"""Converts values of custom resources to CEL values, for validation rules.
 
 Rules can use only the properties that the schema has; of metadata, only name and generateName. Names of properties that are not
 valid in CEL are escaped: `a-b` is `a__dash__b`. Keywords such as `namespace` can be used as they are or escaped, as
@@ -16,16 +16,10 @@ from functools import partial
 from typing import Any
 
 from apiserver.objects.meta.cel import (
-    DYN,
-    LIST,
-    MAP,
-    CelType,
     Duration,
-    StructType,
     escape_keyword,
     parse_cel_duration,
     parse_timestamp,
-    parse_type,
 )
 from apiserver.objects.meta.structural import Schema
 
@@ -38,10 +32,6 @@ _UNITS = (
 )  # fmt: skip
 _ACCESSIBLE = re.compile(r"[A-Za-z_.\-/][A-Za-z0-9_.\-/]*")
 _ESCAPES = (("__", "__underscores__"), (".", "__dot__"), ("-", "__dash__"), ("/", "__slash__"))
-MAX_REQUEST_BYTES = 3 * 1024 * 1024
-_NAME = CelType("string", size=MAX_REQUEST_BYTES - 2)
-_KEY = CelType("string", size=0)
-"""The type of a map key. Kubernetes has no bound for its length, and estimates it as 0."""
 
 
 def escape(name: str) -> str | None:
@@ -90,75 +80,6 @@ def _map(value: dict[str, Any], schema: Schema, is_whole: bool) -> dict[str, Any
             if escaped is not None:
                 converted[escaped] = to_cel(inner, found)
     return converted
-
-
-def type_of(schema: Schema, *, is_whole: bool = False) -> CelType:
-    """Returns the CEL type of the values that `to_cel` returns. `is_whole` is true for a resource root."""
-    return _find_type(schema, is_whole) or DYN
-
-
-def _find_type(schema: Schema, is_whole: bool = False) -> CelType | None:
-    """Returns the CEL type, or None if the schema has no type.
-
-    Expressions cannot use untyped values or preserved unknown fields.
-    """
-    if schema.int_or_string or (schema.nullable and schema.type):
-        return DYN
-    if schema.type == "array":
-        items = DYN if schema.items is None else _find_type(schema.items)
-        return None if items is None else CelType(LIST, items, size=max_items(schema))
-    if schema.type == "object":
-        return _type_of_object(schema, is_whole or schema.embedded)
-    if schema.type == "string":
-        name = _FORMATS[schema.format][0] if schema.format in _FORMATS else "string"
-        return CelType(name, size=_max_bytes(schema)) if name in ("string", "bytes") else parse_type(name)
-    name = {"integer": "int", "number": "double", "boolean": "bool"}.get(schema.type, "")
-    return parse_type(name) if name else None
-
-
-def _type_of_object(schema: Schema, is_whole: bool) -> CelType | None:
-    if schema.allows_additional and not schema.properties and not is_whole:
-        values = DYN if schema.additional is None else _find_type(schema.additional)
-        return None if values is None else CelType(MAP, _KEY, values, size=max_items(schema))
-    fields = {}
-    for name, inner in schema.properties.items():
-        escaped, type_ = escape(name), _find_type(inner)
-        if escaped is not None and type_ is not None:
-            fields[escaped] = type_
-    if is_whole:
-        fields |= {"apiVersion": _NAME, "kind": _NAME}
-        fields["metadata"] = StructType("object", {"name": _NAME, "generateName": _NAME})
-    return StructType("object", fields)
-
-
-# Size bounds for cost estimation. Upstream: apiserver/pkg/cel/common/schemas.go ---------------------------------
-
-
-def max_items(schema: Schema) -> int:
-    """Returns the maximum number of items or properties of a value, given the request size limit."""
-    if schema.type == "array":
-        min_bytes = 2 if schema.items is None else min_json_bytes(schema.items)
-        return (MAX_REQUEST_BYTES - 2) // (min_bytes + 1) if schema.max_items is None else int(schema.max_items)
-    min_bytes = 2 if schema.additional is None else min_json_bytes(schema.additional)
-    return (MAX_REQUEST_BYTES - 2) // (min_bytes + 6) if schema.max_properties is None else int(schema.max_properties)
-
-
-def _max_bytes(schema: Schema) -> int:
-    """Returns the maximum size of a string in bytes. A character has up to four."""
-    if schema.max_length is not None:
-        return int(schema.max_length) * 4
-    if schema.enum:
-        return max(len(str(each)) for each in schema.enum)
-    return MAX_REQUEST_BYTES - 2
-
-
-def min_json_bytes(schema: Schema) -> int:
-    """Returns the minimum size of a value as JSON, in bytes."""
-    if schema.type != "object":
-        return {"integer": 1, "number": 1, "boolean": 4}.get(schema.type, 2)
-    needed = (name for name in schema.required if name in schema.properties)
-    fields = [(name, schema.properties[name]) for name in needed]
-    return 2 + sum(len(name) + 4 + min_json_bytes(inner) for name, inner in fields if not inner.has_default)
 
 
 def _to_timestamp(value: str) -> Any:

@@ -8,13 +8,14 @@ Upstream: apiextensions-apiserver/pkg/apiserver/schema/cel.
 
 from __future__ import annotations
 
-import re
 from typing import Any
 
 from apiserver.errors import Cause
-from apiserver.objects.kinds.custom.cel_values import to_cel, type_of
+from apiserver.objects.kinds.custom.cel_types import type_of
+from apiserver.objects.kinds.custom.cel_values import to_cel
 from apiserver.objects.meta import Object, at, child, duplicate, forbidden, invalid, invalid_without_value, missing
 from apiserver.objects.meta.cel import (
+    DYN,
     NONE,
     OPTIONAL,
     Budget,
@@ -31,10 +32,6 @@ from apiserver.objects.meta.structural import Schema, field_path, has_rules, key
 _NO_BUDGET = "validation failed due to running out of cost budget, no further validation rules will be run"
 MAX_MESSAGE = 5_120
 
-_OLD_SELF = re.compile(r"\boldSelf\b")
-# A string literal. An unterminated one extends to the end of the rule.
-_STRING_LITERAL = re.compile(r"\"(?:[^\"\\]|\\.)*+\"?|'(?:[^'\\]|\\.)*+'?")
-
 
 class ValidationRule:
     """A compiled validation rule. Its `program` is None if compilation failed."""
@@ -47,9 +44,9 @@ class ValidationRule:
         self.message = (source.get("message") or "").strip()
         self.reason: str = source.get("reason") or "FieldValueInvalid"
         self.fields = field_path(source.get("fieldPath") or "") or ()
-        self.uses_old = uses_old_self(self.expression)
         self.is_optional = bool(source.get("optionalOldSelf"))
         self.program = _try_compile(self.expression, self_type, is_optional=self.is_optional)
+        self.uses_old = self.program is not None and "oldSelf" in self.program.names
         expression = source.get("messageExpression") or ""
         self.message_program = _try_compile(expression, self_type, is_optional=self.is_optional) if expression else None
 
@@ -128,13 +125,9 @@ def compile_rules(schema: Schema, *, is_whole: bool = True) -> Expressions:
     for name, inner in _children(schema):
         if has_rules(inner):
             nested[name] = compile_rules(inner, is_whole=False)
-    self_type = type_of(schema, is_whole=is_whole)
-    rules = [ValidationRule(source, self_type) for each in (schema, *schema.all_of) for source in each.rules]
+    self_type = (type_of(schema, is_whole=is_whole) if schema.rules else None) or DYN
+    rules = [ValidationRule(source, self_type) for source in schema.rules]
     return Expressions(schema, rules, nested)
-
-
-def uses_old_self(rule: str) -> bool:
-    return _OLD_SELF.search(_STRING_LITERAL.sub("", rule)) is not None
 
 
 def _children(schema: Schema) -> list[tuple[str, Schema]]:

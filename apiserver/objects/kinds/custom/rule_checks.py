@@ -8,18 +8,33 @@ Upstream: apiextensions-apiserver/pkg/apis/apiextensions/validation.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from functools import partial
 from typing import NamedTuple
 
-from apiserver.errors import Cause
-from apiserver.objects.kinds.custom.cel_values import MAX_REQUEST_BYTES, min_json_bytes, type_of
-from apiserver.objects.kinds.custom.expressions import rule_types, uses_old_self
+from apiserver.errors import Cause, Causes
+from apiserver.objects.kinds.custom.cel_types import (
+    MAX_REQUEST_BYTES,
+    has_type,
+    min_json_bytes,
+    type_of,
+    typed_properties,
+)
+from apiserver.objects.kinds.custom.expressions import rule_types
 from apiserver.objects.kinds.fields import as_go_struct
 from apiserver.objects.meta import Object, at, child, forbidden, invalid
-from apiserver.objects.meta.cel import CelType, CompileError, check_types, estimate_cost
+from apiserver.objects.meta.cel import (
+    CelType,
+    CompileError,
+    InstantiationError,
+    build_program,
+    check_types,
+    estimate_cost,
+    find_names,
+    find_size,
+)
 from apiserver.objects.meta.structural import Schema, field_path, has_rules
 
-MAX_RULE = 10_000
-"""The maximum length of a rule in characters."""
 MAX_COST = 10_000_000
 """The cost limit of one rule, over all values that one object can have."""
 MAX_SCHEMA_COST = 100_000_000
@@ -31,124 +46,171 @@ _ADVICE = (
     "try simplifying the rule, or adding maxItems, maxProperties, and maxLength where arrays, maps, and strings are "
     "declared"
 )
+_NO_TYPE = (
+    "Internal error: internal error: failed to construct type information for x-kubernetes-validations rules: "
+    "unable to convert structural schema to CEL declarations"
+)
+_GO_FIELDS = {
+    "rule": "", "message": "", "messageExpression": "", "reason": None, "fieldPath": "", "optionalOldSelf": None,
+}  # fmt: skip
+
+_Costs = list[tuple[int, str]]
+"""The cost and the field path of each expression."""
 
 
 class _Location(NamedTuple):
-    """A location in the schema.
+    """A location in the schema (CELSchemaContext).
 
     Attributes:
         path: The field path of the schema, for errors.
+        typed: The schema that gives `self` its type, or None if there is no type. Below a rule, the types are those that this
+            rule sees.
+        is_below_rule: Whether an enclosing schema has rules.
         cardinality: The maximum number of values at this location; None if only the request size limits it.
-        is_correlatable: Whether a value can be matched with its old value.
-        is_whole: Whether the location is a resource root.
+        uncorrelatable: The path of the outermost list whose items cannot be matched with their old values, or "".
+        is_whole: Whether the location is the root of the resource.
     """
 
     path: str
+    typed: Schema | None
+    is_below_rule: bool = False
     cardinality: int | None = 1
-    is_correlatable: bool = True
+    uncorrelatable: str = ""
     is_whole: bool = False
+
+
+class _Compiled(NamedTuple):
+    """The result of compiling an expression: an error, or else its cost for one value."""
+
+    error: str = ""
+    cost: int = 0
+    uses_old: bool = False
 
 
 def check_expressions(schema: Schema, path: str) -> list[Cause]:
     """Checks the rules of the schema at `path`."""
-    costs: list[tuple[float, str]] = []
-    causes = _check(schema, _Location(path, is_whole=True), costs)
+    costs: _Costs = []
+    causes = list(_check(schema, _Location(path, schema, is_whole=True), costs))
     total = sum(cost for cost, _ in costs)
     if total > MAX_SCHEMA_COST:
         why = "contributed to estimated rule cost total exceeding cost limit for entire OpenAPIv3 schema"
         costs.sort(key=lambda each: -each[0])
-        causes += [forbidden(where, why) for _, where in costs[:_MAX_REPORTED]]
+        causes += [forbidden(where, why) for cost, where in costs[:_MAX_REPORTED] if cost >= MAX_SCHEMA_COST // 100]
         what = "x-kubernetes-validations estimated rule cost total for entire OpenAPIv3 schema"
         causes.append(forbidden(path, _too_expensive(what, total, MAX_SCHEMA_COST)))
     return causes
 
 
-def _check(schema: Schema, location: _Location, costs: list[tuple[float, str]]) -> list[Cause]:
-    """Checks the rules of a schema recursively. Appends (cost, path) of each rule to `costs`."""
-    if not has_rules(schema):
-        return []
-    causes: list[Cause] = []
-    path = location.path
+def _check(schema: Schema, location: _Location, costs: _Costs) -> Causes:
+    """Checks the rules of a schema, after those of its nested schemas."""
+    for inner, below in _nested(schema, location):
+        yield from _check(inner, below, costs)
+    if not schema.rules:
+        return
+    path = child(location.path, "x-kubernetes-validations")
+    self_type = location.typed and type_of(location.typed, is_whole=location.is_whole)
+    if location.typed is None or self_type is None:
+        yield Cause("InternalError", _NO_TYPE, path)
+        return
+    if location.cardinality is None:
+        location = location._replace(cardinality=MAX_REQUEST_BYTES // (min_json_bytes(location.typed) + 1))
     for index, rule in enumerate(schema.rules):
-        where = at(child(path, "x-kubernetes-validations"), index)
-        causes += _check_rule(rule, schema, location._replace(path=where), costs)
+        yield from _check_field_path(rule.get("fieldPath") or "", schema, child(at(path, index), "fieldPath"))
+        yield from _check_rule(rule, self_type, location._replace(path=at(path, index)), costs)
+
+
+def _nested(schema: Schema, location: _Location) -> Iterator[tuple[Schema, _Location]]:
+    """Yields the schemas of fields and items that contain rules, with their locations."""
+    path, typed, cardinality = location.path, location.typed, location.cardinality
+    is_below_rule = location.is_below_rule or bool(schema.rules)
+    if schema.type == "array" or "additionalProperties" in schema.source:
+        count = schema.max_items if schema.type == "array" else schema.max_properties
+        cardinality = None if cardinality is None or count is None else cardinality * max(int(count), 0)
+    is_untyped = is_below_rule and (typed is None or not has_type(typed))
+    inherited = typed_properties(typed, is_whole=location.is_whole) if typed and is_below_rule else {}
+
+    def below(where: str, inner: Schema, uncorrelatable: str = location.uncorrelatable) -> _Location:
+        return _Location(where, None if is_untyped else inner, is_below_rule, cardinality, uncorrelatable)
+
+    if schema.additional is not None and has_rules(schema.additional):
+        yield schema.additional, below(child(path, "additionalProperties"), schema.additional)
     for name, inner in schema.properties.items():
-        below = location._replace(path=at(child(path, "properties"), name), is_whole=False)
-        causes += _check(inner, below, costs)
-    cardinality = _multiply(
-        location.cardinality, schema.max_properties if schema.additional is not None else schema.max_items
-    )
-    if schema.additional is not None:
-        below = location._replace(path=child(path, "additionalProperties"), is_whole=False, cardinality=cardinality)
-        causes += _check(schema.additional, below, costs)
-    if schema.items is not None:
-        by_key = location.is_correlatable and schema.list_type == "map"
-        causes += _check(schema.items, _Location(child(path, "items"), cardinality, by_key), costs)
-    return causes
+        if has_rules(inner):
+            yield inner, below(at(child(path, "properties"), name), inherited.get(name, inner))
+    if schema.items is not None and has_rules(schema.items):
+        uncorrelatable = location.uncorrelatable or ("" if schema.list_type == "map" else path)
+        yield schema.items, below(child(path, "items"), schema.items, uncorrelatable)
 
 
-def _multiply(cardinality: int | None, factor: int | None) -> int | None:
-    return None if cardinality is None or factor is None else cardinality * factor
-
-
-_GO_FIELDS = {
-    "rule": "", "message": "", "messageExpression": "", "reason": None, "fieldPath": "", "optionalOldSelf": None,
-}  # fmt: skip
-
-
-def _check_rule(source: Object, schema: Schema, location: _Location, costs: list[tuple[float, str]]) -> list[Cause]:
-    rule, path = source.get("rule") or "", location.path
-    if not rule.strip():
-        return []
-    causes, self_type = [], type_of(schema, is_whole=location.is_whole)
-    where = child(path, "rule")
-    problem, cost = _compile_and_estimate(rule, self_type, source, wanted="bool")
-    if problem:
-        causes.append(invalid(where, as_go_struct(source, **_GO_FIELDS), problem))
-    elif uses_old_self(rule) and not location.is_correlatable:
-        why = "oldSelf cannot be used on the uncorrelatable portion of the schema within an atomic list"
-        causes.append(invalid(where, rule, why))
-    elif source.get("optionalOldSelf") is not None and not uses_old_self(rule):
+def _check_rule(source: Object, self_type: CelType, location: _Location, costs: _Costs) -> Causes:
+    variables = rule_types(self_type, is_optional=bool(source.get("optionalOldSelf")))
+    rule, where = _compile(source.get("rule") or "", variables, _RULE_ERRORS), child(location.path, "rule")
+    yield from _check_cost("estimated rule cost", where, rule.cost * (location.cardinality or 0), costs)
+    if rule.error:
+        yield invalid(where, as_go_struct(source, **_GO_FIELDS), rule.error)
+    elif source.get("messageExpression"):
+        message = _compile(source["messageExpression"], variables, _MESSAGE_ERRORS)
+        path = child(location.path, "messageExpression")
+        if message.error:
+            yield invalid(path, as_go_struct(source, **_GO_FIELDS), message.error)
+        yield from _check_cost("estimated messageExpression cost", path, message.cost, costs)
+    if rule.uses_old and location.uncorrelatable:
+        why = f"oldSelf cannot be used on the uncorrelatable portion of the schema within {location.uncorrelatable}"
+        yield invalid(where, source["rule"], why)
+    elif not rule.uses_old and source.get("optionalOldSelf") is not None:
         why = "may not be set if oldSelf is not used in rule"
-        causes.append(invalid(child(path, "optionalOldSelf"), source["optionalOldSelf"], why))
-    cost *= MAX_REQUEST_BYTES // (min_json_bytes(schema) + 1) if location.cardinality is None else location.cardinality
-    causes += _check_cost("estimated rule cost", where, cost, costs)
-    expression = source.get("messageExpression") or ""
-    if expression.strip():
-        where = child(path, "messageExpression")
-        problem, cost = _compile_and_estimate(expression, self_type, source, wanted="string")
-        if problem:
-            causes.append(invalid(where, as_go_struct(source, **_GO_FIELDS), problem))
-        causes += _check_cost("estimated messageExpression cost", where, cost, costs)
-    if source.get("fieldPath"):
-        fields = field_path(source["fieldPath"])
-        found: Schema | None = schema
-        for name in fields or ("",):
-            found = (found.properties.get(name) or found.additional) if found is not None else None
-        if found is None:
-            why = "fieldPath must be a valid path: does not refer to a valid field"
-            causes.append(invalid(child(path, "fieldPath"), source["fieldPath"], why))
-    return causes
+        yield invalid(child(location.path, "optionalOldSelf"), source["optionalOldSelf"], why)
 
 
-def _compile_and_estimate(rule: str, self_type: CelType, source: Object, *, wanted: str) -> tuple[str, float]:
-    """Returns the error of an expression or "", and its worst-case cost for one value."""
-    if len(rule) > MAX_RULE:
-        return f"may not be longer than {MAX_RULE} characters", 0
+def _check_field_path(text: str, schema: Schema, path: str) -> Causes:
+    found: Schema | None = schema
+    for name in field_path(text) or ("",) if text else ():
+        found = (found.properties.get(name) or found.additional) if found is not None else None
+    if found is None:
+        yield invalid(path, text, "must be a valid path")
+
+
+class _Errors(NamedTuple):
+    """The required result type of an expression, and the messages for each stage of its compilation."""
+
+    wanted: str
+    compilation: str
+    result: str
+    instantiation: str
+
+
+_RULE_ERRORS = _Errors(
+    "bool", "compilation failed", "cel expression must evaluate to a bool", "program instantiation failed"
+)
+_MESSAGE_ERRORS = _Errors(
+    "string",
+    "messageExpression compilation failed",
+    "messageExpression must evaluate to a string",
+    "messageExpression instantiation failed",
+)
+
+
+def _compile(expression: str, variables: dict[str, CelType], errors: _Errors) -> _Compiled:
+    """Compiles an expression (compileRule). Its type must be exactly the wanted one; dyn is not accepted."""
     try:
-        node = check_types(rule, rule_types(self_type, is_optional=bool(source.get("optionalOldSelf"))))
+        node = check_types(expression, variables)
+        if node.type.name != errors.wanted:
+            return _Compiled(errors.result)
+        uses_old = "oldSelf" in find_names(node)
+        build_program(expression, node, variables)
+    except InstantiationError as error:
+        return _Compiled(f"{errors.instantiation}: {error}", uses_old=uses_old)
     except CompileError as error:
-        return f"compilation failed: {error}", 0
-    problem = "" if node.type.name in (wanted, "dyn") else f"cel expression must evaluate to a {wanted}"
-    return problem, estimate_cost(node, self_type)
+        return _Compiled(f"{errors.compilation}: {error}")
+    return _Compiled("", estimate_cost(node, partial(find_size, variables["self"])), uses_old)
 
 
-def _check_cost(what: str, path: str, cost: float, costs: list[tuple[float, str]]) -> list[Cause]:
+def _check_cost(what: str, path: str, cost: int, costs: _Costs) -> list[Cause]:
     costs.append((cost, path))
     return [forbidden(path, _too_expensive(what, cost, MAX_COST))] if cost > MAX_COST else []
 
 
-def _too_expensive(what: str, cost: float, limit: int) -> str:
+def _too_expensive(what: str, cost: int, limit: int) -> str:
     factor = cost / limit
     shown = "more than 100x" if factor > 100 else f"{factor:.6f}x" if factor < 1.5 else f"{factor:.1f}x"
     return f"{what} exceeds budget by factor of {shown} ({_ADVICE})"

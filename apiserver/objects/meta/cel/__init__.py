@@ -5,8 +5,10 @@
 
 parser      source → syntax tree (nodes)
 checker     finds the type of each node, and the overloads of each call
+inference   decides which types are assignable, and binds type variables
+literals    validates literal lists, maps, patterns, times and format strings
 evaluator   syntax tree → Python functions
-estimator   estimates the worst-case cost of an expression
+estimator   estimates the worst-case cost of an expression; call_costs has the rule for each function
 functions/  the functions that expressions can call
 
 docs/decisions/0025-own-cel-evaluator.md explains why this is not a library.
@@ -14,8 +16,8 @@ docs/decisions/0025-own-cel-evaluator.md explains why this is not a library.
 Upstream: cel-go, and apiserver/pkg/cel.
 """
 
-from apiserver.objects.meta.cel.errors import CompileError, CostError, EvaluationError
-from apiserver.objects.meta.cel.estimator import estimate_cost
+from apiserver.objects.meta.cel.errors import CompileError, CostError, EvaluationError, InstantiationError
+from apiserver.objects.meta.cel.estimator import estimate_cost, find_size
 from apiserver.objects.meta.cel.functions.authorization import CelAuthorizer, CheckResult, ResourceCheck
 from apiserver.objects.meta.cel.functions.quantities import Quantity, Semver
 from apiserver.objects.meta.cel.functions.times import (
@@ -24,6 +26,7 @@ from apiserver.objects.meta.cel.functions.times import (
     parse_cel_duration,
     parse_timestamp,
 )
+from apiserver.objects.meta.cel.nodes import find_names
 from apiserver.objects.meta.cel.parser import BIND
 from apiserver.objects.meta.cel.program import (
     MAX_CALL_COST,
@@ -34,5 +37,15 @@ from apiserver.objects.meta.cel.program import (
     check_types,
     compile_expression,
 )
-from apiserver.objects.meta.cel.types import DYN, LIST, MAP, OPTIONAL, CelType, StructType, escape_keyword, parse_type
+from apiserver.objects.meta.cel.types import (
+    ANY,
+    DYN,
+    LIST,
+    MAP,
+    OPTIONAL,
+    CelType,
+    StructType,
+    escape_keyword,
+    parse_type,
+)
 from apiserver.objects.meta.cel.values import NONE, Duration, Optional, Timestamp, class_type

@@ -1,7 +1,7 @@
 """The CEL type checker: infers the type of each subexpression and the candidate overloads of each call.
 
-The rules are those of cel-go with Kubernetes' settings: numbers of different types can be ordered, and all items of a list
-literal have the same type.
+The rules are those of cel-go with Kubernetes' settings: numbers of different types can be ordered. cel-go checks the loop that
+a macro expands to, so some messages name operators that the expression does not contain.
 
 Upstream: cel-go's package checker.
 """
@@ -9,11 +9,11 @@ Upstream: cel-go's package checker.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import NoReturn
 
 from apiserver.objects.meta.cel import nodes
-from apiserver.objects.meta.cel.errors import CompileError
-from apiserver.objects.meta.cel.functions.declaring import Functions, Overload
+from apiserver.objects.meta.cel.errors import Problem
+from apiserver.objects.meta.cel.functions.declaring import Functions
+from apiserver.objects.meta.cel.inference import ERROR, Inference, is_dynamic, most_general
 from apiserver.objects.meta.cel.nodes import Expr
 from apiserver.objects.meta.cel.types import (
     BOOL,
@@ -32,19 +32,23 @@ from apiserver.objects.meta.cel.types import (
     UINT,
     CelType,
     StructType,
-    fill,
-    fits,
+    describe,
 )
 from apiserver.objects.meta.cel.values import class_type
 
 TYPE_NAMES: dict[str, CelType] = {
     "bool": BOOL, "int": INT, "uint": UINT, "double": DOUBLE, "string": STRING, "bytes": BYTES, "null_type": NULL,
     "list": CelType(LIST, DYN), "map": CelType(MAP, DYN, DYN), "type": TYPE, "optional_type": CelType(OPTIONAL, DYN),
-    TIMESTAMP.name: TIMESTAMP, DURATION.name: DURATION,
+    TIMESTAMP.name: TIMESTAMP, DURATION.name: DURATION, "net.IP": CelType("net.IP"), "net.CIDR": CelType("net.CIDR"),
 }  # fmt: skip
 
 MAX_DOTS = 2
 """The number of dots in the longest name, google.protobuf.Timestamp."""
+
+_A = CelType("A")
+_LIST_A = CelType(LIST, _A)
+_OPTIONAL_A = CelType(OPTIONAL, _A)
+_ORDERED = (INT, UINT, DOUBLE, BOOL, DURATION, TIMESTAMP, STRING, BYTES)
 
 Structs = Callable[[str], StructType | None]
 
@@ -52,202 +56,230 @@ Structs = Callable[[str], StructType | None]
 class Checker:
     """Type-checks one expression. `variables` maps names to types, and `structs` resolves the type of `Name{…}`."""
 
-    def __init__(self, source: str, functions: Functions, variables: Mapping[str, CelType], structs: Structs) -> None:
-        self._source = source
+    def __init__(self, functions: Functions, variables: Mapping[str, CelType], structs: Structs) -> None:
         self._functions = functions
-        self._scope = dict(variables)
+        self._variables = variables
+        self._locals: dict[str, CelType] = {}
         self._structs = structs
-        self.errors: list[CompileError] = []
+        self._types = Inference()
+        self._problems: list[Problem] = []
+        self._checked: list[Expr] = []
 
-    def check(self, node: Expr) -> CelType:
-        """Sets the types of a node and all nodes in it, by the method for its class, such as `_literal`.
+    def run(self, root: Expr) -> list[Problem]:
+        """Sets the types of all nodes, and returns the errors. Raises RecursionError if a type is too large."""
+        self._check(root)
+        for node in self._checked:
+            node.type = self._types.resolve(node.type, unbound=DYN)
+        return self._problems
 
-        Appends errors to `errors`. An invalid node can have any type, so that it causes no further errors.
-        """
-        try:
-            node.type = getattr(self, f"_{node.__class__.__name__.lower()}")(node)
-        except CompileError as error:
-            self.errors.append(error)
-            node.type = DYN
+    def _check(self, node: Expr) -> CelType:
+        """Calls the method for the class of the node, such as `_literal`."""
+        node.type = self._types.resolve(getattr(self, f"_{node.__class__.__name__.lower()}")(node))
+        self._checked.append(node)
         return node.type
 
-    def _fail(self, node: Expr, message: str) -> NoReturn:
-        raise CompileError(message, self._source, node.at)
+    def _fail(self, node: Expr, message: str) -> CelType:
+        """Records an error. Returns the error type, which is assignable to all types and so causes no further errors."""
+        self._problems.append((node.at, message))
+        return ERROR
+
+    def _undeclared(self, node: Expr, name: str) -> CelType:
+        return self._fail(node, f"undeclared reference to '{name}' (in container '')")
+
+    def _no_overload(self, node: Expr, name: str, types: list[CelType], *, is_method: bool = False) -> CelType:
+        shown = [describe(self._types.resolve(each, unbound=DYN)) for each in types]
+        applied = f"{shown[0]}.({', '.join(shown[1:])})" if is_method else f"({', '.join(shown)})"
+        return self._fail(node, f"found no matching overload for '{name}' applied to '{applied}'")
 
     def _literal(self, node: nodes.Literal) -> CelType:
         return class_type(type(node.value))
 
     def _name(self, node: nodes.Name) -> CelType:
-        found = self._scope.get(node.name)
-        if found is not None:
-            return found
-        if node.name not in TYPE_NAMES:
-            self._fail(node, f"undeclared reference to '{node.name}' (in container '')")
-        return TYPE
+        return self._locals.get(node.name) or self._find_global(node.name) or self._undeclared(node, node.name)
+
+    def _find_global(self, name: str) -> CelType | None:
+        return CelType(TYPE.name, TYPE_NAMES[name]) if name in TYPE_NAMES else self._variables.get(name)
 
     def _select(self, node: nodes.Select) -> CelType:
-        path = dotted_name(node)
-        if path in self._scope or path in TYPE_NAMES:  # "authorizer.requestResource", "google.protobuf.Timestamp"
-            return self._scope.get(path, TYPE)
-        target = self.check(node.target)
+        path = dotted_name(node)  # "authorizer.requestResource", "google.protobuf.Timestamp"
+        if path.partition(".")[0] not in self._locals and (named := self._find_global(path)) is not None:
+            return named
+        target = self._check(node.target)
         is_optional = target.name == OPTIONAL
-        if is_optional:
-            target = target.parameters[0]
-        if isinstance(target, StructType):
-            field = target.find_field(node.name)
-            if field is None:
-                self._fail(node, f"undefined field '{node.name}'")
-        elif target.name == MAP:
-            field = target.parameters[1]
-        elif target == DYN:
-            field = DYN
-        else:
-            self._fail(node, f"type '{target}' does not support field selection")
+        field = self._find_field(node, target.parameters[0] if is_optional else target)
         if node.is_test:
             return BOOL
         return CelType(OPTIONAL, field) if is_optional or node.is_optional else field
 
+    def _find_field(self, node: nodes.Select, target: CelType) -> CelType:
+        if isinstance(target, StructType):
+            return target.find_field(node.name) or self._fail(node, f"undefined field '{node.name}'")
+        if target.name == MAP:
+            return target.parameters[1]
+        if target.name.startswith("kubernetes."):  # the types of libraries are objects without a declaration
+            return self._fail(node, f"unexpected failed resolution of '{target}'")
+        if not self._make_dynamic(target):
+            self._fail(node, f"type '{describe(target)}' does not support field selection")
+        return DYN
+
+    def _make_dynamic(self, type_: CelType) -> bool:
+        """Binds a type variable to dyn. Returns whether the type is then dynamic."""
+        return self._types.assign([DYN], [type_]) if type_.is_variable else is_dynamic(type_)
+
+    # ---- calls ----
+
     def _call(self, node: nodes.Call) -> CelType:
-        path = dotted_name(node.target) if node.target is not None else ""
-        if path and path.partition(".")[0] not in self._scope and f"{path}.{node.name}" in self._functions:
-            node.name, node.target = f"{path}.{node.name}", None
-        operands = node.arguments if node.target is None else [node.target, *node.arguments]
-        types = [self._mixed(operand) if node.name == "format" else self.check(operand) for operand in operands]
+        qualified = f"{dotted_name(node.target)}.{node.name}"
+        is_enabled = not qualified.startswith("jsonpatch.") or self._structs("JSONPatch") is not None
+        if is_enabled and qualified in self._functions:  # a variable with the name of the namespace does not hide it
+            node.name, node.target = qualified, None
+        for argument in node.arguments:
+            self._check(argument)
+        is_method = node.target is not None
+        if node.target is not None:
+            self._check(node.target)
         declared = self._functions.get(node.name)
         if declared is None:
-            self._fail(node, f"undeclared reference to '{node.name}' (in container '')")
+            return self._undeclared(node, node.name)
+        types = [operand.type for operand in node.children]
         results: list[CelType] = []
         for overload in declared:
-            if overload.is_method == (node.target is not None) and len(overload.parameters) == len(types):
-                result = _match(overload, types)
+            if overload.is_method == is_method and len(overload.parameters) == len(types):
+                result = self._types.apply(overload.parameters, overload.result, types)
                 if result is not None:
                     node.overloads.append(overload)
                     results.append(result)
-        if not results:
-            shown = list(map(str, types))
-            applied = f"{shown[0]}.({', '.join(shown[1:])})" if node.target is not None else f"({', '.join(shown)})"
-            self._fail(node, f"found no matching overload for '{node.name}' applied to '{applied}'")
-        return results[0] if all(result == results[0] for result in results) else DYN
-
-    def _mixed(self, node: Expr) -> CelType:
-        """Returns the type of an argument of `format`, whose list may have items of different types."""
-        if not isinstance(node, nodes.Items):
-            return self.check(node)
-        for item, _ in node.items:
-            self.check(item)
-        return CelType(LIST, DYN)
+        return _common(results) or self._no_overload(node, node.name, types, is_method=is_method)
 
     def _logic(self, node: nodes.Logic) -> CelType:
-        types = [self.check(term) for term in node.terms]
-        for term, found in zip(node.terms, types, strict=True):
-            if found not in (BOOL, DYN):
-                self._fail(term, f"expected type 'bool' but found '{found}'")
-        return BOOL
+        for term in node.terms:
+            self._check(term)
+        valid = [self._expect_bool(term) for term in node.terms]
+        return BOOL if all(valid) else ERROR
+
+    def _expect_bool(self, node: Expr) -> bool:
+        is_valid = self._types.assign([node.type], [BOOL])
+        if not is_valid:
+            self._fail(node, f"expected type 'bool' but found '{describe(node.type)}'")
+        return is_valid
 
     def _choice(self, node: nodes.Choice) -> CelType:
-        types = [self.check(operand) for operand in (node.condition, node.yes, node.no)]
-        result = _join(types[1], types[2])
-        if result is None or types[0] not in (BOOL, DYN):
-            applied = ", ".join(map(str, types))
-            self._fail(node, f"found no matching overload for '_?_:_' applied to '({applied})'")
-        return result
+        return self._conditional(node, self._check(node.condition), self._check(node.yes), self._check(node.no))
 
-    def _common_type(self, operands: list[tuple[Expr, bool]]) -> CelType:
-        """Returns the common type of the items of a literal, which are given as (item, whether it is optional)."""
-        found: CelType | None = None
-        for operand, is_optional in operands:
-            type_ = self.check(operand)
-            if is_optional and type_.name == OPTIONAL:
-                type_ = type_.parameters[0]
-            joined = type_ if found is None else _join(found, type_)
-            if joined is None:
-                self._fail(operand, f"expected type '{found}' but found '{type_}'")
-            found = joined
-        return found or DYN
+    def _conditional(self, node: Expr, *types: CelType) -> CelType:
+        return self._types.apply((BOOL, _A, _A), _A, types) or self._no_overload(node, "_?_:_", list(types))
+
+    # ---- lists, maps and objects ----
+
+    def _element(self, node: Expr, is_optional: bool) -> CelType:
+        """Checks an item, key or value of a literal. Returns its type, without the optional of `?item`."""
+        found = self._check(node)
+        if is_optional and found.name == OPTIONAL:
+            return found.parameters[0]
+        if is_optional and found != DYN:
+            self._fail(node, f"expected type 'optional_type({describe(found)})' but found '{describe(found)}'")
+        return found
+
+    def _join(self, types: list[CelType]) -> CelType:
+        """Returns the common type of the elements of a literal. Mixed types are reported later, by `check_literals`."""
+        common = types[0] if types else self._types.new_variable()
+        for found in types[1:]:
+            common = most_general(common, found) if self._types.assign([common], [found]) else DYN
+        return common
 
     def _items(self, node: nodes.Items) -> CelType:
-        return CelType(LIST, self._common_type(node.items))
+        return CelType(LIST, self._join([self._element(*item) for item in node.items]))
 
     def _entries(self, node: nodes.Entries) -> CelType:
-        keys = self._common_type([(key, False) for key, _, _ in node.entries])
-        if keys.parameters:  # the size of such types could double with each level
-            self._fail(node, f"unsupported key type: {keys}")
-        return CelType(MAP, keys, self._common_type([(value, is_optional) for _, value, is_optional in node.entries]))
+        keys = self._join([self._check(key) for key, _, _ in node.entries])
+        return CelType(MAP, keys, self._join([self._element(value, flag) for _, value, flag in node.entries]))
 
     def _struct(self, node: nodes.Struct) -> CelType:
         struct = self._structs(node.name)
         if struct is None:
-            self._fail(node, f"undeclared reference to '{node.name}' (in container '')")
+            return self._undeclared(node, node.name)
         for name, value, is_optional in node.fields:
-            wanted, found = struct.find_field(name), self.check(value)
-            if is_optional and found.name == OPTIONAL:
-                found = found.parameters[0]
+            wanted, found = struct.find_field(name), self._element(value, is_optional)
             if wanted is None:
                 self._fail(value, f"undefined field '{name}'")
-            if not fits(wanted, found, {}):
-                self._fail(value, f"expected type of field '{name}' is '{wanted}' but provided type is '{found}'")
+            elif not self._types.assign([wanted], [found]):
+                types = f"is '{describe(wanted)}' but provided type is '{describe(found)}'"
+                self._fail(value, f"expected type of field '{name}' {types}")
         return struct
 
-    def _check_in_scope(self, body: Expr, variables: Mapping[str, CelType]) -> CelType:
+    # ---- macros ----
+
+    def _check_in_scope(self, body: Expr | None, variables: Mapping[str, CelType]) -> CelType:
         """Returns the type of an expression in a nested scope with additional variables."""
-        outside = self._scope
-        self._scope = {**outside, **variables}
-        found = self.check(body)
-        self._scope = outside
+        outside = self._locals
+        self._locals = {**outside, **variables}
+        found = BOOL if body is None else self._check(body)
+        self._locals = outside
         return found
 
-    def _fold(self, node: nodes.Fold) -> CelType:
-        source = self.check(node.source)
-        types: tuple[CelType, ...]
+    def _loop_variables(self, node: nodes.Fold) -> dict[str, CelType]:
+        source = self._check(node.source)
         if source.name == LIST:
-            types = (INT, source.parameters[0])
+            types = (INT, source.parameters[0])[-len(node.names) :]
         elif source.name == MAP:
             types = source.parameters
-        elif source == DYN or (isinstance(source, StructType) and source.fields is None):
+        elif self._make_dynamic(source):
             types = (DYN, DYN)
         else:
-            message = (
-                f"expression of type '{source}' cannot be range of a comprehension (must be list, map, or dynamic)"
-            )
-            self._fail(node.source, message)
-        if len(node.names) == 1:
-            types = types[:1] if source.name == MAP else types[1:]
-        variables = dict(zip(node.names, types, strict=True))
-        if node.condition is not None:
-            condition = self._check_in_scope(node.condition, variables)
-            if condition not in (BOOL, DYN):
-                self._fail(node.condition, f"expected type 'bool' but found '{condition}'")
-        result = BOOL if node.result is None else self._check_in_scope(node.result, variables)
+            why = "cannot be range of a comprehension (must be list, map, or dynamic)"
+            types = (self._fail(node.source, f"expression of type '{describe(source)}' {why}"), ERROR)
+        return dict(zip(node.names, types, strict=False))
+
+    def _fold(self, node: nodes.Fold) -> CelType:
+        variables = self._loop_variables(node)
+        condition = self._check_in_scope(node.condition, variables)
+        result = self._check_in_scope(node.result, variables)
+        if node.kind in ("all", "exists"):
+            assert node.condition is not None
+            self._expect_bool(node.condition)
+            return BOOL
+        if node.kind == "one":
+            self._conditional(node, condition, INT, INT)
+            return BOOL
+        if node.kind == "sort":
+            return self._sorted(node, CelType(LIST, result))
         if node.kind == "list":
-            return CelType(LIST, result)
-        if node.kind == "map":
-            return CelType(MAP, INT if source.name == LIST else types[0], result)
-        return result
+            step = made = CelType(LIST, result)
+        elif node.kind == "map":
+            step = made = CelType(MAP, variables[node.names[0]], result)
+        else:
+            step = made = CelType(MAP, self._types.new_variable(), self._types.new_variable())
+            if not self._types.assign([result], [made]):
+                step = self._no_overload(node, "cel.@mapInsert", [made, result])
+        self._conditional(node, condition, step, made)
+        return made
+
+    def _sorted(self, node: nodes.Fold, keys: CelType) -> CelType:
+        """Returns the type of `sortBy`, which needs a list, and keys that can be ordered."""
+        types = [node.source.type, keys]
+        results = [self._types.apply((_LIST_A, CelType(LIST, key)), _LIST_A, types) for key in _ORDERED]
+        return _common(list(filter(None, results))) or self._no_overload(
+            node, "@sortByAssociatedKeys", types, is_method=True
+        )
 
     def _bind(self, node: nodes.Bind) -> CelType:
-        value = self.check(node.value)
-        if node.optional:
-            if value.name != OPTIONAL and value != DYN:
-                self._fail(node, f"found no matching overload for '{node.optional}' applied to '{value}.()'")
-            value = value.parameters[0] if value.parameters else DYN
-        body = self._check_in_scope(node.body, {node.name: value})
-        return CelType(OPTIONAL, body) if node.optional == "optMap" else body
+        value = self._check(node.value)
+        if not node.optional:
+            return self._check_in_scope(node.body, {node.name: value})
+        content = self._types.apply((_OPTIONAL_A,), _A, [value])
+        if content is None:
+            self._no_overload(node, "hasValue", [value], is_method=True)
+            content = self._no_overload(node, "value", [value], is_method=True)
+        body = self._check_in_scope(node.body, {node.name: content})
+        result = CelType(OPTIONAL, body) if node.optional == "optMap" else body
+        return self._conditional(node, BOOL, result, CelType(OPTIONAL, self._types.new_variable()))
 
 
-def _match(overload: Overload, types: list[CelType]) -> CelType | None:
-    """Returns the result type, or None if the overload does not accept arguments of these types."""
-    bound: dict[str, CelType] = {}
-    for parameter, type_ in zip(overload.parameters, types, strict=True):
-        if not fits(parameter, type_, bound):
-            return None
-    return fill(overload.result, bound)
-
-
-def _join(one: CelType, other: CelType) -> CelType | None:
-    """Returns the common type of two types, or None if there is none."""
-    if fits(one, other, {}):
-        return DYN if other == DYN else one
-    return other if fits(other, one, {}) else None
+def _common(results: list[CelType]) -> CelType | None:
+    """Returns the type of a call from the result types of its matching overloads, or None if there are none."""
+    if not results:
+        return None
+    return results[0] if all(result == results[0] for result in results) else DYN
 
 
 def dotted_name(node: Expr | None) -> str:

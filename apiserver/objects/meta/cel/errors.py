@@ -6,9 +6,15 @@ Upstream: cel-go's common/errors.go.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from operator import itemgetter
 
-MAX_ERRORS = 10
+Problem = tuple[int, str]
+"""The position and the message of a compile error."""
+
+MAX_ERRORS = 100
 """The maximum number of errors that are reported for one expression."""
+MAX_SNIPPET = 16_384
+"""The length of the longest line that an error shows."""
 
 
 class CompileError(ValueError):
@@ -16,22 +22,32 @@ class CompileError(ValueError):
 
     def __init__(self, message: str, source: str, at: int) -> None:
         """Formats the message. `at` is the offset in the source, in characters."""
-        self.at = at
         before = source[:at].split("\n")
         line, column = len(before), len(before[-1])
-        shown = source.split("\n")[line - 1]
-        where = f"{line}:{column + 1}: {message}\n | {shown}\n | {'.' * column}^" if source else f"1:0: {message}"
+        shown = source.split("\n")[line - 1].replace("\t", " ")
+        where = f"{line}:{column + 1}: {message}" if source else f"1:0: {message}"
+        if source and len(shown) <= MAX_SNIPPET:
+            dots = "".join("." if char.isascii() else "\uff0e" for char in shown[:column])
+            pointer = "^" if shown[column : column + 1].isascii() else "\uff3e"
+            where += f"\n | {shown}\n | {dots}{pointer}"
         super().__init__(f"ERROR: <input>:{where}")
 
 
-def join_errors(errors: Sequence[CompileError]) -> CompileError:
-    """Joins the messages of several errors into one error, in the order of their positions."""
-    messages = [str(error) for error in sorted(errors, key=lambda error: error.at)[:MAX_ERRORS]]
-    if len(errors) > MAX_ERRORS:
-        messages.append(f"{len(errors) - MAX_ERRORS} more errors were truncated")
-    joined = errors[0]
-    joined.args = ("\n".join(messages),)
-    return joined
+class InstantiationError(CompileError):
+    """A constant of a well-typed expression is invalid, as in `int('a')`. The message has no position."""
+
+    def __init__(self, message: str) -> None:
+        ValueError.__init__(self, message)
+
+
+def join_errors(problems: Sequence[Problem], source: str) -> CompileError:
+    """Returns one error for the problems of an expression, in the order of their positions."""
+    errors = [CompileError(message, source, at) for at, message in sorted(problems[:MAX_ERRORS], key=itemgetter(0))]
+    messages = list(map(str, errors))
+    if len(problems) > MAX_ERRORS:
+        messages.append(f"{len(problems) - MAX_ERRORS} more errors were truncated")
+    errors[0].args = ("\n".join(messages),)
+    return errors[0]
 
 
 class EvaluationError(ValueError):

@@ -1,261 +1,290 @@
-"""Estimates the worst-case cost of a CEL expression from the maximum sizes in its types.
+"""Estimates the worst-case cost of a CEL expression from the maximum sizes in a schema.
 
-Upstream: cel-go (checker/cost.go) and Kubernetes (apiserver/pkg/cel/library/cost.go).
+The size of a value is looked up by its path, such as ["self", "ports", "@items", "name"]. The results are the same numbers as
+upstream's, also where those make no sense; see `Path` and `find_size`.
+
+Upstream: cel-go's checker/cost.go.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from math import ceil, inf
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from apiserver.objects.meta.cel import nodes
+from apiserver.objects.meta.cel.call_costs import ONE, UNBOUNDED, UNKNOWN, Operand, Size, estimate_call, estimate_sort
+from apiserver.objects.meta.cel.checker import dotted_name
 from apiserver.objects.meta.cel.evaluator import LIST_COST, MAP_COST, STRUCT_COST
-from apiserver.objects.meta.cel.functions.declaring import CHARACTER
 from apiserver.objects.meta.cel.nodes import Expr
-from apiserver.objects.meta.cel.types import BYTES, DYN, LIST, MAP, STRING, CelType, StructType
+from apiserver.objects.meta.cel.types import (
+    BOOL,
+    DOUBLE,
+    DURATION,
+    INT,
+    LIST,
+    MAP,
+    OPTIONAL,
+    TIMESTAMP,
+    TYPE,
+    UINT,
+    CelType,
+    StructType,
+)
 
-PATTERN = 0.25
-"""Factor for each character of a regular expression. It is multiplied by the cost of reading the string."""
+Sizes = Callable[[list[str]], int | None]
+"""A function that returns the maximum size of the value at a path, or None if it is unknown."""
 
-MAX_FORMAT = 128
-"""The length of the longest regular expression of a format."""
+_SCALARS = (BOOL, INT, UINT, DOUBLE, DURATION, TIMESTAMP)
+_EMPTY = Size(0, 0)
 
-MAX_BYTES = 3 * 1024 * 1024
-"""The size of a value of unknown type: that of the largest request."""
+_LOOP_COSTS = {
+    "all": (1, 3),
+    "exists": (1, 4),
+    "one": (2, 2),
+    "list": (LIST_COST + 1, LIST_COST + 2),
+    "sort": (2 * LIST_COST + 3, LIST_COST + 2),
+    "map": (MAP_COST + 1, 3),
+    "entries": (MAP_COST + 1, 2),
+}
+"""For each kind of macro, the cost of the loop that it expands to: once, and for each iteration without its expressions."""
 
 
-class Estimate(NamedTuple):
-    """The cost and size estimate for a CEL expression. An unknown size is inf.
+def estimate_cost(node: Expr, sizes: Sizes = lambda path: None) -> int:
+    """Returns the worst-case cost of a tree from `check_types`."""
+    return _Estimator(sizes).estimate(node).cost
 
-    Attributes:
-        size: The maximum number of characters or items of the value.
-        inner: The maximum size of its items.
-        assumed: The type that Kubernetes assumes for the value, if it differs from the real one; see `_fold`.
+
+def find_size(root: CelType, path: list[str]) -> int | None:
+    """Returns the maximum size of the value at a path, whose first step stands for `root`, whatever that step is.
+
+    So the items of a list that an expression has computed, whose path is ["@items"], are as large as the root. Keys of maps,
+    numbers and objects have the size 0. Upstream: sizeEstimator.EstimateSize.
+    """
+    found: CelType | None = root
+    for step in path[1:]:
+        if isinstance(found, StructType):
+            found = (found.fields or {}).get(step)  # a keyword is found only by its escaped name
+        elif found is not None and step in ("@items", "@values") and found.parameters:
+            found = found.parameters[-1]
+        else:
+            found = found.parameters[0] if found is not None and step == "@keys" and found.name == MAP else None
+    return None if found is None else found.size or 0
+
+
+class Path(NamedTuple):
+    """A path, which shares its memory with other paths like a slice in Go.
+
+    cel-go extends paths with `append`, which overwrites the last step of a sibling if the slice has spare capacity. In
+    `self.a.all(x, x.b.all(y, y == x.c))`, the inner loop is therefore estimated with the size of `x.c`, not that of `x.b`.
     """
 
-    cost: float
-    size: float = inf
-    inner: float = inf
-    assumed: CelType | None = None
+    memory: list[str]
+    length: int = 0
+
+    @property
+    def steps(self) -> list[str]:
+        return self.memory[: self.length]
+
+    def append(self, step: str) -> Path:
+        is_full = self.length == len(self.memory)
+        memory = self.memory + [""] * max(self.length, 1) if is_full else self.memory
+        memory[self.length] = step
+        return Path(memory, self.length + 1)
 
 
-Costs = Callable[..., Estimate]
+_NO_PATH = Path([])
 
 
-def _read(size: float, factor: float = CHARACTER) -> float:
-    return size if size == inf else ceil(size * factor)
+class _Elements(NamedTuple):
+    """The sizes of the keys and values of a list or map that an expression builds."""
+
+    is_list: bool
+    key: Size
+    value: Size
 
 
-def _typed(cost: float, type_: CelType) -> Estimate:
-    """Returns the estimate for a value of which only the type is known."""
-    inner = type_.parameters[-1] if type_.name in (LIST, MAP) else None
-    return Estimate(cost, _size(type_), inf if inner is None else _size(inner))
+@dataclass(slots=True)
+class _Estimate:
+    """What is known about a value.
+
+    Attributes:
+        size: The size, if the expression determines it or it has been looked up.
+        fallback: The size of a macro's variable if neither its path nor its type gives one.
+    """
+
+    cost: int
+    size: Size | None = None
+    path: Path = _NO_PATH
+    elements: _Elements | None = None
+    fallback: Size | None = None
 
 
-def _size(type_: CelType) -> float:
-    if type_.size is not None:
-        return type_.size
-    if type_ is DYN:
-        return MAX_BYTES
-    return inf if type_ in (STRING, BYTES) or type_.name in (LIST, MAP) else 0
+def _union(sizes: Iterable[Size]) -> Size:
+    lows, highs = zip(*(list(sizes) or [_EMPTY]), strict=True)
+    return Size(min(lows), max(highs))
 
 
-def _result(type_: CelType) -> Estimate:
-    """Returns the estimate for the result of a function. A number or boolean has the size 1."""
-    found = _typed(1, type_)
-    return found._replace(size=found.size or 1)
+def _merge(one: _Elements | None, other: _Elements | None) -> _Elements | None:
+    if one is None or other is None:
+        return None
+    return _Elements(one.is_list, one.key.union(other.key), one.value.union(other.value))
 
 
-def estimate_cost(node: Expr, itself: CelType | None = None) -> float:
-    """Returns the worst-case cost of a tree from `check_types`. `itself` is the type of `self` in CRD rules."""
-    return _Estimator(itself).estimate(node).cost
-
-
-def _has_path(node: Expr) -> bool:
-    """Whether the value is reached by a path from a variable, so that the schema gives the size of its items."""
-    while True:
-        if isinstance(node, nodes.Select):
-            node = node.target
-        elif isinstance(node, nodes.Call) and node.name == "_[_]":
-            node = node.arguments[0]
-        else:
-            return isinstance(node, nodes.Name)
+def _is_scalar(type_: CelType) -> bool:
+    return _is_scalar(type_.parameters[0]) if type_.name == OPTIONAL else type_ in _SCALARS
 
 
 class _Estimator:
-    def __init__(self, itself: CelType | None) -> None:
-        self._itself = itself
-        self._scope: dict[str, Estimate] = {}
+    def __init__(self, sizes: Sizes) -> None:
+        self._sizes = sizes
+        self._scope: dict[str, _Estimate] = {}
 
-    def estimate(self, node: Expr) -> Estimate:
+    def estimate(self, node: Expr) -> _Estimate:
         """Calls the method for the class of the node, such as `_literal`."""
-        found: Estimate = getattr(self, f"_{node.__class__.__name__.lower()}")(node)
+        found: _Estimate = getattr(self, f"_{node.__class__.__name__.lower()}")(node)
+        found.cost = min(found.cost, UNBOUNDED)
         return found
 
-    def _literal(self, node: nodes.Literal) -> Estimate:
-        return Estimate(0, len(node.value) if isinstance(node.value, str | bytes) else 1)
+    def _find_size(self, node: Expr, found: _Estimate) -> Size | None:
+        """Returns the size of a value. The time of the first call matters, because the path may change later."""
+        if found.size is None and found.path.length and (size := self._sizes(found.path.steps)) is not None:
+            found.size = Size(0, size)
+        return found.size or (ONE if _is_scalar(node.type) else found.fallback)
 
-    def _name(self, node: nodes.Name) -> Estimate:
-        known = self._scope.get(node.name)
-        return _typed(1, node.type) if known is None else known._replace(cost=1)
+    def _sized(self, node: Expr) -> tuple[_Estimate, Size]:
+        found = self.estimate(node)
+        return found, self._find_size(node, found) or UNKNOWN
 
-    def _select(self, node: nodes.Select) -> Estimate:
+    def _literal(self, node: nodes.Literal) -> _Estimate:
+        size = len(node.value) if isinstance(node.value, str | bytes) else 1
+        return _Estimate(0, Size(size, size))
+
+    def _name(self, node: nodes.Name) -> _Estimate:
+        local = self._scope.get(node.name)
+        return _Estimate(1, path=_NO_PATH.append(node.name)) if local is None else replace(local)
+
+    def _select(self, node: nodes.Select) -> _Estimate:
+        if node.type.name == TYPE.name and not node.target.type.parameters and (name := dotted_name(node)):
+            return _Estimate(1, path=_NO_PATH.append(name))  # such as google.protobuf.Timestamp
         target = self.estimate(node.target)
-        cost = target.cost + (0 if node.is_test else 1)
-        if target.assumed is None or node.is_test:
-            return _typed(cost, node.type)
-        assumed = (isinstance(target.assumed, StructType) and target.assumed.find_field(node.name)) or STRING
-        return _typed(cost, assumed)._replace(assumed=assumed)
+        if node.is_test or node.is_optional:
+            return _Estimate(target.cost + node.is_optional)
+        has_cost = node.target.type.name == MAP or isinstance(node.target.type, StructType)
+        return _Estimate(target.cost + has_cost, path=target.path.append(node.name))
 
-    def _call(self, node: nodes.Call) -> Estimate:
-        operands = [self.estimate(part) for part in ([] if node.target is None else [node.target]) + node.arguments]
-        found = _CALLS.get(node.name)
-        own = _result(node.type) if found is None else found(node, *operands)
-        return own._replace(cost=own.cost + sum(part.cost for part in operands))
+    # ---- calls ----
 
-    def _logic(self, node: nodes.Logic) -> Estimate:
-        return Estimate(sum(self.estimate(term).cost for term in node.terms), 1)
+    def _call(self, node: nodes.Call) -> _Estimate:
+        parts = list(map(self._sized, node.arguments))
+        if node.target is not None:
+            parts.insert(0, self._sized(node.target))  # cel-go visits the target last
+        found = _Estimate(sum(part.cost for part, _ in parts))
+        if node.name == "dyn":
+            return _Estimate(
+                found.cost + 1, None if parts[0][1] is UNKNOWN else parts[0][1], elements=parts[0][0].elements
+            )
+        operands = [Operand(child, size) for child, (_, size) in zip(node.children, parts, strict=True)]
+        if node.target is not None and parts[0][0].path.length:
+            size = self._sizes([*parts[0][0].path.steps, "@items"])
+            operands[0] = operands[0]._replace(item_size=UNKNOWN if size is None else Size(0, size))
+        calls = [estimate_call(overload, operands) for overload in node.overloads]
+        found.cost += max(call.cost for call in calls)
+        if sizes := [call.size for call in calls if call.size is not None]:
+            found.size = Size(*(min(bound, UNBOUNDED) for bound in _union(sizes)))
+        if node.name == "_+_" and sizes:
+            found.elements = _merge(parts[0][0].elements, parts[1][0].elements)
+        if node.name == "_[_]":
+            self._index(node, parts[0][0], found)
+        return found
 
-    def _choice(self, node: nodes.Choice) -> Estimate:
-        condition, yes, no = (self.estimate(part) for part in (node.condition, node.yes, node.no))
-        return Estimate(condition.cost + max(yes.cost, no.cost), max(yes.size, no.size), max(yes.inner, no.inner))
+    def _index(self, node: nodes.Call, container: _Estimate, found: _Estimate) -> None:
+        """Sets the path and the size of an item."""
+        for overload in node.overloads:
+            step = {LIST: "@items", MAP: "@values"}.get(overload.parameters[0].name)
+            if step is not None:
+                found.path = container.path.append(step)
+                found.size = container.elements.value if container.elements else found.size
+                self._find_size(node, found)
 
-    def _items(self, node: nodes.Items) -> Estimate:
-        items = [self.estimate(item) for item, _ in node.items]
-        inner = max((item.size for item in items), default=0)
-        return Estimate(LIST_COST + sum(item.cost for item in items), len(items), inner)
+    def _logic(self, node: nodes.Logic) -> _Estimate:
+        return _Estimate(sum(self.estimate(term).cost for term in node.terms))
 
-    def _entries(self, node: nodes.Entries) -> Estimate:
-        operands = [(self.estimate(key), self.estimate(value)) for key, value, _ in node.entries]
-        inner = max((value.size for _, value in operands), default=0)
-        return Estimate(MAP_COST + sum(key.cost + value.cost for key, value in operands), len(operands), inner)
+    def _choice(self, node: nodes.Choice) -> _Estimate:
+        (condition, _), (yes, one), (no, other) = map(self._sized, node.children)
+        cost = condition.cost + max(yes.cost, no.cost)
+        return _Estimate(cost, one.union(other), elements=_merge(yes.elements, no.elements))
 
-    def _struct(self, node: nodes.Struct) -> Estimate:
-        return Estimate(STRUCT_COST + sum(self.estimate(value).cost for _, value, _ in node.fields))
+    # ---- lists, maps and objects ----
 
-    def _estimate_in_scope(self, body: Expr | None, variables: dict[str, Estimate]) -> Estimate:
+    def _items(self, node: nodes.Items) -> _Estimate:
+        items = list(map(self._sized, node.children))
+        elements = _Elements(True, ONE, _union(size for _, size in items))
+        return _Estimate(
+            LIST_COST + sum(item.cost for item, _ in items), Size(len(items), len(items)), elements=elements
+        )
+
+    def _entries(self, node: nodes.Entries) -> _Estimate:
+        cost, keys, values = MAP_COST, [], []
+        for key, value, _ in node.entries:
+            of_key, of_value = self.estimate(key), self.estimate(value)
+            cost += of_key.cost + of_value.cost
+            keys.append(self._find_size(key, of_key) or UNKNOWN)
+            values.append(self._find_size(value, of_value) or UNKNOWN)
+        return _Estimate(cost, Size(len(keys), len(keys)), elements=_Elements(False, _union(keys), _union(values)))
+
+    def _struct(self, node: nodes.Struct) -> _Estimate:
+        return _Estimate(STRUCT_COST + sum(self.estimate(value).cost for value in node.children))
+
+    # ---- macros ----
+
+    def _estimate_in_scope(self, body: Expr | None, variables: dict[str, _Estimate]) -> _Estimate:
         if body is None:
-            return Estimate(0, 0)
+            return _Estimate(0)
         outside = self._scope
         self._scope = {**outside, **variables}
         found = self.estimate(body)
+        found.size = self._find_size(body, found)
         self._scope = outside
         return found
 
-    def _fold(self, node: nodes.Fold) -> Estimate:
+    def _fold(self, node: nodes.Fold) -> _Estimate:
         source = self.estimate(node.source)
-        is_map = node.source.type.name == MAP
-        key, item = Estimate(1, 1), Estimate(1, source.inner)
-        if is_map:
-            size = node.source.type.parameters[0].size
-            key = Estimate(1, 1 if size is None else size)
-        elif node.source.type.name == LIST:
-            item = _typed(1, node.source.type.parameters[0])._replace(size=source.inner)
-        if self._itself is not None and not _has_path(node.source):
-            # Kubernetes looks for the item by the path of the list. Without one it finds `self` (EstimateSize in
-            # apiextensions-apiserver/pkg/apiserver/schema/cel/compilation.go).
-            key = item = Estimate(1, self._itself.size or 0, assumed=self._itself)
-        values = (key, item) if len(node.names) == 2 else (key if is_map else item,)
-        variables = dict(zip(node.names, values, strict=True))
-        condition, result = (
-            self._estimate_in_scope(node.condition, variables),
-            self._estimate_in_scope(node.result, variables),
-        )
-        start, each = _MACRO_COSTS[node.kind]
-        cost = source.cost + start + 1
-        if source.size:
-            cost += source.size * (each + condition.cost + result.cost)
-        return Estimate(cost, 1 if node.kind in ("all", "exists", "one") else source.size, result.size)
+        if node.kind == "sort":  # the list is first bound to a variable
+            self._find_size(node.source, source)
+        variables = _loop_variables(node, source)
+        condition = self._estimate_in_scope(node.condition, variables)
+        result = self._estimate_in_scope(node.result, variables)
+        count = self._find_size(node.source, source) or UNKNOWN
+        once, each = _LOOP_COSTS[node.kind]
+        cost = source.cost + once + count.max * (each + condition.cost + result.cost)
+        if node.result is None:
+            return _Estimate(cost, ONE)
+        if node.kind == "sort":
+            sort = estimate_sort(count, node.result.type)
+            return _Estimate(cost + sort.cost, sort.size)
+        elements = _Elements(True, ONE, _EMPTY.union(result.size or UNKNOWN))
+        return _Estimate(cost, count, elements=elements if node.kind == "list" else None)
 
-    def _bind(self, node: nodes.Bind) -> Estimate:
+    def _bind(self, node: nodes.Bind) -> _Estimate:
         value = self.estimate(node.value)
-        body = self._estimate_in_scope(node.body, {node.name: value})
-        return body._replace(
-            cost=value.cost + body.cost + LIST_COST
-        )  # cel-go evaluates it as a loop over an empty list
+        if node.optional:  # value.hasValue() ? optional.of(cel.bind(name, value.value(), body)) : optional.none()
+            body = self._estimate_in_scope(node.body, {node.name: _Estimate(1)})
+            cost = 2 * (value.cost + 1) + LIST_COST + body.cost + (node.optional == "optMap")
+            size = ONE if _is_scalar(node.type) else UNKNOWN
+            return _Estimate(cost, size if node.optional == "optMap" else size.union(body.size or UNKNOWN))
+        variable = _Estimate(1, None, value.path, value.elements, self._find_size(node.value, value))
+        body = self._estimate_in_scope(node.body, {node.name: variable})
+        return _Estimate(LIST_COST + value.cost + body.cost, body.size, elements=body.elements)
 
 
-_MACRO_COSTS = {
-    "all": (0, 3),
-    "exists": (0, 4),
-    "one": (1, 2),
-    "list": (LIST_COST, 12),
-    "map": (MAP_COST, 3),
-    "entries": (MAP_COST, 3),
-}
-"""Kind of macro → (cost of the macro, cost of each iteration without its expressions)."""
-
-
-# Functions whose costs depend on sizes. Each gets its node and the estimates of its arguments, and returns its own cost.
-
-
-def _compared(node: nodes.Call, left: Estimate, right: Estimate) -> Estimate:
-    return Estimate(_read(min(left.size, right.size)), 1)
-
-
-def _added(node: nodes.Call, left: Estimate, right: Estimate) -> Estimate:
-    if node.type not in (STRING, BYTES) and node.type.name != LIST:
-        return Estimate(1, 1)
-    size = left.size + right.size
-    return Estimate(1 if node.type.name == LIST else _read(size), size, max(left.inner, right.inner))
-
-
-def _indexed(node: nodes.Call, values: Estimate, key: Estimate) -> Estimate:
-    known = _typed(1, node.type)
-    return known._replace(size=min(known.size, values.inner))
-
-
-def _searched(node: nodes.Call, text: Estimate, pattern: Estimate, *limit: Estimate) -> Estimate:
-    return Estimate(_read(text.size + 1) * _read(pattern.size, PATTERN), text.size, text.size)
-
-
-def _traversed(factor: float = 1) -> Costs:
-    """Returns the cost rule for functions whose result is as long as their first argument."""
-    return lambda node, text, *others: Estimate(_read(text.size, CHARACTER * factor), text.size, text.size)
-
-
-def _replaced(node: nodes.Call, text: Estimate, old: Estimate, new: Estimate, *limit: Estimate) -> Estimate:
-    longest = text.size + (text.size + 1) * new.size if not old.size else text.size * max(1, new.size / old.size)
-    return Estimate(_read(text.size, 2 * CHARACTER), longest)
-
-
-def _joined(node: nodes.Call, texts: Estimate, *separator: Estimate) -> Estimate:
-    inner = texts.inner if node.target is None or _has_path(node.target) else inf
-    each = inner + (separator[0].size if separator else 0)
-    size = texts.size * each if texts.size and each else 0
-    return Estimate(_read(size), size)
-
-
-def _items_read(node: nodes.Call, values: Estimate, *wanted: Estimate) -> Estimate:
-    """Estimates a call of a list function. Some of these functions also exist for strings."""
-    target = node.target.type if node.target is not None else DYN
-    if target == STRING:
-        return Estimate(_read(values.size), 1)
-    is_string = bool(target.parameters) and target.parameters[0] in (STRING, BYTES)
-    inner = values.inner if node.target is None or _has_path(node.target) else inf
-    each = 1 + (_read(inner) if is_string else 0)
-    return Estimate(values.size * each if values.size else 0, values.inner if node.type in (STRING, BYTES) else 1)
-
-
-_PARSERS = ("url", "ip", "isIP", "cidr", "isCIDR", "quantity", "isQuantity", "semver", "isSemver", "bytes")
-_CALLS: dict[str, Costs] = {
-    **dict.fromkeys(("_==_", "_!=_", "_<_", "_<=_", "_>_", "_>=_"), _compared),
-    **dict.fromkeys(("matches", "find", "findAll"), _searched),
-    **dict.fromkeys(("lowerAscii", "upperAscii", "substring", "trim", "format", "strings.quote"), _traversed()),
-    **dict.fromkeys(("isSorted", "sum", "max", "min", "indexOf", "lastIndexOf"), _items_read),
-    **dict.fromkeys(("startsWith", "endsWith"), lambda node, text, part: Estimate(_read(part.size), 1)),
-    "_+_": _added,
-    "_[_]": _indexed,
-    "@in": lambda node, value, values: Estimate(1 if node.arguments[1].type.name == MAP else values.size, 1),
-    "contains": lambda node, text, part: Estimate(_read(text.size) * _read(part.size), 1),
-    "split": _traversed(2),
-    "replace": _replaced,
-    "join": _joined,
-    **dict.fromkeys(_PARSERS, lambda node, text, *more: Estimate(_read(text.size), 1)),
-    "ip.isCanonical": lambda node, text: Estimate(2 * _read(text.size), 1),
-    **dict.fromkeys(("sets.contains", "sets.intersects"), lambda node, one, other: Estimate(one.size * other.size, 1)),
-    "sets.equivalent": lambda node, one, other: Estimate(2 * one.size * other.size, 1),
-    "validate": lambda node, format_, text: Estimate(_read(text.size) * _read(MAX_FORMAT, PATTERN), 1),
-    "check": lambda node, *operands: Estimate(350_000, 1),
-}
+def _loop_variables(node: nodes.Fold, source: _Estimate) -> dict[str, _Estimate]:
+    elements = source.elements
+    is_list = node.source.type.name == LIST if elements is None else elements.is_list
+    key = "@indices" if is_list else "@keys", None if elements is None else elements.key
+    value = "@items" if is_list else "@values", None if elements is None else elements.value
+    parts = (key, value) if len(node.names) == 2 else (value if is_list else key,)
+    return {
+        name: _Estimate(1, path=source.path.append(step), fallback=size)
+        for name, (step, size) in zip(node.names, parts, strict=True)
+    }

@@ -18,6 +18,11 @@ class Expr:
     at: int
     type: CelType = field(default=DYN, init=False)
 
+    @property
+    def children(self) -> list[Expr]:
+        """The subexpressions, in the order of the source."""
+        return []
+
 
 @dataclass
 class Literal(Expr):
@@ -38,6 +43,10 @@ class Select(Expr):
     is_optional: bool = False
     is_test: bool = False
 
+    @property
+    def children(self) -> list[Expr]:
+        return [self.target]
+
 
 @dataclass
 class Call(Expr):
@@ -48,6 +57,10 @@ class Call(Expr):
     arguments: list[Expr]
     overloads: list[Any] = field(default_factory=list, init=False)
 
+    @property
+    def children(self) -> list[Expr]:
+        return self.arguments if self.target is None else [self.target, *self.arguments]
+
 
 @dataclass
 class Logic(Expr):
@@ -55,6 +68,10 @@ class Logic(Expr):
 
     is_or: bool
     terms: list[Expr]
+
+    @property
+    def children(self) -> list[Expr]:
+        return self.terms
 
 
 @dataclass
@@ -65,12 +82,20 @@ class Choice(Expr):
     yes: Expr
     no: Expr
 
+    @property
+    def children(self) -> list[Expr]:
+        return [self.condition, self.yes, self.no]
+
 
 @dataclass
 class Items(Expr):
     """A list literal, `[a, ?b]`. Each item is (expression, whether it is optional)."""
 
     items: list[tuple[Expr, bool]]
+
+    @property
+    def children(self) -> list[Expr]:
+        return [item for item, _ in self.items]
 
 
 @dataclass
@@ -79,6 +104,10 @@ class Entries(Expr):
 
     entries: list[tuple[Expr, Expr, bool]]
 
+    @property
+    def children(self) -> list[Expr]:
+        return [part for key, value, _ in self.entries for part in (key, value)]
+
 
 @dataclass
 class Struct(Expr):
@@ -86,6 +115,10 @@ class Struct(Expr):
 
     name: str
     fields: list[tuple[str, Expr, bool]]
+
+    @property
+    def children(self) -> list[Expr]:
+        return [value for _, value, _ in self.fields]
 
 
 @dataclass
@@ -103,6 +136,10 @@ class Fold(Expr):
     condition: Expr | None
     result: Expr | None
 
+    @property
+    def children(self) -> list[Expr]:
+        return [part for part in (self.source, self.condition, self.result) if part is not None]
+
 
 @dataclass
 class Bind(Expr):
@@ -112,3 +149,18 @@ class Bind(Expr):
     value: Expr
     body: Expr
     optional: str = ""
+
+    @property
+    def children(self) -> list[Expr]:
+        return [self.value, self.body]
+
+
+def find_names(node: Expr) -> set[str]:
+    """Returns the names that an expression refers to. Like Kubernetes, it includes the variables of macros."""
+    names, pending = set(), [node]
+    while pending:
+        found = pending.pop()
+        if isinstance(found, Name):
+            names.add(found.name)
+        pending += found.children
+    return names

@@ -8,6 +8,7 @@ Upstream: cel-go's package parser.
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Callable
 from typing import Any, NamedTuple, NoReturn, TypeVar
@@ -28,16 +29,16 @@ MAX_DIGITS = 1000
 """Maximum length of an integer literal. A longer one is out of range, and Python's `int` rejects very long ones."""
 
 _TOKENS = re.compile(
-    r"""(?P<space>\s+|//[^\n]*)
-    |(?P<string>[rR]?[bB]?[rR]?(?:\"{3}(?:[^\\]|\\.)*?\"{3}|'{3}(?:[^\\]|\\.)*?'{3}
-                              |"(?:[^"\\\n]|\\.)*"|'(?:[^'\\\n]|\\.)*'))
+    r"""(?P<space>[ \t\r\n\f]+|//[^\n]*)
+    |(?P<string>[bB]?(?:[rR](?:\"{3}.*?\"{3}|'{3}.*?'{3}|"[^"\r\n]*"|'[^'\r\n]*')
+                     |\"{3}(?:[^\\]|\\.)*?\"{3}|'{3}(?:[^\\]|\\.)*?'{3}|"(?:[^"\\\r\n]|\\.)*"|'(?:[^'\\\r\n]|\\.)*'))
     |(?P<number>0x[0-9a-fA-F]+[uU]?|\d+\.\d+(?:[eE][+-]?\d+)?|\d+[eE][+-]?\d+|\.\d+(?:[eE][+-]?\d+)?|\d+[uU]?)
     |(?P<name>[_a-zA-Z]\w*)
     |(?P<quoted>`[\w.\-/ ]+`)
     |(?P<symbol>&&|\|\||[=!<>]=|[-+*/%!<>?:.,()\[\]{}])""",
     re.VERBOSE | re.DOTALL | re.ASCII,
 )
-_ESCAPE = re.compile(r"\\(?:x([0-9a-fA-F]{2})|u([0-9a-fA-F]{4})|U([0-9a-fA-F]{8})|([0-3][0-7]{2})|(.))", re.DOTALL)
+_ESCAPE = re.compile(r"\\(?:[xX]([0-9a-fA-F]{2})|u([0-9a-fA-F]{4})|U([0-9a-fA-F]{8})|([0-3][0-7]{2})|(.))", re.DOTALL)
 _ESCAPED = {"a": "\a", "b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v"} | {
     char: char for char in "\\?\"'`"
 }
@@ -49,11 +50,12 @@ _EXPECTED_STARTS = (
     "{'[', '{', '(', '.', '-', '!', 'true', 'false', 'null', NUM_FLOAT, NUM_INT, NUM_UINT, STRING, BYTES, IDENTIFIER}"
 )
 """The tokens that can begin a value, as cel-go's messages show them."""
+_ACCUMULATOR = "__result__"
 _CONSTANTS = {"true": True, "false": False, "null": None}
 # (macro, number of arguments) → (kind of Fold, number of variables, the other arguments: c = condition, r = result)
 _FOLDS: dict[tuple[str, int], tuple[str, int, str]] = {
     ("all", 2): ("all", 1, "c"), ("exists", 2): ("exists", 1, "c"), ("exists_one", 2): ("one", 1, "c"),
-    ("existsOne", 2): ("one", 1, "c"), ("map", 2): ("list", 1, "r"), ("map", 3): ("list", 1, "cr"),
+    ("exists_one", 3): ("one", 2, "c"), ("map", 2): ("list", 1, "r"), ("map", 3): ("list", 1, "cr"),
     ("filter", 2): ("list", 1, "c"), ("all", 3): ("all", 2, "c"), ("exists", 3): ("exists", 2, "c"),
     ("existsOne", 3): ("one", 2, "c"), ("transformList", 3): ("list", 2, "r"), ("transformList", 4): ("list", 2, "cr"),
     ("transformMap", 3): ("map", 2, "r"), ("transformMap", 4): ("map", 2, "cr"),
@@ -180,17 +182,16 @@ class _Parser:
         return left
 
     def _unary(self) -> Expr:
-        if not self._is("!", "-"):
+        if not self._is("!", "-") or self._is_negative_number():
             return self._members(self._primary())
-        operator = self._take()
-        if operator.text == "-" and self._token.kind == "number":
-            return self._members(nodes.Literal(operator.at, self._number(self._take(), "-")))
-        self._depth += 1
-        if self._depth > MAX_DEPTH:
-            raise RecursionError
-        operand = self._unary()
-        self._depth -= 1
-        return nodes.Call(operator.at, f"{operator.text}_", None, [operand])
+        operator, count = self._take(), 1
+        while self._accept(operator.text):
+            count += 1
+        operand = self._members(self._primary())  # an even number of operators is dropped, whatever the operand's type
+        return nodes.Call(operator.at, f"{operator.text}_", None, [operand]) if count % 2 else operand
+
+    def _is_negative_number(self) -> bool:
+        return self._is("-") and self._lookahead.kind == "number" and self._lookahead.text[-1] not in "uU"
 
     def _members(self, found: Expr) -> Expr:
         """Parses the fields, methods and indexes after a value."""
@@ -207,18 +208,20 @@ class _Parser:
                 found = nodes.Call(at.at, "_[?_]" if is_optional else "_[_]", None, [found, index])
                 continue
             name = self._field_name()
-            if self._is("(") and not is_optional:
+            if self._is("(") and not is_optional and not name.startswith("`"):
                 found = self._method(found, name)
             else:
                 found = nodes.Select(at.at, found, name.strip("`"), is_optional)
         return found
 
     def _field_name(self) -> str:
-        if self._token.kind not in ("name", "quoted"):
+        if self._token.kind not in ("name", "quoted") or self._is("in", *_CONSTANTS):
             self._fail_at_token("IDENTIFIER", self._lookahead.kind == "name")
         return self._take().text
 
     def _primary(self) -> Expr:
+        if self._is_negative_number():
+            return nodes.Literal(self._take().at, self._number(self._take(), "-"))
         token = self._take()
         if token.kind == "string":
             return nodes.Literal(token.at, self._string(token))
@@ -233,7 +236,7 @@ class _Parser:
             self._expect(")")
             return found
         if token.text == "[" and token.kind == "symbol":
-            return nodes.Items(token.at, self._list("]"))
+            return nodes.Items(token.at, self._items())
         if token.text == "{" and token.kind == "symbol":
             return nodes.Entries(token.at, self._entries(self._expression))
         if token.text != "." or self._token.kind != "name":
@@ -261,23 +264,31 @@ class _Parser:
         self._next = start
         return nodes.Name(token.at, token.text)
 
-    def _list(self, end: str) -> list[tuple[Expr, bool]]:
+    def _items(self) -> list[tuple[Expr, bool]]:
         """Parses items up to the closing bracket. Returns (item, whether it is optional) for each."""
         found = []
-        while not self._accept(end):
+        if self._is(",") and self._lookahead.text == "]":
+            self._take()
+        while not self._accept("]"):
             is_optional = self._accept("?")
             found.append((self._expression(), is_optional))
-            if not self._is(end):
+            if not self._is("]"):
                 self._expect(",")
         return found
 
     def _arguments(self) -> list[Expr]:
         self._expect("(")
-        return [each for each, _ in self._list(")")]
+        found = [] if self._is(")") else [self._expression()]
+        while self._accept(","):
+            found.append(self._expression())
+        self._expect(")")
+        return found
 
     def _entries(self, parse_key: Callable[[], Key]) -> list[tuple[Key, Expr, bool]]:
         """Parses entries up to the closing brace. Returns (key, value, whether it is optional) for each."""
         found = []
+        if self._is(",") and self._lookahead.text == "}":
+            self._take()
         while not self._accept("}"):
             is_optional = self._accept("?")
             key = parse_key()
@@ -291,7 +302,7 @@ class _Parser:
 
     def _has(self, argument: Expr, at: int) -> Expr:
         if not isinstance(argument, nodes.Select) or argument.is_optional:
-            raise CompileError("invalid argument to has() macro", self._source, at)
+            raise CompileError("invalid argument to has() macro", self._source, argument.at)
         argument.is_test, argument.at = True, at  # cel-go's errors show the macro
         return argument
 
@@ -302,7 +313,7 @@ class _Parser:
         fold = _FOLDS.get((name, len(arguments)))
         if fold is not None:
             kind, count, rest = fold
-            names = tuple(self._variable(each) for each in arguments[:count])
+            names = self._loop_variables(name, arguments[:count])
             given = dict(zip(rest, arguments[count:], strict=True))
             result = given.get("r")
             if kind == "list" and result is None:  # filter
@@ -310,14 +321,27 @@ class _Parser:
             return nodes.Fold(at, kind, target, names, given.get("c"), result)
         is_cel = isinstance(target, nodes.Name) and target.name == "cel"
         if self._binds and is_cel and name == "bind" and len(arguments) == 3:
-            return nodes.Bind(at, self._variable(arguments[0]), arguments[1], arguments[2])
+            variable = self._variable(arguments[0], "cel.bind() variable names must be simple identifiers")
+            return nodes.Bind(at, variable, arguments[1], arguments[2])
         if name in ("optMap", "optFlatMap") and len(arguments) == 2:
-            return nodes.Bind(at, self._variable(arguments[0]), target, arguments[1], optional=name)
+            variable = self._variable(arguments[0], f"{name}() variable name must be a simple identifier")
+            return nodes.Bind(at, variable, target, arguments[1], optional=name)
         return nodes.Call(at, name, target, arguments)
 
-    def _variable(self, node: Expr) -> str:
+    def _loop_variables(self, macro: str, arguments: list[Expr]) -> tuple[str, ...]:
+        is_mapping = macro in ("map", "filter", "sortBy")
+        why = "argument is not an identifier" if is_mapping else "argument must be a simple name"
+        names = tuple(self._variable(each, why) for each in arguments)
+        if len(set(names)) < len(names):
+            raise CompileError(f"duplicate variable name: {names[0]}", self._source, arguments[1].at)
+        if _ACCUMULATOR in names:
+            at = arguments[names.index(_ACCUMULATOR)].at
+            raise CompileError("iteration variable overwrites accumulator variable", self._source, at)
+        return names
+
+    def _variable(self, node: Expr, why: str) -> str:
         if not isinstance(node, nodes.Name):
-            raise CompileError("argument must be a simple name", self._source, node.at)
+            raise CompileError(why, self._source, node.at)
         return node.name
 
     # ---- literals ----
@@ -326,19 +350,23 @@ class _Parser:
         text = sign + token.text
         is_hex = token.text.startswith("0x")
         if not is_hex and any(char in text for char in ".eE"):
+            if math.isinf(float(text)):
+                raise CompileError("invalid double literal", self._source, token.at - len(sign))
             return float(text)
         is_unsigned = text[-1] in "uU"
         value = int(text.rstrip("uU"), 16 if is_hex else 10) if len(text) <= MAX_DIGITS else 2**64
         low, high = (0, 2**64) if is_unsigned else (-(2**63), 2**63)
         if not low <= value < high:
-            raise CompileError(f"invalid {'uint' if is_unsigned else 'int'} literal", self._source, token.at)
+            raise CompileError(
+                f"invalid {'uint' if is_unsigned else 'int'} literal", self._source, token.at - len(sign)
+            )
         return Uint(value) if is_unsigned else value
 
     def _string(self, token: Token) -> str | bytes:
         start = min(at for at in (token.text.find('"'), token.text.find("'")) if at >= 0)
         prefix, body = token.text[:start].lower(), token.text[start:]
         quotes = 3 if body[:3] in ('"""', "'''") and len(body) >= 6 else 1
-        body = body[quotes:-quotes]
+        body = body[quotes:-quotes].replace("\r\n", "\n").replace("\r", "\n")
         is_bytes = "b" in prefix
 
         def escaped(found: re.Match[str]) -> str:
@@ -348,7 +376,8 @@ class _Parser:
             if char is None and is_valid:
                 return chr(code)
             if char not in _ESCAPED:
-                raise CompileError("Syntax error: invalid escape sequence", self._source, token.at)
+                why = "unable to unescape string" if is_bytes else "invalid unicode code point"
+                raise CompileError("Syntax error: invalid escape sequence" if char else why, self._source, token.at)
             return _ESCAPED[char]
 
         if is_bytes:

@@ -13,7 +13,8 @@ from apiserver.objects.meta.cel.checker import Checker, Structs
 from apiserver.objects.meta.cel.errors import CompileError, CostError, EvaluationError, join_errors
 from apiserver.objects.meta.cel.evaluator import Builder
 from apiserver.objects.meta.cel.functions import functions
-from apiserver.objects.meta.cel.nodes import Expr
+from apiserver.objects.meta.cel.literals import check_constants, check_literals
+from apiserver.objects.meta.cel.nodes import Expr, find_names
 from apiserver.objects.meta.cel.parser import BIND, MAX_DEPTH, parse
 from apiserver.objects.meta.cel.types import CelType
 from apiserver.objects.meta.cel.values import Evaluation
@@ -39,14 +40,15 @@ class Budget:
 
 
 class Program:
-    """A compiled expression. `type` is its result type."""
+    """A compiled expression. `type` is its result type, and `names` has the variables that it uses."""
 
-    __slots__ = ("_run", "_slots", "source", "type")
+    __slots__ = ("_run", "_slots", "names", "source", "type")
 
     def __init__(self, source: str, node: Expr, variables: Mapping[str, CelType]) -> None:
         builder = Builder(variables)
         self.source = source
         self.type = node.type
+        self.names = find_names(node)
         self._run = builder.build(node)
         self._slots = builder.slots
 
@@ -76,13 +78,12 @@ def _no_structs(name: str) -> None:
 def check_types(source: str, variables: Mapping[str, CelType], structs: Structs = _no_structs) -> Expr:
     """Parses and type-checks an expression. BIND among the variables enables `cel.bind`. Raises CompileError."""
     node = parse(source, binds=BIND in variables)
-    checker = Checker(source, functions(), variables, structs)
     try:
-        checker.check(node)
+        problems = Checker(functions(), variables, structs).run(node) or check_literals(node)
     except RecursionError:
         raise _too_deep(source) from None
-    if checker.errors:
-        raise join_errors(checker.errors)
+    if problems:
+        raise join_errors(problems, source)
     return node
 
 
@@ -98,6 +99,7 @@ def compile_expression(source: str, variables: Mapping[str, CelType], structs: S
 def build_program(source: str, node: Expr, variables: Mapping[str, CelType]) -> Program:
     """Builds the program for a tree from `check_types`. Raises CompileError."""
     try:
+        check_constants(node)
         return Program(source, node, variables)
     except RecursionError:
         raise _too_deep(source) from None

@@ -1,4 +1,4 @@
-"""CEL's types, and the rules by which the checker compares them.
+"""CEL's types.
 
 Upstream: cel-go's common/types.
 """
@@ -14,7 +14,7 @@ class CelType:
     """A CEL type.
 
     Attributes:
-        name: The name as CEL prints it. A single letter is a type variable.
+        name: The name as CEL prints it. A single letter is a type variable, and so is a name such as "_var0".
         parameters: The types of items, or of keys and values.
         size: The maximum number of items or characters of a value, for cost estimates. None if unknown.
     """
@@ -37,7 +37,7 @@ class CelType:
 
     @property
     def is_variable(self) -> bool:
-        return len(self.name) == 1
+        return len(self.name) == 1 or self.name[0] == "_"
 
 
 KEYWORDS = frozenset((
@@ -102,6 +102,8 @@ DYN, BOOL, INT, UINT, DOUBLE, STRING, BYTES, NULL = (
 TIMESTAMP = CelType("google.protobuf.Timestamp")
 DURATION = CelType("google.protobuf.Duration")
 TYPE = CelType("type")
+ANY = CelType("google.protobuf.Any")
+"""Like dyn, but a different type. Only the attributes of devices have it."""
 LIST = "list"
 MAP = "map"
 OPTIONAL = "optional_type"
@@ -109,30 +111,11 @@ _KNOWN = {
     "dyn": DYN, "bool": BOOL, "int": INT, "uint": UINT, "double": DOUBLE, "string": STRING, "bytes": BYTES, "null": NULL,
     "timestamp": TIMESTAMP, "duration": DURATION, "type": TYPE,
 }  # fmt: skip
-_NEVER_NULL = ("bool", "int", "uint", "double", "string", "bytes", "list", "map", "type")
+_SHORT_NAMES = {TIMESTAMP.name: "timestamp", DURATION.name: "duration", ANY.name: "any", NULL.name: "null"}
 
 
-def fits(wanted: CelType, found: CelType, bound: dict[str, CelType]) -> bool:
-    """Whether type `found` is assignable to type `wanted`. Updates `bound`, the bindings of the type variables."""
-    if "dyn" in (wanted.name, found.name):
-        return True
-    if wanted.is_variable:
-        known = bound.get(wanted.name)
-        if known is None or fits(found, known, {}):
-            bound[wanted.name] = found
-            return True
-        return fits(known, found, {})
-    if found is NULL:
-        return wanted.name not in _NEVER_NULL
-    return (
-        wanted.name == found.name
-        and len(wanted.parameters) == len(found.parameters)
-        and all(map(fits, wanted.parameters, found.parameters, [bound] * len(wanted.parameters)))
-    )
-
-
-def fill(type_: CelType, bound: Mapping[str, CelType]) -> CelType:
-    """Substitutes the type variables in a type. Unbound variables become dyn."""
-    if type_.is_variable:
-        return bound.get(type_.name, DYN)
-    return CelType(type_.name, *(fill(each, bound) for each in type_.parameters)) if type_.parameters else type_
+def describe(type_: CelType) -> str:
+    """Returns a type's name as compile errors show it (FormatCELType)."""
+    if type_.parameters:
+        return f"{type_.name}({', '.join(map(describe, type_.parameters))})"
+    return _SHORT_NAMES.get(type_.name, type_.name)

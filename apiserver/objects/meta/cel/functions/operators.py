@@ -187,7 +187,7 @@ FUNCTIONS = (
     *(declare(f"size({type_}) int", len) for type_ in ("string", "bytes", "list(A)", "map(A, B)")),
     *(declare(f"<{type_}>.size() int", len) for type_ in ("string", "bytes", "list(A)", "map(A, B)")),
     declare("dyn(A) dyn", lambda value: value),
-    declare("type(A) type", lambda value: class_type(value.__class__)),
+    declare("type(A) type(A)", lambda value: class_type(value.__class__)),
     declare("bool(bool) bool", bool),
     declare("bool(string) bool", _string_to_bool),
     declare("int(int) int", int),

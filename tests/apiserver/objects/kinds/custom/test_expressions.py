@@ -138,7 +138,7 @@ def test_rules_are_cancelled_at_the_cost_limit():
         ({"type": "string", "format": "duration"}, "self > duration('1s')", "9" * 30 + "h"),
         ({"type": "string", "format": "date-time"}, "self > timestamp('2024-01-01T00:00:00Z')", "0000-01-01T00:00:00Z"),
         (STRING, "quantity(self).sign() > 0", "no quantity"),
-        (STRING, "self.find('(') == ''", "x"),
+        ({**STRING, "maxLength": 9}, "self.find(self) == ''", "("),
         ({"type": "array", "items": INTEGER}, "self.min() == 1", []),
     ],
     ids=str,
@@ -157,13 +157,15 @@ def test_invalid_rules_are_rejected():
         's.properties[x].x-kubernetes-validations[0].rule: Invalid value: {"Rule":"self","Message":""'
     )
     assert error.endswith(": cel expression must evaluate to a bool")
-    atomic = {"type": "array", "items": {"type": "string", "x-kubernetes-validations": [{"rule": "self == oldSelf"}]}}
+    atomic = {
+        "type": "array",
+        "maxItems": 1,
+        "items": {"type": "string", "x-kubernetes-validations": [{"rule": "self == oldSelf"}]},
+    }
     assert "uncorrelatable portion" in _schema_errors({"type": "object", "properties": {"l": atomic}})[0]
     optional = {"rule": "self == 'x'", "optionalOldSelf": True}
     assert "may not be set if oldSelf is not used" in _schema_errors(_field(STRING, optional))[0]
-    assert (
-        "fieldPath must be a valid path" in _schema_errors(_field(PAIR, {"rule": "true", "fieldPath": ".nothing"}))[0]
-    )
+    assert "must be a valid path" in _schema_errors(_field(PAIR, {"rule": "true", "fieldPath": ".nothing"}))[0]
 
 
 def test_rules_with_undefined_fields_are_rejected():

@@ -182,16 +182,16 @@ def test_expressions_are_true(text: str):
         ("1 / (spec.replicas - 3)", "division by zero"),
         ("9223372036854775807 + spec.replicas", "integer overflow"),
         ("optional.none().value()", "optional.none() dereference"),
-        ("spec.image.matches('[a')", "error parsing regexp: missing closing ]: `[a`"),
+        ("spec.image.matches('[' + 'a')", "error parsing regexp: missing closing ]: `[a`"),
         ("quantity('x')", "quantities must match the regular expression '^([+-]?[0-9.]+)([eEinumkKMGTP]*[-+]?[0-9]*)$'"),
         ("spec.replicas ? 1 : 2", "no such overload"),
-        ("'%d'.format([1.5])", "error during formatting: decimal clause can only be used on integers"),
-        ("int('\u0661')", "type conversion error from 'string' to 'int': \"\u0661\""),
-        ("double(' 1')", "type conversion error from 'string' to 'double': \" 1\""),
+        ("'%d'.format([dyn(1.5)])", "error during formatting: decimal clause can only be used on integers"),
+        ("int('' + '\u0661')", "type conversion error from 'string' to 'int': \"\u0661\""),
+        ("double(' ' + '1')", "type conversion error from 'string' to 'double': \" 1\""),
         ("[9223372036854775807, 1].sum()", "integer overflow"),
-        ("timestamp(253402300800)", "timestamp overflow"),
+        ("timestamp(253402300799 + 1)", "timestamp overflow"),
         ("duration('2562047h') + duration('1h')", "integer overflow"),
-        ("duration('2562048h')", 'time: invalid duration "2562048h"'),
+        ("duration('2562048' + 'h')", 'time: invalid duration "2562048h"'),
         ("[[1], [2]].isSorted()", "no such overload"),
     ],
 )  # fmt: skip
@@ -222,12 +222,11 @@ VALUE = (
         ("[1, 'a']", 5, "expected type 'int' but found 'string'"),
         ("1.all(x, x)", 1, "expression of type 'int' cannot be range of a comprehension (must be list, map, or dynamic)"),
         ("1 == 'a'", 3, "found no matching overload for '_==_' applied to '(int, string)'"),
-        ("has(spec)", 4, "invalid argument to has() macro"),
+        ("has(spec)", 5, "invalid argument to has() macro"),
         ("1" * 5000, 1, "invalid int literal"),
         ("a#b", 2, "Syntax error: token recognition error at: '#'"),
-        (r"'\ud800'", 1, "Syntax error: invalid escape sequence"),
-        (r"b'\u65e5'", 1, "Syntax error: invalid escape sequence"),
-        ("{{1: 1}: 1}", 1, "unsupported key type: map(int, int)"),
+        (r"'\ud800'", 1, "invalid unicode code point"),
+        (r"b'\u65e5'", 1, "unable to unescape string"),
     ],
 )  # fmt: skip
 def test_compile_errors(text: str, column: int, message: str):
@@ -243,13 +242,13 @@ def test_all_errors_of_types_are_reported():
     assert first.startswith("ERROR: <input>:1:1: undeclared reference to 'one'")
     assert second.startswith("<input>:1:7: undeclared reference to 'two'")
     with pytest.raises(CompileError, match="\n90 more errors were truncated$"):
-        evaluate("[" + ", ".join(f"x{number}" for number in range(100)) + "]")
+        evaluate("[" + ", ".join(f"x{number}" for number in range(190)) + "]")
 
 
 def test_depth_of_expressions_is_limited():
     for text in (
         "(" * 300 + "1" + ")" * 300,
-        "!" * 300 + "true",
+        "[1]" + ".map(x, {x: x})" * 40,  # the type doubles each time
         "1" + "+1" * 300,
         "spec" + ".a" * 300,
         "(" * 30 + "1" + ("+1" * 200 + ")") * 30,

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
         openapi_index,
         openapi_v2_document,
     )
-    from apiserver.objects.kinds.metadata import Validator
+    from apiserver.objects.kinds.metadata import Validator, validate_annotations, validate_labels
     from apiserver.objects.kinds.metrics import METRICS
     from apiserver.objects.kinds.resource import Resource
     from apiserver.objects.kinds.scaling import apply_scale, scale_of, validate_scale

@@ -31,8 +31,9 @@ lifetime_s of its hub. All other hooks are the hub's, and field_labels read the 
 private copy and return the object in the other version.
 
 A view can have hooks of its own (`HubConversion.has_own_rules`), which receive objects of its own version. The versions
-of a custom resource are such views, because their schemas differ. If their CRD has a conversion webhook, to_hub and
-from_hub get objects that it has converted.
+of a custom resource are such views, because their schemas differ. Their to_hub and from_hub also prune and set defaults
+(custom/resources.py). If the CRD has a conversion webhook, the registry calls it, and then `prune`. Their
+field_labels read objects of their own version.
 
 Upstream: apiserver/pkg/registry/rest (RESTCreateStrategy, RESTUpdateStrategy).
 """
@@ -179,6 +180,9 @@ class Resource:
     is_terminating: bool = False  # its CRD is being deleted, so creates are rejected
     is_virtual: bool = False  # never stored: reviews, component statuses
     conversion: Mapping[str, Any] | None = None  # `spec.conversion.webhook` of the CRD
+    # All versions in the CRD by apiVersion, also those that are not served.
+    versions: Mapping[str, Resource] = field(default_factory=dict, repr=False)
+    prune: Callable[[Object], None] = strategy.no_defaults  # removes what the schema of a custom resource does not have
     hub: HubConversion | None = None  # set only for a view
 
     @property

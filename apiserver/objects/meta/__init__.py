@@ -4,6 +4,7 @@ objects, times, quantity, names, addresses, urls, selectors, causes, cron   fiel
 codec, yaml_reader, yaml_writer, schema, typed               decode and encode JSON and YAML, and check the types of fields
 patches, strategic                                           apply the patches of PATCH requests
 managed_fields, field_set, shape, compare, apply_merge       server-side apply
+field_versions                                               field ownership across API versions
 overlay                                                      merges fields like server-side apply, but without owners
 table                                                        tables for `kubectl get`
 structural/                                                  structural schemas of CRDs
@@ -16,6 +17,7 @@ Only `decode_typed`, `decode_changed` and `set_field` change their arguments.
 from __future__ import annotations
 
 from apiserver.objects.meta.addresses import INVALID_IP, STRICT_ERRORS, cidr_problem, ip_problem, parse_cidr, parse_ip
+from apiserver.objects.meta.apply_merge import check_typed
 from apiserver.objects.meta.causes import (
     at,
     child,
@@ -42,6 +44,7 @@ from apiserver.objects.meta.codec import (
     encode,
     encode_yaml,
     go_format,
+    go_type,
     load_documents,
     not_a_patch,
     parse_json,
@@ -54,6 +57,7 @@ from apiserver.objects.meta.cron import CronError, Schedule, parse_schedule
 from apiserver.objects.meta.field_set import Node as FieldNode
 from apiserver.objects.meta.field_set import difference, set_of_path
 from apiserver.objects.meta.field_set import has as has_field
+from apiserver.objects.meta.field_versions import FieldVersion, FindVersion
 from apiserver.objects.meta.lines import split_lines
 from apiserver.objects.meta.managed_fields import (
     LAST_APPLIED,

@@ -1,8 +1,8 @@
-"""The steps of server-side apply: validate an applied configuration, merge it, and prune fields that it dropped.
+"""The steps of server-side apply: validate an applied configuration, merge it, and remove fields that it dropped.
 
 The old object is not changed, but the result may share values with it.
 
-Upstream: structured-merge-diff 6.3, package typed.
+Upstream: structured-merge-diff, package typed.
 """
 
 from __future__ import annotations
@@ -11,9 +11,10 @@ from typing import Any
 
 import orjson
 
+from apiserver.errors import StatusError
 from apiserver.objects.meta.causes import MAX_PATH_CHARS
-from apiserver.objects.meta.compare import fields_of, named_parents
-from apiserver.objects.meta.field_set import Node, difference, intersection, is_member, render_step, union
+from apiserver.objects.meta.codec import go_type
+from apiserver.objects.meta.field_set import Node, is_member, render_step
 from apiserver.objects.meta.schema import BOOLEAN, DOUBLE, INT32, INT64, INT_OR_STRING, QUANTITY, Type
 from apiserver.objects.meta.schema import LIST as LIST_TYPE
 from apiserver.objects.meta.schema import MAP as MAP_TYPE
@@ -40,6 +41,13 @@ def find_problems(shape: Shape, obj: Any) -> list[str]:
     problems: list[str] = []
     _check(shape, obj, "", problems)
     return problems[:MAX_PROBLEMS]
+
+
+def check_typed(shape: Shape, obj: Any) -> None:
+    """Raises a 500 with the errors of `find_problems`, if there are any."""
+    problems = find_problems(shape, obj)
+    if problems:
+        raise StatusError(500, "", render_problems(problems))
 
 
 def render_problems(problems: list[str]) -> str:
@@ -125,7 +133,7 @@ def _check_atomic(type_: Type, value: Any, path: str, problems: list[str]) -> No
         return
     if kind in (INT32, INT64, DOUBLE):
         if isinstance(value, bool) or not isinstance(value, int | float):
-            problems.append(_at(path, f"expected numeric (int or float), got {_go_type(value)}"))
+            problems.append(_at(path, f"expected numeric (int or float), got {go_type(value)}"))
     elif kind == BOOLEAN:
         if not isinstance(value, bool):
             problems.append(_at(path, f"expected boolean, got {_go_value(value)}"))
@@ -140,17 +148,9 @@ def _at(path: str, text: str) -> str:
     return f"{path}: {text}" if path else text
 
 
-def _go_type(value: Any) -> str:
-    if isinstance(value, bool):
-        return "bool"
-    if isinstance(value, str):
-        return "string"
-    return "[]interface {}" if isinstance(value, list) else "map[string]interface {}"
-
-
 def _go_value(value: Any) -> str:
     """Formats a value as Go prints it."""
-    inner = orjson.dumps(value).decode() if not isinstance(value, list | dict) else f"{_go_type(value)}{{...}}"
+    inner = orjson.dumps(value).decode() if not isinstance(value, list | dict) else f"{go_type(value)}{{...}}"
     return f"&value.valueUnstructured{{Value:{inner}}}"
 
 
@@ -253,7 +253,7 @@ def _merge_lists(shape: Shape, left: list[Any], right: list[Any]) -> list[Any]:
 
 
 def remove(shape: Shape, value: Any, fields: Node) -> Any:
-    """Returns the value without the members of `fields`. Keeps maps and lists that become empty."""
+    """Returns the value without the members of `fields`. As in Kubernetes, maps and lists that become empty are null."""
     if not fields:
         return value
     kind = shape.kind
@@ -267,7 +267,7 @@ def remove(shape: Shape, value: Any, fields: Node) -> Any:
                 kept.append(item)
             elif not is_member(node):
                 kept.append(remove(shape.item, item, node) if shape.item is not None else item)
-        return kept
+        return kept or None
     if kind == LEAF_SHAPE or not isinstance(value, dict):
         return value
     left = {}
@@ -277,22 +277,4 @@ def remove(shape: Shape, value: Any, fields: Node) -> Any:
             left[key] = inner
         elif not is_member(node):
             left[key] = remove(shape.field(key), inner, node)
-    return left
-
-
-def prune(shape: Shape, merged: dict[str, Any], last: Node, held: Node) -> dict[str, Any]:
-    """Removes fields that no manager owns any more.
-
-    `last` has the fields that the manager applied the previous time, `held` the fields that all managers own now.
-    """
-    if not last:
-        return merged
-    last = named_parents(shape, last)
-    all_fields = named_parents(shape, fields_of(shape, merged))
-    pruned = remove(shape, merged, last)
-    kept = union(named_parents(shape, fields_of(shape, pruned)), named_parents(shape, held))
-    pruned = remove(shape, merged, difference(all_fields, kept))
-    left = named_parents(shape, fields_of(shape, pruned))
-    gone = intersection(difference(all_fields, left), last)
-    result = remove(shape, merged, gone)
-    return result if isinstance(result, dict) else {}
+    return left or None

@@ -161,6 +161,17 @@ def sort_keys(value: Any) -> Any:
     return orjson.loads(orjson.dumps(value, option=orjson.OPT_SORT_KEYS))
 
 
+_GO_TYPES = {
+    type(None): "<nil>", str: "string", bool: "bool", int: "int64", float: "float64", list: "[]interface {}",
+    dict: "map[string]interface {}",
+}  # fmt: skip
+
+
+def go_type(value: Any) -> str:
+    """Returns the name of the Go type of a JSON value."""
+    return _GO_TYPES[type(value)]
+
+
 def deep_copy(obj: Any) -> Any:
     """Copies decoded JSON, ten times as fast as copy.deepcopy."""
     return orjson.loads(orjson.dumps(obj))

@@ -7,6 +7,8 @@ version.
     Apply     owns the fields in its configuration. It fails if it would change fields of other managers, unless it is forced.
               It removes fields that were in its previous configuration and are not in the new one, if no other manager owns them
 
+The fields of each entry are those of its own apiVersion (field_versions.py).
+
 Upstream: apimachinery pkg/util/managedfields; structured-merge-diff, package merge.
 """
 
@@ -15,7 +17,7 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from apiserver.errors import StatusError, bad_request
-from apiserver.objects.meta.apply_merge import find_problems, merge, prune, render_problems
+from apiserver.objects.meta.apply_merge import find_problems, merge, render_problems
 from apiserver.objects.meta.codec import parse_json
 from apiserver.objects.meta.compare import by_current_schema, compare, fields_of
 from apiserver.objects.meta.field_set import (
@@ -31,6 +33,7 @@ from apiserver.objects.meta.field_set import (
     within_prefixes,
     without_prefixes,
 )
+from apiserver.objects.meta.field_versions import FieldVersion, FindVersion, failing_as, prune
 from apiserver.objects.meta.objects import Object
 from apiserver.objects.meta.result_cache import ResultCache
 from apiserver.objects.meta.shape import Shape, fields_of_new
@@ -74,6 +77,7 @@ class WriteContext(NamedTuple):
         now: The time of the write, as a string.
         reset: The fields that it cannot change, with everything below them.
         only: If not empty, the only fields that it can change.
+        find_version: Finds the versions of other entries. If it is None, all versions have the same fields.
     """
 
     name: str
@@ -82,6 +86,7 @@ class WriteContext(NamedTuple):
     now: str
     reset: Node = LEAF
     only: Node = LEAF
+    find_version: FindVersion | None = None
 
     def manager(self, operation: str) -> Manager:
         name = self.name or UNKNOWN_MANAGER
@@ -192,6 +197,44 @@ def _strip(fields: Node) -> Node:
     return left
 
 
+# Other versions -------------------------------------------------------------------------------------------------------
+
+Others = dict[str, tuple[FieldVersion, Object]]
+"""The versions of managers, except that of the write, each with the live object in that version."""
+
+
+def _find_version(shape: Shape, writer: WriteContext, api_version: str) -> FieldVersion | None:
+    return FieldVersion(api_version, shape) if writer.find_version is None else writer.find_version(api_version)
+
+
+def _find_others(shape: Shape, live: Object, managed: Managed, writer: WriteContext) -> tuple[Managed, Others]:
+    """Returns the managers without the obsolete ones, and their other versions. Raises the errors of conversions."""
+    others: Others = {}
+    for manager, owned in managed.items():
+        if owned.api_version != writer.api_version and owned.api_version not in others:
+            version = _find_version(shape, writer, owned.api_version)
+            if version is None:
+                managed = {key: value for key, value in managed.items() if key != manager}
+            else:
+                others[owned.api_version] = version, version.convert(live)
+    return managed, others
+
+
+def _compare_others(
+    others: Others, new: Object, managed: Managed, writer: WriteContext
+) -> dict[str, tuple[Node, Node]]:
+    """Returns the changed and the removed fields in each of the other versions that still has a manager."""
+    changes = {}
+    for api_version, (version, old) in others.items():
+        if any(owned.api_version == api_version for owned in managed.values()):
+            with failing_as("failed to convert new object"):
+                changed, removed = compare(version.shape, old, version.convert(new))
+            if version.is_reset:
+                changed, removed = writer.reached(changed), writer.reached(removed)
+            changes[api_version] = changed, removed
+    return changes
+
+
 # Update ---------------------------------------------------------------------------------------------------------------
 
 _specs: ResultCache[Node] = ResultCache()
@@ -221,7 +264,8 @@ def create_entries(shape: Shape, obj: Object, writer: WriteContext) -> list[Obje
 def update_entries(shape: Shape, old: Object, new: Object, writer: WriteContext, requested: Any = None) -> list[Object]:
     """Returns the managedFields entries after an update. `requested` is the managedFields in the request.
 
-    An object without entries gets none by updates, only by its first Apply.
+    An object without entries gets none by updates, only by its first Apply. An object that cannot be converted to
+    the version of a manager loses all entries, and the update succeeds (upstream: UpdateNoErrors).
     """
     known = (old.get("metadata") or {}).get("managedFields") or []
     if writer.subresource or requested is None or requested == known:
@@ -236,7 +280,10 @@ def update_entries(shape: Shape, old: Object, new: Object, writer: WriteContext,
     if not managed:
         return []
     before = managed
-    managed = _update(shape, old, new, managed, writer)
+    try:
+        managed = _update(shape, old, new, managed, writer)
+    except StatusError:
+        return []
     if managed is before and (requested is None or requested == known):
         return list(known)
     return encode_managed(_cap(managed))
@@ -251,13 +298,17 @@ def decode_known(entries: Any) -> Managed:
 
 
 def _update(shape: Shape, old: Object, new: Object, managed: Managed, writer: WriteContext) -> Managed:
+    managed, others = _find_others(shape, old, managed, writer)
+    if others:
+        for api_version, (changed, removed) in _compare_others(others, new, managed, writer).items():
+            managed = _disown(managed, union(changed, removed), api_version)
     changed, removed = compare(shape, old, new)
     changed, removed = _strip(writer.reached(changed)), _strip(writer.reached(removed))
     if removed:
-        managed = _disown(managed, removed)
+        managed = _disown(managed, removed, writer.api_version)
     if changed:
         manager = writer.manager(UPDATE)
-        managed = _disown(managed, changed, keep=manager)
+        managed = _disown(managed, changed, writer.api_version, keep=manager)
         previous = managed.get(manager)
         fields = changed if previous is None else union(previous.fields, changed)
         if previous is None or fields is not previous.fields:  # it has new fields
@@ -266,11 +317,12 @@ def _update(shape: Shape, old: Object, new: Object, managed: Managed, writer: Wr
     return managed
 
 
-def _disown(managed: Managed, fields: Node, keep: Manager | None = None) -> Managed:
-    """Removes fields from all managers but one, and the entries of managers without fields."""
+def _disown(managed: Managed, fields: Node, api_version: str, keep: Manager | None = None) -> Managed:
+    """Removes fields from all managers of a version but one, and the entries of managers without fields."""
     left: Managed = {}
     for manager, owned in managed.items():
-        rest = owned.fields if manager == keep else difference(owned.fields, fields)
+        is_kept = manager == keep or owned.api_version != api_version
+        rest = owned.fields if is_kept else difference(owned.fields, fields)
         if rest:
             left[manager] = owned if rest is owned.fields else Owned(rest, owned.time, owned.api_version)
     return left
@@ -313,7 +365,7 @@ def apply_configuration(
     """Applies a configuration to `live`, the stored object or {}. Returns the merged object and its entries.
 
     Raises Conflict with a cause for each field of other managers, BadRequest, or 500 for a configuration with invalid
-    types.
+    types or a failed conversion.
     """
     requested = (config.get("metadata") or {}).get("managedFields")
     if requested is not None:
@@ -321,21 +373,22 @@ def apply_configuration(
     problems = find_problems(shape, config)
     if problems:
         raise _untyped(config, problems)
-    known = decode_known((live.get("metadata") or {}).get("managedFields"))
-    managed = {
-        manager: owned._replace(fields=by_current_schema(shape, owned.fields)) for manager, owned in known.items()
-    }
+    bare = _without_entries(live)
+    known, others = _find_others(shape, bare, decode_known((live.get("metadata") or {}).get("managedFields")), writer)
+    managed = {}
+    for manager, owned in known.items():
+        own_shape = others[owned.api_version][0].shape if owned.api_version in others else shape
+        managed[manager] = owned._replace(fields=by_current_schema(own_shape, owned.fields))
     if not managed and live:
         fields = in_order(_strip(writer.reached(fields_of_new(shape, live))))
         before = writer._replace(name=BEFORE_FIRST_APPLY).manager(UPDATE)
         managed = {before: Owned(fields, writer.now, writer.api_version)} if fields else {}
-    bare = _without_entries(live)
     try:
-        merged, managed = _apply(shape, bare, config, managed, writer, force)
+        merged, managed = _apply(shape, bare, config, managed, others, writer, force)
     except _ConflictsError as conflicts:
         if not conflicts.are_allowed(writer, allowed_by_last_applied(shape, bare, writer)):
             raise conflicts.status() from None
-        merged, managed = _apply(shape, bare, config, managed, writer, force=True)
+        merged, managed = _apply(shape, bare, config, managed, others, writer, force=True)
     return merged, encode_managed(managed)
 
 
@@ -347,7 +400,7 @@ def _without_entries(live: Object) -> Object:
 
 
 def _apply(
-    shape: Shape, live: Object, config: Object, managed: Managed, writer: WriteContext, force: bool
+    shape: Shape, live: Object, config: Object, managed: Managed, others: Others, writer: WriteContext, force: bool
 ) -> tuple[Object, Managed]:
     manager = writer.manager(APPLY)
     last = managed.get(manager)
@@ -356,25 +409,37 @@ def _apply(
     owners = dict(managed)
     fields = in_order(_strip(writer.reached(named)))
     owners[manager] = Owned(fields, last.time if last is not None else "", writer.api_version)
-    if last is not None and difference(last.fields, named):  # some fields are no longer in the configuration
-        held = named
-        for owned in owners.values():
-            held = union(held, owned.fields)
-        merged = prune(shape, merged, last.fields, held)
+    if last is not None and last.fields and (others or difference(last.fields, named)):
+        with failing_as("failed to prune fields"):
+            merged = _prune(shape, merged, last, {**owners, manager: owners[manager]._replace(fields=named)}, writer)
     changed, removed = compare(shape, live, merged)
     has_changes = bool(changed or removed)
-    changed, removed = writer.reached(changed), writer.reached(removed)
+    changes = {writer.api_version: (writer.reached(changed), writer.reached(removed))}
+    if others:
+        changes |= _compare_others(others, merged, owners, writer)
     conflicts = {
         other: overlap
         for other, owned in managed.items()
-        if other != manager and (overlap := intersection(owned.fields, changed))
+        if other != manager and (overlap := intersection(owned.fields, changes[owned.api_version][0]))
     }
     if conflicts and not force:
         raise _ConflictsError(conflicts)
-    left = _disown(owners, union(changed, removed), keep=manager)
+    left = owners
+    for api_version, (changed, removed) in changes.items():
+        left = _disown(left, union(changed, removed), api_version, keep=manager)
     if manager in left and has_changes:
         left[manager] = left[manager]._replace(time=writer.now)
     return merged, left
+
+
+def _prune(shape: Shape, merged: Object, last: Owned, owners: Managed, writer: WriteContext) -> Object:
+    """Removes the fields of the previous configuration, `last`, that none of the owners has."""
+    held: dict[str, Node] = {}
+    for owned in owners.values():
+        held[owned.api_version] = union(held.get(owned.api_version, LEAF), owned.fields)
+    versions = {name: each for name in (last.api_version, *held) if (each := _find_version(shape, writer, name))}
+    by_version = [(versions[name], fields) for name, fields in held.items()]
+    return prune(merged, versions[last.api_version], last.fields, by_version, versions[writer.api_version])
 
 
 def _untyped(config: Object, problems: list[str]) -> StatusError:

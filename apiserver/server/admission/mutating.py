@@ -34,12 +34,18 @@ async def replace(attributes: Attributes, version: Resource, changed: Object) ->
         obj.clear()
         obj.update(changed)
         return
+    # The schema of another version does not prune a custom resource.
+    decoded = deep_copy(changed) if version.is_custom and version is not attributes.resource else changed
     try:
-        decode_object(changed, version.schema, version.version, version.kind, field_validation="Ignore")
+        decode_object(decoded, version.schema, version.version, version.kind, field_validation="Ignore")
     except StatusError as error:
         raise internal_error(error.message) from None
+    if version.is_custom:
+        changed["metadata"] = decoded["metadata"]
+        version.defaults(changed)
     converted = await attributes.objects.convert(changed, version, attributes.resource)
-    attributes.resource.defaults(converted)
+    if not version.is_custom:
+        attributes.resource.defaults(converted)
     _keep_metadata(attributes, converted)
     obj.clear()
     obj.update(converted)

@@ -267,7 +267,7 @@ def _declare(crd: Object, depends_on: Any, known: tuple[Any, list[Resource]] | N
 
 def _storage_version(resources: list[Resource]) -> Resource:
     """Returns the storage version, which needs no conversion, so that a broken conversion webhook does not block the removal."""
-    return next((each for each in resources if each.version == each.stored.version), resources[0])
+    return resources[0].versions[resources[0].stored.api_version]
 
 
 def _sort_key(crd: Object) -> tuple[bool, str, str]:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import NamedTuple
 
-from apiserver.errors import Causes, bad_request, invalid
+from apiserver.errors import Causes, StatusError, bad_request, invalid
 from apiserver.objects.kinds import Resource
 from apiserver.objects.meta import (
     FieldSelector,
@@ -20,6 +20,7 @@ from apiserver.objects.meta import (
     parse_field_selector,
     parse_label_selector,
 )
+from apiserver.server.registry import as_served
 from apiserver.server.storage import MAX_REVISION, NEWEST, PageRequest, Stored, Trigger, decode_continue, parse_revision
 
 EXACT, NOT_OLDER_THAN = "Exact", "NotOlderThan"
@@ -70,6 +71,7 @@ def parse_selection(resource: Resource, namespace: str, name: str, query: Mappin
             fields = FieldSelector(tuple(term for term in fields.terms if term not in own.terms))
     key = (namespace, str(labels), str(fields))
     matches_fields = None if fields.is_everything else resource.bind_field_selector(fields)
+    selected = resource if any(term.field in resource.field_labels for term in fields.terms) else resource.stored
     matches_labels = None if labels.is_everything else labels.matches
     if matches_fields is None and matches_labels is None and not namespace:
         return EVERYTHING._replace(accepts_view=accepts_view)
@@ -84,7 +86,7 @@ def parse_selection(resource: Resource, namespace: str, name: str, query: Mappin
             return True  # the key was enough: the object is not decoded
         if matches_labels is not None and not matches_labels(stored.labels):
             return False
-        return matches_fields is None or matches_fields(stored.content)
+        return matches_fields is None or matches_fields(_content(selected, stored))
 
     return SelectionPredicate(accepts, key, _find_trigger(resource, namespace, fields), accepts_view)
 
@@ -105,8 +107,16 @@ def _read_namespace(stored: Stored) -> str:
     return stored.key.rsplit(b"/", 2)[1].decode()
 
 
-def _read_field(read: Callable[[Object], str], stored: Stored) -> str:
-    return read(stored.content)
+def _content(resource: Resource, stored: Stored) -> Object:
+    """Returns the object that `Resource.field_labels` read."""
+    return (as_served(resource, stored) if resource.is_custom else stored).content
+
+
+def _read_field(resource: Resource, read: Callable[[Object], str], stored: Stored) -> str:
+    try:
+        return read(_content(resource, stored))
+    except StatusError:  # the object is stored in a version that no longer exists
+        return ""
 
 
 def _namespace_trigger(namespace: str) -> Trigger:
@@ -121,7 +131,7 @@ def _find_trigger(resource: Resource, namespace: str, fields: FieldSelector) -> 
     for term in fields.terms:
         read = resource.field_labels.get(term.field)
         if read is not None and not term.negated:
-            return Trigger(term.field, partial(_read_field, read), term.value)
+            return Trigger(f"{resource.api_version} {term.field}", partial(_read_field, resource, read), term.value)
     return _namespace_trigger(namespace) if namespace else None
 
 

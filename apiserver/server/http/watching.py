@@ -116,14 +116,14 @@ class WatchBodyStream:
                     return
                 self.page = await self.cache.read_page(self.selection.key[0], self.selection.accepts, PageRequest(0))
                 self._subscribe()
+            page, self.page = self.page, None
+            if page is not None:
+                for chunk in self._initial_chunks(page):
+                    yield chunk
         except StatusError as error:
-            self._is_closed = True
+            self.close()
             yield EncodedLines(0, encode_error(error, self.format), 1)
             return
-        page, self.page = self.page, None
-        if page is not None:
-            for chunk in self._initial_chunks(page):
-                yield chunk
         if self.ends_initial:
             line = encode_bookmark(self.resource, self.revision, self.format, ends_initial_events=True)
             yield EncodedLines(self.revision, line, 1)

@@ -4,6 +4,7 @@ registry         create, update and delete
 resources        the served resources, their stores and watch caches
 stored_protobuf  reads objects that kube-apiserver has stored
 conversion       calls the conversion webhooks of custom resources
+field_versions   converts objects for the field manager
 writes           the description of an update
 metadata         server-managed metadata: UIDs, generated names, timestamps and managedFields
 deletion         graceful deletion and finalizers

@@ -17,7 +17,14 @@ from apiserver.objects.meta import (
     sorted_json,
 )
 from apiserver.server.admission import WriteOptions
-from apiserver.server.registry.metadata import check_names, clear_revision, writer_of
+from apiserver.server.registry.field_versions import VersionConverter
+from apiserver.server.registry.metadata import (
+    check_names,
+    clear_revision,
+    has_same_content,
+    has_same_metadata,
+    writer_of,
+)
 from apiserver.server.registry.registry import MAX_CONFLICTS, Registry
 from apiserver.server.registry.writes import Write
 from apiserver.server.storage import Stored
@@ -42,7 +49,7 @@ async def apply_object(
     """
     check_configuration(config, resource.api_version, resource.kind)
     now = format_time(registry.clock.now_s())
-    writer = writer_of(resource, subresource, options, now)
+    writer = writer_of(resource, subresource, options, now, VersionConverter(registry, resource, subresource))
     shape = resource.shape
 
     def change(live: Object) -> Object:
@@ -58,6 +65,9 @@ async def apply_object(
             )
             raise conflict(resource.group, resource.plural, name, message)
         check_names(resource, metadata, namespace, name)
+        # Kubernetes sets no defaults if the configuration changes nothing (structuredMergeManager.Apply).
+        if resource.is_custom and live and not (has_same_content(obj, live) and has_same_metadata(obj, live)):
+            resource.defaults(obj)
         if entries:
             metadata["managedFields"] = entries
         if writer.name == "kubectl":
@@ -65,7 +75,7 @@ async def apply_object(
         return obj
 
     options = options._replace(tracks_fields=False)
-    write = Write(resource, namespace, name, change, subresource, options)
+    write = Write(resource, namespace, name, change, subresource, options, sets_defaults=not resource.is_custom)
     for _ in range(MAX_CONFLICTS):
         try:
             return await registry.update(write), False

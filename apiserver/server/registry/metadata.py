@@ -18,6 +18,7 @@ from apiserver.objects.kinds import Resource
 from apiserver.objects.kinds import restore as restore_fields
 from apiserver.objects.meta import (
     FieldNode,
+    FindVersion,
     Object,
     WriteContext,
     create_entries,
@@ -175,7 +176,9 @@ def restore(obj: Object, old: Object) -> None:
 # Field managers -------------------------------------------------------------------------------------------------------
 
 
-def writer_of(resource: Resource, subresource: str, options: WriteOptions, now: str) -> WriteContext:
+def writer_of(
+    resource: Resource, subresource: str, options: WriteOptions, now: str, find_version: FindVersion
+) -> WriteContext:
     """Returns the field manager's WriteContext for a request. `resource` is in the requested version."""
     reset, only = _NOTHING, _NOTHING
     strategy = resource.rules.subresource_strategies.get(subresource) if subresource else None
@@ -185,7 +188,7 @@ def writer_of(resource: Resource, subresource: str, options: WriteOptions, now: 
         only = strategy.fields
     elif resource.has_status:
         reset = _STATUS
-    return WriteContext(options.manager, resource.api_version, subresource, now, reset, only)
+    return WriteContext(options.manager, resource.api_version, subresource, now, reset, only, find_version)
 
 
 def track_create(resource: Resource, obj: Object, options: WriteOptions, now: str) -> None:
@@ -206,9 +209,7 @@ def track_create(resource: Resource, obj: Object, options: WriteOptions, now: st
         obj["metadata"]["managedFields"] = entries
 
 
-def track_update(
-    resource: Resource, subresource: str, obj: Object, old: Object, options: WriteOptions, now: str
-) -> None:
+def track_update(resource: Resource, obj: Object, old: Object, writer: WriteContext) -> None:
     """Updates the managedFields of a changed object, which has those that the client sent."""
     metadata = obj["metadata"]
     sent: Any = metadata.get("managedFields")
@@ -217,7 +218,7 @@ def track_update(
         before, after = old, obj
         if resource.follows_hub:
             before, after = resource.from_hub(deep_copy(old)), resource.from_hub(deep_copy(obj))
-        entries = update_entries(resource.shape, before, after, writer_of(resource, subresource, options, now), sent)
+        entries = update_entries(resource.shape, before, after, writer, sent)
     if entries:
         metadata["managedFields"] = entries
     else:

@@ -52,6 +52,7 @@ from apiserver.server.admission import (
     mutate,
 )
 from apiserver.server.registry import deletion
+from apiserver.server.registry.field_versions import VersionConverter, run_converting
 from apiserver.server.registry.leases import Leases
 from apiserver.server.registry.metadata import (
     Identities,
@@ -65,6 +66,7 @@ from apiserver.server.registry.metadata import (
     restore,
     track_create,
     track_update,
+    writer_of,
 )
 from apiserver.server.registry.resources import ServedResources, as_served
 from apiserver.server.registry.writes import Write, own
@@ -279,18 +281,23 @@ class Registry(ServedResources):
         now = format_time(self.clock.now_s())
         seen = old if served is resource else as_served(served, before).obj
         shares_fields = served.shares_fields and before.is_checked
-        if before.size_bytes > LARGE_BYTES:
-            obj = await offload(before.size_bytes, _change, write, seen, shares_fields)
+        if before.size_bytes > LARGE_BYTES or resource.conversion is not None:
+            obj = await run_converting(before.size_bytes, _change, write, seen, shares_fields)
         else:
             obj = _change(write, seen, shares_fields)
         if served is not resource:
             obj = served.to_hub(obj)
         check_identity(resource, obj, old, is_replaced=write.is_replaced)
         restore(obj, old)
-        if not shares_fields or (not write.is_internal and obj.get("spec") is not old["spec"]):
+        has_new_spec = not shares_fields or (not write.is_internal and obj.get("spec") is not old["spec"])
+        if has_new_spec and write.sets_defaults:
             resource.defaults(obj)
         if options.tracks_fields and not write.is_internal:
-            track_update(served, subresource, obj, old, options, now)
+            writer = writer_of(served, subresource, options, now, VersionConverter(self, served, subresource))
+            if resource.conversion is None:
+                track_update(served, obj, old, writer)
+            else:
+                await run_converting(0, track_update, served, obj, old, writer)
         attributes = Attributes(
             operation=UPDATE, resource=resource, subresource=subresource, namespace=write.namespace, name=write.name, obj=obj,
             old=old, objects=self, options=options, requested=served,
@@ -378,8 +385,6 @@ class Registry(ServedResources):
         resource, namespace, name = attributes.resource, attributes.namespace, attributes.name
         options = attributes.options
         assert isinstance(options, WriteOptions)
-        if before is not None and before.origin and resource.conversion and is_unchanged(attributes.obj, before.obj):
-            return before.origin  # nothing to convert
         old = None if before is None else before.origin or before
         obj = attributes.obj if resource.hub is None else await self.to_stored(resource, attributes.obj)
         if old is None:
@@ -417,8 +422,11 @@ class Registry(ServedResources):
         return await self.view(resource, stored), is_gone
 
     async def _delete(self, served: Resource, namespace: str, name: str, options: DeleteOptions) -> tuple[Stored, bool]:
-        """Works like `delete`, but returns the object in the storage version."""
-        resource = served.stored
+        """Works like `delete`, but returns the object in the storage version.
+
+        A custom resource passes through the requested version, as in an update.
+        """
+        resource = served if served.is_custom else served.stored
         store = self.store(resource)
         marked: Stored | None = None
         for _ in range(MAX_CONFLICTS):
@@ -427,7 +435,7 @@ class Registry(ServedResources):
                 return marked, True  # another client finished the deletion
             if old is None:
                 raise not_found(resource.group, resource.plural, name)
-            known = old.obj
+            known = old.obj if resource.hub is None else (await self.view(resource, old, is_fresh=True)).obj
             if marked is None:
                 deletion.check_preconditions(resource, known, options)
             await self._admit(Attributes(DELETE, resource, "", namespace, name, None, known, self, options, served))
@@ -436,6 +444,8 @@ class Registry(ServedResources):
             is_gone = outcome in (deletion.REMOVE, deletion.MARK_FIRST)
             if outcome == deletion.KEEP or (outcome == deletion.MARK and obj == known):
                 return old, False
+            if outcome != deletion.REMOVE and resource.hub is not None:
+                obj = await self.to_stored(resource, deep_copy(obj))
             if options.dry_run:
                 result = old if outcome == deletion.REMOVE else Stored(old.key, encode_value(obj), old.revision)
                 return result, is_gone

@@ -27,6 +27,7 @@ from apiserver.server.storage import (
     StoreWatch,
     WatchCache,
     clear_interned,
+    encode_value,
 )
 from kvcluster.client import Client
 from kvcluster.timing.clock import Clock
@@ -123,7 +124,7 @@ class ServedResources:
         stored = await (await self.cache(resource)).read(namespace, name, revision)
         if stored is None:
             raise not_found(resource.group, resource.plural, name)
-        return stored if resource.hub is None else await self.view(resource, stored)
+        return stored if resource.hub is None else await self.view(resource, stored, is_fresh=revision is None)
 
     def find_newest(self, resource: Resource, namespace: str, name: str) -> Stored | None:
         """Returns the newest state of an object from the cache, or None if it is missing or `get` would have to wait."""
@@ -158,25 +159,38 @@ class ServedResources:
             return page._replace(items=items)
         return page._replace(items=[each for each in items if accepts_view(each)], remaining=None, shared=None)
 
-    async def view(self, resource: Resource, stored: Stored) -> Stored:
-        """Converts a stored object to the version of the resource. Raises the errors of a conversion webhook."""
-        return stored if resource.hub is None else (await self.views(resource, [stored]))[0]
+    async def view(self, resource: Resource, stored: Stored, *, is_fresh: bool = False) -> Stored:
+        """Converts a stored object to the version of the resource. Raises the errors of a conversion webhook.
+
+        If `is_fresh`, the webhook is called even if the result is cached. Kubernetes calls it whenever it reads from etcd.
+        """
+        if resource.conversion is not None and (is_fresh or not stored.has_view(resource)):
+            await self._convert_stored(resource, resource.conversion, [stored])
+        return as_served(resource, stored)
 
     async def views(self, resource: Resource, items: Sequence[Stored]) -> StoredObjects:
         """Converts stored objects to the version of the resource. Raises the errors of a conversion webhook."""
         if resource.conversion is not None:
-            await self._convert_stored(resource, resource.conversion, items)
+            # The cached views are collected first, because the cache may drop them during the call.
+            known = {stored: as_served(resource, stored) for stored in items if stored.has_view(resource)}
+            known |= await self._convert_stored(
+                resource, resource.conversion, [each for each in items if each not in known]
+            )
+            return [known.get(stored) or as_served(resource, stored) for stored in items]
         return [as_served(resource, stored) for stored in items]
 
-    async def _convert_stored(self, resource: Resource, webhook: Mapping[str, Any], items: Sequence[Stored]) -> None:
-        """Converts all objects by one call of the webhook. `Stored.view` then returns the results."""
-        foreign = [
-            each for each in items if each.obj["apiVersion"] != resource.api_version and not each.has_view(resource)
-        ]
-        if foreign:
-            objects = [stored.obj for stored in foreign]
-            for stored, obj in zip(foreign, await self._convert(webhook, objects, resource.api_version), strict=True):
-                stored.view(resource, lambda _, converted=resource.from_hub(obj): converted)  # type: ignore[misc]
+    async def _convert_stored(
+        self, resource: Resource, webhook: Mapping[str, Any], items: Sequence[Stored]
+    ) -> dict[Stored, Stored]:
+        """Converts those objects that are stored in another version by one call of the webhook, and caches the results."""
+        foreign = [each for each in items if each.obj["apiVersion"] != resource.api_version]
+        if not foreign:
+            return {}
+        objects = [_as_decoded(resource, each.obj) for each in foreign]
+        converted = await self._convert(webhook, objects, resource.api_version)
+        for obj in converted:
+            resource.prune(obj)
+        return {stored: stored.set_view(resource, obj) for stored, obj in zip(foreign, converted, strict=True)}
 
     async def _convert(self, webhook: Mapping[str, Any], objects: Sequence[Object], api_version: str) -> Objects:
         if self.call_webhook is None:
@@ -187,6 +201,7 @@ class ServedResources:
         """Converts an object to the storage version of a resource that is a view. May change the object."""
         if resource.conversion is not None and resource.api_version != resource.stored.api_version:
             (obj,) = await self._convert(resource.conversion, [obj], resource.stored.api_version)
+            resource.versions[obj["apiVersion"]].prune(obj)
         return resource.to_hub(obj)
 
     async def find_cached(self, resource_name: str, namespace: str, name: str) -> Object | None:
@@ -218,15 +233,20 @@ class ServedResources:
         return found
 
     async def convert(self, obj: Object, old: Resource, new: Resource) -> Object:
-        """Converts an object to another version of its resource. Raises the errors of a conversion webhook."""
+        """Converts an object to another version of its resource. Raises the errors of a conversion webhook.
+
+        A custom resource is neither pruned nor defaulted, unless it comes from the store (`old` is the hub).
+        """
         if old is new:
             return obj
-        webhook = new.conversion or old.conversion
-        if webhook is not None:
-            if obj["apiVersion"] != new.api_version:
-                (obj,) = await self._convert(webhook, [obj], new.api_version)
-            return new.from_hub(deep_copy(obj))
-        return new.from_hub(old.to_hub(deep_copy(obj)))
+        if not new.is_custom:
+            return new.from_hub(old.to_hub(deep_copy(obj)))
+        if old.hub is None:
+            revision = int(obj["metadata"]["resourceVersion"])
+            return (await self.view(new, Stored(b"", encode_value(obj), revision))).obj
+        if new.conversion is None or obj["apiVersion"] == new.api_version:
+            return {**deep_copy(obj), "apiVersion": new.api_version}
+        return (await self._convert(new.conversion, [obj], new.api_version))[0]
 
     async def list_newest(self, resource_name: str, namespace: str) -> Objects:
         """Returns the objects of a namespace, with a consistent read."""
@@ -256,8 +276,13 @@ class ServedResources:
         return revision
 
 
+def _as_decoded(resource: Resource, stored: Object) -> Object:
+    """Returns a stored custom resource with the pruning and defaults of the version in which it is stored."""
+    return resource.versions.get(stored["apiVersion"], resource).from_hub(deep_copy(stored))
+
+
 def as_served(resource: Resource, stored: Stored) -> Stored:
-    """Returns a stored object in the version of the resource."""
+    """Returns a stored object in the version of the resource. A conversion by a webhook must be cached already."""
     if resource.hub is None or stored.origin is not None:
         return stored
     return stored.view(resource, resource.from_hub)

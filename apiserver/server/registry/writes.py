@@ -33,6 +33,7 @@ class Write(NamedTuple):
         is_replaced: Whether the client has sent the whole object (PUT), whose UID is then a precondition.
         is_internal: Whether this is the server's own change. It may change any field, and leaves generation and
             managedFields as they are. Only metadata and status are validated.
+        sets_defaults: Whether the changed object gets the defaults of the requested version.
     """
 
     resource: Resource
@@ -43,6 +44,7 @@ class Write(NamedTuple):
     options: WriteOptions = WriteOptions()
     is_replaced: bool = False
     is_internal: bool = False
+    sets_defaults: bool = True
 
 
 def own(subtree: Object, old: Object, levels: int = 2) -> None:

@@ -240,14 +240,18 @@ class Stored:
     def view(self, key: Hashable, convert: Callable[[Object], Object]) -> Stored:
         """Returns the object in another version, converted once and cached under `key`. `convert` receives a copy."""
         views = self._views
-        if views is None:
-            views = self._views = {}
-        elif key in views:
+        if views is not None and key in views:
             return views[key] or self
-        value = encode_value(convert(deep_copy(self.obj)))
+        return self.set_view(key, convert(deep_copy(self.obj)))
+
+    def set_view(self, key: Hashable, obj: Object) -> Stored:
+        """Caches and returns the object in another version, replacing an earlier conversion."""
+        if self._views is None:
+            self._views = {}
+        value = encode_value(obj)
         # Versions of a custom resource are usually equal; then they share this object. None avoids a reference cycle.
-        views[key] = None if value == self.value else Stored(self.key, value, self.revision, self)
-        return views[key] or self
+        view = self._views[key] = None if value == self.value else Stored(self.key, value, self.revision, self)
+        return view or self
 
     def has_view(self, key: Hashable) -> bool:
         return self._views is not None and key in self._views

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from apiserver.errors import StatusError, bad_request, internal_error, invalid
-from apiserver.objects.kinds import apply_scale, decode_object, find_type, scale_of, validate_scale
+from apiserver.objects.kinds import Resource, apply_scale, decode_object, find_type, scale_of, validate_scale
 from apiserver.objects.meta import (
     FieldNode,
     Managed,
@@ -83,7 +83,7 @@ async def patch_scale(registry: Registry, request: Request, target: RequestTarge
     if kind == "apply":
         config = await read_configuration(request, options.field_validation)
         check_configuration(config, SCALE_VERSION, "Scale")
-        edit = _apply_to_scale(config, force=parse_bool(request.query, "force"))
+        edit = _apply_to_scale(target, config, force=parse_bool(request.query, "force"))
     else:
         decoded_patch = await read_patch(kind, request.body, schema)
 
@@ -111,13 +111,12 @@ async def _write_scale(
     """Writes and returns the Scale. `is_replaced` is as in Write. Raises Conflict, Invalid or the errors of `edit`."""
     resource = target.resource
     assert resource.scale is not None
-    path = tuple(f"f:{step}" for step in parse_path(resource.scale.spec_replicas))
     shape = _shape()
 
     def change(obj: Object) -> None:
         writer = WriteContext(options.manager, SCALE_VERSION, "scale", format_time(registry.clock.now_s()), _STATUS)
         parents = decode_known(obj["metadata"].get("managedFields"))
-        entries = encode_managed(_as_scales(parents, path))
+        entries = encode_managed(_as_scales(resource, parents))
         live = scale_of(resource, obj)
         tracked = {**live, "metadata": {**live["metadata"], "managedFields": entries}} if entries else live
         scale, written = edit(deep_copy(tracked), writer)
@@ -132,52 +131,88 @@ async def _write_scale(
             if metadata.get(field):
                 obj["metadata"][field] = metadata[field]
         apply_scale(resource, obj, scale)
-        managed = encode_managed(_as_parents(parents, decode_known(written), path, resource.api_version))
+        managed = encode_managed(_as_parents(resource, parents, decode_known(written)))
         if managed:
             obj["metadata"]["managedFields"] = managed
         else:
             obj["metadata"].pop("managedFields", None)
 
     options = options._replace(tracks_fields=False)
-    write = Write(resource, target.namespace, target.name, edited(change), "scale", options, is_replaced=is_replaced)
+    write = Write(
+        resource,
+        target.namespace,
+        target.name,
+        edited(change),
+        "scale",
+        options,
+        is_replaced=is_replaced,
+        sets_defaults=not resource.is_custom,
+    )
     stored = await registry.update(write)
     return scale_of(resource, stored.obj)
 
 
-def _apply_to_scale(config: Object, *, force: bool) -> Edit:
-    """Returns the edit of a server-side apply."""
+def _apply_to_scale(target: RequestTarget, config: Object, *, force: bool) -> Edit:
+    """Returns the edit of a server-side apply.
+
+    For a custom resource, Kubernetes fails whenever its field manager converts a Scale (upstream: crConverter).
+    """
+    is_custom = target.resource.is_custom
 
     def edit(live: Object, writer: WriteContext) -> tuple[Object, list[Object] | None]:
+        if is_custom and not live["metadata"].get("managedFields"):
+            raise _not_converted("failed to create manager for existing fields: failed to convert live object", "/")
         scale, entries = apply_configuration(_shape(), live, config, writer, force=force)
         scale = deep_copy(scale)
         decode_object(scale, find_type(_SCHEMA), "v1", "Scale", field_validation="Ignore")
+        if is_custom and find_field(scale, "spec.replicas", 0) != find_field(live, "spec.replicas", 0):
+            metadata = config.get("metadata") or {}
+            raise _not_converted(
+                "failed to convert new object", f"{metadata.get('namespace', '')}/{metadata.get('name', '')}"
+            )
         return scale, entries
 
     return edit
+
+
+def _not_converted(prefix: str, name: str) -> StatusError:
+    reason = f"request to convert CR to an invalid group/version: {SCALE_VERSION}"
+    return StatusError(500, "", f"{prefix} ({name}; {SCALE_VERSION}, Kind=Scale) to proper version: {reason}")
 
 
 def _shape() -> Shape:
     return shape_of(find_type(_SCHEMA))
 
 
-def _as_scales(parents: Managed, path: tuple[str, ...]) -> Managed:
+def _replicas_path(resource: Resource, api_version: str) -> tuple[str, ...]:
+    """Returns the path of the replicas in a version of the resource, or () if that version cannot be scaled."""
+    version = resource.versions.get(api_version) if resource.is_custom else resource
+    if version is None or version.scale is None:
+        return ()
+    return tuple(f"f:{step}" for step in parse_path(version.scale.spec_replicas))
+
+
+def _as_scales(resource: Resource, parents: Managed) -> Managed:
     """Returns the managedFields entries that own the replicas, converted to entries of a Scale."""
     return {
         manager._replace(api_version=SCALE_VERSION if manager.api_version else ""): Owned(
             _IN_SCALE, owned.time, SCALE_VERSION
         )
         for manager, owned in parents.items()
-        if has_field(owned.fields, path)
+        if has_field(owned.fields, _replicas_path(resource, owned.api_version))
     }
 
 
-def _as_parents(parents: Managed, scales: Managed, path: tuple[str, ...], api_version: str) -> Managed:
+def _as_parents(resource: Resource, parents: Managed, scales: Managed) -> Managed:
     """Returns the workload's entries, in which the replicas have the owners that the Scale's entries name."""
     remaining = {
         manager: owned for manager, owned in scales.items() if has_field(owned.fields, ("f:spec", "f:replicas"))
     }
     managed: Managed = {}
     for manager, owned in parents.items():
+        if resource.is_custom and owned.api_version not in resource.versions:
+            continue
+        path = _replicas_path(resource, owned.api_version)
         if has_field(owned.fields, path):
             in_scale = manager._replace(api_version=SCALE_VERSION if manager.api_version else "")
             if in_scale not in remaining:
@@ -187,9 +222,10 @@ def _as_parents(parents: Managed, scales: Managed, path: tuple[str, ...], api_ve
                 continue
             del remaining[in_scale]
         managed[manager] = owned
+    api_version = resource.api_version
     for manager, owned in remaining.items():
         key = manager._replace(api_version=api_version if manager.api_version else "")
-        managed[key] = Owned(set_of_path(path), owned.time, api_version)
+        managed[key] = Owned(set_of_path(_replicas_path(resource, api_version)), owned.time, api_version)
     return managed
 
 

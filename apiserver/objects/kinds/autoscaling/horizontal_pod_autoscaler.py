@@ -31,13 +31,18 @@ _MAX_WINDOW_S = 3600
 _SHOWN_METRICS = 2
 
 
+def cpu_metric(percent: int | None = None) -> Object:
+    """Returns the metric for a target of CPU utilization, which is 80 % by default."""
+    target = {"type": "Utilization", "averageUtilization": 80 if percent is None else percent}
+    return {"type": "Resource", "resource": {"name": "cpu", "target": target}}
+
+
 def _default(hpa: Object) -> None:
     spec = hpa.setdefault("spec", {})
     spec.setdefault("scaleTargetRef", {})
     spec.setdefault("minReplicas", 1)
     if not spec.get("metrics"):
-        target = {"type": "Utilization", "averageUtilization": 80}
-        spec["metrics"] = [{"type": "Resource", "resource": {"name": "cpu", "target": target}}]
+        spec["metrics"] = [cpu_metric()]
     behavior = spec.get("behavior")
     if behavior is not None:
         up = behavior.setdefault("scaleUp", {})

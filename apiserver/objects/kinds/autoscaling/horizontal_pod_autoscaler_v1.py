@@ -13,6 +13,7 @@ from typing import Any
 import orjson
 
 from apiserver.objects.kinds.autoscaling.horizontal_pod_autoscaler import RESOURCE as V2
+from apiserver.objects.kinds.autoscaling.horizontal_pod_autoscaler import cpu_metric
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.resource import HubConversion
 from apiserver.objects.kinds.schemas import find_type
@@ -63,11 +64,9 @@ def _to_v2(hpa: Object) -> Object:
     other_metrics = [_metric_to_v2(metric, "target") for metric in _read_list(annotations.pop(_METRICS, None))]
     metrics = _checked("Spec", "metrics", other_metrics) or []
     cpu = spec.pop("targetCPUUtilizationPercentage", None)
-    if cpu is not None:
-        target = {"type": "Utilization", "averageUtilization": cpu}
-        metrics.insert(0, {"type": "Resource", "resource": {"name": "cpu", "target": target}})
-    if metrics:
-        spec["metrics"] = metrics
+    if cpu is not None or not metrics:  # the conversion itself adds the default metric
+        metrics.append(cpu_metric(cpu))
+    spec["metrics"] = metrics
     if not status.get("currentReplicas"):
         status.pop("currentReplicas", None)  # v2 omits a zero
     used = status.pop("currentCPUUtilizationPercentage", None)

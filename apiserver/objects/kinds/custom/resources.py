@@ -1,20 +1,23 @@
 """Builds the resources of a CRD, one for each served version.
 
-They are views of one hub, whose objects are stored as they were written. Each view prunes, defaults and validates by
-the schema of its version. Conversion between versions changes only apiVersion, unless the CRD has a conversion webhook
-(registry/conversion.py).
+They are views of one hub, which holds the stored objects. An object passes through the schemas of two versions:
+
+    write   requested version: prune, default, validate → convert → storage version: prune
+    read    version in which it was stored: prune, default → convert → requested version: prune
+
+Conversion changes only apiVersion, unless the CRD has a conversion webhook (registry/conversion.py).
 
 Upstream: apiextensions-apiserver/pkg/registry/customresource.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import replace
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any
 
-from apiserver.errors import Cause, internal_error
+from apiserver.errors import Cause, StatusError, internal_error
 from apiserver.objects.kinds.catalogs import version_order
 from apiserver.objects.kinds.custom.columns import custom_table, printed
 from apiserver.objects.kinds.custom.decoding import (
@@ -25,7 +28,7 @@ from apiserver.objects.kinds.custom.decoding import (
     validate_embedded,
 )
 from apiserver.objects.kinds.metadata import validate_metadata, validate_metadata_update, warnings_for_finalizers
-from apiserver.objects.kinds.resource import ALL_VERBS, HubConversion, Resource, ScalePaths, Subresource
+from apiserver.objects.kinds.resource import ALL_VERBS, HubConversion, Resource, ScalePaths, Subresource, field_reader
 from apiserver.objects.kinds.strategy import keep_status, restore
 from apiserver.objects.meta import (
     LARGE_BYTES,
@@ -35,6 +38,7 @@ from apiserver.objects.meta import (
     deep_copy,
     encode,
     find_field,
+    go_type,
     invalid,
     join_api_version,
     parse_path,
@@ -55,10 +59,6 @@ from apiserver.objects.meta.structural import (
 
 _STATUS_VERBS = ("get", "patch", "update")
 _INT32_MAX = 2**31 - 1
-_GO_TYPES = {
-    type(None): "<nil>", str: "string", bool: "bool", float: "float64", list: "[]interface {}",
-    dict: "map[string]interface {}",
-}  # fmt: skip
 LIGHT_PATTERN = 32
 """A regular expression with this many instructions is matched as fast as JSON is decoded."""
 # As in Kubernetes, CEL rules are not evaluated if there are errors of these types.
@@ -99,7 +99,10 @@ def declare_custom(crd: Object) -> list[Resource]:
     hub = Resource(version=storage, schema_name=f"{group}.{storage}.{names['kind']}", **common)
     conversion = spec.get("conversion") or {}
     common["conversion"] = conversion.get("webhook") if conversion.get("strategy") == "Webhook" else None
-    return [_declare_version(spec, version, hub, common) for version in versions if version.get("served")]
+    declared = common["versions"] = {}
+    for version in versions:
+        declared[join_api_version(group, version["name"])] = _declare_version(spec, version, hub, common)
+    return [resource for resource, version in zip(declared.values(), versions, strict=True) if version.get("served")]
 
 
 def as_terminating(resources: list[Resource]) -> list[Resource]:
@@ -110,9 +113,9 @@ def as_terminating(resources: list[Resource]) -> list[Resource]:
 def _declare_version(spec: Object, version: Object, hub: Resource, common: dict[str, Any]) -> Resource:
     name = version["name"]
     sub = version.get("subresources") or {}
-    rules = VersionRules(
-        version, hub, bool(common["namespaced"]), "status" in sub, needs_webhook=common["conversion"] is not None
-    )
+    rules = VersionRules(version, hub, bool(common["namespaced"]), "status" in sub)
+    versions, api_version = common["versions"], join_api_version(hub.group, name)
+    to_hub, from_hub = partial(_convert, versions, hub.api_version), partial(_from_storage, versions, api_version)
     subresources = []
     if "status" in sub:
         subresources.append(Subresource("status", hub.kind, _STATUS_VERBS))
@@ -128,6 +131,8 @@ def _declare_version(spec: Object, version: Object, hub: Resource, common: dict[
         has_status="status" in sub,
         deprecation=_deprecation(spec, version, hub.kind),
         scale=rules.scale,
+        status_reset_fields={"f:spec": {}, "f:metadata": {}},
+        prune=rules.prune,
         defaults=rules.defaults,
         prepare_create=rules.prepare_create,
         prepare_update=rules.prepare_update,
@@ -137,28 +142,43 @@ def _declare_version(spec: Object, version: Object, hub: Resource, common: dict[
         warn=warnings_for_finalizers,
         effort=rules.effort,
         generation_changed=rules.generation_changed,
-        field_labels=_field_labels(version.get("selectableFields") or [], rules),
+        field_labels=_field_labels(version.get("selectableFields") or []),
         own_type=lambda: rules.type,
         openapi_schema=rules.source,
-        hub=HubConversion(hub, rules.to_hub, rules.from_hub, has_own_rules=True),
+        hub=HubConversion(hub, to_hub, from_hub, has_own_rules=True),
         **common,
     )
+
+
+def _convert(versions: Mapping[str, Resource], api_version: str, obj: Object) -> Object:
+    """Converts an object to another version, which prunes it but sets no defaults (upstream: schemaCoercingConverter)."""
+    if obj["apiVersion"] != api_version:
+        obj["apiVersion"] = api_version
+        versions[api_version].prune(obj)
+    return obj
+
+
+def _from_storage(versions: Mapping[str, Resource], api_version: str, obj: Object) -> Object:
+    """Decodes a stored object by the schema of its own version, and converts it (upstream: crdConversionRESTOptionsGetter)."""
+    version = versions.get(obj.get("apiVersion", ""))
+    if version is None:
+        raise StatusError(500, "", f"request to convert CR from an invalid group/version: {obj.get('apiVersion', '')}")
+    if version.conversion is not None and version.api_version != api_version:
+        raise internal_error(f"{version.kind} was not converted to {api_version}")
+    version.prune(obj)
+    version.defaults(obj)
+    return _convert(versions, api_version, obj)
 
 
 class VersionRules:
     """The hooks of one CRD version. Its schema is parsed lazily, because a server may have hundreds of CRDs."""
 
-    def __init__(
-        self, version: Object, hub: Resource, namespaced: bool, has_status: bool, *, needs_webhook: bool
-    ) -> None:
+    def __init__(self, version: Object, hub: Resource, namespaced: bool, has_status: bool) -> None:
         self.source: Object = (version.get("schema") or {}).get("openAPIV3Schema") or {"type": "object"}
         self.scale = _scale_paths((version.get("subresources") or {}).get("scale"))
         self._kind = hub.kind
-        self._api_version = join_api_version(hub.group, version["name"])
-        self._hub_version = hub.api_version
         self._namespaced = namespaced
         self._has_status = has_status
-        self._needs_webhook = needs_webhook
 
     @cached_property
     def schema(self) -> Schema:
@@ -180,17 +200,8 @@ class VersionRules:
 
         return compile_rules(self.schema)
 
-    def to_hub(self, obj: Object) -> Object:
-        obj["apiVersion"] = self._hub_version
-        return obj
-
-    def from_hub(self, obj: Object) -> Object:
-        if self._needs_webhook and obj["apiVersion"] != self._api_version:
-            raise internal_error(f"{self._kind} was not converted to {self._api_version}")
-        obj["apiVersion"] = self._api_version
+    def prune(self, obj: Object) -> None:
         repair_custom(obj, self.schema)
-        set_defaults(obj, self.schema)
-        return obj
 
     def defaults(self, obj: Object) -> None:
         shorten_floats(obj)
@@ -260,7 +271,7 @@ class VersionRules:
             return []
         replicas = parent[name]
         if type(replicas) is not int:
-            found = f"{printed(replicas)} is of the type {_GO_TYPES[type(replicas)]}"
+            found = f"{printed(replicas)} is of the type {go_type(replicas)}"
             return [invalid(where, 0, f"{where} accessor error: {found}, expected int64")]
         if replicas < 0:
             return [invalid(where, replicas, "should be a non-negative integer")]
@@ -295,30 +306,6 @@ def _deprecation(spec: Object, version: Object, kind: str) -> str:
     return f"{warning}; use {group}/{min(newer, key=version_order)} {kind}" if newer else warning
 
 
-def _field_labels(fields: list[Object], rules: VersionRules) -> dict[str, Callable[[Object], str]]:
-    labels = {}
-    for field in fields:
-        path = field_path(field["jsonPath"])
-        if path:
-            labels[".".join(path)] = _label(path, rules)
-    return labels
-
-
-def _label(path: tuple[str, ...], rules: VersionRules) -> Callable[[Object], str]:
-    """Returns a function that reads a field as a string, for field selectors.
-
-    It falls back to the schema's default, because stored objects may predate that default.
-    """
-
-    def read(obj: Object) -> str:
-        value = find_field(obj, path)
-        if value is None:
-            found: Schema | None = rules.schema
-            for name in path:
-                found = found.properties.get(name) if found is not None else None
-            value = found.default if found is not None else None
-        if value is None or isinstance(value, dict | list):
-            return ""
-        return ("true" if value else "false") if isinstance(value, bool) else str(value)
-
-    return read
+def _field_labels(fields: list[Object]) -> dict[str, Callable[[Object], str]]:
+    paths = [field_path(field["jsonPath"]) for field in fields]
+    return {".".join(path): field_reader(*path) for path in paths if path}

@@ -121,7 +121,7 @@ async def test_a_list_is_converted_by_one_request_and_cached(world: World):
     assert world.conversions == []  # objects are stored in v1
     _, found = await world.call("GET", SITES.format("v2"))
     assert [each["host"] for each in found["items"]] == ["a", "b", "c"]
-    await world.call("GET", f"{SITES.format('v2')}/a")
+    await world.call("GET", SITES.format("v2"))
     assert world.conversions == [3]
 
 

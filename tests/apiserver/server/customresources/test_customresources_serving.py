@@ -286,8 +286,8 @@ async def test_each_version_has_its_own_schema(api: Api):
     newer = WIDGETS.replace("v1/", "v2/", 1)
     status, response = await api.call("POST", newer, widget("b", "v2"))
     assert (status, response["details"]["causes"][0]["field"]) == (422, "spec.color")
-    assert (await api.get(f"{newer}/a"))["spec"] == {}  # size is not in the schema of v2 …
-    assert (await api.get(f"{WIDGETS}/a"))["spec"]["size"] == 3  # … but still stored
+    assert (await api.get(f"{newer}/a"))["spec"] == {}
+    assert (await api.get(f"{WIDGETS}/a"))["spec"] == {}  # the storage version has no size
 
 
 async def test_unserved_versions_are_not_found(api: Api):

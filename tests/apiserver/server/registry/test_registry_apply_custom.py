@@ -174,11 +174,10 @@ async def test_status_and_scale_of_custom_resources(widgets):
     status, seen = await widgets.apply(f"{WIDGETS}/w/status", body, "controller")
     assert (status, seen["spec"], seen["status"]) == (200, {"replicas": 1}, {"replicas": 3})
     assert owners(seen)[("controller", "Apply", "status")] == {"f:status": {"f:replicas": {}}}
-    scale = {"apiVersion": "autoscaling/v1", "kind": "Scale", "metadata": {"name": "w"}, "spec": {"replicas": 5}}
-    status, seen = await widgets.apply(f"{WIDGETS}/w/scale", scale, "scaler", "&force=true")
-    assert (status, seen["spec"]) == (200, {"replicas": 5})
+    seen = await widgets.ok("PATCH", f"{WIDGETS}/w/scale?fieldManager=scaler", {"spec": {"replicas": 5}}, type=MERGE)
+    assert seen["spec"] == {"replicas": 5}
     obj = await widgets.ok("GET", f"{WIDGETS}/w")
-    assert owners(obj)[("scaler", "Apply", "scale")] == {"f:spec": {"f:replicas": {}}}
+    assert owners(obj)[("scaler", "Update", "scale")] == {"f:spec": {"f:replicas": {}}}
     assert ("one", "Apply", "") not in owners(obj)
 
 

@@ -1,4 +1,4 @@
-"""How the responses of conversion webhooks are read."""
+"""How the responses of conversion webhooks are read. The recorded cases are in ../versions/testdata/webhook.txt."""
 
 from __future__ import annotations
 
@@ -21,7 +21,10 @@ async def convert(**response: Any) -> Object:
     async def call(client: Object, review: Object, timeout_s: float) -> Object:
         assert (client, review["apiVersion"]) == (WEBHOOK["clientConfig"], "apiextensions.k8s.io/v1")
         uid = review["request"]["uid"]
-        return {"response": {"uid": uid, "result": {"status": "Success"}, "convertedObjects": [NEW], **response}}
+        return {
+            **review,
+            "response": {"uid": uid, "result": {"status": "Success"}, "convertedObjects": [dict(NEW)], **response},
+        }
 
     (made,) = await convert_by_webhook(call, WEBHOOK, [OLD], "ex.io/v2")
     return made
@@ -33,27 +36,8 @@ async def test_webhooks_can_only_change_labels_and_annotations_in_the_metadata()
     assert made == {**NEW, "metadata": {"name": "a", "uid": "u", "labels": {"new": ""}}, "spec": 1}
 
 
-@pytest.mark.parametrize(
-    ("response", "message"),
-    [
-        ({"uid": "x"}, "failed: expected response.uid="),
-        ({"result": {"status": "Failed", "message": "no idea"}}, "failed: no idea"),
-        ({"result": {}}, "failed: response.result.status was '', expected 'Success'"),
-        ({"convertedObjects": []}, "returned 0 objects, expected 1"),
-        ({"convertedObjects": 7}, "failed: response.convertedObjects is not a list"),
-        (
-            {"convertedObjects": [OLD]},
-            "returned invalid converted object: invalid groupVersion (expected ex.io/v2, received ex.io/v1)",
-        ),
-        (
-            {"convertedObjects": [{**NEW, "metadata": {"name": "b"}}]},
-            "returned invalid converted object: must have the same name: a != b",
-        ),
-        ({"convertedObjects": [7]}, "returned invalid converted object: it has no metadata"),
-    ],
-)
-async def test_invalid_responses(response: Object, message: str):
+@pytest.mark.parametrize("objects", [7, [7], [None], [{**NEW, "metadata": 7}], [{**NEW, "kind": 7}]])
+async def test_malformed_objects_are_an_internal_error(objects: Any):
     with pytest.raises(StatusError) as caught:
-        await convert(**response)
+        await convert(convertedObjects=objects)
     assert caught.value.code == 500
-    assert caught.value.message.startswith(f"conversion webhook for ex.io/v1, Kind=Site {message}")

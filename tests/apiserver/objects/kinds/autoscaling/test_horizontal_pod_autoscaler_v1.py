@@ -136,6 +136,8 @@ def test_annotations_hold_what_v1_has_no_fields_for():
         "Policies": [{"Type": "Pods", "Value": 4, "PeriodSeconds": 15}],
         "Tolerance": None,
     }
+    metrics = autoscaler["spec"]["metrics"]
+    metrics.append(metrics.pop(0))  # the CPU target comes last
     assert V1.to_hub(old) == autoscaler, "the conversion to v1 and back lost something"
 
 

@@ -1,0 +1,110 @@
+"""The version converter of the field manager: converts objects to the versions in which their managers own fields.
+
+The field manager is synchronous, but a conversion webhook is not. A conversion that needs the webhook therefore
+interrupts the computation. `run_converting` calls the webhook, remembers the result and starts the computation again.
+
+Upstream: apimachinery/pkg/util/managedfields/internal/versionconverter.go.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import ParamSpec, TypeVar
+
+from apiserver.errors import StatusError
+from apiserver.objects.kinds import Resource, decode_object
+from apiserver.objects.meta import FieldVersion, Object, check_typed, deep_copy, offload, sorted_json
+from apiserver.server.registry.resources import ServedResources
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+MAX_CONVERSIONS = 200
+"""The maximum number of webhook calls in one run of the field manager. Beyond it, the run fails."""
+
+
+class _WebhookNeededError(Exception):
+    """Interrupts the field manager until an object is converted."""
+
+    def __init__(self, converter: VersionConverter, obj: Object, target: Resource) -> None:
+        super().__init__(target.api_version)
+        self.converter, self.obj, self.target = converter, obj, target
+
+
+class VersionConverter:
+    """Finds the versions of a resource for one write. `resource` is in the requested version."""
+
+    __slots__ = ("_registry", "_resource", "_results", "_subresource")
+
+    def __init__(self, registry: ServedResources, resource: Resource, subresource: str) -> None:
+        self._registry = registry
+        self._resource = resource
+        self._subresource = subresource
+        self._results: dict[tuple[str, str], Object | StatusError] = {}  # by target version and source object
+
+    def __call__(self, api_version: str) -> FieldVersion | None:
+        """Returns a version, as `FindVersion` requires."""
+        resource = self._resource
+        if not resource.is_custom:
+            target = self._find_builtin(api_version)
+            return target and FieldVersion(api_version, target.shape, partial(self._convert_builtin, target))
+        target = resource.versions.get(api_version)
+        if target is None:  # Kubernetes does not recognize such managers as obsolete
+            raise StatusError(500, "", f"request to convert CR to an invalid group/version: {api_version}")
+        # Only writes to /status know the reset fields of other versions (upstream: getStatusResetFields).
+        is_reset = self._subresource == "status" and target.has_status
+        return FieldVersion(api_version, target.shape, partial(self._convert_custom, target), is_reset)
+
+    def _find_builtin(self, api_version: str) -> Resource | None:
+        return next(
+            (each for each in self._registry.versions_of(self._resource) if each.api_version == api_version), None
+        )
+
+    def _convert_builtin(self, target: Resource, obj: Object) -> Object:
+        source = self._find_builtin(obj["apiVersion"])
+        if source is None or source is target:
+            return obj
+        converted = target.from_hub(source.to_hub(_decoded(source, deep_copy(obj))))
+        return _decoded(target, converted)
+
+    def _convert_custom(self, target: Resource, obj: Object) -> Object:
+        """Converts a custom resource. It is not pruned, so a field that the target version lacks is an error."""
+        if obj["apiVersion"] == target.api_version:
+            return obj
+        if target.conversion is None or obj.keys() == {"apiVersion", "kind"}:  # upstream: isEmptyUnstructuredObject
+            converted = {**obj, "apiVersion": target.api_version}
+        else:
+            result = self._results.get((target.api_version, sorted_json(obj)))
+            if result is None:
+                raise _WebhookNeededError(self, obj, target)
+            if isinstance(result, StatusError):
+                raise result
+            converted = result
+        check_typed(target.shape, converted)
+        return converted
+
+    async def call_webhook(self, obj: Object, target: Resource) -> None:
+        """Converts an object by the webhook, and remembers the result or the error."""
+        key = target.api_version, sorted_json(obj)
+        try:
+            self._results[key] = await self._registry.convert(obj, self._resource.versions[obj["apiVersion"]], target)
+        except StatusError as error:
+            self._results[key] = error
+
+
+async def run_converting(size_bytes: int, function: Callable[P, T], *arguments: P.args, **named: P.kwargs) -> T:
+    """Calls a function that uses a VersionConverter, again after each call of a webhook. `size_bytes` is as in `offload`."""
+    for _ in range(MAX_CONVERSIONS):
+        try:
+            return await offload(size_bytes, function, *arguments, **named)
+        except _WebhookNeededError as needed:
+            await needed.converter.call_webhook(needed.obj, needed.target)
+    raise StatusError(500, "", f"the managedFields need more than {MAX_CONVERSIONS} conversions")
+
+
+def _decoded(resource: Resource, obj: Object) -> Object:
+    obj.setdefault("metadata", {})
+    decode_object(obj, resource.schema, resource.version, resource.kind, field_validation="Ignore")
+    obj.setdefault("metadata", {})
+    return obj

@@ -1,0 +1,28 @@
+"""Requests across the versions of a kind get the responses that were recorded from kube-apiserver 1.34.3. See player.py."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from apiserver.config import ApiServerConfig
+from apiserver.server import ApiServer
+from kvcluster import AsyncCluster
+from tests.apiserver.server.versions.player import Player
+from tests.apiserver.server.versions.webhook import running_webhook
+from tests.apiserver.servers import running
+
+TRANSCRIPTS = {file.stem: file.read_text() for file in sorted((Path(__file__).parent / "testdata").glob("*.txt"))}
+
+
+@pytest.mark.parametrize("name", TRANSCRIPTS)
+async def test_responses_are_those_of_kubernetes(name: str):
+    recorded = TRANSCRIPTS[name]
+    async with (
+        AsyncCluster(members=1) as store,
+        running(ApiServer(ApiServerConfig(), store.client())) as server,
+        running_webhook() as webhook,
+    ):
+        player = Player(server.in_process_transport(), webhook, name.replace("_", "-"))
+        assert await player.play(recorded) == recorded

@@ -25,21 +25,23 @@ class PolicyTypesController(ObjectController):
             return
         from apiserver.objects.kinds.admissionregistration.type_checking import find_named, find_warnings  # noqa: PLC0415 - CEL is slow to load
 
-        types: dict[str, Type] = {}
+        types: dict[str, tuple[str, Type | Object]] = {}
         for group, version, plural in find_named(policy):
             found = await self._find(group, version, plural=plural)
             if found is not None:
-                types[f"{group}/{version}, Kind={found[0]}"] = found[1]
+                types[f"{group}/{version}, Kind={found[0]}"] = found
         kind, params = policy["spec"].get("paramKind"), None
         if kind is not None:
             params = await self._find(*split_api_version(kind["apiVersion"]), kind=kind["kind"])
-        warnings = find_warnings(policy, types, None if params is None else params[1])
+        warnings = find_warnings(policy, types, params)
         checking = {"expressionWarnings": warnings} if warnings else {}
         status = {**(policy.get("status") or {}), "observedGeneration": generation, "typeChecking": checking}
         await self._update_status(POLICIES, policy, status)
 
-    async def _find(self, group: str, version: str, *, plural: str = "", kind: str = "") -> tuple[str, Type] | None:
-        """Finds a resource by its plural or its kind. Returns (kind, type), or None if it is unknown."""
+    async def _find(
+        self, group: str, version: str, *, plural: str = "", kind: str = ""
+    ) -> tuple[str, Type | Object] | None:
+        """Finds a resource by its plural or its kind. Returns (kind, type or schema), or None if it is unknown."""
         catalog = kinds.catalog
         known = catalog.find(group, version, plural) if plural else catalog.find_kind(group, version, kind)
         if known is not None:
@@ -53,11 +55,5 @@ class PolicyTypesController(ObjectController):
                 schemas = {each["name"]: (each.get("schema") or {}).get("openAPIV3Schema") for each in spec["versions"]}
                 schema = schemas.get(version)
                 if schema is not None:
-                    return names["kind"], _type_of(schema, names["kind"])
+                    return names["kind"], schema
         return None
-
-
-def _type_of(schema: Object, kind: str) -> Type:
-    from apiserver.objects.meta.structural import Schema, build_type  # noqa: PLC0415 - only CRDs need it
-
-    return build_type(Schema(schema), kind, kinds.find_type("meta.v1.ObjectMeta"))

@@ -145,7 +145,7 @@ def compile_selector(expression: str, max_cost: int) -> CompiledSelector:
         node = check_types(expression, _VARIABLES)
         compiled = build_program(expression, node, _VARIABLES)
     except CompileError as error:
-        raise ValueError(f"compilation failed: {error}") from None
+        raise ValueError(f"{error.stage} failed: {error}") from None
     if compiled.type.name not in ("bool", ANY.name):
         raise ValueError(f"must evaluate to bool or the unknown type, not {compiled.type}")
     return CompiledSelector(compiled, estimate_cost(node, _find_size), max_cost)

@@ -49,3 +49,19 @@ async def test_custom_resources_are_checked_by_their_schema(client, run):
     status = (await changed(client, POLICIES, "p", is_checked))["status"]
     (warning,) = status["typeChecking"]["expressionWarnings"]
     assert "found no matching overload for '_==_' applied to '(int, string)'" in warning["warning"]
+
+
+async def test_types_are_those_of_the_openapi_schema(client, run):
+    """The warnings are those of kube-controller-manager 1.34.3, which has a random number in place of the 0."""
+    run("validatingadmissionpolicy-status-controller")
+    expected = {
+        "object.spec.containers.all(c, has(c.resources.limits))": "undefined field 'limits'",
+        "object.metadata.managedFields[0].fieldsV1.a == 1": "undefined field 'a'",
+        "object.metadata.__namespace__ == 1": "applied to '(string, int)'",
+        "object.spec.containers + object.spec.initContainers == []": "list(Pod0.spec.initContainers.@idx))'",
+        "authorizer.requestResource.check('a').allowed()": "unexpected failed resolution",
+    }
+    await client.create(POLICIES, policy("p", "", "pods", *expected))
+    status = (await changed(client, POLICIES, "p", is_checked))["status"]
+    for message, warning in zip(expected.values(), status["typeChecking"]["expressionWarnings"], strict=True):
+        assert message in warning["warning"]

@@ -16,7 +16,16 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from functools import lru_cache
 
-from apiserver.objects.meta.cel import DYN, CelType, CompileError, Program, StructType, compile_expression, parse_type
+from apiserver.objects.meta.cel import (
+    DYN,
+    LIST,
+    CelType,
+    CompileError,
+    Program,
+    StructType,
+    compile_expression,
+    parse_type,
+)
 
 _STRING, _STRINGS, _LABELS = parse_type("string"), parse_type("list(string)"), parse_type("map(string, string)")
 _KIND = StructType("kubernetes.GroupVersionKind", dict.fromkeys(("group", "version", "kind"), _STRING))
@@ -42,7 +51,18 @@ _METADATA = StructType(
         "finalizers": _STRINGS,
     },
 )  # fmt: skip
-_NAMESPACE = StructType("kubernetes.Namespace", {"metadata": _METADATA, "spec": DYN, "status": DYN})
+_CONDITION = StructType(
+    "kubernetes.NamespaceCondition",
+    {**dict.fromkeys(("status", "type", "message", "reason"), _STRING), "lastTransitionTime": parse_type("timestamp")},
+)
+_NAMESPACE = StructType(
+    "kubernetes.Namespace",
+    {
+        "metadata": _METADATA,
+        "spec": StructType("kubernetes.NamespaceSpec", {"finalizers": _STRINGS}),
+        "status": StructType("kubernetes.NamespaceStatus", {"conditions": CelType(LIST, _CONDITION), "phase": _STRING}),
+    },
+)
 
 _REQUEST_TYPES = {"object": DYN, "oldObject": DYN, "request": _REQUEST, "namespaceObject": _NAMESPACE}
 _AUTHORIZER_TYPES = {
@@ -78,10 +98,11 @@ def compile_for(
     try:
         compiled = compile_expression(expression, types, structs)
     except CompileError as error:
-        raise ValueError(f"compilation failed: {error}") from None
-    if wanted and str(compiled.type) not in wanted:
+        raise ValueError(f"{error.stage} failed: {error}") from None
+    found = "null_type" if compiled.type == parse_type("null") else str(compiled.type)
+    if wanted and found not in wanted:
         allowed = wanted[0] if len(wanted) == 1 else f"one of [{' '.join(wanted)}]"
-        raise ValueError(f"must evaluate to {allowed} but got {compiled.type}")
+        raise ValueError(f"must evaluate to {allowed} but got {found}")
     return compiled
 
 

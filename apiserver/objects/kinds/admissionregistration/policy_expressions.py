@@ -9,15 +9,16 @@ Upstream: apiserver/pkg/admission/plugin/cel/composition.go, apiserver/pkg/cel/m
 from __future__ import annotations
 
 from base64 import b64encode
-from collections.abc import Mapping
 from functools import partial
 from typing import Any
 
 from apiserver.errors import Cause
 from apiserver.objects.kinds.admissionregistration.expressions import compile_for, variable_types
-from apiserver.objects.meta import Object, invalid
+from apiserver.objects.meta import Object, not_compiled
 from apiserver.objects.meta.cel import (
     DYN,
+    LIST,
+    MAP,
     Budget,
     CelType,
     CostError,
@@ -32,6 +33,7 @@ from apiserver.objects.meta.cel import (
 
 OBJECT, JSON_PATCH = "Object", "JSONPatch"
 _STRING = parse_type("string")
+_SCALARS = tuple(map(parse_type, ("bool", "bytes", "double", "duration", "int", "null", "string", "timestamp", "uint")))
 _JSON_PATCH = StructType(JSON_PATCH, {"op": _STRING, "path": _STRING, "from": _STRING, "value": DYN})
 
 
@@ -50,6 +52,16 @@ def _find_struct(name: str) -> StructType | None:
     return StructType(name, None, partial(ObjectValue, name)) if is_object else None
 
 
+def declared_type(type_: CelType) -> CelType:
+    """Returns the type of a policy's variable, given that of its expression (convertCelTypeToDeclType).
+
+    Objects, optionals and the types of libraries become dyn.
+    """
+    if type_.name in (LIST, MAP):
+        return CelType(type_.name, *map(declared_type, type_.parameters))
+    return type_ if type_ in _SCALARS else DYN
+
+
 class PolicyExpressions:
     """Compiles the expressions of one policy.
 
@@ -58,24 +70,23 @@ class PolicyExpressions:
         problems: The errors of the variables that do not compile.
     """
 
-    def __init__(self, spec: Object, known: Mapping[str, CelType] | None = None) -> None:
-        """Takes the policy's spec. `known` gives more precise types for variables such as `object`."""
+    def __init__(self, spec: Object) -> None:
         self.variables: dict[str, Program] = {}
         self.problems: list[Cause] = []
         self._has_params = spec.get("paramKind") is not None
         self._is_mutating = "mutations" in spec
-        self._known = known or {}
         self._types: dict[str, CelType] = {}
         for index, variable in enumerate(spec.get("variables") or ()):
             name, expression = variable.get("name", ""), variable.get("expression") or ""
-            self._types[name] = DYN
             if not expression.strip():
                 continue  # reported by the validation of the policy
-            try:
-                compiled = self.variables[name] = self.compile(expression)
-                self._types[name] = compiled.type
+            try:  # a variable can use only those before it, and cannot create objects or patches
+                types = variable_types(has_params=self._has_params, variables=self._types)
+                compiled = self.variables[name] = compile_for(expression, types)
+                self._types[name] = declared_type(compiled.type)
             except ValueError as error:
-                self.problems.append(invalid(f"spec.variables[{index}].expression", expression, str(error)))
+                self._types[name] = DYN
+                self.problems.append(not_compiled(f"spec.variables[{index}].expression", expression, str(error)))
 
     def compile(self, expression: str, *wanted: str, has_authorizer: bool = True) -> Program:
         """Compiles an expression whose result type must be in `wanted`, if given.
@@ -83,7 +94,6 @@ class PolicyExpressions:
         Raises ValueError with Kubernetes' message.
         """
         types = variable_types(has_params=self._has_params, has_authorizer=has_authorizer, variables=self._types)
-        types |= self._known
         return compile_for(expression, types, *wanted, structs=_find_struct if self._is_mutating else lambda name: None)
 
     def check(self, path: str, expression: str | None, *wanted: str, has_authorizer: bool = True) -> list[Cause]:
@@ -93,7 +103,7 @@ class PolicyExpressions:
         try:
             self.compile(str(expression), *wanted, has_authorizer=has_authorizer)
         except ValueError as error:
-            return [invalid(path, expression, str(error))]
+            return [not_compiled(path, str(expression), str(error))]
         return []
 
 

@@ -9,15 +9,23 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from apiserver.objects.kinds.admissionregistration.policy_expressions import PolicyExpressions
+from apiserver.objects.kinds import find_type
+from apiserver.objects.kinds.admissionregistration.expressions import variable_types
+from apiserver.objects.kinds.admissionregistration.policy_expressions import declared_type
+from apiserver.objects.kinds.custom.cel_types import type_of
+from apiserver.objects.kinds.custom.cel_values import escape
 from apiserver.objects.meta import Object, Type, find_field
-from apiserver.objects.meta.cel import DYN, LIST, MAP, CelType, StructType, parse_type
+from apiserver.objects.meta.cel import DYN, LIST, MAP, CelType, CompileError, StructType, check_types, parse_type
+from apiserver.objects.meta.structural import Schema
 
 MAX_TYPES = 10
 """The maximum number of kinds that a policy is checked against."""
 
+Kind = tuple[str, Type | Object]
+"""The name of a kind, with its built-in type or the openAPIV3Schema of its CRD."""
+
 _SCALARS = {
-    "string": "string", "quantity": "string", "bytes": "bytes", "int32": "int", "int64": "int", "double": "double",
+    "string": "string", "bytes": "bytes", "int32": "int", "int64": "int", "double": "double",
     "boolean": "bool", "time": "timestamp", "microtime": "timestamp",
 }  # fmt: skip
 
@@ -37,20 +45,16 @@ def find_named(policy: Object) -> list[tuple[str, str, str]]:
     return sorted(found)[:MAX_TYPES]
 
 
-def find_warnings(policy: Object, types: Mapping[str, Type], params: Type | None) -> list[Object]:
+def find_warnings(policy: Object, kinds: Mapping[str, Kind], params: Kind | None) -> list[Object]:
     """Returns the expressionWarnings for the policy's status.
 
     Args:
         policy: The ValidatingAdmissionPolicy.
-        types: The object types, by "group/version, Kind=…".
-        params: The type of the parameter object.
+        kinds: The kinds of the objects, by "group/version, Kind=…".
+        params: The kind of the parameter object.
     """
     spec = policy.get("spec") or {}
-    params_types = {"params": DYN if params is None else cel_type(params)} if spec.get("paramKind") else {}
-    checked = {
-        name: PolicyExpressions(spec, {**params_types, "object": cel_type(type_), "oldObject": cel_type(type_)})
-        for name, type_ in types.items()
-    }
+    checked = {name: _declare_variables(spec, _type_of(*kind), params) for name, kind in kinds.items()}
     warnings = []
     for index, rule in enumerate(spec.get("validations") or ()):
         for field in ("expression", "messageExpression"):
@@ -63,33 +67,72 @@ def find_warnings(policy: Object, types: Mapping[str, Type], params: Type | None
     return warnings
 
 
-def _problems(expressions: PolicyExpressions, expression: str | None) -> Iterator[str]:
-    for cause in expressions.check("", expression):
-        yield cause.message.partition("compilation failed: ")[2]
+def _declare_variables(spec: Object, object_type: CelType, params: Kind | None) -> dict[str, CelType]:
+    """Returns the types of all CEL variables, for objects of one kind."""
+    own: dict[str, CelType] = {}
+    types = variable_types(variables=own) | {"object": object_type, "oldObject": object_type}
+    del types["authorizer.requestResource"]  # upstream does not declare it here, and so warns about each use
+    if spec.get("paramKind"):
+        types["params"] = DYN if params is None else _type_of(*params)
+    for variable in spec.get("variables") or ():
+        try:
+            own[variable["name"]] = declared_type(check_types(variable["expression"], types).type)
+        except CompileError:
+            own[variable["name"]] = DYN
+    return types
 
 
-def cel_type(type_: Type) -> CelType:
-    """Converts an API type to a CEL type."""
+def _problems(types: Mapping[str, CelType], expression: str | None) -> Iterator[str]:
+    try:
+        check_types(expression or "true", types)
+    except CompileError as error:
+        yield str(error)
+
+
+def _type_of(kind: str, schema: Type | Object) -> CelType:
+    name = f"{kind}0"  # Kubernetes appends a random number
+    if isinstance(schema, Type):
+        return _convert(schema, name) or DYN
+    found = type_of(Schema(schema), name, is_whole=True)
+    if not isinstance(found, StructType):
+        return DYN
+    metadata = _convert(find_type("meta.v1.ObjectMeta"), f"{name}.metadata") or DYN
+    return StructType(name, {**(found.fields or {}), "metadata": metadata})
+
+
+def _convert(type_: Type, name: str) -> CelType | None:
+    """Converts an API type to a CEL type. Objects are named by their paths, so they all have different types.
+
+    Returns None for a quantity, and for a list or map of them: its OpenAPI schema has no single type.
+    """
     if type_.kind == "struct":
-        return StructType(type_.name, None if type_.item is not None else _Fields(type_))
+        return StructType(name, _Fields(type_, name))
     if type_.kind == "list" and type_.item is not None:
-        return CelType(LIST, cel_type(type_.item))
+        item = _convert(type_.item, f"{name}.@idx")
+        return item and CelType(LIST, item)
     if type_.kind == "map" and type_.item is not None:
-        return CelType(MAP, parse_type("string"), cel_type(type_.item))
-    return parse_type(_SCALARS.get(type_.kind, "dyn"))
+        item = _convert(type_.item, f"{name}.@elem")
+        return item and CelType(MAP, parse_type("string"), item)
+    if type_.kind == "raw":
+        return StructType(name, {})
+    return None if type_.kind == "quantity" else parse_type(_SCALARS.get(type_.kind, "dyn"))
 
 
 class _Fields(Mapping[str, CelType]):
-    """The fields of a struct. Their types are created lazily, because a type can be recursive."""
+    """The fields of a struct, by their escaped names. Their types are created lazily, because a type can be recursive."""
 
-    def __init__(self, type_: Type) -> None:
-        self._type = type_
+    def __init__(self, type_: Type, name: str) -> None:
+        self._name = name
+        self._types = {escape(key) or key: field.type for key, field in type_.fields.items()}
 
-    def __getitem__(self, name: str) -> CelType:
-        return cel_type(self._type.fields[name].type)
+    def __getitem__(self, key: str) -> CelType:
+        found = _convert(self._types[key], f"{self._name}.{key}")
+        if found is None:
+            raise KeyError(key)
+        return found
 
     def __iter__(self) -> Iterator[str]:
-        return iter(self._type.fields)
+        return (key for key in self._types if key in self)
 
     def __len__(self) -> int:
-        return len(self._type.fields)
+        return sum(1 for _ in self)

@@ -57,7 +57,7 @@ def _validate(policy: Object) -> list[Cause]:
         if is_blank(annotation.get("valueExpression")):
             causes.append(missing(f"{where}.valueExpression", "valueExpression is not specified"))
         expression = annotation.get("valueExpression")
-        causes += expressions.check(f"{where}.valueExpression", expression, "string", "null")
+        causes += expressions.check(f"{where}.valueExpression", expression, "string", "null_type")
     return causes
 
 

@@ -22,7 +22,7 @@ from apiserver.objects.kinds.custom.cel_types import (
 )
 from apiserver.objects.kinds.custom.expressions import rule_types
 from apiserver.objects.kinds.fields import as_go_struct
-from apiserver.objects.meta import Object, at, child, forbidden, invalid
+from apiserver.objects.meta import Object, at, child, forbidden, internal, invalid
 from apiserver.objects.meta.cel import (
     CelType,
     CompileError,
@@ -47,7 +47,7 @@ _ADVICE = (
     "declared"
 )
 _NO_TYPE = (
-    "Internal error: internal error: failed to construct type information for x-kubernetes-validations rules: "
+    "internal error: failed to construct type information for x-kubernetes-validations rules: "
     "unable to convert structural schema to CEL declarations"
 )
 _GO_FIELDS = {
@@ -110,7 +110,7 @@ def _check(schema: Schema, location: _Location, costs: _Costs) -> Causes:
     path = child(location.path, "x-kubernetes-validations")
     self_type = location.typed and type_of(location.typed, is_whole=location.is_whole)
     if location.typed is None or self_type is None:
-        yield Cause("InternalError", _NO_TYPE, path)
+        yield internal(path, _NO_TYPE)
         return
     if location.cardinality is None:
         location = location._replace(cardinality=MAX_REQUEST_BYTES // (min_json_bytes(location.typed) + 1))

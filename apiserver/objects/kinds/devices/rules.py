@@ -11,7 +11,7 @@ from typing import Any
 
 from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.fields import choice, csi_driver, dns_subdomain, each, label_name, label_value, too_many
-from apiserver.objects.meta import Object, duplicate, encode, forbidden, invalid, missing, too_long
+from apiserver.objects.meta import Object, duplicate, encode, forbidden, invalid, missing, not_compiled, too_long
 from apiserver.objects.placement import MAX_SELECTOR_COST, device_selector
 
 MAX_SELECTORS = 32
@@ -110,7 +110,7 @@ def _selector(selector: Object, path: str) -> list[Cause]:
     try:
         compiled = device_selector(expression)
     except ValueError as error:
-        return [invalid(where, expression, str(error))]
+        return [not_compiled(where, expression, str(error))]
     return [forbidden(where, "too complex, exceeds cost limit")] if compiled.cost > MAX_SELECTOR_COST else []
 
 

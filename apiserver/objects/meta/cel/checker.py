@@ -16,6 +16,7 @@ from apiserver.objects.meta.cel.functions.declaring import Functions
 from apiserver.objects.meta.cel.inference import ERROR, Inference, is_dynamic, most_general
 from apiserver.objects.meta.cel.nodes import Expr
 from apiserver.objects.meta.cel.types import (
+    ANY,
     BOOL,
     BYTES,
     DOUBLE,
@@ -223,7 +224,7 @@ class Checker:
             types = (INT, source.parameters[0])[-len(node.names) :]
         elif source.name == MAP:
             types = source.parameters
-        elif self._make_dynamic(source):
+        elif source != ANY and self._make_dynamic(source):
             types = (DYN, DYN)
         else:
             why = "cannot be range of a comprehension (must be list, map, or dynamic)"

@@ -20,6 +20,8 @@ MAX_SNIPPET = 16_384
 class CompileError(ValueError):
     """An expression has a syntax error or a type error. The message shows the position, like cel-go's."""
 
+    stage = "compilation"
+
     def __init__(self, message: str, source: str, at: int) -> None:
         """Formats the message. `at` is the offset in the source, in characters."""
         before = source[:at].split("\n")
@@ -35,6 +37,8 @@ class CompileError(ValueError):
 
 class InstantiationError(CompileError):
     """A constant of a well-typed expression is invalid, as in `int('a')`. The message has no position."""
+
+    stage = "program instantiation"
 
     def __init__(self, message: str) -> None:
         ValueError.__init__(self, message)

@@ -8,11 +8,15 @@ Upstream: pkg/kubeapiserver/authenticator and pkg/kubeapiserver/authorizer.
 from __future__ import annotations
 
 import json
+import logging
 import secrets
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 from apiserver.config import AccessConfig
+from apiserver.errors import StatusError
+from apiserver.objects.meta import Object, merge_patch
 from apiserver.server.admission import Plugin, certificates, devices, node_credentials, roles
 from apiserver.server.assembly.identity import (
     ADMIN_GROUPS,
@@ -37,10 +41,13 @@ from apiserver.server.auth import (
     load_token_file,
 )
 from apiserver.server.configuration import MODES, RBAC_GROUP, build_authorizer
-from apiserver.server.registry import Registry
+from apiserver.server.registry import Registry, Write
+from kvcluster.errors import KvClusterError
 from kvcluster.process.listening import is_loopback
 from kvcluster.process.private_dir import keep_private
 from kvcluster.process.user_files import read_file
+
+log = logging.getLogger(__name__)
 
 
 def check_access(config: AccessConfig, host: str) -> None:
@@ -91,6 +98,7 @@ class AccessControl:
             config.service_account_issuers,
             audiences,
             registry.find_cached,
+            self._label_secret,
             registry.clock.now_s,
             max_seconds=config.service_account_max_token_expiration_s,
             extends=config.service_account_extend_token_expiration,
@@ -108,6 +116,16 @@ class AccessControl:
             bootstrap=BootstrapTokens(registry.find_cached, registry.clock.now_s) if self._allows_node_join else None,
         )
         self.gate = AuthChain(authenticator, self.authorizer, accounts, config.is_open and not config.is_exposed)
+
+    async def _label_secret(self, secret: Object, labels: dict[str, str]) -> None:
+        """Adds labels to a Secret, unless it was replaced. An error is only logged: it must not fail authentication."""
+        metadata = secret["metadata"]
+        resource = self._registry.catalog.builtin("", "v1", "secrets")
+        change = partial(merge_patch, patch={"metadata": {"uid": metadata["uid"], "labels": labels}})
+        try:
+            await self._registry.update(Write(resource, metadata["namespace"], metadata["name"], change))
+        except (StatusError, KvClusterError, OSError, TimeoutError) as error:
+            log.warning("labeling the Secret %s/%s: %s", metadata["namespace"], metadata["name"], error)
 
     def _build_proxies(self) -> FrontProxies | None:
         config = self._config

@@ -89,10 +89,9 @@ def initial_objects(network: ServerNetwork, authentication: Mapping[str, str], n
     yield InitialObject("", "endpoints", _endpoints(network), merge)
     yield InitialObject("discovery.k8s.io", "endpointslices", _endpoint_slice(network), _merge_slice)
     yield InitialObject("", "configmaps", _config_map("extension-apiserver-authentication", authentication), merge)
-    # kube-controller-manager removes tokens in Secrets that have not been used for a year since this date. This server
-    # does not track their use, so it records the date of its latest start.
+    # kube-controller-manager invalidates tokens in Secrets that have not been used for a year since this date.
     tracking = _config_map("kube-apiserver-legacy-service-account-token-tracking", {"since": now.partition("T")[0]})
-    yield InitialObject("", "configmaps", tracking, merge)
+    yield InitialObject("", "configmaps", tracking)
 
 
 def initial_roles(*, for_node_join: bool) -> Iterator[InitialObject]:

@@ -39,7 +39,7 @@ from apiserver.server.configuration import (
     StoredWebhooks,
     build_policy_plugins,
 )
-from apiserver.server.http import Extension, InFlight, Interceptor, Pipeline, Request, Response, Serve
+from apiserver.server.http import Extension, InFlight, Interceptor, Pipeline, Request, Response, Serve, StoreHealth
 from apiserver.server.registry import Registry, limit_periodically
 from apiserver.server.storage import compact_periodically
 from apiserver.server.subresources import Kubelets, build_handlers, socket_of
@@ -163,7 +163,7 @@ class ApiServer:
                 self.registry, config.kubelets, partial(self._access.kubelet_certificate, self._identity)
             )
             self._pipeline = Pipeline(
-                self.registry, f"{host}:{port}", self._is_store_up, self._access.gate, scheme=scheme,
+                self.registry, f"{host}:{port}", self._check_store, self._access.gate, scheme=scheme,
                 handlers=build_handlers(kubelets, self.service_addresses),
                 in_flight=InFlight(config.max_requests_in_flight, config.max_mutating_in_flight),
                 interceptor=self._interceptor, auditor=self._auditor, extension=self._serve_extensions,
@@ -276,14 +276,13 @@ class ApiServer:
             if error:
                 log.warning("the serving certificate was not reloaded: %s", error)
 
-    async def _is_store_up(self) -> bool:
-        """Returns whether the store serves reads and writes. With an alarm or a full disk, it still serves reads."""
+    async def _check_store(self) -> StoreHealth:
         try:
             async with asyncio.timeout(STORE_CHECK_S):
                 await self._kv.get(b"/registry/health")
-                return not (await self._kv.status()).errors
+                return StoreHealth(serves_reads=True, serves_writes=not (await self._kv.status()).errors)
         except (KvClusterError, OSError, TimeoutError):
-            return False
+            return StoreHealth(serves_reads=False, serves_writes=False)
 
     def in_process_transport(
         self, user: User = LOOPBACK_USER, *, shares_objects: bool = False, running: asyncio.Event | None = None

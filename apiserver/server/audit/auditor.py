@@ -102,7 +102,9 @@ async def _find_user(request: Request) -> User:
     """
     if request.user is ANONYMOUS_USER:
         try:
-            request.user = await request.gate.authenticator.authenticate(request.headers, request.certificate)
+            request.user = await request.gate.authenticator.authenticate(
+                request.headers, request.certificate, request.warnings.append
+            )
         except StatusError:
             return User("")
     return request.user
@@ -138,6 +140,8 @@ class _Entry:
         }
         if user.name and request.user is not user and request.user != user:
             event["impersonatedUser"] = request.user.to_info()
+        if request.impersonation_constraint:
+            event["authenticationMetadata"] = {"impersonationConstraint": request.impersonation_constraint}
         event["sourceIPs"] = [request.address] if request.address else []
         if request.headers.get("user-agent"):
             event["userAgent"] = request.headers["user-agent"]

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 
-from apiserver.objects.meta import load_documents
+from apiserver.objects.meta import check_dns1123_subdomain, load_documents
 from apiserver.server.auth import User
 from apiserver.server.http import Request
 from kvcluster.process.user_files import read_file
@@ -32,7 +32,7 @@ class AuditPolicyError(ValueError):
 
 
 class GroupResources(NamedTuple):
-    """Resources of one API group."""
+    """Resources of one API group, or of all groups if `group` is "*"."""
 
     group: str
     # Patterns such as "pods", "pods/log", "pods/*", "*/scale" or "*". Empty means the whole group.
@@ -42,7 +42,7 @@ class GroupResources(NamedTuple):
 
     def covers(self, request: Request) -> bool:
         info = request.info
-        if info.group != self.group:
+        if self.group not in (info.group, "*"):
             return False
         if not self.resources:
             return True
@@ -165,7 +165,7 @@ def _parse_rule(document: Any, field_path: str, stages: tuple[str, ...], omits_m
 def _parse_resource(document: Any, field_path: str) -> GroupResources:
     found = _fields(document, ("group", "resources", "resourceNames"), field_path)
     group = found.get("group") or ""
-    if not isinstance(group, str) or "/" in group:
+    if not isinstance(group, str) or (group not in ("", "*") and check_dns1123_subdomain(group)):
         raise AuditPolicyError(f"{field_path}.group: {group!r} is not the name of an API group; leave out its version")
     resources = _strings(found, "resources", f"{field_path}.resources")
     names = _strings(found, "resourceNames", f"{field_path}.resourceNames")

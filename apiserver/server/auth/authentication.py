@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import base64
 import binascii
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import lru_cache
 from typing import NamedTuple
 
@@ -75,12 +75,15 @@ class Authenticator:
     def __repr__(self) -> str:
         return f"Authenticator({len(self._tokens)} tokens)"
 
-    async def authenticate(self, headers: Mapping[str, str], certificate: bytes = b"") -> User:
+    async def authenticate(
+        self, headers: Mapping[str, str], certificate: bytes = b"", warn: Callable[[str], None] | None = None
+    ) -> User:
         """Returns the user. Raises StatusError Unauthorized.
 
         Header names are in lower case. `certificate` is the client certificate (DER), already verified by TLS.
+        `warn` receives warnings for the client.
         """
-        return self.find_user(headers, certificate) or await self._authenticate_account(find_bearer(headers))
+        return self.find_user(headers, certificate) or await self._authenticate_account(find_bearer(headers), warn)
 
     def find_user(self, headers: Mapping[str, str], certificate: bytes) -> User | None:
         """Authenticates synchronously. Returns None for a token that needs verification by `authenticate`."""
@@ -106,12 +109,15 @@ class Authenticator:
                 return None
         return _read_certificate(der)
 
-    async def _authenticate_account(self, token: str) -> User:
+    async def _authenticate_account(self, token: str, warn: Callable[[str], None] | None) -> User:
         if self._accounts.has_known_issuer(token):
             try:
-                return (await self._accounts.verify(token, self._accounts.audiences)).user
+                verified = await self._accounts.verify(token, self._accounts.audiences)
             except InvalidTokenError:
                 raise unauthorized() from None
+            if verified.warning and warn is not None:
+                warn(verified.warning)
+            return verified.user
         if self._is_open:
             return UNSECURED_USER
         user = None if self._bootstrap is None else await self._bootstrap.find_user(token)

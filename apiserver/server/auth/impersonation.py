@@ -6,24 +6,38 @@
     Impersonate-Uid      one           uids VALUE            (authentication.k8s.io)
     Impersonate-Extra-K  any number    userextras/K VALUE    (authentication.k8s.io)
 
-Repeated headers arrive as one value with newlines. Source: Kubernetes' documentation of user impersonation.
+Constrained impersonation (KEP-5284) is tried first. It needs the verb `impersonate:MODE` instead, with all resources in
+authentication.k8s.io, and the verb `impersonate-on:MODE:VERB` on what the request is for.
 
-Upstream: the impersonation filter in apiserver/pkg/endpoints/filters.
+    mode                 impersonates
+    associated-node      the node to which the requester's service account token is bound
+    arbitrary-node       any node
+    serviceaccount       a service account
+    user-info            any other user; only this mode allows groups, a UID and extras
+
+Repeated headers arrive as one value with newlines.
+
+Upstream: apiserver/pkg/endpoints/filters/impersonation.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+import re
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
+from typing import NamedTuple
 from urllib.parse import unquote
 
-from apiserver.errors import bad_request
+from apiserver.errors import StatusError, bad_request
+from apiserver.objects.meta import check_dns1123_label, check_dns1123_subdomain
 from apiserver.server.auth.authorization import AuthorizationRequest, Decision, rejection
+from apiserver.server.auth.node_authorizer import NODE_GROUP, NODE_PREFIX
 from apiserver.server.auth.user import (
     ALL_AUTHENTICATED,
     ALL_SERVICE_ACCOUNTS,
     ALL_UNAUTHENTICATED,
     ANONYMOUS,
+    MASTERS,
     SERVICE_ACCOUNT_GROUP_PREFIX,
     User,
     find_service_account,
@@ -36,59 +50,156 @@ GROUP = "impersonate-group"
 UID = "impersonate-uid"
 EXTRA = "impersonate-extra-"
 _GROUP = "authentication.k8s.io"
+_NODE_NAME = "authentication.kubernetes.io/node-name"
+_EXTRA_PATH = re.compile(r"[a-z0-9/\-._~%!$&'()*+,;=:]+")
+
+_ASSOCIATED_NODE, _ARBITRARY_NODE = "associated-node", "arbitrary-node"
+_UNCONSTRAINED = ""
 
 MAX_CHECKS = 256
 """Maximum number of permissions that a request may need."""
+MANY_VALUES = 4
+"""With this many groups or extras, a constrained mode first asks for the permission for the name "*"."""
+
+Decide = Callable[[AuthorizationRequest], Decision]
 
 
-def impersonate(user: User, headers: Mapping[str, str], decide: Callable[[AuthorizationRequest], Decision]) -> User:
-    """Returns the user to act as. Raises StatusError Forbidden or BadRequest."""
+class Impersonation(NamedTuple):
+    """The user to act as. `constraint` is the verb that has allowed a constrained impersonation, or ""."""
+
+    user: User
+    constraint: str = ""
+
+
+def impersonate(access: AuthorizationRequest, headers: Mapping[str, str], decide: Decide) -> Impersonation:
+    """Returns the user to act as. `access` is the request, with the user who has sent it.
+
+    Raises BadRequest, or Forbidden with the denial of the first mode that applies.
+    """
+    wanted = _parse_headers(headers)
+    if wanted is None:
+        return Impersonation(access.user)
+    denials = []
+    for mode in _modes(access.user, wanted):
+        verb = f"impersonate:{mode}" if mode else "impersonate"
+        try:
+            if mode:
+                _require(decide, access._replace(verb=f"impersonate-on:{mode}:{access.verb}"))
+            _authorize_identity(decide, AuthorizationRequest(access.user, verb, version="v1"), wanted, mode)
+        except StatusError as denial:
+            denials.append(denial)
+        else:
+            return Impersonation(wanted._replace(groups=_all_groups(wanted, mode)), verb if mode else "")
+    raise denials[0]
+
+
+def _parse_headers(headers: Mapping[str, str]) -> User | None:
+    """Returns the user that the headers name, or None. Raises BadRequest."""
     sent = {name: value for name, value in headers.items() if name.startswith((USER, GROUP, UID, EXTRA))}
-    name = sent.get(USER, "")
-    groups = [group for group in sent.get(GROUP, "").split("\n") if group]
-    uid = sent.get(UID, "")
-    extra: dict[str, tuple[str, ...]] = {}
-    for header, value in sent.items():
-        if header.startswith(EXTRA):
-            extra[unquote(header[len(EXTRA) :]).lower()] = tuple(value.split("\n"))
-    if not name:
-        requested = ", ".join(sorted(header for header in sent if header != USER))
-        if requested:  # kube-apiserver responds with 500, although it is the client's error
+    if not sent.get(USER):
+        if requested := ", ".join(sorted(header for header in sent if header != USER)):
             raise bad_request(f"requested [{requested}] without impersonating a user")
-        return user
-    checks = _checks(user, name, groups, uid, extra)
-    if len(checks) > MAX_CHECKS:
+        return None
+    groups = tuple(sent[GROUP].split("\n")) if GROUP in sent else ()
+    extra = {
+        unquote(header.removeprefix(EXTRA)): tuple(value.split("\n"))
+        for header, value in sent.items()
+        if header.startswith(EXTRA)
+    }
+    if len(groups) + sum(map(len, extra.values())) >= MAX_CHECKS:
         raise bad_request(f"too many impersonation headers: at most {MAX_CHECKS} are understood")
-    for access in checks:
-        decision = decide(access)
-        if not decision.allowed:
-            raise rejection(access, decision.reason)
-    return User(name, uid, _all_groups(name, groups), extra)
+    return User(sent[USER], sent.get(UID, ""), groups, extra)
 
 
-def _checks(
-    user: User, name: str, groups: list[str], uid: str, extra: Mapping[str, tuple[str, ...]]
-) -> list[AuthorizationRequest]:
-    build_check = partial(AuthorizationRequest, user, "impersonate", version="v1")
-    account = find_service_account(name)
-    found = [build_check("", "users", name=name) if account is None else build_check("", "serviceaccounts", *account)]
-    found += [build_check("", "groups", name=group) for group in groups]
-    found += [
-        build_check(_GROUP, "userextras", name=value, subresource=key)
-        for key, values in extra.items()
-        for value in values
-    ]
-    if uid:
-        found.append(build_check(_GROUP, "uids", name=uid))
-    return found
+def _modes(requester: User, wanted: User) -> Iterator[str]:
+    """Yields the modes that apply, in the order in which they are tried."""
+    has_only_name = not (wanted.uid or wanted.groups or wanted.extra)
+    if node := _find_node(wanted.name):
+        if has_only_name:
+            if _find_account(requester.name) and requester.extra.get(_NODE_NAME) == (node,):
+                yield _ASSOCIATED_NODE
+            yield _ARBITRARY_NODE
+    elif not _find_account(wanted.name):
+        yield "user-info"
+    elif has_only_name:
+        yield "serviceaccount"
+    yield _UNCONSTRAINED
 
 
-def _all_groups(name: str, groups: list[str]) -> tuple[str, ...]:
-    """Adds the groups that all such users have: those of service accounts, system:authenticated or system:unauthenticated."""
-    account = find_service_account(name)
-    found = list(groups)
-    if account is not None and not found:
-        found = [ALL_SERVICE_ACCOUNTS, SERVICE_ACCOUNT_GROUP_PREFIX + account[0]]
-    if ALL_AUTHENTICATED not in found and ALL_UNAUTHENTICATED not in found:
-        found.append(ALL_UNAUTHENTICATED if name == ANONYMOUS else ALL_AUTHENTICATED)
-    return tuple(found)
+def _authorize_identity(decide: Decide, base: AuthorizationRequest, wanted: User, mode: str) -> None:
+    """Checks the permission for each header. `base` has the requester and the verb. Raises Forbidden."""
+    check = partial(base._replace, group=_GROUP if mode else "")
+    if mode in (_ASSOCIATED_NODE, _ARBITRARY_NODE):
+        _require(decide, check(resource="nodes", name="*" if mode == _ASSOCIATED_NODE else _find_node(wanted.name)))
+    elif account := _find_account(wanted.name):
+        _require(decide, check(resource="serviceaccounts", namespace=account[0], name=account[1]))
+    else:
+        _require(decide, check(resource="users", name=wanted.name))
+    if wanted.uid:
+        _require(decide, check(group=_GROUP, resource="uids", name=wanted.uid))
+    groups, extras = check(resource="groups"), check(group=_GROUP, resource="userextras")
+    if mode:
+        _check_groups(groups, wanted.groups)
+    checks = [groups._replace(name=group) for group in wanted.groups]
+    _require_all(decide, checks, groups._replace(name="*") if mode else None)
+    if mode:
+        _check_extra(extras, wanted.extra)
+    checks = [extras._replace(subresource=key, name=value) for key, values in wanted.extra.items() for value in values]
+    _require_all(decide, checks, extras._replace(subresource="*", name="*") if mode else None)
+
+
+def _check_groups(access: AuthorizationRequest, groups: tuple[str, ...]) -> None:
+    """Raises Forbidden for groups that no constrained mode may impersonate."""
+    if "" in groups:
+        raise rejection(access, "impersonating the empty string group is not allowed")
+    if MASTERS in groups:
+        raise rejection(access._replace(name=MASTERS), f"impersonating the {MASTERS} group is not allowed")
+
+
+def _check_extra(access: AuthorizationRequest, extra: Mapping[str, tuple[str, ...]]) -> None:
+    """Raises Forbidden for extras that no constrained mode may impersonate."""
+    for key, values in extra.items():
+        domain, _, path = key.partition("/")
+        if check_dns1123_subdomain(domain) or not _EXTRA_PATH.fullmatch(path):
+            why = f'extra.key: Invalid value: "{key}": must be a domain-prefixed path (such as "acme.io/foo")'
+            raise rejection(access, f"impersonating an invalid key in extra is not allowed: {why}")
+        if "" in values:
+            raise rejection(access, "impersonating the empty string value in extra is not allowed")
+
+
+def _require(decide: Decide, access: AuthorizationRequest) -> None:
+    decision = decide(access)
+    if not decision.allowed:
+        raise rejection(access, decision.reason)
+
+
+def _require_all(decide: Decide, checks: list[AuthorizationRequest], wildcard: AuthorizationRequest | None) -> None:
+    if wildcard is None or len(checks) < MANY_VALUES or not decide(wildcard).allowed:
+        for access in checks:
+            _require(decide, access)
+
+
+def _find_node(user_name: str) -> str:
+    """Returns the node that a username stands for, or "" if it has no valid node name."""
+    name = user_name.removeprefix(NODE_PREFIX)
+    return "" if name == user_name or check_dns1123_subdomain(name) else name
+
+
+def _find_account(user_name: str) -> tuple[str, str] | None:
+    """Returns the namespace and name of a service account, or None unless the username has valid ones."""
+    account = find_service_account(user_name)
+    return (
+        None if account is None or check_dns1123_label(account[0]) or check_dns1123_subdomain(account[1]) else account
+    )
+
+
+def _all_groups(wanted: User, mode: str) -> tuple[str, ...]:
+    """Adds the groups that all such users have, such as system:authenticated."""
+    groups = wanted.groups
+    if mode in (_ASSOCIATED_NODE, _ARBITRARY_NODE):
+        groups = (NODE_GROUP,)
+    elif not groups and (account := _find_account(wanted.name)):
+        groups = (ALL_SERVICE_ACCOUNTS, SERVICE_ACCOUNT_GROUP_PREFIX + account[0])
+    is_unauthenticated = wanted.name == ANONYMOUS or ALL_UNAUTHENTICATED in groups
+    common = ALL_UNAUTHENTICATED if is_unauthenticated else ALL_AUTHENTICATED
+    return groups if common in groups else (*groups, common)

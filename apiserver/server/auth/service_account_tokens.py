@@ -4,7 +4,8 @@
     verify    token ── signature, issuer, time, audience ──▶ claims ── do the account and the bound object exist? ──▶ User
 
 The signature is verified once for each token. Time, audience and objects are checked every time, so that a token becomes invalid
-when it expires or its pod is deleted. Tokens from Secrets (used before Kubernetes 1.24) are accepted too.
+when it expires or its pod is deleted. Tokens from Secrets (used before Kubernetes 1.24) are accepted too,
+unless a label marks them as invalid; another label records the day of their last use.
 The claims and messages follow Kubernetes 1.36.
 
 Upstream: pkg/serviceaccount.
@@ -17,7 +18,7 @@ import hmac
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, NamedTuple
 
-from apiserver.objects.meta import Object, parse_time
+from apiserver.objects.meta import Object, format_time, parse_time
 from apiserver.server.auth.credentials import CREDENTIAL_ID
 from apiserver.server.auth.signing_keys import SigningKeys
 from apiserver.server.auth.user import SERVICE_ACCOUNT_PREFIX, User, service_account_user
@@ -26,9 +27,18 @@ Claims = dict[str, Any]
 
 Lookup = Callable[[str, str, str], Awaitable[Object | None]]
 """A function from (plural, namespace, name) to the current object of the core group, or None."""
+LabelSecret = Callable[[Object, dict[str, str]], Awaitable[None]]
+"""A function that adds labels to a stored Secret. It raises nothing."""
 
 LEGACY_ISSUER = "kubernetes/serviceaccount"
 LEGACY_PREFIX = "kubernetes.io/serviceaccount/"
+LAST_USED = "kubernetes.io/legacy-token-last-used"
+INVALID_SINCE = "kubernetes.io/legacy-token-invalid-since"
+GENERATED_TOKEN_WARNING = (
+    "Use tokens from the TokenRequest API or manually created secret-based tokens instead of auto-generated "
+    "secret-based tokens."
+)
+DAY_S = 24 * 3600
 DELETION_LEEWAY_S = 60.0
 """How long a token remains valid after the deletionTimestamp of its object."""
 INVALIDATED = "service account token has been invalidated"
@@ -40,7 +50,7 @@ MIN_SECONDS, MAX_SECONDS = 600, 1 << 32
 DEFAULT_SECONDS = 3600
 WARN_ONLY_SECONDS = 3607
 """The lifetime that kubelets request. Such a token is valid for a year, and causes a warning after this time."""
-EXTENDED_SECONDS = 365 * 24 * 3600
+EXTENDED_SECONDS = 365 * DAY_S
 
 # The library only verifies the signature. `verify` checks time and audience each time.
 _SIGNATURE_ONLY: Any = {f"verify_{claim}": False for claim in ("exp", "nbf", "iat", "aud", "iss", "sub", "jti")}
@@ -53,6 +63,7 @@ class InvalidTokenError(Exception):
 class Verified(NamedTuple):
     user: User
     audiences: tuple[str, ...]
+    warning: str = ""
 
 
 class ServiceAccountTokens:
@@ -63,6 +74,7 @@ class ServiceAccountTokens:
         issuers: The accepted issuers. New tokens have the first one.
         audiences: The API server's audiences.
         lookup: Finds service accounts, and the pods, Secrets and nodes that tokens are bound to.
+        label_secret: Records the last use of a token in its Secret.
         now_s: Returns the current time in seconds since the epoch.
         max_seconds: The maximum lifetime of new tokens, or 0 for no limit.
         extends: Whether the tokens of pods are valid for a year; see WARN_ONLY_SECONDS.
@@ -74,6 +86,7 @@ class ServiceAccountTokens:
         issuers: Sequence[str],
         audiences: Sequence[str],
         lookup: Lookup,
+        label_secret: LabelSecret,
         now_s: Callable[[], float],
         *,
         max_seconds: int = 0,
@@ -85,6 +98,7 @@ class ServiceAccountTokens:
         self.max_seconds = max_seconds
         self._issuers = frozenset(issuers)
         self._lookup = lookup
+        self._label_secret = label_secret
         self._now_s = now_s
         self._extends = extends
         self._signed: dict[str, Claims] = {}  # the claims of tokens with a valid signature
@@ -128,7 +142,7 @@ class ServiceAccountTokens:
             "jti": token_id,
             "kubernetes.io": private_claims,
             "nbf": now,
-            "sub": f"{SERVICE_ACCOUNT_PREFIX}{namespace}:{name}",
+            "sub": _subject(namespace, name),
         }
         return self.keys.sign(claims), float(now + seconds)
 
@@ -169,8 +183,10 @@ class ServiceAccountTokens:
             raise InvalidTokenError(
                 f"token audiences {_format_list(claimed)} is invalid for the target audiences {_format_list(audiences)}"
             )
-        user = await (self._check_legacy(token, claims) if is_legacy else self._check_objects(claims))
-        return Verified(user, common)
+        if not is_legacy:
+            return Verified(await self._check_objects(claims), common)
+        user, warning = await self._check_legacy(token, claims)
+        return Verified(user, common, warning)
 
     def _check_signature(self, token: str) -> Claims:
         import jwt  # noqa: PLC0415 - PyJWT is slow to load
@@ -195,7 +211,7 @@ class ServiceAccountTokens:
         private_claims = private_claims if isinstance(private_claims, dict) else {}
         namespace, account = str(private_claims.get("namespace", "")), private_claims.get("serviceaccount") or {}
         name, uid = str(account.get("name", "")), str(account.get("uid", ""))
-        if not namespace or not name or claims.get("sub") != f"{SERVICE_ACCOUNT_PREFIX}{namespace}:{name}":
+        if not namespace or not name or claims.get("sub") != _subject(namespace, name):
             raise InvalidTokenError("service account token has no valid subject")
         await self._check_account(namespace, name, uid)
         for field, plural in (("secret", "secrets"), ("pod", "pods")):
@@ -212,7 +228,7 @@ class ServiceAccountTokens:
             extra.update(_extra("node", private_claims["node"]))
         return service_account_user(namespace, name, uid, extra)
 
-    async def _check_account(self, namespace: str, name: str, uid: str) -> None:
+    async def _check_account(self, namespace: str, name: str, uid: str) -> Object:
         found = await self._lookup("serviceaccounts", namespace, name)
         if found is None:
             raise InvalidTokenError(f'serviceaccounts "{name}" not found')
@@ -221,6 +237,7 @@ class ServiceAccountTokens:
         actual_uid = found["metadata"].get("uid", "")
         if actual_uid != uid:
             raise InvalidTokenError(f"service account UID ({actual_uid}) does not match claim ({uid})")
+        return found
 
     async def _check_bound(self, field: str, plural: str, namespace: str, reference: Object) -> None:
         found = await self._lookup(plural, namespace, str(reference.get("name", "")))
@@ -232,18 +249,34 @@ class ServiceAccountTokens:
                 f"{field} UID ({actual_uid}) does not match service account {field} ref claim ({claimed})"
             )
 
-    async def _check_legacy(self, token: str, claims: Claims) -> User:
+    async def _check_legacy(self, token: str, claims: Claims) -> tuple[User, str]:
+        """Checks a token from a Secret, and records its use. Returns the user, and a warning or ""."""
         namespace, name, uid, secret_name = (
             str(claims.get(LEGACY_PREFIX + field, ""))
             for field in ("namespace", "service-account.name", "service-account.uid", "secret.name")
         )
-        if not namespace or not name or not uid or not secret_name:
+        if not (namespace and name and uid and secret_name) or claims.get("sub") != _subject(namespace, name):
             raise InvalidTokenError("service account token has no valid subject")
         secret = await self._lookup("secrets", namespace, secret_name)
-        if secret is None or self._is_deleted(secret) or not _holds(secret, token):
-            raise InvalidTokenError(INVALIDATED)
-        await self._check_account(namespace, name, uid)
-        return service_account_user(namespace, name, uid)
+        if secret is None or "deletionTimestamp" in secret["metadata"]:  # these tokens have no leeway
+            raise InvalidTokenError("Token has been invalidated")
+        if not _holds(secret, token):
+            raise InvalidTokenError("Token does not match server's copy")
+        account = await self._check_account(namespace, name, uid)
+        if "deletionTimestamp" in account["metadata"]:
+            raise InvalidTokenError(f"ServiceAccount {namespace}/{name} has been deleted")
+        labels, now_s = secret["metadata"].get("labels") or {}, self._now_s()
+        today, tomorrow = (format_time(time_s).partition("T")[0] for time_s in (now_s, now_s + DAY_S))
+        if labels.get(LAST_USED) not in (today, tomorrow):  # the clock of another server may be ahead
+            await self._label_secret(secret, {LAST_USED: today})
+        if labels.get(INVALID_SINCE):
+            raise InvalidTokenError(
+                f"the token in secret {namespace}/{secret_name} for service account {namespace}/{name} has been marked "
+                "invalid. Use tokens from the TokenRequest API or manually created secret-based tokens, or remove the "
+                f"'{INVALID_SINCE}' label from the secret to temporarily allow use of this token"
+            )
+        is_generated = any(reference.get("name") == secret_name for reference in account.get("secrets") or ())
+        return service_account_user(namespace, name, uid), GENERATED_TOKEN_WARNING if is_generated else ""
 
     def _is_deleted(self, obj: Object) -> bool:
         timestamp = obj["metadata"].get("deletionTimestamp")
@@ -259,9 +292,13 @@ def issue_for_secret(keys: SigningKeys, account: Object, secret_name: str) -> st
         f"{LEGACY_PREFIX}secret.name": secret_name,
         f"{LEGACY_PREFIX}service-account.name": metadata["name"],
         f"{LEGACY_PREFIX}service-account.uid": metadata["uid"],
-        "sub": f"{SERVICE_ACCOUNT_PREFIX}{metadata['namespace']}:{metadata['name']}",
+        "sub": _subject(metadata["namespace"], metadata["name"]),
     }
     return keys.sign(claims)
+
+
+def _subject(namespace: str, name: str) -> str:
+    return f"{SERVICE_ACCOUNT_PREFIX}{namespace}:{name}"
 
 
 def _reference(obj: Object) -> Object:

@@ -18,7 +18,8 @@ messages                 watches and logs over WebSocket
 converted_watch          watches of custom resources that need a conversion webhook
 reverse_proxy            proxies requests to other servers
 sandbox                  sandboxes proxied responses, against XSS
-discovery                API discovery, OpenAPI, version and health endpoints
+discovery                API discovery, OpenAPI and version endpoints
+health                   /healthz, /livez and /readyz
 metrics, request_counts  /metrics
 
 No module here is specific to a kind: the package `subresources` has those handlers.
@@ -39,6 +40,7 @@ from apiserver.server.http.bodies import (
     write_options,
 )
 from apiserver.server.http.discovery import openapi_v2_response
+from apiserver.server.http.health import StoreHealth
 from apiserver.server.http.in_flight import InFlight
 from apiserver.server.http.media import PROTOBUF, ResponseFormat
 from apiserver.server.http.objects import Handlers

@@ -38,7 +38,9 @@ NOT_FROM_PODS = (
 async def admit(request: Request, gate: AuthChain) -> None:
     """Authenticates and authorizes a request, and sets its user. Raises Unauthorized or Forbidden."""
     if not try_admit(request, gate):
-        request.user = await gate.authenticator.authenticate(request.headers, request.certificate)
+        request.user = await gate.authenticator.authenticate(
+            request.headers, request.certificate, request.warnings.append
+        )
         _check_user(request, gate)
 
 
@@ -62,7 +64,8 @@ def _check_user(request: Request, gate: AuthChain) -> None:
     if "sec-websocket-protocol" in request.headers:
         request.headers = without_bearer(request.headers)
     if IMPERSONATION in " ".join(request.headers):
-        request.user = impersonate(request.user, request.headers, gate.authorizer.decide)
+        access = authorization_request(request)
+        request.user, request.impersonation_constraint = impersonate(access, request.headers, gate.authorizer.decide)
     if gate.authorizer is not ALWAYS_ALLOW and not is_superuser(request.user):
         authorize(request)
 

@@ -1,20 +1,20 @@
-"""Non-resource endpoints: API discovery, OpenAPI, version, health checks, and service account issuer discovery.
+"""Non-resource endpoints: API discovery, OpenAPI, version, and service account issuer discovery.
 
 Each `find_…` returns None for a path that it does not serve.
 
-    /  /version  /healthz  /livez  /readyz
+    /  /version
     /api  /apis                           and what is below them, down to a group version
     /openapi/v2  /openapi/v3
     /.well-known/openid-configuration     the issuer of tokens, and its JWKS URL
     /openid/v1/jwks                       the public keys
 
-Upstream: apiserver/pkg/endpoints/discovery and apiserver/pkg/server/healthz.
+Upstream: apiserver/pkg/endpoints/discovery.
 """
 
 from __future__ import annotations
 
 import platform
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from hashlib import sha512
@@ -39,9 +39,10 @@ from apiserver.objects.kinds import (
 from apiserver.objects.meta import Object, encode
 from apiserver.objects.protobuf import V2_MEDIA_TYPE, V3_MEDIA_TYPE, encode_openapi_v2, encode_openapi_v3
 from apiserver.server.auth import ServiceAccountTokens
+from apiserver.server.http.health import CHECKS
 from apiserver.server.http.media import AGGREGATED, JSON, OBJECT, ResponseFormat, negotiate
 from apiserver.server.http.requests import Request
-from apiserver.server.http.responses import Response, bytes_response, encode_as, json_response, text_response
+from apiserver.server.http.responses import Response, bytes_response, encode_as, json_response
 
 YEAR = timedelta(days=365)
 OPENID_PATH, KEYS_PATH = "/.well-known/openid-configuration", "/openid/v1/jwks"
@@ -73,7 +74,9 @@ def find_root(request: Request, catalog: Catalog) -> Response | None:
     for group, versions in catalog.groups():
         if group:
             paths += [f"/apis/{group}", *(f"/apis/{group}/{version}" for version in versions)]
-    paths += ["/healthz", "/livez", "/openapi/v2", "/openapi/v3", "/readyz", "/version", OPENID_PATH, KEYS_PATH]
+    for endpoint, checks in CHECKS.items():
+        paths += [f"/{endpoint}", *(f"/{endpoint}/{check}" for check in checks)]
+    paths += ["/metrics", "/metrics/slis", "/openapi/v2", "/openapi/v3", "/version", OPENID_PATH, KEYS_PATH]
     return json_response({"paths": sorted(paths)})
 
 
@@ -211,35 +214,7 @@ def _openapi_media(accept: str, protobuf: str) -> str:
     raise not_acceptable(f"only the following media types are accepted: {JSON}, {protobuf}")
 
 
-# Health and keys -----------------------------------------------------------------------------------------------------
-
-CHECKS = ("ping", "store")
-
-
-async def find_health(request: Request, is_store_up: Callable[[], Awaitable[bool]]) -> Response | None:
-    """Runs all health checks, or the one that the path names. `?verbose` lists them."""
-    segments = [segment for segment in request.path.split("/") if segment]
-    if not segments or segments[0] not in ("healthz", "livez", "readyz") or len(segments) > 2:
-        return None
-    if len(segments) == 2 and segments[1] not in CHECKS:
-        return text_response("404 page not found\n", 404)
-    checks = CHECKS if len(segments) == 1 else (segments[1],)
-    excluded = request.query.get("exclude", "").split(",")
-    has_failed = False
-    lines = []
-    for check in checks:
-        if check in excluded:
-            lines.append(f"[+]{check} excluded: ok")
-        elif check == "ping" or segments[0] == "livez" or await is_store_up():
-            lines.append(f"[+]{check} ok")
-        else:
-            lines.append(f"[-]{check} failed: reason withheld")
-            has_failed = True
-    if has_failed:
-        return text_response("\n".join([*lines, f"{segments[0]} check failed\n"]), 500)
-    if "verbose" in request.query:
-        return text_response("\n".join([*lines, f"{segments[0]} check passed\n"]))
-    return bytes_response(b"ok", content_type="text/plain; charset=utf-8")
+# Service account issuer -----------------------------------------------------------------------------------------------
 
 
 def find_openid_document(request: Request, accounts: ServiceAccountTokens, url: str) -> Response | None:

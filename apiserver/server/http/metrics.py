@@ -1,4 +1,4 @@
-"""/metrics: the Prometheus metrics of kube-apiserver that monitoring uses, under the same names.
+"""/metrics and /metrics/slis: the Prometheus metrics of kube-apiserver that monitoring uses, under the same names.
 
 Requests are counted when they are served (request_counts.py); everything else is measured when /metrics is read. Only then is
 this module loaded, because it needs prometheus_client.
@@ -14,12 +14,12 @@ from prometheus_client import PROCESS_COLLECTOR, CollectorRegistry, generate_lat
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 from prometheus_client.registry import Collector
 
+from apiserver.server.http.health import HealthChecks
 from apiserver.server.http.in_flight import InFlight
-from apiserver.server.http.request_counts import BUCKETS_S, RequestCounts
+from apiserver.server.http.request_counts import BUCKETS_S, Labels, RequestCounts
 from apiserver.server.registry import Registry
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
-_REQUEST_LABELS = ("verb", "group", "version", "resource", "subresource", "scope")
 
 
 class ServerCollector(Collector):
@@ -50,15 +50,15 @@ class ServerCollector(Collector):
     def _request_metrics(self) -> Iterator[Metric]:
         totals = CounterMetricFamily(
             "apiserver_request", "Counter of apiserver requests broken out for each verb, resource and HTTP code.",
-            labels=(*_REQUEST_LABELS, "dry_run", "component", "code"),
+            labels=(*Labels._fields, "code"),
         )  # fmt: skip
         for key, series in self._requests.series.items():
             for code, count in series.codes.items():
-                totals.add_metric((*key, "", "apiserver", str(code)), count)
+                totals.add_metric((*key, str(code)), count)
         yield totals
         durations = HistogramMetricFamily(
             "apiserver_request_duration_seconds", "Response latency distribution in seconds for each verb and resource.",
-            labels=(*_REQUEST_LABELS, "dry_run", "component"),
+            labels=Labels._fields,
         )  # fmt: skip
         for key, series in self._requests.series.items():
             buckets, total = series.durations, 0.0
@@ -67,7 +67,7 @@ class ServerCollector(Collector):
                 total += bucket_count
                 rows.append((bound, total))
             if total:  # watches have none
-                durations.add_metric((*key, "", "apiserver"), rows, buckets[-1])
+                durations.add_metric(key, rows, buckets[-1])
         yield durations
 
     def _cache_metrics(self) -> Iterator[Metric]:
@@ -91,9 +91,27 @@ class ServerCollector(Collector):
         yield from (objects, by_group, watches, events)
 
 
-def render_metrics(requests: RequestCounts, in_flight: InFlight, registry: Registry) -> bytes:
-    """Returns the metrics of one server, and those of the process (CPU, memory, files)."""
+class HealthCollector(Collector):
+    """The results of the health checks of one server."""
+
+    def __init__(self, health: HealthChecks) -> None:
+        self._health = health
+
+    def collect(self) -> Iterable[Metric]:
+        latest = GaugeMetricFamily("kubernetes_healthcheck", "The latest result of a check.", labels=("name", "type"))
+        for key, has_passed in self._health.latest.items():
+            latest.add_metric(key, has_passed)
+        totals = CounterMetricFamily(
+            "kubernetes_healthchecks", "The results of health checks.", labels=("name", "type", "status")
+        )
+        for (check, endpoint, has_passed), count in self._health.counts.items():
+            totals.add_metric((check, endpoint, "success" if has_passed else "error"), count)
+        return latest, totals
+
+
+def render_metrics(*collectors: Collector) -> bytes:
+    """Returns the metrics of the collectors, and those of the process (CPU, memory, files)."""
     own = CollectorRegistry()
-    own.register(ServerCollector(requests, in_flight, registry))
-    own.register(PROCESS_COLLECTOR)
+    for collector in (*collectors, PROCESS_COLLECTOR):
+        own.register(collector)
     return generate_latest(own)

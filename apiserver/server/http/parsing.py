@@ -25,7 +25,7 @@ MAX_CACHED = 1024
 """The number of parsed header blocks, and of URLs, that are cached."""
 MAX_CACHED_BYTES = 4096
 MAX_PARAMETERS = 1000
-_ALL_VALUES = {"command": "\0", "ports": ","}
+_ALL_VALUES = {"command": "\0", "exclude": "\0", "ports": ","}
 """The parameters that keep all their values, with the separator. No argument of a command contains a NUL."""
 _JOINED = ("accept", "accept-encoding", "sec-websocket-protocol", "x-stream-protocol-version")
 _LISTS = ("impersonate-", "x-remote-")

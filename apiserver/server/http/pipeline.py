@@ -25,14 +25,22 @@ from apiserver.server.auth import AuthChain
 from apiserver.server.http.access import admit, try_admit
 from apiserver.server.http.discovery import (
     find_document,
-    find_health,
     find_openapi_document,
     find_openid_document,
     find_root,
 )
+from apiserver.server.http.health import HealthChecks, StoreHealth
 from apiserver.server.http.in_flight import READING, READING_METHODS, InFlight, Seat, too_many_requests
 from apiserver.server.http.objects import OBJECT_HANDLERS, Handler, Handlers, find_object
-from apiserver.server.http.request_counts import RequestCounts, Series
+from apiserver.server.http.request_counts import (
+    PLAIN,
+    Labels,
+    RequestCounts,
+    Series,
+    Variant,
+    request_variant,
+    resource_labels,
+)
 from apiserver.server.http.requests import Request, RequestTarget
 from apiserver.server.http.responses import Response, error_response, indented, text_response, wants_indented
 from apiserver.server.http.routes import find_handler, find_target
@@ -59,7 +67,7 @@ class Pipeline:
     Args:
         registry: The registry that reads and writes the objects.
         address: HOST:PORT, as shown in discovery.
-        is_store_up: The health check for /readyz.
+        check_store: The health check of the store.
         gate: The authenticator and authorizer.
         handlers: The handlers of subresources that are not fields of their object, and of resources that are not
             stored.
@@ -74,7 +82,7 @@ class Pipeline:
         self,
         registry: Registry,
         address: str,
-        is_store_up: Callable[[], Awaitable[bool]],
+        check_store: Callable[[], Awaitable[StoreHealth]],
         gate: AuthChain,
         *,
         handlers: Handlers,
@@ -94,11 +102,11 @@ class Pipeline:
         self._registry = registry
         self._handlers = handlers
         self._address = address
-        self._is_store_up = is_store_up
+        self._health = HealthChecks(check_store)
         # keyed by the future that the client awaits
         self._writes: dict[asyncio.Future[Response], asyncio.Task[None]] = {}
         self._routed: Catalog | None = None  # the catalog that `_routes` is for
-        self._routes: dict[tuple[str | bool, ...], tuple[Resource, Handler, Series]] = {}
+        self._routes: dict[tuple[str | bool, ...], tuple[Resource, Handler, dict[Variant, Series]]] = {}
 
     async def handle(self, request: Request) -> Response:
         intercept = self.interceptor
@@ -195,13 +203,13 @@ class Pipeline:
         try:
             found = self._route(request)
             if found is None:
-                return await self._extension(request, self._serve_non_resource) or await self._serve_non_resource(
-                    request
-                )
-            handler, target, counts = found
-            if target.resource.deprecation:
-                request.warnings.append(target.resource.deprecation)
-            response = await handler(self._registry, request, target)
+                serve = self._serve_non_resource
+                response = await self._extension(request, serve) or await serve(request)
+            else:
+                handler, target, counts = found
+                if target.resource.deprecation:
+                    request.warnings.append(target.resource.deprecation)
+                response = await handler(self._registry, request, target)
         except Exception as error:
             response = error_response(error, request.headers.get("accept", ""))
         finally:
@@ -231,30 +239,43 @@ class Pipeline:
             resource = catalog.find(group, version, plural)
             if resource is None:
                 raise no_such_resource()
-            route = self._routes[key] = (
-                resource,
-                find_handler(resource, request, self._handlers),
-                self._counts.find(info),
-            )
-        resource, handler, counts = route
+            route = self._routes[key] = resource, find_handler(resource, request, self._handlers), {}
+        resource, handler, known_counts = route
+        variant = request_variant(request, resource) if request.query else PLAIN
+        counts = known_counts.get(variant)
+        if counts is None:
+            counts = known_counts[variant] = self._counts.find(resource_labels(info, variant))
         return handler, find_target(resource, request), counts
 
     async def _serve_non_resource(self, request: Request) -> Response:
         """Serves the non-resource endpoints: discovery, OpenAPI, health and metrics."""
-        if request.path == "/metrics":
-            from apiserver.server.http.metrics import CONTENT_TYPE, render_metrics  # noqa: PLC0415 - prometheus_client is slow to load
+        if request.path in ("/metrics", "/metrics/slis"):
+            from apiserver.server.http import metrics  # noqa: PLC0415 - prometheus_client is slow to load
 
-            body = render_metrics(self._counts, self.in_flight, self._registry)
-            return Response(200, {"Content-Type": CONTENT_TYPE}, body)
+            health = metrics.HealthCollector(self._health)
+            server = metrics.ServerCollector(self._counts, self.in_flight, self._registry)
+            body = (
+                metrics.render_metrics(server, health) if request.path == "/metrics" else metrics.render_metrics(health)
+            )
+            return Response(200, {"Content-Type": metrics.CONTENT_TYPE}, body)
         catalog = self._registry.catalog
         return (
             find_root(request, catalog)
-            or await find_health(request, self._is_store_up)
+            or await self._serve_health(request)
             or find_document(request, catalog, self._address)
             or find_openapi_document(request, catalog, self._registry.clock.now_s)
             or find_openid_document(request, self._gate.accounts, self._url)
             or text_response("404 page not found\n", 404)
         )
+
+    async def _serve_health(self, request: Request) -> Response | None:
+        """Serves a health check. As upstream, only the requests for all checks of an endpoint are counted."""
+        started_s = perf_counter()
+        response = await self._health.find(request)
+        if response is not None and request.path.count("/") == 1:
+            counts = self._counts.find(Labels("GET", subresource=request.path))
+            counts.record(response.status, perf_counter() - started_s)
+        return response
 
 
 def _close_unread(response: Response) -> None:

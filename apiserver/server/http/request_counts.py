@@ -6,19 +6,66 @@ Upstream: apiserver/pkg/endpoints/metrics.
 from __future__ import annotations
 
 from bisect import bisect_left
+from typing import NamedTuple
 
-from apiserver.server.http.requests import RequestInfo
+from apiserver.objects.kinds import Resource
+from apiserver.server.http.access import selected
+from apiserver.server.http.requests import LONG_RUNNING_SUBRESOURCES, Request, RequestInfo
 
 BUCKETS_S = (
     0.005, 0.025, 0.05, 0.1, 0.2, 0.4, 0.6, 0.8, 1.0, 1.25, 1.5, 2.0, 3.0, 4.0, 5.0, 6.0, 8.0, 10.0, 15.0, 20.0, 30.0, 45.0, 60.0,
 )  # fmt: skip
-METHODS = {"create": "POST", "update": "PUT"}
+METHODS = {"create": "POST", "update": "PUT", "deletecollection": "DELETE"}
 """Verbs that kube-apiserver counts under the name of the HTTP method."""
+_APPLY_PATCH = "application/apply-patch+yaml"
 MAX_SERIES = 20_000
 """The cardinality limit, above which no series is added. Clients can define any number of custom resources."""
 
-Labels = tuple[str, str, str, str, str, str]
-"""The label values: verb, group, version, resource, subresource and scope."""
+
+class Labels(NamedTuple):
+    """The labels of the request metrics, without the status code."""
+
+    verb: str
+    group: str = ""
+    version: str = ""
+    resource: str = ""
+    subresource: str = ""
+    scope: str = ""
+    dry_run: str = ""
+    component: str = ""
+
+
+Variant = tuple[str, bool, bool]
+"""What distinguishes the labels of requests with the same route: the label dry_run, whether the request is a
+server-side apply, and whether it selects one custom resource by name.
+"""
+PLAIN: Variant = ("", False, False)
+"""The variant of requests without a query. A valid server-side apply has one, with its field manager."""
+
+
+def request_variant(request: Request, resource: Resource) -> Variant:
+    verb, dry_run = request.info.verb, request.query.get("dryRun")
+    return (
+        "" if dry_run is None else "All" if dry_run == "All" else "invalid",
+        verb == "patch" and request.headers.get("content-type") == _APPLY_PATCH,
+        resource.is_custom and verb in ("list", "watch") and bool(selected(request.query, "metadata.name")),
+    )
+
+
+def resource_labels(info: RequestInfo, variant: Variant) -> Labels:
+    """Returns the labels of a request to a resource, as upstream's CleanVerb and CleanScope do."""
+    dry_run, is_apply, selects_name = variant
+    if info.subresource in LONG_RUNNING_SUBRESOURCES:
+        verb = "CONNECT"
+    elif is_apply:
+        verb = "APPLY"
+    elif selects_name and info.verb == "list":
+        verb = "GET"
+    else:
+        verb = METHODS.get(info.verb) or info.verb.upper()
+    is_for_one = info.name or selects_name or info.verb == "create"
+    scope = "resource" if is_for_one else "namespace" if info.namespace else "cluster"
+    return Labels(verb, info.group, info.version, info.resource, info.subresource, scope, dry_run, "apiserver")
 
 
 class Series:
@@ -48,11 +95,8 @@ class RequestCounts:
     def __init__(self) -> None:
         self.series: dict[Labels, Series] = {}
 
-    def find(self, info: RequestInfo) -> Series:
-        """Returns the counters of requests like this one."""
-        scope = "resource" if info.name else "namespace" if info.namespace else "cluster"
-        verb = METHODS.get(info.verb) or info.verb.upper()
-        labels = (verb, info.group, info.version, info.resource, info.subresource, scope)
+    def find(self, labels: Labels) -> Series:
+        """Returns the counters with these labels."""
         found = self.series.get(labels)
         if found is None:
             found = Series()

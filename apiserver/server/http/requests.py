@@ -29,7 +29,7 @@ _VERBS = {"POST": "create", "GET": "get", "HEAD": "get", "PUT": "update", "PATCH
 _NAMESPACE_SUBRESOURCES = ("status", "finalize")
 _PREFIXES = ("proxy", "watch")
 _LONG_RUNNING_VERBS = ("proxy", "watch")
-_LONG_RUNNING_SUBRESOURCES = ("attach", "exec", "log", "portforward", "proxy")
+LONG_RUNNING_SUBRESOURCES = ("attach", "exec", "log", "portforward", "proxy")
 
 
 class RequestInfo(NamedTuple):
@@ -89,7 +89,7 @@ def read_request_info(method: str, path: str, query: Mapping[str, str]) -> Reque
         elif verb == "delete":
             verb = "deletecollection"
     subresource = rest[2] if len(rest) > 2 else ""
-    is_long_running = verb in _LONG_RUNNING_VERBS or subresource in _LONG_RUNNING_SUBRESOURCES
+    is_long_running = verb in _LONG_RUNNING_VERBS or subresource in LONG_RUNNING_SUBRESOURCES
     return RequestInfo(verb, group, version, rest[0], namespace, name, subresource, is_long_running, tuple(rest[3:]))
 
 
@@ -100,11 +100,12 @@ class Request:
         method: The HTTP method, in upper case.
         path: The decoded path.
         url: The path and query as they were sent, percent-encoded.
-        query: The first value of each parameter. `command` has all its values, separated by NUL.
+        query: The first value of each parameter. `command` and `exclude` have all values, separated by NUL.
         headers: The headers by lower-case name. A repeated header has its last value, but Impersonate-* and X-Remote-*
             have all values, separated by newlines.
         unread: A callback that reads a body that has not arrived yet. The pipeline calls it after authorization.
         user: The user, set by authentication or by an in-process caller.
+        impersonation_constraint: The verb that has allowed a constrained impersonation, for the audit log; or "".
         certificate: The client certificate (DER), verified by TLS; b"" without one.
         is_from_pod: Whether a process in a pod on this host sent the request.
         gate: The server's authenticator and authorizer, set by the pipeline.
@@ -118,7 +119,7 @@ class Request:
 
     __slots__ = (
         "method", "path", "query", "headers", "body", "unread", "user", "certificate", "is_from_pod", "gate", "info", "faults",
-        "warnings", "annotations", "address", "shares_objects", "_url",
+        "warnings", "annotations", "address", "shares_objects", "impersonation_constraint", "_url",
     )  # fmt: skip
 
     def __init__(
@@ -139,6 +140,7 @@ class Request:
         self.headers = headers
         self.body = body
         self.user = user
+        self.impersonation_constraint = ""
         self.certificate = certificate
         self.is_from_pod = False
         self.unread = unread

@@ -121,6 +121,7 @@ async def test_a_cluster_whose_store_has_an_alarm_is_not_ready():
         await cluster.store.faults.fill_quota()
         assert (await cluster.objects.why()).startswith("alarm NOSPACE: the store rejects writes")
         assert (await client.transport.request("GET", "/readyz")).status == 500
+        assert (await client.transport.request("GET", "/readyz/etcd-readiness")).status == 500
         assert (await client.transport.request("GET", "/livez")).status == 200
         await cluster.store.faults.free_quota()
         assert await cluster.objects.why() == ""

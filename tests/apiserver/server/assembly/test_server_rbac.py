@@ -163,11 +163,45 @@ async def test_the_verbs_bind_and_escalate_allow_granting_any_permission(server)
     assert (await call(server, ADA, "POST", bindings, binding("y", "ClusterRole", "cluster-admin", "ada")))[0] == 201
 
 
+async def test_constrained_impersonation_allows_only_the_granted_requests(server):
+    identity = {"apiGroups": ["authentication.k8s.io"], "resources": ["users"], "verbs": ["impersonate:user-info"]}
+    action = {"apiGroups": [""], "resources": ["pods"], "verbs": ["impersonate-on:user-info:list"]}
+    await create(server, "clusterroles", role("deputy", identity, action))
+    await create(server, "clusterrolebindings", binding("deputy", "ClusterRole", "deputy", "ada"))
+    await create(server, "clusterrolebindings", binding("root", "ClusterRole", "cluster-admin", "root"))
+    assert (await call(server, ADA, "GET", PODS, Impersonate_User="root"))[0] == 200
+    assert (await call(server, ADA, "GET", PODS, Impersonate_User="nobody"))[0] == 403
+    assert (await call(server, ADA, "DELETE", PODS, Impersonate_User="root"))[0] == 403
+    assert (await call(server, ADA, "GET", "/api/v1/secrets", Impersonate_User="root"))[0] == 403
+
+
+async def test_the_use_of_a_legacy_token_is_recorded_and_a_label_invalidates_it(server):
+    default = "/api/v1/namespaces/default"
+    account = {"metadata": {"name": "old"}, "secrets": [{"name": "old"}]}
+    _, account = await call(server, ADMIN_USER, "POST", f"{default}/serviceaccounts", account)
+    token = server.sign_account_token(account, "old")
+    secret = {"metadata": {"name": "old"}, "stringData": {"token": token}}
+    await call(server, ADMIN_USER, "POST", f"{default}/secrets", secret)
+    anonymous, bearer = server.in_process_transport(ANONYMOUS_USER), [("Authorization", f"Bearer {token}")]
+
+    response = await anonymous.request("GET", "/api", headers=bearer)
+    assert response.status == 200
+    assert "instead of auto-generated secret-based tokens" in str(response.headers)
+    metadata = (await call(server, ADMIN_USER, "GET", f"{default}/secrets/old"))[1]["metadata"]
+    assert metadata["labels"]["kubernetes.io/legacy-token-last-used"] >= metadata["creationTimestamp"][:10]
+
+    secret["metadata"]["labels"] = {"kubernetes.io/legacy-token-invalid-since": "2020-01-01"}
+    await call(server, ADMIN_USER, "PUT", f"{default}/secrets/old", secret)
+    await call(server, ADMIN_USER, "GET", f"{default}/secrets")  # waits for the watch cache
+    assert (await anonymous.request("GET", "/api", headers=bearer)).status == 401
+
+
 async def test_impersonation_needs_permission(server):
     status, obj = await call(server, ADA, "GET", PODS, Impersonate_User="root")
     assert status == 403
     assert obj["message"] == (
-        'users "root" is forbidden: User "ada" cannot impersonate resource "users" in API group "" at the cluster scope'
+        'pods is forbidden: User "ada" cannot impersonate-on:user-info:list resource "pods" in API group "" in the '
+        'namespace "default"'
     )
     path = "/apis/authentication.k8s.io/v1/selfsubjectreviews"
     status, obj = await call(server, ADMIN_USER, "POST", path, {}, Impersonate_User="ada", Impersonate_Group="dev")

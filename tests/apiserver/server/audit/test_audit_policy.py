@@ -31,6 +31,7 @@ POD = "/api/v1/namespaces/shop/pods/web"
         ({"namespaces": [""]}, ("GET", "/api/v1/nodes/a"), ("GET", POD)),
         ({"namespaces": ["shop"]}, ("GET", "/api/v1/namespaces/shop/pods"), ("GET", "/version")),
         ({"resources": [{"group": ""}]}, ("GET", POD), ("GET", "/apis/apps/v1/deployments")),
+        ({"resources": [{"group": "*"}]}, ("GET", "/apis/apps/v1/deployments"), ("GET", "/version")),
         ({"resources": [{"resources": ["pods"]}]}, ("GET", POD), ("GET", f"{POD}/log")),
         ({"resources": [{"resources": ["pods/log"]}]}, ("GET", f"{POD}/log"), ("GET", POD)),
         ({"resources": [{"resources": ["pods/*"]}]}, ("GET", f"{POD}/log"), ("GET", "/api/v1/secrets")),

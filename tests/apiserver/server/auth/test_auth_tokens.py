@@ -14,6 +14,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import NameOID
 
 from apiserver.errors import StatusError
+from apiserver.objects.meta import format_time
 from apiserver.server.auth import (
     ANONYMOUS_USER,
     Authenticator,
@@ -40,11 +41,16 @@ class World:
     def __init__(self, keys=None):
         self.now_s = 1_000_000.0
         self.objects = {("serviceaccounts", "shop", "bot"): ACCOUNT, ("pods", "shop", "p"): POD}
-        self.tokens = ServiceAccountTokens(keys or SigningKeys(), [ISSUER], [ISSUER], self.lookup, lambda: self.now_s)
+        self.tokens = ServiceAccountTokens(
+            keys or SigningKeys(), [ISSUER], [ISSUER], self.lookup, self.label, lambda: self.now_s
+        )
         self.authenticator = Authenticator({"s3cret": User("ada", "1", ("dev",))}, self.tokens)
 
     async def lookup(self, plural, namespace, name):
         return self.objects.get((plural, namespace, name))
+
+    async def label(self, secret, labels):
+        secret["metadata"].setdefault("labels", {}).update(labels)
 
     def issue(self, seconds=3600, bound=None, node=None, audiences=(ISSUER,)):
         return self.tokens.issue(ACCOUNT, audiences, seconds, bound, node, "id-1")[0]
@@ -218,12 +224,14 @@ def test_a_token_signed_with_another_key_is_rejected():
 def test_the_token_in_a_secret_is_valid_until_the_secret_is_deleted():
     world = World()
     token = issue_for_secret(world.tokens.keys, ACCOUNT, "bot-token")
-    assert rejected(world, token) == "[invalid bearer token, service account token has been invalidated]"
+    assert rejected(world, token) == "[invalid bearer token, Token has been invalidated]"
     secret = {"metadata": {"name": "bot-token"}, "data": {"token": base64.b64encode(token.encode()).decode()}}
     world.objects["secrets", "shop", "bot-token"] = secret
     assert world.authenticate(token).name == "system:serviceaccount:shop:bot"
     assert world.review(token).audiences == (ISSUER,)
     assert world.review(token, ["vault"]).user is None, "the token is only for the API server"
+    secret["metadata"]["deletionTimestamp"] = format_time(world.now_s)
+    assert rejected(world, token) == "[invalid bearer token, Token has been invalidated]"
 
 
 @pytest.mark.parametrize("kind", ["rsa", "p256", "p384"])

@@ -55,11 +55,37 @@ async def test_all_discovered_resources_can_be_listed_and_watched(http):
     await asyncio.gather(*checks)
 
 
+@pytest.mark.parametrize(
+    ("method", "path", "labels"),
+    [
+        ("POST", f"{CONFIGMAPS}?dryRun=All", {"verb": "POST", "scope": "resource", "dry_run": "All"}),
+        ("DELETE", f"{CONFIGMAPS}?dryRun=some", {"verb": "DELETE", "scope": "namespace", "dry_run": "invalid"}),
+        ("PATCH", f"{CONFIGMAPS}/a?fieldManager=m", {"verb": "APPLY", "scope": "resource", "dry_run": ""}),
+        ("GET", "/api/v1/namespaces/default/pods/p/log", {"verb": "CONNECT", "subresource": "log"}),
+        ("GET", "/livez", {"verb": "GET", "scope": "", "subresource": "/livez", "component": ""}),
+    ],
+)
+async def test_requests_are_counted_with_the_labels_of_kubernetes(http, method, path, labels):
+    async def count():
+        samples = (await http.call("GET", "/metrics"))[1].splitlines()
+        wanted = ["apiserver_request_total{", *(f'{name}="{value}"' for name, value in labels.items())]
+        return sum(float(line.split()[-1]) for line in samples if all(each in line for each in wanted))
+
+    before = await count()
+    await http.call(method, path, b"{}", Content_Type="application/apply-patch+yaml")
+    assert await count() == before + 1
+
+
 async def test_health_and_version(http):
     for path in ("/healthz", "/livez", "/readyz"):
         assert (await http.call("GET", path))[:2] == (200, "ok")
-    _, verbose, _ = await http.call("GET", "/readyz?verbose")
-    assert "[+]store ok" in verbose
+    _, verbose, _ = await http.call("GET", "/readyz?verbose&exclude=log&exclude=nope")
+    assert verbose.startswith("[+]ping ok\n[+]log excluded: ok\n[+]etcd ok\n")
+    assert verbose.endswith('cannot be excluded: no matches for "nope"\nreadyz check passed\n')
+    for path in ("/healthz/etcd", "/readyz/informer-sync?verbose", "/livez/poststarthook/rbac/bootstrap-roles"):
+        assert (await http.call("GET", path))[:2] == (200, "ok")
+    assert (await http.call("GET", "/livez/informer-sync"))[0] == 404
+    assert 'kubernetes_healthcheck{name="etcd",type="readyz"} 1' in (await http.call("GET", "/metrics/slis"))[1]
     _, version, headers = await http.call("GET", "/version")
     assert version["gitVersion"].startswith(f"v{KUBERNETES_VERSION}")
     assert KUBERNETES_VERSION.startswith(f"{version['major']}.{version['minor']}.")

@@ -1,0 +1,97 @@
+"""Health checks: /healthz, /livez and /readyz, with the check names of kube-apiserver.
+
+Each check also has its own path (/readyz/etcd), and can be excluded (?exclude=etcd). `?verbose` lists the results.
+Only the checks of the store can fail, because the server listens only after its startup is complete.
+
+Upstream: apiserver/pkg/server/healthz.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from typing import NamedTuple
+
+from apiserver.server.http.requests import Request
+from apiserver.server.http.responses import Response, bytes_response, text_response
+
+_POST_START_HOOKS = (
+    "start-apiserver-admission-initializer", "generic-apiserver-start-informers", "start-apiextensions-informers",
+    "start-apiextensions-controllers", "crd-informer-synced", "start-system-namespaces-controller",
+    "start-cluster-authentication-info-controller", "start-legacy-token-tracking-controller",
+    "start-service-ip-repair-controllers", "rbac/bootstrap-roles", "scheduling/bootstrap-system-priority-classes",
+    "bootstrap-controller", "start-kubernetes-service-cidr-controller", "start-kube-aggregator-informers",
+    "apiservice-status-local-available-controller", "apiservice-status-remote-available-controller",
+    "apiservice-registration-controller", "apiservice-discovery-controller", "kube-apiserver-autoregistration",
+    "apiservice-openapi-controller", "apiservice-openapiv3-controller",
+)  # fmt: skip
+"""The post-start hooks of kube-apiserver whose work this server does too."""
+_STARTUP = (*(f"poststarthook/{hook}" for hook in _POST_START_HOOKS), "autoregister-completion")
+_LIVENESS = ("ping", "log", "etcd", *_STARTUP)
+CHECKS = {
+    "healthz": _LIVENESS,
+    "livez": _LIVENESS,
+    "readyz": ("ping", "log", "etcd", "etcd-readiness", "informer-sync", *_STARTUP, "shutdown"),
+}
+"""The checks of each endpoint."""
+
+
+class StoreHealth(NamedTuple):
+    """The state of the store. With an alarm or a full disk, it serves only reads."""
+
+    serves_reads: bool
+    serves_writes: bool
+
+
+class HealthChecks:
+    """Serves the health endpoints of one server.
+
+    Attributes:
+        latest: Whether each (check, endpoint) has passed the last time, for /metrics/slis.
+        counts: The number of results for each (check, endpoint, whether it has passed).
+    """
+
+    def __init__(self, check_store: Callable[[], Awaitable[StoreHealth]]) -> None:
+        self._check_store = check_store
+        self.latest: dict[tuple[str, str], bool] = {}
+        self.counts: Counter[tuple[str, str, bool]] = Counter()
+
+    async def find(self, request: Request) -> Response | None:
+        """Runs all checks of an endpoint, or the one that the path names. Returns None for other paths."""
+        endpoint, _, name = request.path.strip("/").partition("/")
+        if endpoint not in CHECKS or (name and name not in CHECKS[endpoint]):
+            return None
+        if not name:
+            return await self._run_all(request, endpoint)
+        if await self._find_failed([name]):
+            return text_response("internal server error: the store is not available\n", 500)
+        return _ok()
+
+    async def _run_all(self, request: Request, endpoint: str) -> Response:
+        checks = CHECKS[endpoint]
+        excluded = set(request.query["exclude"].split("\0")) if "exclude" in request.query else set()
+        failed = await self._find_failed([check for check in checks if check not in excluded])
+        lines = []
+        for check in checks:
+            if check in excluded:
+                lines.append(f"[+]{check} excluded: ok")
+                continue
+            has_passed = self.latest[check, endpoint] = check not in failed
+            self.counts[check, endpoint, has_passed] += 1
+            lines.append(f"[+]{check} ok" if has_passed else f"[-]{check} failed: reason withheld")
+        if unknown := ",".join(f'"{name}"' for name in sorted(excluded.difference(checks))):
+            lines.append(f"warn: some health checks cannot be excluded: no matches for {unknown}")
+        if failed:
+            return text_response("\n".join([*lines, f"{endpoint} check failed\n"]), 500)
+        return text_response("\n".join([*lines, f"{endpoint} check passed\n"])) if "verbose" in request.query else _ok()
+
+    async def _find_failed(self, checks: Sequence[str]) -> Collection[str]:
+        if "etcd" not in checks and "etcd-readiness" not in checks:
+            return ()
+        store = await self._check_store()
+        results = {"etcd": store.serves_reads, "etcd-readiness": store.serves_writes}
+        return [check for check in checks if not results.get(check, True)]
+
+
+def _ok() -> Response:
+    return bytes_response(b"ok", content_type="text/plain; charset=utf-8")

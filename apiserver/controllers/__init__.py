@@ -19,6 +19,7 @@ token_secrets             legacy service account tokens in Secrets
 endpoint_slice            EndpointSlices of Services (backends, zone_hints)
 endpoint_slice_mirroring  mirrors custom Endpoints to EndpointSlices
 endpoints                 Endpoints of Services (backends)
+service_cidrs             the readiness and the finalizer of ServiceCIDRs
 garbage_collector         cascading deletion by owner references (dependency_graph)
 node_lifecycle            node heartbeats and condition taints (node_zones)
 taint_eviction            evicts pods from nodes with NoExecute taints

@@ -54,6 +54,7 @@ from apiserver.controllers.policy_types import PolicyTypesController
 from apiserver.controllers.replica_set import ReplicaSetController, ReplicationControllerController
 from apiserver.controllers.resource_claims import ResourceClaimController
 from apiserver.controllers.resource_quota import ResourceQuotaController
+from apiserver.controllers.service_cidrs import ServiceCidrController
 from apiserver.controllers.stateful_set import StatefulSetController
 from apiserver.controllers.taint_eviction import TaintEvictionController
 from apiserver.controllers.token_secrets import TokenSecretController
@@ -89,6 +90,7 @@ CONTROLLERS: dict[str, Callable[[ControllerContext], Controller]] = {
     "endpointslice-controller": EndpointSliceController,
     "endpointslice-mirroring-controller": EndpointSliceMirroringController,
     "endpoints-controller": EndpointsController,
+    "service-cidr-controller": ServiceCidrController,
     "garbage-collector-controller": GarbageCollector,
     "node-lifecycle-controller": NodeLifecycleController,
     "taint-eviction-controller": TaintEvictionController,
@@ -202,7 +204,7 @@ NOT_IMPLEMENTED = frozenset((
     "cloud-node-lifecycle-controller",
     "kube-apiserver-serving-clustertrustbundle-publisher-controller", "legacy-serviceaccount-token-cleaner-controller",
     "node-route-controller",
-    "persistentvolume-expander-controller", "selinux-warning-controller", "service-cidr-controller",
+    "persistentvolume-expander-controller", "selinux-warning-controller",
     "service-lb-controller", "storageversion-garbage-collector-controller", "storage-version-migrator-controller",
     "ttl-controller", "volumeattributesclass-protection-controller",
 ))  # fmt: skip

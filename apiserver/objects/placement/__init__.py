@@ -10,7 +10,7 @@ references        the Secrets, ConfigMaps and PVCs that a pod references
 volumes           matching of PersistentVolumes and PVCs
 resource_claims   the ResourceClaims of a pod
 devices           CEL selectors and taints of devices
-services          headless Services and endpoint readiness
+services          headless Services, endpoint readiness and the addresses of ServiceCIDRs
 quotas            the ResourceQuota usage of an object
 
 They expect valid objects; validation is in objects/kinds. Upstream: mostly k8s.io/component-helpers.
@@ -88,7 +88,18 @@ from apiserver.objects.placement.resources import (
     sum_amounts,
 )
 from apiserver.objects.placement.restarts import RESTART_ALL, can_restart_all, find_rule, should_restart
-from apiserver.objects.placement.services import HEADLESS, is_endpoint_ready, is_headless
+from apiserver.objects.placement.services import (
+    HEADLESS,
+    IP_ALLOCATOR,
+    IP_MANAGED_BY,
+    SERVICE_CIDR_FINALIZER,
+    Network,
+    assignable_offsets,
+    is_assignable,
+    is_endpoint_ready,
+    is_headless,
+    networks_of,
+)
 from apiserver.objects.placement.volumes import (
     BIND_COMPLETED,
     BOUND_BY_CONTROLLER,

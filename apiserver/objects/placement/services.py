@@ -1,12 +1,20 @@
-"""Service helpers: headless Services and endpoint readiness.
+"""Service helpers: headless Services, endpoint readiness and the addresses of ServiceCIDRs.
 
-Upstream: pkg/apis/core/v1/helper (IsServiceIPSet).
+Upstream: pkg/apis/core/v1/helper (IsServiceIPSet) and pkg/api/servicecidr.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_network
+
 from apiserver.objects.meta import Object
 
+Network = IPv4Network | IPv6Network
+
+SERVICE_CIDR_FINALIZER = "networking.k8s.io/service-cidr-finalizer"
+IP_MANAGED_BY, IP_ALLOCATOR = "ipaddress.kubernetes.io/managed-by", "ipallocator.k8s.io"
+"""The label of the IPAddress objects that the API server creates for Services, and its value."""
 HEADLESS = "None"
 """The clusterIP of a headless Service."""
 
@@ -19,3 +27,20 @@ def is_headless(spec: Object) -> bool:
 def is_endpoint_ready(endpoint: Object) -> bool:
     """Whether an endpoint of an EndpointSlice receives traffic. An unknown state counts as ready."""
     return (endpoint.get("conditions") or {}).get("ready") is not False
+
+
+def networks_of(service_cidr: Object) -> list[Network]:
+    return [ip_network(cidr, strict=False) for cidr in (service_cidr.get("spec") or {}).get("cidrs") or ()]
+
+
+def assignable_offsets(network: Network) -> range:
+    """Returns the offsets of the addresses for Services: all but the network's own, and the IPv4 broadcast address."""
+    return range(1, network.num_addresses - (1 if network.version == 4 else 0))
+
+
+def is_assignable(address: IPv4Address | IPv6Address, networks: Iterable[Network]) -> bool:
+    """Returns whether one of the networks can give this address to a Service."""
+    return any(
+        address in network and int(address) - int(network.network_address) in assignable_offsets(network)
+        for network in networks
+    )

@@ -10,22 +10,45 @@ from __future__ import annotations
 
 import ipaddress
 import zlib
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import chain, islice
+from typing import NamedTuple
 
 from apiserver.errors import internal_error
 from apiserver.objects.kinds import Resource
-from apiserver.objects.meta import Object, format_time, ip_problem, parse_ip, parse_time
+from apiserver.objects.meta import Object, find_condition, format_time, ip_problem, parse_ip, parse_time
+from apiserver.objects.placement import (
+    IP_ALLOCATOR,
+    IP_MANAGED_BY,
+    Network,
+    assignable_offsets,
+    is_assignable,
+    networks_of,
+)
 from apiserver.server.registry import Registry
-from apiserver.server.storage import ObjectStore, encode_value
-
-Network = ipaddress.IPv4Network | ipaddress.IPv6Network
+from apiserver.server.storage import ObjectStore, Stored, encode_value
 
 GROUP = "networking.k8s.io"
-MANAGED_BY, MANAGER = "ipaddress.kubernetes.io/managed-by", "ipallocator.k8s.io"
+DEFAULT_SERVICE_CIDR = "kubernetes"
 EPOCH = "1970-01-01T00:00:00Z"
 GRACE_S = 60
-"""The grace period before `repair` deletes an unused address: another server may be about to store its Service."""
+"""The grace period before a repair deletes the address of a missing Service: a server may be about to store it."""
 MAX_PROBES = 1 << 16
 """The number of allocated addresses to probe before a network counts as full."""
+MIN_STATIC, MAX_STATIC = 16, 256
+"""The limits for the size of the static band, which is otherwise a sixteenth of its network."""
+MIN_IPV6_PREFIX = 64
+"""Kubernetes stores a ServiceCIDR with a shorter IPv6 prefix, but allocates nothing from it."""
+
+Holdings = Mapping[tuple[str, str], Sequence[str]]
+"""The cluster IPs of all Services, by namespace and name."""
+
+
+class Repairs(NamedTuple):
+    """The IPAddress objects to delete, and those to create afterwards, with the namespace and name of their Service."""
+
+    stale: list[Stored]
+    missing: dict[str, tuple[str, str]]
 
 
 class AddressTakenError(Exception):
@@ -49,27 +72,31 @@ class ClusterIpAllocator:
         return self._registry.store(self._resource("ipaddresses"))
 
     async def _networks(self, version: int) -> list[Network]:
-        """Returns the networks of one IP version: the configured one, then those of ServiceCIDR objects."""
-        found = [network for network in self.networks if network.version == version]
-        for cidrs in (await self._registry.cache(self._resource("servicecidrs"))).objects():
-            if cidrs["metadata"].get("deletionTimestamp"):
-                continue
-            for cidr in (cidrs.get("spec") or {}).get("cidrs") or ():
-                network = ipaddress.ip_network(cidr, strict=False)
-                if network.version == version and network not in found:
-                    found.append(network)
-        return found
+        """Returns the networks of one IP version: the configured one, then those of ServiceCIDRs that are ready."""
+        configured, added = self.networks, []
+        for service_cidr in (await self._registry.cache(self._resource("servicecidrs"))).objects():
+            if _is_ready(service_cidr):
+                added += [
+                    each for each in networks_of(service_cidr) if each.version == 4 or each.prefixlen >= MIN_IPV6_PREFIX
+                ]
+            elif service_cidr["metadata"]["name"] == DEFAULT_SERVICE_CIDR:
+                configured = ()
+        return [network for network in dict.fromkeys((*configured, *added)) if network.version == version]
 
     async def allocate(self, service: Object, ip: str, dry_run: bool) -> str:
-        """Allocates the address that a service requests. Returns its canonical form. Raises AddressTakenError."""
+        """Allocates the address that a service requests. Returns its canonical form. Raises AddressTakenError.
+
+        As in upstream's allocateService, a dry run does not notice that the address is in use.
+        """
         address = ipaddress.ip_address(ip)
         networks = await self._networks(address.version)
-        if not any(address in network for network in networks):
-            ranges = ", ".join(str(network) for network in networks) or "none"
-            raise AddressTakenError(
-                f"the provided IP ({ip}) is not in the valid range. The range of valid IPs is {ranges}"
-            )
-        if not await self._create(service, str(address), dry_run):
+        if not is_assignable(address, networks):
+            if dry_run and networks:
+                raise AddressTakenError(
+                    f"the provided IP ({ip}) is not in the valid range. The range of valid IPs is {networks[0]}"
+                )
+            raise AddressTakenError("the provided network does not match the current range")
+        if not dry_run and not await self._create(service_key(service), str(address)):
             raise AddressTakenError("provided IP is already allocated")
         return str(address)
 
@@ -82,22 +109,17 @@ class ClusterIpAllocator:
         if dry_run and networks:
             return str(networks[0].network_address)
         cache = await self._registry.cache(self._resource("ipaddresses"))
-        seed = f"{service['metadata'].get('namespace')}/{service['metadata'].get('name')}"
+        key = service_key(service)
         for network in networks:
-            size = network.num_addresses - (2 if version == 4 else 1)
-            start = zlib.crc32(seed.encode()) % max(size, 1)
-            for step in range(min(size, MAX_PROBES)):
-                ip = str(network[1 + (start + step) % size])
-                if cache.find("", ip) is None and await self._create(service, ip, False):
+            for offset in islice(_probe_order(network, zlib.crc32("/".join(key).encode())), MAX_PROBES):
+                ip = str(network[offset])
+                if cache.find("", ip) is None and await self._create(key, ip):
                     return ip
         raise internal_error("failed to allocate a serviceIP: range is full")
 
-    async def _create(self, service: Object, ip: str, dry_run: bool) -> bool:
-        """Creates the IPAddress object. Returns False if it exists."""
-        resource, store = self._resource("ipaddresses"), self._store()
-        if dry_run:
-            return await store.find("", ip) is None
-        metadata = service["metadata"]
+    async def _create(self, service: tuple[str, str], ip: str) -> bool:
+        """Creates the IPAddress object for the Service with this namespace and name. Returns False if it exists."""
+        resource = self._resource("ipaddresses")
         address = {
             "kind": "IPAddress",
             "apiVersion": resource.api_version,
@@ -105,17 +127,11 @@ class ClusterIpAllocator:
                 "name": ip,
                 "uid": self._registry.new_uid(resource, "", ip),
                 "creationTimestamp": format_time(self._registry.clock.now_s()),
-                "labels": {"ipaddress.kubernetes.io/ip-family": f"IPv{ip_version(ip)}", MANAGED_BY: MANAGER},
+                "labels": _labels(ip),
             },
-            "spec": {
-                "parentRef": {
-                    "resource": "services",
-                    "namespace": metadata.get("namespace", ""),
-                    "name": metadata.get("name", ""),
-                }
-            },
+            "spec": {"parentRef": {"resource": "services", "namespace": service[0], "name": service[1]}},
         }
-        return await store.create("", ip, encode_value(address)) is not None
+        return await self._store().create("", ip, encode_value(address)) is not None
 
     async def release(self, ip: str, revision: int = 0) -> None:
         """Deletes the IPAddress object, unless it has finalizers or was written after a nonzero `revision`."""
@@ -126,18 +142,63 @@ class ClusterIpAllocator:
         if not stored.obj["metadata"].get("finalizers"):
             await store.remove(stored)
 
-    async def repair(self, holders: dict[str, Object]) -> None:
-        """Creates missing IPAddress objects, and deletes those that no service uses.
+    def plan_repairs(self, addresses: Iterable[Stored], holdings: Holdings) -> Repairs:
+        """Compares the IPAddress objects with the cluster IPs of the Services."""
+        missing = {ip: service for service, ips in holdings.items() for ip in ips}
+        stale = []
+        for stored in addresses:
+            metadata, service = stored.obj["metadata"], _parent_service(stored.obj)
+            ip, labels = metadata["name"], metadata.get("labels") or {}
+            if ip in missing:
+                is_stale = (
+                    service is None or ip not in holdings.get(service, ()) or not _labels(ip).items() <= labels.items()
+                )
+            else:
+                age_s = self._registry.clock.now_s() - parse_time(metadata.get("creationTimestamp") or EPOCH)
+                may_be_stored = service is not None and service not in holdings and age_s <= GRACE_S
+                is_stale = labels.get(IP_MANAGED_BY) == IP_ALLOCATOR and not may_be_stored
+            if is_stale and not metadata.get("finalizers"):
+                stale.append(stored)
+            else:
+                missing.pop(ip, None)
+        return Repairs(stale, missing)
 
-        `holders` maps each address in use to its Service.
-        """
-        known = {each.obj["metadata"]["name"]: each.obj for each in (await self._store().list()).items}
-        for ip, service in holders.items():
-            if ip not in known:
-                await self._create(service, ip, False)
-        for ip, address in known.items():
-            metadata = address["metadata"]
-            is_managed = (metadata.get("labels") or {}).get(MANAGED_BY) == MANAGER
-            age_s = self._registry.clock.now_s() - parse_time(metadata.get("creationTimestamp") or EPOCH)
-            if is_managed and age_s > GRACE_S and ip not in holders:
-                await self.release(ip)
+    async def repair(self, repairs: Repairs) -> None:
+        """Deletes and creates IPAddress objects. One that has changed since it was read is kept."""
+        for stored in repairs.stale:
+            await self._store().remove(stored)
+        for ip, service in repairs.missing.items():
+            await self._create(service, ip)
+
+
+def service_key(service: Object) -> tuple[str, str]:
+    return service["metadata"].get("namespace", ""), service["metadata"].get("name", "")
+
+
+def _labels(ip: str) -> dict[str, str]:
+    return {"ipaddress.kubernetes.io/ip-family": "IPv6" if ":" in ip else "IPv4", IP_MANAGED_BY: IP_ALLOCATOR}
+
+
+def _parent_service(address: Object) -> tuple[str, str] | None:
+    """Returns the namespace and name of the parent of an IPAddress, or None if that is not a Service."""
+    parent = address["spec"].get("parentRef") or {}
+    if parent.get("group") or parent.get("resource") != "services":
+        return None
+    return parent.get("namespace", ""), parent.get("name", "")
+
+
+def _is_ready(service_cidr: Object) -> bool:
+    """Returns whether a ServiceCIDR may be used. One without a condition is ready, because no controller may run."""
+    condition = find_condition(service_cidr, "Ready") or {"status": "True"}
+    return condition.get("status") == "True" and not service_cidr["metadata"].get("deletionTimestamp")
+
+
+def _probe_order(network: Network, seed: int) -> Iterator[int]:
+    """Returns the offsets of all addresses of a network, starting at one that depends on the seed.
+
+    The static band at the start of the network comes last, so that it stays free for requested addresses (KEP-3070).
+    """
+    offsets, size = assignable_offsets(network), network.num_addresses
+    dynamic = offsets.start + (min(max(size // 16, MIN_STATIC), MAX_STATIC) if size > MIN_STATIC else 0)
+    start = max(dynamic, offsets.start + seed % max(offsets.stop - offsets.start, 1))
+    return chain(range(start, offsets.stop), range(dynamic, start), range(offsets.start, dynamic))

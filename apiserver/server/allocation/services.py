@@ -5,7 +5,7 @@
                           ├──────────▶ rejected      releases the new addresses and ports
                           └──────────▶ unknown      keeps both: the service may have been stored
 
-If a server crashes before it releases addresses, `repair` releases them at the next start.
+If a server crashes before it releases addresses, `repair_addresses` releases them later.
 
 Upstream: pkg/registry/core/service/storage/alloc.go.
 """
@@ -20,6 +20,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from apiserver.errors import StatusError, invalid
+from apiserver.objects.kinds import Resource
 from apiserver.objects.kinds.core.service_update import (
     EXTERNAL_NAME,
     NODE_PORT,
@@ -27,20 +28,23 @@ from apiserver.objects.kinds.core.service_update import (
     has_node_ports,
     needs_health_port,
 )
-from apiserver.objects.meta import Object
+from apiserver.objects.meta import Object, parse_ip
 from apiserver.objects.meta import invalid as invalid_value
-from apiserver.objects.placement import HEADLESS
+from apiserver.objects.placement import HEADLESS, Network
 from apiserver.server.allocation.cluster_ips import (
+    GROUP,
     AddressTakenError,
     ClusterIpAllocator,
-    Network,
+    Holdings,
     ip_version,
+    service_key,
 )
 from apiserver.server.allocation.node_ports import NodePortAllocator, PortTakenError
 from apiserver.server.registry import Registry, Reservation
 from apiserver.server.storage import UNCERTAIN_ERRORS
 from kvcluster.client import Client
 
+_ADDRESSES, _SERVICES = (GROUP, "ipaddresses"), ("", "services")
 DRY_RUN_PORT = 32769
 """The first node port that a dry run reports. A dry run allocates none."""
 
@@ -122,14 +126,27 @@ class ServiceAllocator:
 
     async def repair(self) -> None:
         """Allocates the addresses and ports of all stored services, and releases unused addresses. Runs when a server starts."""
-        services = await self._list_services()
-        holders = {address: service for service in services for address in _addresses(service.get("spec") or {})}
-        await self._addresses.repair({address: service for address, service in holders.items() if ip_version(address)})
+        await self.repair_addresses()
         await self._ports.mark_allocated(await self._find_used_ports())
 
+    async def needs_repair(self) -> bool:
+        """Returns whether the watch caches show missing or stale IPAddress objects. A pending write may cause that."""
+        addresses, services = [await self._registry.cache(self._resource(*each)) for each in (_ADDRESSES, _SERVICES)]
+        return any(self._addresses.plan_repairs(addresses.page().items, _holdings(services.objects())))
+
+    async def repair_addresses(self) -> None:
+        """Creates the missing IPAddress objects, and deletes those that no Service uses."""
+        # IPAddresses are read first. Otherwise a Service that is deleted in between would get its address back.
+        addresses = await self._registry.store(self._resource(*_ADDRESSES)).list()
+        await self._addresses.repair(
+            self._addresses.plan_repairs(addresses.items, _holdings(await self._list_services()))
+        )
+
+    def _resource(self, group: str, plural: str) -> Resource:
+        return self._registry.catalog.builtin(group, "v1", plural)
+
     async def _list_services(self) -> list[Object]:
-        resource = self._registry.catalog.builtin("", "v1", "services")
-        return [each.obj for each in (await self._registry.store(resource).list()).items]
+        return [each.obj for each in (await self._registry.store(self._resource(*_SERVICES)).list()).items]
 
     # ---- addresses ----
 
@@ -271,6 +288,13 @@ def _is_headless(spec: Object) -> bool:
 def _addresses(spec: Object) -> list[str]:
     """Returns the cluster IPs of a service."""
     return [address for address in addresses_of(spec) if address and address != HEADLESS]
+
+
+def _holdings(services: Iterable[Object]) -> Holdings:
+    return {
+        service_key(service): [str(parse_ip(ip)) for ip in _addresses(service.get("spec") or {}) if ip_version(ip)]
+        for service in services
+    }
 
 
 def _port_numbers(spec: Object) -> list[int]:

@@ -21,31 +21,33 @@ from kvcluster.client import Client, Compare, PutOp
 TRANSACTION_OPS = 100  # etcd allows 128
 
 
-async def bootstrap(registry: Registry, kv: Client, objects: Iterable[InitialObject], service: InitialObject) -> None:
-    """Creates or updates all initial objects.
+async def bootstrap(registry: Registry, kv: Client, objects: Iterable[InitialObject]) -> None:
+    """Creates or updates initial objects.
 
-    `service` is default/kubernetes, which is created like any other Service because it needs a cluster IP.
+    The Service default/kubernetes is created last, and like any other Service, because it needs a cluster IP.
 
     Raises StatusError, and propagates store errors.
     """
     wanted = [(registry.catalog.builtin(initial.group, "v1", initial.plural), initial) for initial in objects]
     exist = await asyncio.gather(*(_update(registry, resource, initial) for resource, initial in wanted))
-    missing = []
+    missing, services = [], []
     for (resource, initial), exists in zip(wanted, exist, strict=True):
-        if not exists:
-            obj = _decode(resource, initial.obj)
+        if exists:
+            continue
+        obj = _decode(resource, initial.obj)
+        if resource.plural == "services":
+            services.append((resource, obj))
+        else:
             key = registry.store(resource).key(obj["metadata"].get("namespace", ""), obj["metadata"]["name"])
             missing.append((key, registry.form_new(resource, obj)))
     for start in range(0, len(missing), TRANSACTION_OPS):
         await _put(kv, missing[start : start + TRANSACTION_OPS])
-    services = registry.catalog.builtin(service.group, "v1", service.plural)
-    if await _update(registry, services, service):
-        return
-    try:
-        await registry.create(services, "default", _decode(services, service.obj))
-    except StatusError as error:  # another server may have created it, or have taken the address for it
-        if error.reason != "AlreadyExists" and "already allocated" not in error.message:
-            raise
+    for resource, service in services:
+        try:
+            await registry.create(resource, service["metadata"]["namespace"], service)
+        except StatusError as error:  # another server may have created it, or have taken the address for it
+            if error.reason != "AlreadyExists" and "already allocated" not in error.message:
+                raise
 
 
 async def _update(registry: Registry, resource: Resource, initial: InitialObject) -> bool:

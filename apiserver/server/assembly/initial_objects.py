@@ -2,7 +2,7 @@
 
 namespaces and their ServiceAccounts     so that a server without controllers can run pods in them
 priority classes, ServiceCIDR            as kube-apiserver creates them
-endpoints and slice default/kubernetes   the address of this server; bootstrap.py creates the Service
+default/kubernetes and its endpoints     the address of this server
 ConfigMaps in kube-system                which client certificates the server accepts; legacy token tracking
 roles and their bindings                 with RBAC
 
@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 
 from apiserver.objects.meta import Object, merge_patch
+from apiserver.objects.placement import SERVICE_CIDR_FINALIZER
 from apiserver.server.auth import build_bootstrap_policy, reconcile
 
 NAMESPACES = ("default", "kube-system", "kube-public", "kube-node-lease")
@@ -74,7 +75,7 @@ class InitialObject(NamedTuple):
 
 
 def initial_objects(network: ServerNetwork, authentication: Mapping[str, str], now: str) -> Iterator[InitialObject]:
-    """Yields all initial objects except roles and the Service.
+    """Yields all initial objects except roles.
 
     `authentication` is the result of `AccessControl.authentication_data`.
     """
@@ -86,6 +87,7 @@ def initial_objects(network: ServerNetwork, authentication: Mapping[str, str], n
         obj = {"metadata": {"name": name}, "value": value, "description": description}
         yield InitialObject("scheduling.k8s.io", "priorityclasses", obj)
     yield InitialObject("networking.k8s.io", "servicecidrs", _service_cidr(network, now))
+    yield _kubernetes_service(network)
     yield InitialObject("", "endpoints", _endpoints(network), merge)
     yield InitialObject("discovery.k8s.io", "endpointslices", _endpoint_slice(network), _merge_slice)
     yield InitialObject("", "configmaps", _config_map("extension-apiserver-authentication", authentication), merge)
@@ -124,11 +126,13 @@ def _service_cidr(network: ServerNetwork, now: str) -> Object:
         "type": "Ready", "status": "True", "lastTransitionTime": now, "reason": "",
         "message": "Kubernetes default Service CIDR is ready",
     }  # fmt: skip
+    # The controller would add the finalizer. This saves a write at every start.
+    metadata = {"name": "kubernetes", "finalizers": [SERVICE_CIDR_FINALIZER]}
     spec = {"cidrs": list(network.service_networks)}
-    return {"metadata": {"name": "kubernetes"}, "spec": spec, "status": {"conditions": [ready]}}
+    return {"metadata": metadata, "spec": spec, "status": {"conditions": [ready]}}
 
 
-def kubernetes_service(network: ServerNetwork) -> InitialObject:
+def _kubernetes_service(network: ServerNetwork) -> InitialObject:
     labels = {"component": "apiserver", "provider": "kubernetes"}
     port = {
         "name": network.port_name, "port": network.service_port, "protocol": "TCP", "targetPort": network.port,

@@ -28,8 +28,9 @@ from apiserver.server.assembly.access_control import AccessControl, check_access
 from apiserver.server.assembly.bootstrap import bootstrap
 from apiserver.server.assembly.identity import Credentials, ServerIdentity
 from apiserver.server.assembly.in_process import InProcessTransport
-from apiserver.server.assembly.initial_objects import ServerNetwork, initial_objects, kubernetes_service
+from apiserver.server.assembly.initial_objects import ServerNetwork, initial_objects
 from apiserver.server.assembly.lease_renewals import renew_leases
+from apiserver.server.assembly.repair import RepairLoop
 from apiserver.server.auth import LOOPBACK_USER, User, issue_for_secret
 from apiserver.server.configuration import (
     API_SERVICES,
@@ -84,6 +85,7 @@ class ApiServer:
         """The registry, which reads and writes the server's objects without HTTP."""
         ranges = ServiceRanges(config.service_networks, config.node_ports)
         self._services = ServiceAllocator(self.registry, kv, ranges)
+        self._repair = RepairLoop(self.registry, kv, self._services)
         self.service_addresses = ServiceAddresses(self.registry, socket_of)
         """The addresses of webhooks and aggregated API servers. Tests can set them."""
         self._access = AccessControl(config.access, self.registry)
@@ -95,7 +97,11 @@ class ApiServer:
         own = (IGNORED_OBJECTS,) if config.has_own_nodes else ()
         chain = (*PLUGINS, *own, *self._access.plugins(), *policies, *self.webhooks.plugins)
         empty = EmptyResources(self.registry, self._watches, "limitranges", "resourcequotas")
-        allocators = {ServiceAllocator.storage_prefix: self._services, **self._watches.effects()}
+        allocators = {
+            ServiceAllocator.storage_prefix: self._services,
+            RepairLoop.storage_prefix: self._repair,
+            **self._watches.effects(),
+        }
         disabled = {*config.disabled_admission}
         if "Node" not in config.access.authorization_modes:
             disabled.add(NODE_RESTRICTION.name)
@@ -170,12 +176,9 @@ class ApiServer:
             )  # fmt: skip
             self._access.trust_clients(self._identity.client_ca)
             now = format_time(self.registry.clock.now_s())
-            objects = initial_objects(network, self._access.authentication_data(self._identity), now)
+            objects = [*initial_objects(network, self._access.authentication_data(self._identity), now)]
             await self._services.repair()
-            await bootstrap(
-                self.registry, self._kv, (*objects, *self._access.initial_objects(network, self._identity)),
-                kubernetes_service(network),
-            )  # fmt: skip
+            await bootstrap(self.registry, self._kv, (*objects, *self._access.initial_objects(network, self._identity)))
             # All watch caches start before the first request: a watch that follows a list needs the cache to be as old as the
             # list.
             stored = [resource for resource in self._catalog.resources() if not resource.is_virtual]
@@ -197,6 +200,7 @@ class ApiServer:
             on_compacted = self.registry.evict_changes
             self._start_task(compact_periodically(self._kv, config.compaction_interval_s, on_compacted), "compaction")
         self._start_task(limit_periodically(self.registry, self._kv, config.max_events), "old events")
+        self._start_task(self._repair.run(objects), "repair")
 
     async def _serve_extensions(self, request: Request, serve: Serve) -> Response | None:
         """Serves requests for aggregated API groups, and for the cluster's control endpoints."""

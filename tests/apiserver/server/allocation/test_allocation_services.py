@@ -106,7 +106,7 @@ async def test_unavailable_addresses_and_ports_are_rejected_with_the_reason(serv
     )
     for wanted, text in (
         (service("x", clusterIP="10.96.0.9"), "failed to allocate IP 10.96.0.9: provided IP is already allocated"),
-        (service("x", clusterIP="1.2.3.4"), "The range of valid IPs is 10.96.0.0/26"),
+        (service("x", clusterIP="1.2.3.4"), "the provided network does not match the current range"),
         (
             service("x", {"port": 80, "nodePort": 30001}, type="NodePort"),
             "spec.ports[0].nodePort: Invalid value: 30001: provided port is already allocated",
@@ -196,11 +196,58 @@ async def test_a_service_cidr_adds_addresses(servers):
     client, _ = servers
     service_cidr = {"metadata": {"name": "more"}, "spec": {"cidrs": ["10.97.0.0/28"]}}
     wanted = service("s", clusterIP="10.97.0.3")
-    assert "not in the valid range" in (await rejected(client.create("services", wanted))).message
+    assert "does not match the current range" in (await rejected(client.create("services", wanted))).message
     await client.create("networking.k8s.io/v1/servicecidrs", service_cidr)
     assert (await client.create("services", wanted))["spec"]["clusterIP"] == "10.97.0.3"
     other = service("x", clusterIP="10.97.0.3")
     assert "already allocated" in (await rejected(client.create("services", other))).message
+
+
+@pytest.mark.parametrize("address", ["10.96.0.0", "10.96.0.63"])
+async def test_the_first_and_the_last_address_of_a_network_are_rejected(servers, address):
+    create = partial(servers[0].create, "services", service("s", clusterIP=address))
+    assert (await rejected(create())).message.endswith("the provided network does not match the current range")
+    assert (await rejected(create(dry_run=True))).message.endswith("The range of valid IPs is 10.96.0.0/26")
+
+
+async def test_the_static_band_is_used_last(servers):
+    created = [await servers[0].create("services", service(f"s{n}")) for n in range(47)]
+    offsets = [int(each["spec"]["clusterIP"].rpartition(".")[2]) for each in created]
+    assert (sorted(offsets[:-1]), offsets[-1]) == ([*range(17, 63)], 2)
+
+
+async def test_a_terminating_default_service_cidr_gives_no_addresses(servers):
+    client, _ = servers
+    await client.delete("networking.k8s.io/v1/servicecidrs", "kubernetes")
+    await client.list("networking.k8s.io/v1/servicecidrs")  # waits for the watch cache
+    assert (await rejected(client.create("services", service("s")))).message.endswith("range is full")
+
+
+async def test_ip_addresses_are_repaired_while_the_server_runs(servers):
+    client, _ = servers
+    await client.create("services", service("s", clusterIP="10.96.0.5"))
+    await client.delete(IP_ADDRESSES, "10.96.0.5")
+    managed = {"ipaddress.kubernetes.io/managed-by": "ipallocator.k8s.io"}
+    for offset, labels, parent in ((6, {}, "s"), (7, managed, "pending"), (8, managed, "s")):
+        reference = {"resource": "services", "namespace": "default", "name": parent}
+        address = {"metadata": {"name": f"10.96.0.{offset}", "labels": labels}, "spec": {"parentRef": reference}}
+        await client.create(IP_ADDRESSES, address)
+    repaired = {"10.96.0.1": "kubernetes", "10.96.0.5": "s", "10.96.0.6": "s", "10.96.0.7": "pending"}
+    async with asyncio.timeout(WAIT_S), await client.watch(IP_ADDRESSES) as events:
+        async for _ in events:
+            if await addresses(client) == repaired:
+                break
+
+
+async def test_the_service_of_the_api_server_is_recreated(monkeypatch):
+    monkeypatch.setattr("apiserver.server.assembly.repair.REPAIR_S", 0.01)
+    async with AsyncCluster(members=1) as store, running(ApiServer(ApiServerConfig(), store.client())) as server:
+        client = Client(server.in_process_transport())
+        for resource in ("services", "endpoints", "discovery.k8s.io/v1/endpointslices"):
+            await client.delete(resource, "kubernetes", "default")
+            async with asyncio.timeout(WAIT_S), await client.watch(resource, "default") as events:
+                assert (await anext(aiter(events))).type == "ADDED"
+        assert await addresses(client) == {"10.96.0.1": "kubernetes"}
 
 
 async def test_headless_services_have_no_address(servers):

@@ -17,7 +17,6 @@ from apiserver.server.assembly.initial_objects import (
     ServerNetwork,
     initial_objects,
     initial_roles,
-    kubernetes_service,
 )
 from kvcluster import AsyncCluster
 
@@ -25,7 +24,6 @@ PLACE = ServerNetwork("10.0.0.1", 6443, True, ("10.96.0.0/16",))
 INITIAL = [
     *initial_objects(PLACE, {}, "2026-01-01T00:00:00Z"),
     *initial_roles(for_node_join=False),
-    kubernetes_service(PLACE),
 ]
 
 

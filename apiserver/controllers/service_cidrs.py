@@ -1,0 +1,89 @@
+"""The ServiceCIDR controller: marks a ServiceCIDR as ready, and keeps it with a finalizer while its addresses are in use.
+
+IPAddresses are watched only after the first deletion of a ServiceCIDR, because most clusters never have one.
+
+Upstream: pkg/controller/servicecidrs.
+"""
+
+from __future__ import annotations
+
+from functools import cached_property
+from ipaddress import ip_address
+
+from apiserver.client import Informer, Object, find_condition, is_deleting, key_of
+from apiserver.controllers.controller import ControllerContext, ObjectController, set_finalizer
+from apiserver.objects.meta import format_time, parse_time
+from apiserver.objects.placement import (
+    IP_ALLOCATOR,
+    IP_MANAGED_BY,
+    SERVICE_CIDR_FINALIZER,
+    is_assignable,
+    networks_of,
+)
+
+DELETION_GRACE_S = 5.0
+"""The time for which a deleted ServiceCIDR is kept, so that all API servers stop allocating from it."""
+_READY = {"type": "Ready", "status": "True", "reason": "", "message": "Kubernetes Service CIDR is ready"}
+_TERMINATING = {
+    "type": "Ready",
+    "status": "False",
+    "reason": "Terminating",
+    "message": "There are still IPAddresses referencing the ServiceCIDR, please remove them or create a new ServiceCIDR",
+}
+
+
+class ServiceCidrController(ObjectController):
+    resource = "networking.k8s.io/v1/servicecidrs"
+    workers = 1
+
+    def __init__(self, context: ControllerContext) -> None:
+        super().__init__(context)
+        self._informers = context.informers
+        self._objects.add_handler(on_add=self._enqueue_terminating)  # a new one may cover their addresses
+
+    @cached_property
+    def _addresses(self) -> Informer:
+        selector = f"{IP_MANAGED_BY}={IP_ALLOCATOR}"
+        informer = self._informers.informer("networking.k8s.io/v1/ipaddresses", label_selector=selector)
+        informer.add_handler(on_add=self._enqueue_terminating, on_delete=self._enqueue_terminating)
+        return informer
+
+    def _enqueue_terminating(self, _: Object) -> None:
+        for cidr in filter(is_deleting, self._objects.list()):
+            self.enqueue(cidr)
+
+    async def reconcile_object(self, key: str, cidr: Object) -> None:
+        if not is_deleting(cidr):
+            await set_finalizer(self._client, self.resource, cidr, SERVICE_CIDR_FINALIZER, present=True)
+            await self._set_condition(cidr, _READY)
+            return
+        await self._addresses.synced()
+        remaining_s = parse_time(cidr["metadata"]["deletionTimestamp"]) + DELETION_GRACE_S - self._clock.now_s()
+        if self._is_needed(cidr):
+            await self._set_condition(cidr, _TERMINATING)
+        elif remaining_s > 0:
+            self.reconcile_after(key, remaining_s)
+        else:
+            await set_finalizer(self._client, self.resource, cidr, SERVICE_CIDR_FINALIZER, present=False)
+
+    def _is_needed(self, cidr: Object) -> bool:
+        """Returns whether an allocated address is in no other ServiceCIDR. As upstream, terminating ones count too."""
+        own = networks_of(cidr)
+        others = [
+            network for each in self._objects.list() if key_of(each) != key_of(cidr) for network in networks_of(each)
+        ]
+        addresses = (ip_address(each["metadata"]["name"]) for each in self._addresses.list())
+        return any(is_assignable(address, own) and not is_assignable(address, others) for address in addresses)
+
+    async def _set_condition(self, cidr: Object, condition: Object) -> None:
+        if (find_condition(cidr, "Ready") or {}).get("status") == condition["status"]:
+            return
+        configuration = {
+            "apiVersion": "networking.k8s.io/v1",
+            "kind": "ServiceCIDR",
+            "metadata": {"name": cidr["metadata"]["name"]},
+            "status": {"conditions": [{**condition, "lastTransitionTime": format_time(self._clock.now_s())}]},
+        }
+        await self._client.apply(
+            self.resource, configuration, field_manager="service-cidr-controller", force=True, subresource="status"
+        )

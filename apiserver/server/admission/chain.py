@@ -57,7 +57,7 @@ class Attributes:
         resource: The resource, in the version of `obj` and `old`.
         subresource: A name such as "status", or "" for the object itself.
         namespace: The object's namespace, or "" for a cluster-scoped resource.
-        name: The object's name. A step may set it if `is_unnamed`.
+        name: The object's name, or "" if a collection is deleted. A step may set it if `is_unnamed`.
         obj: The object to be stored, which mutating steps change in place; None for DELETE. If its resource has
             `shares_fields`, an update shares unchanged fields with `old`, so a step must replace the spec or status.
         old: The stored object; None for CREATE.
@@ -189,4 +189,4 @@ def reject(attributes: Attributes, message: str, causes: list[Cause] | None = No
     A generated name that may still change is omitted, so that retries get the same error.
     """
     name = attributes.obj["metadata"]["generateName"] if attributes.is_unnamed else attributes.name
-    return forbidden(attributes.resource.group, attributes.resource.plural, name, message, causes)
+    return forbidden(attributes.resource.group, attributes.resource.plural, name or "Unknown", message, causes)

@@ -421,10 +421,13 @@ class Registry(ServedResources):
         stored, is_gone = await self._delete(resource, namespace, name, options)
         return await self.view(resource, stored), is_gone
 
-    async def _delete(self, served: Resource, namespace: str, name: str, options: DeleteOptions) -> tuple[Stored, bool]:
+    async def _delete(
+        self, served: Resource, namespace: str, name: str, options: DeleteOptions, *, is_named: bool = True
+    ) -> tuple[Stored, bool]:
         """Works like `delete`, but returns the object in the storage version.
 
-        A custom resource passes through the requested version, as in an update.
+        A custom resource passes through the requested version, as in an update. `is_named` is false if a collection is
+        deleted; as upstream, admission then gets no name.
         """
         resource = served if served.is_custom else served.stored
         store = self.store(resource)
@@ -438,7 +441,10 @@ class Registry(ServedResources):
             known = old.obj if resource.hub is None else (await self.view(resource, old, is_fresh=True)).obj
             if marked is None:
                 deletion.check_preconditions(resource, known, options)
-            await self._admit(Attributes(DELETE, resource, "", namespace, name, None, known, self, options, served))
+            requested = name if is_named else ""
+            await self._admit(
+                Attributes(DELETE, resource, "", namespace, requested, None, known, self, options, served)
+            )
             obj = deletion.copy(known)
             outcome = deletion.plan(resource, obj, options, self.clock.now_s())
             is_gone = outcome in (deletion.REMOVE, deletion.MARK_FIRST)
@@ -476,7 +482,7 @@ class Registry(ServedResources):
         for stored in page.items:
             metadata = stored.obj["metadata"]
             with ignoring("NotFound"):  # another client may have deleted it
-                await self.delete(resource, metadata.get("namespace", ""), metadata["name"], options)
+                await self._delete(resource, metadata.get("namespace", ""), metadata["name"], options, is_named=False)
         return page
 
     # ---- the store ----

@@ -5,7 +5,7 @@ Upstream: pkg/apis/admissionregistration/v1/defaults.go, pkg/apis/admissionregis
 
 from __future__ import annotations
 
-from apiserver.errors import Cause
+from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.admissionregistration.matching import (
     FAILURE_POLICIES,
     default_constraints,
@@ -18,6 +18,7 @@ from apiserver.objects.kinds.fields import choice, conditions, label_name, uniqu
 from apiserver.objects.kinds.strategy import empty_status, replace_only_status
 from apiserver.objects.kinds.tables import AGE, NAME, UNSET, Table, column, nested, slashed, table_of
 from apiserver.objects.meta import Object, invalid, missing
+from apiserver.objects.meta.structural import PathError, compile_path
 
 _REASONS = ("Unauthorized", "Forbidden", "Invalid", "RequestEntityTooLarge")
 
@@ -87,6 +88,21 @@ def validate_policy_spec(spec: Object) -> list[Cause]:
     return causes + validate_conditions(matches, "spec.matchConditions", has_params=kind is not None)
 
 
+def _validate_status(policy: Object, old: Object) -> Causes:
+    status = nested(policy, "status")
+    for index, warning in enumerate(nested(status, "typeChecking").get("expressionWarnings") or ()):
+        where, reference = f"status.typeChecking.expressionWarnings[{index}]", warning.get("fieldRef", "").strip()
+        if not warning.get("warning"):
+            yield missing(f"{where}.warning")
+        if not reference:
+            yield missing(f"{where}.fieldRef")
+        try:
+            compile_path(reference)
+        except PathError as error:
+            yield invalid(f"{where}.fieldRef", reference, f"invalid JSONPath: {error}")
+    yield from conditions(status.get("conditions"), "status.conditions")
+
+
 def policy_table(title: str, field: str, description: str) -> Table:
     """Builds a policy's table. `title` and `description` belong to the column that counts `spec.<field>`."""
     kinds = "ParamKind specifies the kind of resources used to parameterize this policy"
@@ -113,5 +129,5 @@ RESOURCE = declare(
     prepare_create=empty_status,
     prepare_status_update=replace_only_status,
     validate=_validate,
-    validate_status=lambda policy, old: conditions(nested(policy, "status").get("conditions"), "status.conditions"),
+    validate_status=_validate_status,
 )  # fmt: skip

@@ -44,11 +44,13 @@ def _stamp(service: Object, old: Object | None, now: str) -> None:
 
 
 def _validate(api_service: Object) -> Causes:
-    spec, name = api_service.get("spec") or {}, api_service["metadata"].get("name", "")
+    spec = api_service.get("spec") or {}
     group, version, service = spec.get("group", ""), spec.get("version", ""), spec.get("service")
     expected = f"{version}.{group}"
-    if name and name != expected:
-        yield invalid("metadata.name", name, f'must be `spec.version+"."+spec.group`: "{expected}"')
+    for field in ("generateName", "name"):  # upstream applies the same rule to the prefix
+        name = api_service["metadata"].get(field)
+        if name and name != expected and not check_path_segment(name):
+            yield invalid(f"metadata.{field}", name, f'must be `spec.version+"."+spec.group`: "{expected}"')
     if group:
         yield from dns_subdomain(group, "spec.group")
     elif version != "v1":

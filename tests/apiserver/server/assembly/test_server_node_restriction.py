@@ -105,6 +105,14 @@ async def cluster(start):
     return cluster
 
 
+async def test_a_node_cannot_delete_its_own_objects_as_a_collection(cluster):
+    await cluster.grant(EVERYTHING)
+    for path in ("/api/v1/nodes", LEASES, CSI_NODES):
+        status, response = await call(cluster.server, KUBELET, "DELETE", f"{path}?fieldSelector=metadata.name=n1")
+        assert status == 403
+        assert '"Unknown" is forbidden' in response["message"]
+
+
 async def test_a_node_changes_only_harmless_fields_of_its_own_node(cluster):
     node = "/api/v1/nodes/n1"
     reserved = {"ok": "yes", "foo.kubernetes.io/y": "", "a.k8s.io/x": "z", "node.kubernetes.io/b": ""}

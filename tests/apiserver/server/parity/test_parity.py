@@ -30,8 +30,6 @@ OTHER_OUTCOMES = {
     "terminated-pods resize spec.containers.resources": _NEWER,
     "horizontalpodautoscalers* * metadata.generation:removed": _NEWER,
     "pods binding metadata.labels:invalid": "We do not store invalid labels",
-    "apiservices - metadata.generateName": "We do not compare generateName with the spec",
-    "validatingadmissionpolicies status *.fieldRef:invalid": "We do not parse this JSONPath",
 }
 """The reasons for changes that have another outcome here, by patterns of "SAMPLE SUBRESOURCE CHANGE"."""
 

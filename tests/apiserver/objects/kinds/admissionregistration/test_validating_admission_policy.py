@@ -2,7 +2,15 @@
 
 from __future__ import annotations
 
-from tests.apiserver.objects.kinds.cases import accepted, rows
+from tests.apiserver.objects.kinds.cases import accepted, rows, validation
+
+test_validation = validation("""
+ValidatingAdmissionPolicy
+then status.typeChecking = {"expressionWarnings": [{}, {"fieldRef": " spec[ ", "warning": "w"}, {"fieldRef": "spec.a[0]", "warning": "w"}]}
+> status.typeChecking.expressionWarnings[0].warning: Required value
+> status.typeChecking.expressionWarnings[0].fieldRef: Required value
+> status.typeChecking.expressionWarnings[1].fieldRef: Invalid value: "spec[": invalid JSONPath: unterminated array
+""")
 
 test_accepted = accepted("""
 apiVersion: admissionregistration.k8s.io/v1

@@ -10,6 +10,10 @@ test_validation = validation("""
 APIService
 metadata.name = "v1.other.io"
 > metadata.name: Invalid value: "v1.other.io": must be `spec.version+"."+spec.group`: "v1.z.io"
+
+APIService
+metadata.generateName = "v1.z"
+> metadata.generateName: Invalid value: "v1.z": must be `spec.version+"."+spec.group`: "v1.z.io"
 """)
 
 test_accepted = accepted("""

@@ -292,7 +292,7 @@ def table_rows(summary: dict[str, Any] | None) -> list[str]:
     if summary is None:
         return []
     rows = [
-        "| API server and store in one process | /s | bare aiohttp /s | ratio | CPU a request | bare | per core |",
+        "| API server, embedded store | requests/s | baseline | ratio | CPU/request | baseline | per core |",
         "|---|---|---|---|---|---|---|",
     ]
     for name, title in TITLES.items():
@@ -308,15 +308,15 @@ def table_rows(summary: dict[str, Any] | None) -> list[str]:
     for fan_out in summary["fan_out"]:
         cost = fan_out["cpu_us"]
         rows.append(
-            f"| an event for each of {fan_out['watchers']:,} watchers, at {fan_out['events_per_s']:,.0f} events/s "
-            f"| {cost:.2f} µs of CPU |"
+            f"| watch fan-out to {fan_out['watchers']:,} watchers, at {fan_out['events_per_s']:,.0f} events/s "
+            f"| {cost:.2f} µs of CPU per event and watcher |"
         )
     sync = summary.get("sync")
     if sync:
         rows += [
-            f"| an informer comes up on {sync['objects']:,} pods, in a stream | {sync['stream']['ms']} ms, "
+            f"| informer sync of {sync['objects']:,} pods, streaming list | {sync['stream']['ms']} ms, "
             f"{sync['stream']['cpu_ms']} ms of CPU, {sync['stream']['bytes'] / 1e6:.0f} MB |",
-            f"| the same with a list | {sync['list']['ms']} ms, {sync['list']['cpu_ms']} ms of CPU |",
+            f"| informer sync, regular list | {sync['list']['ms']} ms, {sync['list']['cpu_ms']} ms of CPU |",
             f"| memory with {sync['objects']:,} pods and 1,000 watchers, the store included | {sync['rss_mb']} MB |",
         ]
     return rows

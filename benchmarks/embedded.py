@@ -102,9 +102,9 @@ def table_rows(summary: dict[str, Any] | None) -> list[str]:
     for name, _ in LOOPS:
         found = summary[name]
         for title, figure in (("puts", "put_per_s"), ("gets", "get_per_s")):
-            rows.append(f"| embedded, one member, 100 tasks on {name}: {title} | {found[figure]:,.0f}/s | | |")
+            rows.append(f"| embedded, 1 member, 100 tasks on {name}: {title} | {found[figure]:,.0f}/s | | |")
     ready = summary["uvloop"]["three_ready_ms"]
-    rows.append(f"| embedded, three members ready | {ready:.1f} ms | | |")
+    rows.append(f"| embedded, startup time, 3 members | {ready:.1f} ms | | |")
     import_ms = summary["import_ms"]
     rows.append(f"| `import kvcluster` | {import_ms:.1f} ms | | |")
     return rows

@@ -67,7 +67,7 @@ def main(pairs: int = 5) -> dict[str, Any]:
         )
     summary = {
         "work": "isolation",
-        "title": "p99 delivery beside a watcher that never reads, at 400 puts/s",
+        "title": "p99 watch latency with a stalled watcher, at 400 puts/s",
         "python": platform.python_version(),
         "ratio": statistics.median(stalled[0] / alone[0] for stalled, alone in rows),
         "p99_ms": [round(statistics.median(row[n][0] for row in rows), 3) for n in (0, 1)],

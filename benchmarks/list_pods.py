@@ -67,7 +67,7 @@ async def measure(server: Server) -> Figures:
 
 
 def main(pairs: int = 3) -> dict:
-    return run_pairs("list_pods", "lists of 500 pods through the API server", measure, pairs, on_kvcluster, on_etcd)
+    return run_pairs("list_pods", "list of 500 pods through the API server", measure, pairs, on_kvcluster, on_etcd)
 
 
 if __name__ == "__main__":

@@ -84,7 +84,7 @@ def run_pairs(
         )
     summary = summarize(name, title, rows)
     write(name, summary)
-    print(f"  median ratio {summary['ratio']:.2f}; server CPU per unit, ratio {summary['cpu_ratio']:.2f}", flush=True)
+    print(f"  median ratio {summary['ratio']:.2f}; server CPU/op ratio {summary['cpu_ratio']:.2f}", flush=True)
     return summary
 
 

@@ -68,7 +68,7 @@ def main(pairs: int = 3) -> dict[str, Any]:
         rows = [[_restart(command, port) for command in commands] for _ in range(pairs)]
     medians = [[round(statistics.median(row[side][n] for row in rows)) for side in (0, 1)] for n in (0, 1)]
     ratio = statistics.median(row[0][0] / row[1][0] for row in rows)
-    title = "restart with 1,000,000 keys on the disk, to the first response"
+    title = "restart time with 1,000,000 keys on disk"
     summary = {
         "work": NAME, "title": title, "unit": "ms", "python": platform.python_version(), "pairs": pairs,
         "ours": medians[0][0], "etcd": medians[0][1], "ratio": ratio,

@@ -50,7 +50,7 @@ def build_table() -> str:
         f"{datetime.date.today().isoformat()}, {_cpu_model()}, CPython {platform.python_version()}, "
         f"{platform.system()} {platform.release().split('-')[0]}; etcd 3.5.1.",
         "",
-        "| work | ours /s | etcd /s | ratio: median of pairs | pairs | server CPU per unit, ratio | p99 ms, ours / etcd |",
+        "| workload | kvcluster ops/s | etcd ops/s | median ratio | pair ratios | CPU/op ratio | p99 ms, kvcluster / etcd |",
         "|---|---|---|---|---|---|---|",
     ]
     for name in [*(work.name for work in workloads.WORKLOADS), *go_client.NAMES, "list_pods"]:
@@ -63,7 +63,7 @@ def build_table() -> str:
                 f"| {result['cpu_ratio']:.2f} "
                 f"| {ours['p99_ms']:.1f} / {etcd['p99_ms']:.1f} |"
             )
-    lines += ["", "| other measurements | ours | etcd | ratio |", "|---|---|---|---|"]
+    lines += ["", "| other measurements | kvcluster | etcd | ratio |", "|---|---|---|---|"]
     for name, unit in (
         ("memory_churn", "MB"),
         ("memory_keys", "MB"),
@@ -76,7 +76,7 @@ def build_table() -> str:
             )
     if result := _load("isolation"):
         stalled, alone = result["p99_ms"]
-        lines.append(f"| {result['title']} | {stalled} ms | without them: {alone} ms | **{result['ratio']:.2f}** |")
+        lines.append(f"| {result['title']} | {stalled} ms | baseline: {alone} ms | **{result['ratio']:.2f}** |")
     lines += embedded.table_rows(_load("embedded"))
     lines += ["", *apiserver.table_rows(_load("apiserver"))]
     lines += ["", *testing.table_rows(_load("testing"))]

@@ -120,7 +120,7 @@ class Pods:
         took_s = time.monotonic() - began_s
         await self._until_quiet()
         spent_s = self._plane.cpu_s() - busy_s - self.idle_share * (time.monotonic() - began_s)
-        self._report.add(f"{work}, each pod", spent_s / changed * 1e3, "ms of CPU")
+        self._report.add(f"{work}, CPU/pod", spent_s / changed * 1e3, "ms of CPU")
         print(f"    {changed / took_s:,.0f}/s, {self._plane.memory_mb():,.0f} MB", flush=True)
 
     async def _create(self, first: int, replicas: Iterable[int]) -> None:
@@ -131,7 +131,7 @@ class Pods:
     async def scale(self, replicas: int) -> None:
         """Creates a Deployment, scales it to 0 and back, and deletes it."""
         await self._measure(f"a Deployment of {replicas:,} pods", self._create(0, [replicas]), replicas)
-        for work, count in (("scaled to 0", 0), ("and back", replicas)):
+        for work, count in (("scale-down to 0", 0), ("scale-up", replicas)):
             patch = self._client.patch(DEPLOYMENTS, "app-0", {"spec": {"replicas": count}}, NAMESPACE)
             await self._measure(work, patch, count)
         await self._client.delete(DEPLOYMENTS, "app-0", NAMESPACE)

@@ -193,7 +193,7 @@ def table_rows(reports: Reports) -> Iterator[str]:
     def row(title: str, work: str, form: str) -> str:
         cells = [form.format(each[work]) if work in each else "" for each in (before, now, compiled)]
         if work.endswith("nodes ready") and work not in before:
-            cells[0] = "never"
+            cells[0] = "timeout"
         return f"| {title} | {' | '.join(cells)} |"
 
     yield "| | before | now | compiled |"
@@ -201,19 +201,19 @@ def table_rows(reports: Reports) -> Iterator[str]:
     for nodes in SIZES:
         yield row(f"{nodes:,} nodes ready, CPU time", f"{nodes:,} nodes ready", "{:.1f} s")
     for nodes in (NODES, MOST_NODES):
-        yield row(f"{nodes:,} idle nodes, of a core", f"{nodes:,} idle nodes", "{:.1f} %")
+        yield row(f"{nodes:,} idle nodes, CPU usage (% of a core)", f"{nodes:,} idle nodes", "{:.1f} %")
     yield row("`kubectl get nodes` with 5,000 nodes", "kubectl get nodes", "{:.2f} s")
-    yield row("a pod until it runs, 10,000 on 1,000 nodes", "pods 1 to 10,000, each pod", "{:.2f} ms")
-    yield row("a pod until it runs, the last of 50,000 on 5,000 nodes", "pods 40,001 to 50,000, each pod", "{:.2f} ms")
+    yield row("CPU/pod until Running, 10,000 pods on 1,000 nodes", "pods 1 to 10,000, CPU/pod", "{:.2f} ms")
+    yield row("CPU/pod until Running, last of 50,000 on 5,000 nodes", "pods 40,001 to 50,000, CPU/pod", "{:.2f} ms")
     yield row("memory with 10,000 pods on 1,000 nodes", "memory with 10,000 pods", "{:.0f} MB")
     yield row("memory with 50,000 pods on 5,000 nodes", "memory with 50,000 pods", "{:.0f} MB")
-    for work in ("a Deployment of 5,000 pods, each pod", "scaled to 0, each pod", "and back, each pod"):
+    for work in ("a Deployment of 5,000 pods, CPU/pod", "scale-down to 0, CPU/pod", "scale-up, CPU/pod"):
         yield row(work, work, "{:.2f} ms")
     for work in (work for work in REQUESTS if work in now):
-        yield row(f"{work} of a pod, against kube-apiserver", work, "{:.2f} ×")
-    yield row("first test with `kube`, against a script", "first test", "{:.2f} ×")
-    yield row("each further test, CPU time", "further test", "{:.0f} ms")
-    yield row("txn of the store, against etcd 3.5.1", "txn", "{:.2f} ×")
+        yield row(f"{work} pod, throughput relative to kube-apiserver", work, "{:.2f} ×")
+    yield row("first test with `kube`, CPU time relative to a script", "first test", "{:.2f} ×")
+    yield row("each subsequent test, CPU time", "further test", "{:.0f} ms")
+    yield row("txn, throughput relative to etcd 3.5.1", "txn", "{:.2f} ×")
 
 
 def measure_all(pythons: Pythons, directory: Path) -> Reports:

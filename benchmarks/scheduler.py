@@ -136,17 +136,17 @@ class Workload(NamedTuple):
 
 WORKLOADS = {
     "basic": Workload("basic"),
-    "spread": Workload("spread over zones", _spread("DoNotSchedule")),
-    "preferred_spread": Workload("preferred spread over zones", _spread("ScheduleAnyway")),
+    "spread": Workload("topology spread over zones", _spread("DoNotSchedule")),
+    "preferred_spread": Workload("preferred topology spread over zones", _spread("ScheduleAnyway")),
     "affinity": Workload("affinity within a zone", _affinity("podAffinity", "blue", ZONE)),
     "anti_affinity": Workload("anti-affinity between hosts", _affinity("podAntiAffinity", "green", HOSTNAME), pods=900),
     "preferred_affinity": Workload("preferred affinity", _affinity("podAffinity", "red", HOSTNAME, preferred=True)),
     "preferred_anti_affinity": Workload(
         "preferred anti-affinity", _affinity("podAntiAffinity", "yellow", HOSTNAME, preferred=True)
     ),
-    "preemption": Workload("preemption of one pod each", _important, nodes=500, pods=500, full=True),
-    "backlog": Workload("basic, beside 5,000 pods that fit nowhere", backlog=5000),
-    "churn": Workload("basic, while other objects come and go", churn=True),
+    "preemption": Workload("preemption, one victim per pod", _important, nodes=500, pods=500, full=True),
+    "backlog": Workload("basic, with 5,000 unschedulable pods", backlog=5000),
+    "churn": Workload("basic, with churn", churn=True),
     "devices": Workload("a claim for a device each", _with_claim, devices=8),
 }
 

@@ -96,7 +96,7 @@ def _measure(name: str, members: int, pairs: int) -> dict[str, Any]:
     rows = [(start_kvcluster(members), start_etcd(members)) for _ in range(pairs)]
     ours, etcd = (round(statistics.median(row[n] for row in rows)) for n in (0, 1))
     ratio = statistics.median(row[0] / row[1] for row in rows)
-    title = f"process start to the first response, {members} member{'s' if members > 1 else ''}"
+    title = f"startup time, {members} member{'s' if members > 1 else ''}"
     summary = {
         "work": name, "title": title, "unit": "ms", "python": platform.python_version(), "pairs": pairs,
         "ours": ours, "etcd": etcd, "ratio": ratio, "ratios": [round(a / b, 3) for a, b in rows],

@@ -51,13 +51,13 @@ class Timing(NamedTuple):
 
 ROWS = {
     "import": "`from apiserver import LocalCluster`",
-    "store": "start of a store (`kvcluster.Cluster`)",
-    "cluster": "start of a cluster with a Ready node",
+    "store": "store startup (`kvcluster.Cluster`)",
+    "cluster": "cluster startup, until a node is Ready",
     "snapshot": "snapshot of 1,000 objects",
     "reset": "reset to 20 objects",
     "reset_1000": "reset to 1,000 objects",
     "pod": "reset, and a pod until it is Running",
-    "etcd": "start of an etcd 3.5.1 process, to its first response",
+    "etcd": "etcd 3.5.1 startup, until its first response",
 }
 Timings = dict[str, list[Timing]]
 
@@ -130,7 +130,7 @@ def table_rows(summary: dict[str, Any] | None) -> list[str]:
     """Returns the table rows for benchmarks/README.md."""
     if summary is None:
         return []
-    lines = ["| what a test pays for | CPU | elapsed |", "|---|---|---|"]
+    lines = ["| test setup | CPU time | wall time |", "|---|---|---|"]
     for name, title in ROWS.items():
         timing = Timing(**summary[name])
         lines.append(f"| {title} | {f'{timing.cpu_ms:.1f} ms' if timing.cpu_ms else ''} | {timing.ms:.1f} ms |")

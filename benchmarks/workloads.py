@@ -41,16 +41,16 @@ WORKLOADS = [
     Workload("watch", "watch, 500 watchers of a prefix on 50 streams", WATCH, 1),
     Workload(
         "watch_keys",
-        "puts under 10,000 watchers of distinct keys on 100 streams",
+        "put, 10,000 watchers of distinct keys on 100 streams",
         replace(
             WATCH, streams=100, watch_per_stream=100, watched="key", watched_keys=10_000, put_total=30_000, workers=1
         ),
         1,
     ),
-    Workload("put_disk", "put, 1 member with a disk", UNARY, 1, on_disk=True),
+    Workload("put_disk", "put, 1 member, fsync", UNARY, 1, on_disk=True),
     Workload(
         "put_disk_1",
-        "put, 1 member with a disk, 1 caller",
+        "put, 1 member, fsync, concurrency 1",
         replace(UNARY, clients=1, conns=1, total=4_000),
         1,
         on_disk=True,

@@ -1,6 +1,7 @@
 """A Griffe extension that completes the docstrings for the API reference.
 
 `put = blocking(AsyncCluster.put)` is an attribute to a static analysis. This extension replaces it with a copy of the method.
+Likewise, an `__init__` with `@with_arguments_of(AsyncCluster)` gets the parameters and the docstring of that class.
 """
 
 from __future__ import annotations
@@ -45,7 +46,7 @@ class BlockingMethods(griffe.Extension):
     def on_attribute_instance(self, *, node: Any, attr: griffe.Attribute, **_: Any) -> None:
         if isinstance(attr.value, griffe.ExprCall) and str(attr.value.function) == "blocking":
             self._wrappers.append(attr)
-        elif attr.name == "text" and attr.path.startswith("kvcluster.errors.") and attr.parent.docstring is None:
+        elif attr.name == "message" and attr.path.startswith("kvcluster.errors.") and attr.parent.docstring is None:
             attr.parent.docstring = griffe.Docstring(f"The error `{attr.value}`.", parent=attr.parent)
         elif isinstance(node, ast.AnnAssign):
             for call in ast.walk(node.annotation):
@@ -59,6 +60,7 @@ class BlockingMethods(griffe.Extension):
             for member in module.members.values():
                 if not member.is_alias and member.is_class:
                     _inherit_docstrings(member)
+                    _forward_arguments(member)
         wrappers, self._wrappers = self._wrappers, []
         for wrapper in wrappers:
             wrapper.parent.set_member(wrapper.name, _unwrap(wrapper, pkg.modules_collection))
@@ -80,6 +82,16 @@ def _inherit_docstrings(owner: griffe.Class) -> None:
         if not member.is_alias and member.is_function and member.docstring is None and name != "__init__":
             inherited = (base.members[name].docstring for base in owner.mro() if name in base.members)
             member.docstring = next(filter(None, inherited), None)
+
+
+def _forward_arguments(owner: griffe.Class) -> None:
+    """Resolves `@with_arguments_of(...)` on the `__init__` of a class."""
+    init = owner.members.get("__init__")
+    for decorator in init.decorators if init else ():
+        if decorator.callable_path.endswith(".with_arguments_of"):
+            source = owner.modules_collection[decorator.value.arguments[0].canonical_path]["__init__"]
+            init.parameters = griffe.Parameters(*map(copy.copy, source.parameters))
+            init.docstring = griffe.Docstring(source.docstring.value, parent=init, parser=source.docstring.parser)
 
 
 def _unwrap(wrapper: griffe.Attribute, modules: griffe.ModulesCollection) -> griffe.Function:

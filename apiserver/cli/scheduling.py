@@ -6,12 +6,11 @@ import os
 import sys
 from pathlib import Path
 
-import yaml
-
 from apiserver.cli.clients import LostLeadershipError, lead, run_client
 from apiserver.cli.options import SchedulerOptions
 from apiserver.cli.running import fail
 from apiserver.client import Client
+from apiserver.objects.meta import load_config_file
 from apiserver.scheduler import PluginError, Scheduler, SchedulerConfig, check_config, parse_config
 from kvcluster.cli.running import UsageError
 from kvcluster.process.user_files import read_file
@@ -27,11 +26,11 @@ def load_scheduler_config(options: SchedulerOptions) -> SchedulerConfig:
     try:
         config = SchedulerConfig()
         if options.file is not None:
-            config = parse_config(yaml.safe_load(read_file(options.file)))
+            config = parse_config(load_config_file(read_file(options.file)))
         config = config._replace(plugins=options.plugins)
         check_config(config)
         return config
-    except (PluginError, OSError, yaml.YAMLError, UnicodeDecodeError) as cause:
+    except (ValueError, OSError) as cause:
         raise UsageError(str(cause)) from cause
 
 

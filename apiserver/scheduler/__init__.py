@@ -16,7 +16,8 @@ from apiserver.client import Informer, InformerFactory
 from apiserver.objects.meta import LabelSelector
 from apiserver.objects.meta.selectors import Requirement
 from apiserver.scheduler.affinity_terms import AffinityTerm
-from apiserver.scheduler.config import ProfileConfig, SchedulerConfig, check_config, parse_config
+from apiserver.scheduler.config import ProfileConfig, SchedulerConfig, check_config
+from apiserver.scheduler.config_file import parse_config
 from apiserver.scheduler.extender_config import ExtenderConfig
 from apiserver.scheduler.extension_points import (
     BindPlugin,

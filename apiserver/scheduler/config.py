@@ -1,43 +1,25 @@
-"""The scheduler's configuration: a subset of KubeSchedulerConfiguration, fully validated before startup.
+"""The scheduler's configuration, and the scheduling profiles that are built from it. config_file.py parses its file.
 
-    apiVersion: kubescheduler.config.k8s.io/v1
-    kind: KubeSchedulerConfiguration
-    podInitialBackoffSeconds: 1
-    podMaxBackoffSeconds: 10
-    profiles:
-      - schedulerName: default-scheduler
-        plugins:
-          multiPoint:
-            enabled:
-              - name: examples.zone_sticky:ZoneSticky     # a third-party plugin is package.module:Class
-                weight: 5
-              - name: TaintToleration                     # a built-in plugin gets another weight
-                weight: 1
-            disabled:
-              - name: NodeResourcesBalancedAllocation
-        pluginConfig:
-          - name: examples.zone_sticky:ZoneSticky
-            args: {zone: zone-a}                          # keyword arguments of the class
-          - name: NodeResourcesFit
-            args: {scoringStrategy: {type: MostAllocated}}   # as in kube-scheduler
-
-`plugins` may also name single extension points, such as `score: {disabled: [{name: ImageLocality}]}`. A plugin that is enabled
-for one point is used for all points that it implements. The fields in IGNORED_FIELDS are ignored; any other field is an error.
-
-Upstream: pkg/scheduler/apis/config.
+Upstream: pkg/scheduler/apis/config, pkg/scheduler/scheduler.go.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+import re
+from collections.abc import Mapping, Sequence
+from functools import partial
 from types import MappingProxyType
 from typing import Any, NamedTuple
 
 from apiserver.client import Client, TimerClock
+from apiserver.scheduler.config_types import raise_for
 from apiserver.scheduler.device_claims import DeviceClaims
-from apiserver.scheduler.extender_config import ExtenderConfig, check_fields, parse_extender
+from apiserver.scheduler.extender_config import ExtenderConfig
 from apiserver.scheduler.extension_points import Plugin
+from apiserver.scheduler.plugin_args import VALIDATORS, WITHOUT_EFFECT, decode_args
+from apiserver.scheduler.plugin_sets import POINTS, expand, implements, score_weights
 from apiserver.scheduler.plugins import default_plugins
+from apiserver.scheduler.plugins.missing_state import find_missing_states
 from apiserver.scheduler.profile import (
     PluginError,
     SchedulingProfile,
@@ -49,14 +31,6 @@ from apiserver.scheduler.profile import (
 )
 from kvcluster.configuration.settings import show_changes
 
-POINT_NAMES = {
-    "preEnqueue": "pre_enqueue", "queueSort": "sort_key", "preFilter": "pre_filter", "filter": "filter",
-    "postFilter": "post_filter", "preScore": "pre_score", "score": "score", "reserve": "reserve", "permit": "permit",
-    "preBind": "pre_bind", "bind": "bind", "postBind": "post_bind",
-}  # fmt: skip
-IGNORED_FIELDS = ("parallelism", "percentageOfNodesToScore", "leaderElection", "clientConnection")
-"""The kube-scheduler settings that do not affect its decisions, or that are command-line flags of this scheduler."""
-
 
 class ProfileConfig(NamedTuple):
     """The plugins of one scheduling profile. Pods select a profile with `spec.schedulerName`.
@@ -64,9 +38,13 @@ class ProfileConfig(NamedTuple):
     Attributes:
         name: The scheduler name.
         enabled: Additional plugins, as (name, weight). A weight of None keeps the plugin's default.
-        disabled: The names of default plugins to disable, or "*" for all.
-        args: The keyword arguments of plugins, by plugin name.
+        disabled: The names of default plugins to disable, or "*" for all. A profile needs PrioritySort and DefaultBinder,
+            or replacements for them.
+        args: The arguments of plugins, by plugin name: those of kube-scheduler for a built-in plugin, and keyword
+            arguments for a third-party one.
         left_out: Plugins to disable at single extension points, as (extension point, plugin name or "*").
+        enabled_at: Plugins to enable at single extension points, as (extension point, plugin name, weight). An extension
+            point is the name of a method, such as "pre_filter".
 
     Example:
 
@@ -78,6 +56,7 @@ class ProfileConfig(NamedTuple):
     disabled: tuple[str, ...] = ()
     args: Mapping[str, dict[str, Any]] = MappingProxyType({})
     left_out: tuple[tuple[str, str], ...] = ()
+    enabled_at: tuple[tuple[str, str, int], ...] = ()
 
 
 class SchedulerConfig(NamedTuple):
@@ -117,85 +96,6 @@ class SchedulerConfig(NamedTuple):
         return show_changes(self)
 
 
-def _names(path: str, value: Any) -> list[dict[str, Any]]:
-    if not isinstance(value, list):
-        raise PluginError(f"{path}: expected a list, got {type(value).__name__}")
-    for item in value:
-        if not isinstance(check_fields(path, item, ("name", "weight", "args")).get("name"), str):
-            raise PluginError(f"{path}: every entry needs a name")
-        weight = item.get("weight")
-        if weight is not None and (not isinstance(weight, int) or isinstance(weight, bool)):
-            raise PluginError(f"{path}: weight of {item['name']} is not a whole number")
-    return value
-
-
-def _parse_profile(path: str, value: Any) -> ProfileConfig:
-    profile = check_fields(path, value, ("schedulerName", "plugins", "pluginConfig"))
-    points = check_fields(f"{path}.plugins", profile.get("plugins") or {}, ("multiPoint", *POINT_NAMES))
-    enabled, disabled, left_out = [], [], []
-    for point, given in points.items():
-        point_path = f"{path}.plugins.{point}"
-        lists = check_fields(point_path, given or {}, ("enabled", "disabled"))
-        enabled += _names(f"{point_path}.enabled", lists.get("enabled") or [])
-        names = [item["name"] for item in _names(f"{point_path}.disabled", lists.get("disabled") or [])]
-        if point == "multiPoint":
-            disabled += names
-        else:
-            left_out += [(POINT_NAMES[point], name) for name in names]
-    configs = _names(f"{path}.pluginConfig", profile.get("pluginConfig") or [])
-    return ProfileConfig(
-        name=str(profile.get("schedulerName") or "default-scheduler"),
-        enabled=tuple((item["name"], item.get("weight")) for item in enabled),
-        disabled=tuple(disabled),
-        left_out=tuple(left_out),
-        args={item["name"]: dict(item.get("args") or {}) for item in configs},
-    )
-
-
-def parse_config(document: Any) -> SchedulerConfig:
-    """Parses a KubeSchedulerConfiguration.
-
-    Args:
-        document: The configuration file, decoded from YAML or JSON.
-
-    Returns:
-        The configuration. Its plugins are not loaded yet; `check_config` does that.
-
-    Raises:
-        PluginError: A field is unknown or invalid. The message has its path.
-    """
-    known = (
-        "apiVersion",
-        "kind",
-        "profiles",
-        "extenders",
-        "podInitialBackoffSeconds",
-        "podMaxBackoffSeconds",
-        *IGNORED_FIELDS,
-    )
-    config = check_fields("scheduler configuration", document, known)
-    if config.get("kind") != "KubeSchedulerConfiguration":
-        raise PluginError("scheduler configuration: kind must be KubeSchedulerConfiguration")
-    backoffs = []
-    for field, default in (("podInitialBackoffSeconds", 1.0), ("podMaxBackoffSeconds", 10.0)):
-        value = config.get(field, default)
-        if not isinstance(value, int | float) or isinstance(value, bool) or value < 0:
-            raise PluginError(f"scheduler configuration: {field} must be a number of seconds")
-        backoffs.append(float(value))
-    profiles = config.get("profiles") or [{}]
-    if not isinstance(profiles, list):
-        raise PluginError("scheduler configuration: profiles must be a list")
-    parsed = tuple(_parse_profile(f"profiles[{index}]", value) for index, value in enumerate(profiles))
-    names = [profile.name for profile in parsed]
-    if len(dict.fromkeys(names)) != len(names):
-        raise PluginError("scheduler configuration: two profiles have the same schedulerName")
-    given = config.get("extenders") or []
-    extenders = tuple(parse_extender(f"extenders[{index}]", value) for index, value in enumerate(given))
-    if sum(bool(each.bind_verb) for each in extenders) > 1:
-        raise PluginError("scheduler configuration: only one extender can have a bindVerb")
-    return SchedulerConfig(parsed, backoffs[0], backoffs[1], extenders=extenders)
-
-
 def check_config(config: SchedulerConfig) -> None:
     """Validates a configuration by creating all of its plugins. Use it to fail before a cluster starts.
 
@@ -219,67 +119,124 @@ def build_profiles(
 
     Raises PluginError for an unknown plugin, or one that cannot be created.
     """
-    devices = DeviceClaims()
+    defaults = partial(default_plugins, client, clock=clock, devices=DeviceClaims())
+    profiles = {}
+    for profile in config.profiles:
+        try:
+            profiles[profile.name] = _build_profile(profile, config, defaults(_arguments(profile, config.extenders)))
+        except PluginError as cause:
+            raise PluginError(f"profile {profile.name}: {cause}") from cause
+    return profiles
 
-    def defaults(profile: ProfileConfig) -> list[WeightedPlugin]:
-        return default_plugins(client, _arguments(profile, config.extenders), clock=clock, devices=devices)
 
-    return {profile.name: _build_profile(profile, config, defaults) for profile in config.profiles}
+def _is_enabled(name: str, config: ProfileConfig) -> bool:
+    """Returns whether a default plugin is used at any extension point."""
+    named = [*(each[0] for each in config.enabled), *(each[1] for each in config.enabled_at)]
+    return name in named or {name, "*"}.isdisjoint(config.disabled)
 
 
-def _arguments(config: ProfileConfig, extenders: Iterable[ExtenderConfig]) -> dict[str, dict[str, Any]]:
-    """Returns the keyword arguments of built-in plugins: upstream's, such as hardPodAffinityWeight, in snake case."""
-    found = {
-        plugin: {_snake_case(key): value for key, value in given.items() if key not in ("apiVersion", "kind")}
-        for plugin, given in config.args.items()
-    }
-    ignored = [name for extender in extenders for name in extender.ignored_resources]
-    if ignored:
-        fit = found.setdefault("NodeResourcesFit", {})
-        fit["ignored_resources"] = [*(fit.get("ignored_resources") or ()), *ignored]
+def _arguments(config: ProfileConfig, extenders: Sequence[ExtenderConfig]) -> dict[str, dict[str, Any]]:
+    """Validates the arguments of the enabled built-in plugins, and returns them as keyword arguments."""
+    found: dict[str, dict[str, Any]] = {}
+    for plugin, given in config.args.items():
+        if plugin in VALIDATORS and _is_enabled(plugin, config):
+            try:
+                args = decode_args(plugin, {_camel_case(key): value for key, value in given.items()})
+                raise_for(VALIDATORS[plugin](args, ""))
+            except PluginError as cause:
+                raise PluginError(f"pluginConfig of {plugin}: {cause}") from None
+            found[plugin] = {_snake_case(key): value for key, value in args.items() if key not in WITHOUT_EFFECT}
+    if ignored := [name for extender in extenders for name in extender.ignored_resources]:
+        if not _is_enabled("NodeResourcesFit", config):
+            raise PluginError("an extender has resources that are ignoredByScheduler, but NodeResourcesFit is disabled")
+        # Upstream's buildExtenders replaces the resources of the arguments too, instead of adding to them.
+        found.setdefault("NodeResourcesFit", {})["ignored_resources"] = ignored
     return found
 
 
-def _create_extender(config: ExtenderConfig) -> WeightedPlugin:
-    from apiserver.scheduler.plugins.extender import Extender  # noqa: PLC0415 - aiohttp is slow to load
-
-    try:
-        return WeightedPlugin(Extender(config), config.weight)
-    except (OSError, ValueError) as cause:
-        raise PluginError(f"extender {config.url}: {cause}") from cause
-
-
 def _snake_case(name: str) -> str:
-    return "".join(f"_{letter.lower()}" if letter.isupper() else letter for letter in name)
+    return re.sub("[A-Z]", lambda letter: f"_{letter[0].lower()}", name)
+
+
+def _camel_case(name: str) -> str:
+    return re.sub("_([a-z])", lambda letter: letter[1].upper(), name)
+
+
+def _create_extenders(configs: Sequence[ExtenderConfig]) -> list[WeightedPlugin]:
+    """Creates the plugins that call extenders. As in kube-scheduler, the ignorable ones are called last."""
+    created: list[WeightedPlugin] = []
+    for config in sorted(configs, key=lambda each: each.is_ignorable):
+        from apiserver.scheduler.plugins.extender import Extender  # noqa: PLC0415 - aiohttp is slow to load
+
+        try:
+            extender = Extender(config)
+        except (OSError, ValueError) as cause:
+            raise PluginError(f"extender {config.url}: {cause}") from cause
+        if any(each.plugin.name == extender.name for each in created):
+            extender.name += f" ({len(created) + 1})"
+        created.append(WeightedPlugin(extender, config.weight))
+    return created
+
+
+class _Registry:
+    """Creates each plugin of a profile once, however often the configuration names it."""
+
+    def __init__(self, config: ProfileConfig, defaults: Sequence[WeightedPlugin]) -> None:
+        self._args = config.args
+        self._created = {entry.plugin.name: entry for entry in defaults}
+        self.plugins: dict[str, Any] = {name: entry.plugin for name, entry in self._created.items()}
+
+    def find(self, reference: str, weight: int | None) -> tuple[str, int]:
+        """Returns the name and weight of a built-in plugin, or of "package.module:Class". Raises PluginError."""
+        if reference not in self._created:
+            if ":" not in reference:
+                raise PluginError(f"plugin {reference} is not known; a third-party one is package.module:Class")
+            self._created[reference] = load_plugin(reference, self._args.get(reference))
+        name, default = self.add(self._created[reference])
+        return name, weight or default
+
+    def add(self, given: Any) -> tuple[str, int]:
+        """Returns the name and weight of an item of `SchedulerConfig.plugins`. Raises PluginError."""
+        if isinstance(given, str):
+            return self.find(*split_weight(given))
+        plugin, weight = create_plugin(given)
+        self.plugins[name_of(plugin)] = plugin
+        return name_of(plugin), weight
+
+
+def _merge(defaults: Sequence[tuple[str, int]], enabled: Sequence[tuple[str, int]]) -> list[tuple[str, int]]:
+    """Replaces default plugins in place, and appends the other enabled ones. Upstream: mergePluginSet."""
+    merged, replaceable = list(defaults), {name: index for index, (name, _) in enumerate(defaults)}
+    for entry in enabled:
+        if entry[0] in replaceable:
+            merged[replaceable.pop(entry[0])] = entry
+        else:
+            merged.append(entry)
+    return merged
 
 
 def _build_profile(
-    config: ProfileConfig, scheduler_config: SchedulerConfig, defaults: Callable[[ProfileConfig], list[WeightedPlugin]]
+    config: ProfileConfig, scheduler_config: SchedulerConfig, defaults: Sequence[WeightedPlugin]
 ) -> SchedulingProfile:
-    try:
-        known = {entry.plugin.name: entry for entry in defaults(config)}
-    except PluginError as cause:
-        raise PluginError(f"profile {config.name}: {cause}") from cause
-    plugins = dict(known)
-    for name in config.disabled:
-        if name == "*":
-            plugins = {kept: entry for kept, entry in plugins.items() if kept in ("PrioritySort", "DefaultBinder")}
-        elif plugins.pop(name, None) is None:
-            raise PluginError(f"profile {config.name}: disabled plugin {name} is not known")
-
-    def create(wanted: Any) -> WeightedPlugin:
-        if not isinstance(wanted, str):
-            return create_plugin(wanted)
-        name, weight = split_weight(wanted)
-        if ":" in name:
-            return load_plugin(wanted, config.args.get(name))
-        if name not in known:
-            message = f"profile {config.name}: plugin {name} is not known; a third-party one is package.module:Class"
-            raise PluginError(message)
-        return WeightedPlugin(known[name].plugin, weight or known[name].weight)
-
-    enabled = [f"{name}={weight}" if weight else name for name, weight in config.enabled]
-    for created in map(create, (*enabled, *scheduler_config.plugins)):
-        plugins[name_of(created.plugin)] = created
-    extenders = map(_create_extender, scheduler_config.extenders)
-    return SchedulingProfile([*extenders, *plugins.values()], name=config.name, left_out=config.left_out)
+    registry = _Registry(config, defaults)
+    kept = [(plugin.name, weight) for plugin, weight in defaults if {plugin.name, "*"}.isdisjoint(config.disabled)]
+    everywhere = _merge(kept, [registry.find(*each) for each in config.enabled])
+    everywhere = _merge(everywhere, [registry.add(each) for each in scheduler_config.plugins])
+    single = [(point, *registry.find(name, weight)) for point, name, weight in config.enabled_at]
+    plugins = {name: registry.plugins[name] for name in [*dict(everywhere), *(name for _, name, _ in single)]}
+    points = {
+        method: expand(
+            method,
+            plugins,
+            [name for name, _ in everywhere],
+            enabled=[name for point, name, _ in single if point == method],
+            disabled=[name for point, name in config.left_out if point == method],
+        )
+        for method in [*POINTS.values(), *(point for point, _, _ in single)]
+    }
+    scored = [(name, weight) for point, name, weight in single if point == "score"]
+    weights = score_weights([*scored, *(entry for entry in everywhere if implements(plugins[entry[0]], "score"))])
+    # Extenders and stand-ins are used at all of their extension points, before the other plugins.
+    first = [*_create_extenders(scheduler_config.extenders), *map(WeightedPlugin, find_missing_states(points))]
+    weighted = [WeightedPlugin(plugin, weights.get(name, 1)) for name, plugin in plugins.items()]
+    return SchedulingProfile(weighted, name=config.name, order=points, first=first)

@@ -20,16 +20,9 @@ Upstream: Extender in k8s.io/kube-scheduler/config/v1/types.go.
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-from apiserver.objects.meta import parse_duration
-from apiserver.scheduler.profile import PluginError
-
-_FIELDS = (
-    "urlPrefix", "filterVerb", "prioritizeVerb", "preemptVerb", "bindVerb", "weight", "enableHTTPS", "httpTimeout",
-    "nodeCacheCapable", "managedResources", "ignorable", "tlsConfig",
-)  # fmt: skip
-_TLS_FIELDS = ("insecure", "caFile", "certFile", "keyFile")
+from kvcluster.configuration.settings import show_changes
 
 
 class ExtenderConfig(NamedTuple):
@@ -44,7 +37,7 @@ class ExtenderConfig(NamedTuple):
         preempt_verb: The verb for choosing preemption victims.
         bind_verb: The verb for binding pods.
         weight: The weight of its scores.
-        timeout_s: The timeout of each request, in seconds.
+        timeout_s: The timeout of each request, in seconds. A negative value means no limit.
         sends_names: Sends only node names, because the extender caches the nodes (`nodeCacheCapable`).
         resources: The extender is called only for pods that request one of these resources. If empty, for all pods.
         ignored_resources: The resources that the scheduler itself does not count.
@@ -53,6 +46,10 @@ class ExtenderConfig(NamedTuple):
         ca_file: The path of the CA bundle. Defaults to the system's CAs.
         cert_file: The path of the client certificate, for mTLS.
         key_file: The path of its private key.
+        server_name: The name that the server's certificate must have. Defaults to the host of the URL.
+        ca_data: The CA bundle in PEM. Like the next two, it takes precedence over the file.
+        cert_data: The client certificate in PEM.
+        key_data: Its private key in PEM.
 
     Example:
 
@@ -74,49 +71,10 @@ class ExtenderConfig(NamedTuple):
     ca_file: str = ""
     cert_file: str = ""
     key_file: str = ""
+    server_name: str = ""
+    ca_data: bytes = b""
+    cert_data: bytes = b""
+    key_data: bytes = b""
 
-
-def check_fields(path: str, value: Any, known: tuple[str, ...]) -> dict[str, Any]:
-    """Validates a mapping and returns it. Raises PluginError if it is not a mapping, or has unknown fields."""
-    if not isinstance(value, dict):
-        raise PluginError(f"{path}: expected a mapping, got {type(value).__name__}")
-    unknown = [key for key in value if key not in known]
-    if unknown:
-        raise PluginError(f"{path}: unknown field {', '.join(map(repr, unknown))}; known: {', '.join(known)}")
-    return value
-
-
-def parse_extender(path: str, value: Any) -> ExtenderConfig:
-    """Parses one entry of `extenders`. Raises PluginError with the path of the invalid field."""
-    given = check_fields(path, value, _FIELDS)
-    url = given.get("urlPrefix")
-    if not isinstance(url, str) or not url.startswith(("http://", "https://")):
-        raise PluginError(f"{path}.urlPrefix: {url!r} does not start with http:// or https://")
-    weight = given.get("weight", 1)
-    if not isinstance(weight, int) or not 0 < weight <= 100:
-        raise PluginError(f"{path}.weight: {weight!r} is not between 1 and 100")
-    timeout_s = parse_duration(str(given.get("httpTimeout", "5s")))
-    if timeout_s is None or timeout_s <= 0:
-        raise PluginError(f"{path}.httpTimeout: {given['httpTimeout']!r} is not a duration, such as 5s")
-    resources = [
-        check_fields(f"{path}.managedResources", each, ("name", "ignoredByScheduler"))
-        for each in given.get("managedResources") or ()
-    ]
-    tls = check_fields(f"{path}.tlsConfig", given.get("tlsConfig") or {}, _TLS_FIELDS)
-    return ExtenderConfig(
-        f"https:{url.partition(':')[2]}" if given.get("enableHTTPS") else url,
-        filter_verb=str(given.get("filterVerb") or ""),
-        prioritize_verb=str(given.get("prioritizeVerb") or ""),
-        preempt_verb=str(given.get("preemptVerb") or ""),
-        bind_verb=str(given.get("bindVerb") or ""),
-        weight=weight,
-        timeout_s=timeout_s,
-        sends_names=bool(given.get("nodeCacheCapable")),
-        resources=tuple(str(each.get("name")) for each in resources),
-        ignored_resources=tuple(str(each.get("name")) for each in resources if each.get("ignoredByScheduler")),
-        is_ignorable=bool(given.get("ignorable")),
-        is_insecure=bool(tls.get("insecure")),
-        ca_file=str(tls.get("caFile") or ""),
-        cert_file=str(tls.get("certFile") or ""),
-        key_file=str(tls.get("keyFile") or ""),
-    )
+    def __repr__(self) -> str:
+        return show_changes(self._replace(key_data=self.key_data and b"hidden"))

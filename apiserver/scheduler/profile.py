@@ -9,7 +9,8 @@ Upstream: pkg/scheduler/profile.
 from __future__ import annotations
 
 import importlib
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from types import MappingProxyType
 from typing import Any, NamedTuple
 
 from apiserver.scheduler.extension_points import Plugin
@@ -49,12 +50,19 @@ class WeightedPlugin(NamedTuple):
 
 
 class SchedulingProfile:
-    """A scheduler name and its plugins. `left_out` disables plugins at single points: (extension point, name or "*").
+    """A scheduler name and its plugins.
+
+    Args:
+        plugins: The plugins.
+        name: The scheduler name.
+        order: The names of the plugins to use at extension points. All plugins are used at the other points.
+        first: Plugins such as extenders that run before the others, and are not subject to `order`.
 
     Attributes:
         points: For each extension point, (plugin name, method) in plugin order.
         cached: The same for the plugins with `sign`, whose results are cached.
         uncached: The same for the other plugins.
+        order: The names of the plugins at the extension points for which an order is given.
         is_built_in: Whether there are no third-party plugins.
     """
 
@@ -63,37 +71,44 @@ class SchedulingProfile:
         plugins: Iterable[WeightedPlugin],
         *,
         name: str = "default-scheduler",
-        left_out: Iterable[tuple[str, str]] = (),
+        order: Mapping[str, Sequence[str]] = MappingProxyType({}),
+        first: Sequence[WeightedPlugin] = (),
     ) -> None:
-        self._left_out = list(left_out)
+        self.order = {point: [*(plugin.name for plugin, _ in first), *names] for point, names in order.items()}
         self.name = name
-        self.plugins = list(plugins)
+        self.plugins = [*first, *plugins]
         self.cached: Points = {point: [] for point in METHODS}
         self.uncached: Points = {point: [] for point in METHODS}
         self.points: Points = {point: [] for point in METHODS}
         self.weights: dict[str, int] = {}
         self.normalizers: dict[str, Callable[..., None]] = {}
-        self.is_built_in = all(_is_built_in(plugin) for plugin, _ in self.plugins)
+        self.is_built_in = all(is_built_in(plugin) for plugin, _ in self.plugins)
         for plugin, weight in self.plugins:
             self._add(plugin, weight)
-        if len(self.points["sort_key"]) != 1:
-            raise PluginError(f"profile {name} needs exactly one plugin with sort_key")
-        if not self.points["bind"]:
-            raise PluginError(f"profile {name} needs a plugin with bind")
+        for point, names in self.order.items():
+            positions = {each: index for index, each in enumerate(names)}
+            for methods in (self.points, self.cached, self.uncached):
+                methods[point].sort(key=lambda entry, positions=positions: positions.get(entry[0], len(positions)))
+        if (count := len(self.points["sort_key"])) != 1:
+            raise PluginError(
+                f'only one queue sort plugin required for profile with scheduler name "{name}", but got {count}'
+            )
+        if not order.get("bind", self.points["bind"]):
+            raise PluginError(f'at least one bind plugin is needed for profile with scheduler name "{name}"')
 
     def _add(self, plugin: object, weight: int) -> None:
         name = name_of(plugin)
         if name in self.weights:
             raise PluginError(f"plugin {name} is listed twice in profile {self.name}")
-        problem = None if _is_built_in(plugin) else next(find_problems(plugin), None)
+        problem = None if is_built_in(plugin) else next(find_problems(plugin), None)
         if problem is not None:
             raise PluginError(f"plugin {name} {problem}")
         methods = {point: getattr(plugin, point) for point in METHODS if callable(getattr(plugin, point, None))}
-        if not 0 < weight <= 100:
-            raise PluginError(f"plugin {name}: weight {weight} is not between 1 and 100")
         self.weights[name] = weight
         for point, method in methods.items():
-            if not self.uses(name, point):
+            # The built-in filters that have a pre_filter depend on it.
+            is_needed = point == "pre_filter" and is_built_in(plugin) and self.uses(name, "filter")
+            if not self.uses(name, point) and not is_needed:
                 continue
             self.points[point].append((name, method))
             (self.cached if "sign" in methods else self.uncached)[point].append((name, method))
@@ -102,7 +117,8 @@ class SchedulingProfile:
 
     def uses(self, name: str, point: str) -> bool:
         """Returns whether the profile uses a plugin at this extension point."""
-        return (point, name) not in self._left_out and (point, "*") not in self._left_out
+        names = self.order.get("reserve" if point == "unreserve" else point)
+        return names is None or name in names
 
     def gate(self, pod: Any) -> Status:
         """Calls the pre_enqueue methods. Returns the first rejection, or SUCCESS. Raises PluginFailure."""
@@ -137,7 +153,7 @@ class SchedulingProfile:
         return list(events)
 
 
-def _is_built_in(plugin: object) -> bool:
+def is_built_in(plugin: object) -> bool:
     return type(plugin).__module__.startswith(BUILT_IN)
 
 
@@ -159,6 +175,8 @@ def create_plugin(given: Any) -> WeightedPlugin:
             plugin = plugin()
         except TypeError as cause:
             raise PluginError(f"plugin {plugin.__name__}: {cause}") from cause
+    if not 0 < weight <= 100:
+        raise PluginError(f"plugin {name_of(plugin)}: weight {weight} is not between 1 and 100")
     return WeightedPlugin(plugin, weight)
 
 
@@ -171,10 +189,9 @@ def split_weight(spec: str) -> tuple[str, int | None]:
 
 
 def load_plugin(spec: str, args: dict[str, Any] | None = None) -> WeightedPlugin:
-    """Creates the plugin named by "package.module:Class" or "package.module:Class=weight". Raises PluginError."""
-    target, weight = split_weight(spec)
-    module_name, colon, class_name = target.partition(":")
-    if not colon or not module_name or not class_name:
+    """Creates the plugin named by "package.module:Class". Raises PluginError."""
+    module_name, _, class_name = spec.partition(":")
+    if not module_name or not class_name:
         raise PluginError(f'plugin "{spec}": expected "package.module:Class" or "package.module:Class=weight"')
     try:
         factory = getattr(importlib.import_module(module_name), class_name)
@@ -186,4 +203,4 @@ def load_plugin(spec: str, args: dict[str, Any] | None = None) -> WeightedPlugin
         plugin = factory(**args) if args else factory()
     except TypeError as cause:
         raise PluginError(f'plugin "{spec}": {cause}') from cause
-    return WeightedPlugin(plugin, 1 if weight is None else weight)
+    return WeightedPlugin(plugin)

@@ -47,6 +47,7 @@ from apiserver.objects.meta.codec import (
     encode_yaml,
     go_format,
     go_type,
+    load_config_file,
     load_documents,
     not_a_patch,
     parse_json,

@@ -238,6 +238,21 @@ def load_documents(text: bytes) -> list[Any]:
         raise ValueError(str(error)) from None
 
 
+def load_config_file(text: bytes) -> Any:
+    """Parses the configuration file of a component: its first document, without duplicate keys. Raises ValueError."""
+    import yaml
+
+    from apiserver.objects.meta.yaml_reader import read_yaml
+
+    try:
+        value, duplicates = read_yaml(text, first_only=True)
+        if duplicates:
+            raise ValueError(f"strict decoding error: {', '.join(duplicates)}")
+        return orjson.loads(orjson.dumps(value, option=orjson.OPT_NON_STR_KEYS))
+    except (yaml.YAMLError, orjson.JSONEncodeError) as error:
+        raise ValueError(str(error)) from None
+
+
 def parse_json(body: bytes, error: Callable[[str], Exception] = bad_request) -> Any:
     """Parses any JSON value. Raises `error(message)` if the body is invalid."""
     try:

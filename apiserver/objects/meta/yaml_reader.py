@@ -77,14 +77,18 @@ class _OpenCollection:
         self.seen: set[str] = set()
 
 
-def read_yaml(body: bytes) -> tuple[Any, list[str]]:
+def read_yaml(body: bytes, *, first_only: bool = False) -> tuple[Any, list[str]]:
     """Returns the value, and errors for duplicate keys, such as `line 4: key "name" already set in map`.
+
+    With `first_only`, further documents are ignored instead of rejected.
 
     Raises yaml.YAMLError, or ValueError for a document that is too deep or too large, or has a value of an unknown type.
     """
     reader = _Reader()
     for event in yaml.parse(_ChunkReader(body), Loader=_Loader):
         reader.take(event)
+        if first_only and type(event) is yaml.DocumentEndEvent:
+            break
     return reader.result, reader.lines
 
 

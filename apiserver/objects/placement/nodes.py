@@ -44,7 +44,7 @@ def _compare(found: str, wanted: str, greater: bool) -> bool:
 
 
 def _requirement_matches(requirement: Object, labels: dict[str, str]) -> bool:
-    key = requirement["key"]
+    key = requirement.get("key", "")
     operator = requirement["operator"]
     values = requirement.get("values") or []
     found = labels.get(key)

@@ -33,7 +33,7 @@ from apiserver.scheduler.plugins.pod_topology_spread import PodTopologySpread
 from apiserver.scheduler.plugins.volume_binding import VolumeBinding
 from apiserver.scheduler.plugins.volume_restrictions import VolumeRestrictions
 from apiserver.scheduler.plugins.volume_zone import VolumeZone
-from apiserver.scheduler.profile import PluginError, WeightedPlugin
+from apiserver.scheduler.profile import WeightedPlugin
 
 
 def default_plugins(
@@ -43,18 +43,15 @@ def default_plugins(
     clock: TimerClock | None = None,
     devices: DeviceClaims | None = None,
 ) -> list[WeightedPlugin]:
-    """Creates the plugins of the default profile, in order. Raises PluginError.
+    """Creates the plugins of the default profile, in order.
 
-    `arguments` holds keyword arguments by plugin name. `devices` is shared by all profiles of a scheduler, so that two
+    `arguments` holds validated keyword arguments by plugin name. `devices` is shared by all profiles of a scheduler, so that two
     of them never allocate the same device.
     """
     devices = devices or DeviceClaims()
 
     def create(plugin: type[Any], weight: int = 1, **own: Any) -> WeightedPlugin:
-        try:
-            return WeightedPlugin(plugin(**own, **arguments.get(plugin.__name__, {})), weight)
-        except (TypeError, ValueError, KeyError) as cause:
-            raise PluginError(f"pluginConfig of {plugin.__name__}: {cause}") from cause
+        return WeightedPlugin(plugin(**own, **arguments.get(plugin.__name__, {})), weight)
 
     return [
         create(SchedulingGates),

@@ -49,20 +49,8 @@ TIMEOUT_MARGIN_S = 60.0
 """The seconds that `pre_bind` may take in addition to the binding timeout."""
 
 
-def _parse_seconds(name: str, value: str, min_s: float) -> float:
-    """Parses a duration such as "10s". Raises ValueError."""
-    seconds = parse_duration(str(value))
-    if seconds is None or seconds < min_s:
-        raise ValueError(f"{name}: {value} is not a duration of at least {min_s:g} s")
-    return seconds
-
-
 class DynamicResources:
-    """Allocates devices. Raises ValueError for an invalid duration.
-
-    `binding_timeout` limits how long drivers may prepare devices, such as "10m". `filter_timeout` has no effect,
-    because the search is limited by its number of steps (devices/search.py).
-    """
+    """Allocates devices. `binding_timeout` limits how long drivers may prepare devices, such as "10m"."""
 
     name = "DynamicResources"
     events = (
@@ -75,11 +63,9 @@ class DynamicResources:
         client: Client | None = None,
         clock: TimerClock | None = None,
         devices: DeviceClaims | None = None,
-        filter_timeout: str = "10s",
         binding_timeout: str = "600s",
     ) -> None:
-        _parse_seconds("filterTimeout", filter_timeout, 0.0)
-        self._binding_timeout_s = _parse_seconds("bindingTimeout", binding_timeout, 1.0)
+        self._binding_timeout_s = parse_duration(binding_timeout) or 0.0
         self.binding_limit_s = self._binding_timeout_s + TIMEOUT_MARGIN_S
         self._clock: TimerClock = clock or LoopClock()
         self._devices = devices or DeviceClaims()

@@ -20,6 +20,7 @@ import json
 import logging
 import ssl
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Any, NamedTuple
 
 from apiserver.client import HttpTransport
@@ -30,7 +31,7 @@ from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.node_to_status import Candidate
 from apiserver.scheduler.pod_info import PodInfo, PodKey
 from kvcluster.process.user_files import read_file
-from kvcluster.security.trust import build_client_context
+from kvcluster.security.trust import build_client_context, load_certificate
 
 log = logging.getLogger(__name__)
 
@@ -49,13 +50,21 @@ class ExtenderResult(NamedTuple):
 
 
 def _ssl_context(config: ExtenderConfig) -> ssl.SSLContext | None:
-    if not config.url.startswith("https:"):
+    """Builds the TLS context like client-go's TLSConfigFor, which reports invalid settings for HTTP URLs too."""
+    has_ca = bool(config.ca_data or config.ca_file)
+    has_certificate = bool((config.cert_data or config.cert_file) and (config.key_data or config.key_file))
+    if not config.url.startswith("https:") and not has_ca and not has_certificate:
         return None
-    context = build_client_context(
-        read_file(config.ca_file) if config.ca_file else b"", verifies=not config.is_insecure
-    )
-    if config.cert_file:
-        context.load_cert_chain(config.cert_file, config.key_file or None)
+    if has_ca and config.is_insecure:
+        raise ValueError("specifying a root certificates file with the insecure flag is not allowed")
+    ca_bundle = config.ca_data or (read_file(config.ca_file) if has_ca else b"")
+    context = build_client_context(ca_bundle, verifies=not config.is_insecure, server_name=config.server_name)
+    if has_certificate:
+        pair = config.cert_data or read_file(config.cert_file), config.key_data or read_file(config.key_file)
+        try:
+            load_certificate(context, b"\n".join(pair))
+        except ssl.SSLError:
+            raise ValueError("the client certificate and its key are not a matching pair in PEM") from None
     return context
 
 
@@ -66,15 +75,17 @@ def _lowered(response: Any) -> Object:
 class Extender:
     """The plugin that calls one extender.
 
-    Raises ValueError for an invalid URL or CA bundle, and OSError for unreadable files.
+    Raises ValueError for invalid TLS settings, and OSError for unreadable files. As in kube-scheduler, an invalid URL
+    only fails the requests.
     """
 
     def __init__(self, config: ExtenderConfig) -> None:
         self.name = f"extender {config.url}"
         self._config = config
-        self._transport = HttpTransport(
-            config.url, ssl_context=_ssl_context(config), request_timeout_s=config.timeout_s
-        )
+        self._transport: HttpTransport | None = None
+        context = _ssl_context(config)
+        with suppress(ValueError):
+            self._transport = HttpTransport(config.url, ssl_context=context, request_timeout_s=config.timeout_s)
         self._result: ExtenderResult | None = None
 
     def _is_interested(self, pod: PodInfo) -> bool:
@@ -82,6 +93,8 @@ class Extender:
 
     async def _post(self, verb: str, message: Object) -> Any:
         """Returns the decoded response. Raises ServerUnreachableError, also for a response that is not status 200 with JSON."""
+        if self._transport is None:
+            raise ServerUnreachableError(f'Post "{self._config.url}/{verb}": unsupported protocol scheme or no host')
         headers = [("Content-Type", "application/json")]
         response = await self._transport.request("POST", f"/{verb}", headers=headers, body=json.dumps(message).encode())
         if response.status != 200:
@@ -202,4 +215,5 @@ class Extender:
         return error(str(response["error"])) if response.get("error") else SUCCESS
 
     async def close(self) -> None:
-        await self._transport.close()
+        if self._transport is not None:
+            await self._transport.close()

@@ -15,12 +15,15 @@ from collections.abc import Callable, Hashable
 from itertools import pairwise
 from typing import Any
 
+from apiserver.objects.placement import is_native
 from apiserver.scheduler.device_claims import DeviceClaims
 from apiserver.scheduler.framework import MAX_NODE_SCORE, SUCCESS, CycleState, Status, unresolvable, unschedulable
 from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.pod_info import PodInfo
 
 SCORED_RESOURCES = ("cpu", "memory")
+ALWAYS_SCORED = (*SCORED_RESOURCES, "ephemeral-storage")
+"""The resources that count for a score even if the pod does not request them."""
 MAX_CURVE_SCORE = 10
 
 
@@ -33,7 +36,7 @@ def _most_allocated(requested: int, capacity: int) -> int:
 
 
 def _by_curve(shape: list[dict[str, int]]) -> Callable[[int, int], int]:
-    points = [(int(p["utilization"]), int(p.get("score") or 0) * (MAX_NODE_SCORE // MAX_CURVE_SCORE)) for p in shape]
+    points = [(p.get("utilization", 0), p.get("score", 0) * (MAX_NODE_SCORE // MAX_CURVE_SCORE)) for p in shape]
 
     def score(requested: int, capacity: int) -> int:
         used = min(requested * 100 // capacity, 100)
@@ -48,7 +51,7 @@ def _by_curve(shape: list[dict[str, int]]) -> Callable[[int, int], int]:
 
 
 class NodeResourcesFit:
-    """The NodeResourcesFit plugin. Raises ValueError for an unknown scoring strategy."""
+    """The NodeResourcesFit plugin."""
 
     name = "NodeResourcesFit"
     events = ("Node/Add", "Node/Update", "Pod/Update", "Pod/Delete")
@@ -57,22 +60,21 @@ class NodeResourcesFit:
         self,
         scoring_strategy: dict[str, Any] | None = None,
         ignored_resources: list[str] | None = None,
+        ignored_resource_groups: list[str] | None = None,
         devices: DeviceClaims | None = None,
     ) -> None:
         strategy = scoring_strategy or {}
         strategy_type = strategy.get("type") or "LeastAllocated"
         resources = strategy.get("resources") or [{"name": name} for name in SCORED_RESOURCES]
-        self._weights = {each["name"]: int(each.get("weight") or 1) for each in resources}
+        self._weights = [(each.get("name", ""), each.get("weight", 1)) for each in resources]
         self._ignored = ignored_resources or []
+        self._ignored_groups = ignored_resource_groups or []
         self._devices = devices or DeviceClaims()
-        if strategy_type == "RequestedToCapacityRatio":
-            self._rate = _by_curve((strategy.get("requestedToCapacityRatio") or {}).get("shape") or [])
-        elif strategy_type in ("LeastAllocated", "MostAllocated"):
-            self._rate = _least_allocated if strategy_type == "LeastAllocated" else _most_allocated
+        self._has_curve = strategy_type == "RequestedToCapacityRatio"
+        if self._has_curve:
+            self._rate = _by_curve(strategy["requestedToCapacityRatio"]["shape"])
         else:
-            raise ValueError(
-                f"scoringStrategy.type {strategy_type}: LeastAllocated, MostAllocated or RequestedToCapacityRatio"
-            )
+            self._rate = _least_allocated if strategy_type == "LeastAllocated" else _most_allocated
 
     def sign(self, pod: PodInfo) -> Hashable:
         provided = pod.requests.keys() & self._devices.resources.keys()
@@ -85,12 +87,16 @@ class NodeResourcesFit:
             capacity = node.allocatable.get(name, 0)
             if not amount or amount <= capacity - node.requested.get(name, 0):
                 continue
-            if name not in self._ignored and not self._is_provided(name, node):
+            if not self._is_ignored(name) and not self._is_provided(name, node):
                 reasons.append(f"Insufficient {name}")
                 is_too_small |= amount > capacity
         if not reasons:
             return SUCCESS
         return (unresolvable if is_too_small else unschedulable)("\n".join(reasons))
+
+    def _is_ignored(self, name: str) -> bool:
+        """Returns whether the arguments exclude the resource. Only extended resources can be excluded."""
+        return (name in self._ignored or name.partition("/")[0] in self._ignored_groups) and not is_native(name)
 
     def _is_provided(self, name: str, node: NodeInfo) -> bool:
         """Returns whether DynamicResources provides the resource, because no device plugin on the node does."""
@@ -98,10 +104,13 @@ class NodeResourcesFit:
 
     def score(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> int:
         total = weights = 0
-        for resource, weight in self._weights.items():
+        for resource, weight in self._weights:
             capacity = node.allocatable.get(resource, 0)
-            if capacity and (resource in SCORED_RESOURCES or pod.requests.get(resource)):
-                requested = node.scored.get(resource, 0) + pod.scored.get(resource, 0)
-                total += self._rate(requested, capacity) * weight
-                weights += weight
-        return total // weights if weights else 0
+            if capacity and (resource in ALWAYS_SCORED or pod.requests.get(resource)):
+                score = self._rate(node.scored.get(resource, 0) + pod.scored.get(resource, 0), capacity)
+                if score or not self._has_curve:  # upstream's buildRequestedToCapacityRatioScorerFunction skips zeros
+                    total += score * weight
+                    weights += weight
+        if not weights:
+            return 0
+        return (2 * total + weights) // (2 * weights) if self._has_curve else total // weights  # only curves round

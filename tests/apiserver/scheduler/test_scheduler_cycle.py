@@ -20,7 +20,8 @@ from apiserver.scheduler.candidates import Bucket
 from apiserver.scheduler.config import build_profiles
 from apiserver.scheduler.cycle import ScheduleResult, SchedulingCycle
 from apiserver.scheduler.plugins import default_plugins
-from apiserver.scheduler.profile import SchedulingProfile, load_plugin
+from apiserver.scheduler.profile import SchedulingProfile
+from tests.apiserver.scheduler.configurations import HEADER
 from tests.call_counter import CountedCalls
 
 
@@ -137,7 +138,7 @@ def test_a_plugin_names_the_events_after_which_to_retry():
 @pytest.mark.parametrize(
     ("spec", "message"),
     [
-        ("NoColon", "expected"),
+        ("json:", "expected"),
         ("no.such.module:Thing", "No module named"),
         ("json:Nothing", "has no Nothing"),
         ("json:JSONDecoder", "is not a scheduler plugin"),
@@ -146,53 +147,13 @@ def test_a_plugin_names_the_events_after_which_to_retry():
 )
 def test_errors_explain_why_a_plugin_cannot_be_loaded(spec: str, message: str):
     with pytest.raises(PluginError, match=message):
-        plugin = load_plugin(spec)
-        SchedulingProfile([*default_plugins(None), plugin])
-
-
-def test_a_configuration_sets_weights_and_disables_plugins():
-    config = parse_config(
-        {
-            "apiVersion": "kubescheduler.config.k8s.io/v1",
-            "kind": "KubeSchedulerConfiguration",
-            "profiles": [
-                {
-                    "schedulerName": "custom",
-                    "plugins": {
-                        "multiPoint": {
-                            "enabled": [{"name": "TaintToleration", "weight": 7}],
-                            "disabled": [{"name": "NodeResourcesBalancedAllocation"}],
-                        }
-                    },
-                }
-            ],
-        }
-    )
-    profile = build_profiles(config, None)["custom"]
-    assert profile.weights["TaintToleration"] == 7
-    assert "NodeResourcesBalancedAllocation" not in profile.weights
-
-
-@pytest.mark.parametrize(
-    ("document", "message"),
-    [
-        ([], "expected a mapping"),
-        ({"kind": "Pod"}, "kind must be"),
-        ({"kind": "KubeSchedulerConfiguration", "extender": []}, "unknown field 'extender'"),
-        ({"kind": "KubeSchedulerConfiguration", "podMaxBackoffSeconds": "soon"}, "number of seconds"),
-        ({"kind": "KubeSchedulerConfiguration", "profiles": [{}, {}]}, "same schedulerName"),
-        ({"kind": "KubeSchedulerConfiguration", "profiles": [{"plugins": {"scores": {}}}]}, "unknown field 'scores'"),
-    ],
-)
-def test_errors_name_the_invalid_field_of_a_configuration(document: object, message: str):
-    with pytest.raises(PluginError, match=message):
-        parse_config(document)
+        build_profiles(SchedulerConfig(plugins=[spec]), None)
 
 
 def test_built_in_plugins_accept_the_arguments_of_kube_scheduler():
     def build(**args: object) -> SchedulingProfile:
         given = {
-            "kind": "KubeSchedulerConfiguration",
+            **HEADER,
             "profiles": [{"pluginConfig": [{"name": "NodeResourcesFit", "args": args}]}],
         }
         return build_profiles(parse_config(given), None)["default-scheduler"]
@@ -205,15 +166,17 @@ def test_built_in_plugins_accept_the_arguments_of_kube_scheduler():
         schedule(build(kind="NodeResourcesFitArgs", scoringStrategy={"type": "MostAllocated"}), later, cache).node_name
         == "b"
     )
-    with pytest.raises(PluginError, match=r"pluginConfig of NodeResourcesFit: scoringStrategy.type Odd"):
+    with pytest.raises(
+        PluginError, match=r"pluginConfig of NodeResourcesFit: scoringStrategy.type: Unsupported value: .Odd"
+    ):
         build(scoringStrategy={"type": "Odd"})
-    with pytest.raises(PluginError, match="pluginConfig of NodeResourcesFit: .*'shape'"):
+    with pytest.raises(PluginError, match='args for plugin NodeResourcesFit: .* unknown field "shape"'):
         build(shape=1)
 
 
 def test_a_plugin_can_be_disabled_for_one_extension_point():
     def build(point: str, **lists: object) -> SchedulingProfile:
-        given = {"kind": "KubeSchedulerConfiguration", "profiles": [{"plugins": {point: lists}}], "parallelism": 16}
+        given = {**HEADER, "profiles": [{"plugins": {point: lists}}], "parallelism": 16}
         return build_profiles(parse_config(given), None)["default-scheduler"]
 
     cache = make_cache("a", "b", a={"taints": [{"key": "k", "effect": "NoSchedule"}]})

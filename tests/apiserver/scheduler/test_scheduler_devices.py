@@ -7,6 +7,7 @@ from typing import Any
 from apiserver.client import Client, Object
 from apiserver.errors import StatusError
 from apiserver.scheduler import ProfileConfig, SchedulerConfig, parse_config
+from tests.apiserver.scheduler.configurations import HEADER
 from tests.apiserver.scheduler.conftest import add_node, node_of, pod, unscheduled_because
 
 CLAIMS, CLASSES, SLICES = (
@@ -62,7 +63,7 @@ async def report(client: Client, claim: str, device: str, **conditions: str) -> 
 def configuration(**args: Any) -> Object:
     """Builds a scheduler configuration with arguments for DynamicResources."""
     profile = {"pluginConfig": [{"name": "DynamicResources", "args": args}]}
-    return {"kind": "KubeSchedulerConfiguration", "profiles": [profile]}
+    return {**HEADER, "profiles": [profile]}
 
 
 async def test_a_pod_runs_where_its_claim_gets_devices(api, client, run, eventually):

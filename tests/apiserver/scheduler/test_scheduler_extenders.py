@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 from aiohttp import web
 
-from apiserver.scheduler import PluginError, Scheduler, SchedulerConfig, parse_config
+from apiserver.scheduler import SchedulerConfig, parse_config
+from tests.apiserver.scheduler.configurations import HEADER
 from tests.apiserver.scheduler.conftest import add_node, node_of, pod, unscheduled_because
 
 GPU = "example.com/gpu"
@@ -47,7 +48,7 @@ async def extender() -> AsyncIterator[Extender]:
 
 
 def config(url: str, **extender: Any) -> SchedulerConfig:
-    return parse_config({"kind": "KubeSchedulerConfiguration", "extenders": [{"urlPrefix": url, **extender}]})
+    return parse_config({**HEADER, "extenders": [{"urlPrefix": url, "weight": 1, **extender}]})
 
 
 async def test_an_extender_filters_scores_and_binds(api, client, run, extender, eventually):
@@ -119,16 +120,8 @@ async def test_an_extender_restricts_the_victims_of_preemption(api, client, run,
     assert sorted(extender.requests["preempt"][0]["NodeNameToVictims"]) == ["a", "b"]
 
 
-@pytest.mark.parametrize(
-    ("extender", "message"),
-    [
-        ({"urlPrefix": "example.com"}, r"extenders\[0\].urlPrefix: 'example.com' does not start with http"),
-        ({"httpTimeout": "soon"}, "httpTimeout: 'soon' is not a duration"),
-        ({"weight": 0}, "weight: 0 is not between 1 and 100"),
-        ({"filter": "x"}, "unknown field 'filter'"),
-        ({"tlsConfig": {"caFile": "/missing"}, "enableHTTPS": True}, "extender https://x: .*No such file"),
-    ],
-)
-def test_errors_name_the_invalid_setting(client, extender: dict[str, Any], message: str):
-    with pytest.raises(PluginError, match=message):
-        Scheduler(client, config("http://x", **extender))
+async def test_an_invalid_url_fails_only_the_requests(client, api, run, eventually):
+    await add_node(client, "a")
+    run(config=config("example.com", filterVerb="filter"))
+    await client.create("pods", pod("p"))
+    await eventually(lambda: "unsupported protocol scheme" in str(api.one("pods", "p").get("status")))

@@ -10,6 +10,7 @@ from apiserver.errors import StatusError
 from apiserver.objects.placement import BIND_COMPLETED, SELECTED_NODE
 from apiserver.scheduler import SUCCESS, Code, PodKey, Scheduler, SchedulerConfig, Status, allow, parse_config, wait
 from apiserver.scheduler.pod_info import key_of
+from tests.apiserver.scheduler.configurations import HEADER
 from tests.apiserver.scheduler.conftest import add_node, node_of, pod, unscheduled_because
 from tests.call_counter import CountedCalls
 
@@ -323,7 +324,7 @@ async def test_a_pod_is_placed_by_the_profile_that_it_names(api, client, run, ev
         await add_node(client, name)
     await client.create("pods", pod("existing", cpu="500m"))
     await client.bind("existing", "default", "a", uid=key(api, "existing").uid)
-    run(config=parse_config({"kind": "KubeSchedulerConfiguration", "profiles": profiles}))
+    run(config=parse_config({**HEADER, "profiles": profiles}))
     await client.create("pods", pod("packed", schedulerName="packer"))
     await client.create("pods", pod("spread"))
     await eventually(lambda: (node_of(api, "packed"), node_of(api, "spread")) == ("a", "b"))

@@ -1,0 +1,52 @@
+"""Fails pods like kube-scheduler does if a profile runs a plugin without the step that prepares its cycle state.
+
+Such a profile is valid, but a filter without its PreFilter fails for every pod. A score without its PreScore fails if
+more than one node is feasible. The plugins here do not need these steps, so this stand-in reports their errors.
+
+Upstream: getPreFilterState and getPreScoreState of the plugins in pkg/scheduler/framework/plugins.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+
+from apiserver.scheduler.framework import SKIP, CycleState, Status, error
+from apiserver.scheduler.node_info import NodeInfo
+from apiserver.scheduler.pod_info import PodInfo
+
+_NEED_PRE_FILTER = (
+    "NodePorts", "NodeResourcesFit", "VolumeRestrictions", "VolumeBinding", "PodTopologySpread", "InterPodAffinity",
+    "DynamicResources",
+)  # fmt: skip
+_NEED_PRE_SCORE = ("TaintToleration", "PodTopologySpread", "InterPodAffinity")
+
+
+class _MissingPreFilter:
+    def __init__(self, plugin: str) -> None:
+        self.name = f"{plugin} without preFilter"
+        self._failure = error(f'reading "PreFilter{plugin}" from cycleState: not found')
+
+    def pre_filter(self, state: CycleState, pod: PodInfo, nodes: Collection[NodeInfo]) -> Status:
+        return self._failure
+
+
+class _MissingPreScore:
+    def __init__(self, plugin: str) -> None:
+        self.name = f"{plugin} without preScore"
+        self._failure = error(f'reading "PreScore{plugin}" from cycleState: not found')
+
+    def pre_score(self, state: CycleState, pod: PodInfo, nodes: Collection[NodeInfo]) -> Status:
+        return self._failure if len(nodes) > 1 else SKIP
+
+    def score(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> int:
+        return 0
+
+
+def find_missing_states(points: Mapping[str, Sequence[str]]) -> Iterator[_MissingPreFilter | _MissingPreScore]:
+    """Yields a stand-in for each plugin that lacks its state. `points` has the plugins of each extension point."""
+    for name in points["filter"]:
+        if name in _NEED_PRE_FILTER and name not in points["pre_filter"]:
+            yield _MissingPreFilter(name)
+    for name in points["score"]:
+        if name in _NEED_PRE_SCORE and name not in points["pre_score"]:
+            yield _MissingPreScore(name)

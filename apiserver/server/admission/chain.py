@@ -65,6 +65,8 @@ class Attributes:
         options: The user and the options of the request.
         requested: The resource in the version that the client requested.
         is_unnamed: Whether the server generates the name (generateName).
+        needs_pruning: Whether a patch may have added unknown fields or nulls to a custom resource. As upstream,
+            validation and later steps see them, and they are pruned when the object is stored.
     """
 
     operation: str
@@ -78,6 +80,7 @@ class Attributes:
     options: WriteOptions | DeleteOptions
     requested: Resource
     is_unnamed: bool = False
+    needs_pruning: bool = False
     _namespace_object: Object | None = field(default=None, init=False)
 
     async def find_namespace(self) -> Object | None:

@@ -6,12 +6,15 @@ Upstream: apiserver/pkg/admission/plugin/webhook/mutating.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Any
 
-from apiserver.errors import Cause, StatusError, bad_request, internal_error, invalid
-from apiserver.objects.kinds import Resource, apply_scale, decode_object, restore
-from apiserver.objects.meta import Object, deep_copy
+from apiserver.errors import Cause, StatusError, bad_request, invalid
+from apiserver.objects.kinds import Resource, apply_scale, check_type_meta, find_type, restore, subresource_schema
+from apiserver.objects.meta import DecodeError, Object, decode_typed, deep_copy
 from apiserver.objects.meta import invalid as invalid_value
 from apiserver.server.admission.chain import CREATE, Attributes, Reinvoke
+from apiserver.server.admission.reviews import find_other_kind, request_kind
 
 _PROTECTED_METADATA = (
     "creationTimestamp", "deletionGracePeriodSeconds", "deletionTimestamp", "generation", "managedFields",
@@ -20,45 +23,83 @@ _PROTECTED_METADATA = (
 """Metadata that webhooks and policies cannot change."""
 
 
-async def replace(attributes: Attributes, version: Resource, changed: Object) -> None:
-    """Replaces the object with `changed`, which is in `version` and has the form that `reviews.show` returns.
+def decode_patched(attributes: Attributes, version: Resource, patched: Any, *, is_strict: bool = False) -> None:
+    """Converts the result of a patch to canonical form, in place. It has the form that `reviews.show` returns.
 
-    Raises StatusError for an invalid object.
+    With `is_strict`, an unknown field of a built-in kind is an error. Raises DecodeError, or StatusError Invalid.
+    """
+    if not isinstance(patched, dict):
+        raise DecodeError("the result of the patch is not an object")
+    subresource = find_other_kind(version, attributes.subresource)
+    if subresource is None and version.is_custom:
+        _decode_custom(attributes, version, patched)
+        return
+    expected = request_kind(version, attributes.subresource)
+    try:
+        check_type_meta(patched, expected["group"], expected["version"], expected["kind"])
+    except StatusError as error:
+        raise DecodeError(error.message.partition(": ")[2]) from None
+    schema_name = version.schema_name if subresource is None else subresource_schema(version, subresource)
+    if not schema_name:  # the options of a CONNECT request
+        return
+    unknown = decode_typed(patched, version.schema if subresource is None else find_type(schema_name))
+    if unknown and is_strict:
+        fields = ", ".join(f'unknown field "{path}"' for path in sorted(unknown))
+        raise DecodeError(f"strict decoding error: {fields}")
+
+
+def _decode_custom(attributes: Attributes, version: Resource, patched: Object) -> None:
+    """Decodes only the metadata, without its malformed fields. Upstream decodes an Unstructured, which keeps the rest."""
+    api_version, kind = patched.get("apiVersion", ""), patched.get("kind")
+    if not kind:
+        raise DecodeError("Object 'Kind' is missing")
+    if api_version != version.api_version:
+        raise DecodeError(
+            f'{api_version}, Kind={kind} is unstructured and is not suitable for converting to "{version.api_version}"'
+        )
+    if kind != version.kind:
+        raise invalid(version.group, kind, attributes.name, [invalid_value("kind", kind, f"must be {version.kind}")])
+    sent, patched["metadata"] = patched.get("metadata"), {}
+    for name, value in sent.items() if isinstance(sent, dict) else ():
+        with suppress(DecodeError):
+            field = {name: value}
+            decode_typed(field, find_type("meta.v1.ObjectMeta"))
+            patched["metadata"].update(field)
+    decode_typed(deep_copy(patched), version.schema)  # rejects malformed embedded objects
+
+
+async def replace(attributes: Attributes, version: Resource, changed: Object) -> None:
+    """Replaces the object with `changed`, which is in `version` and was decoded by `decode_patched`.
+
+    Raises StatusError if protected metadata has changed, and the errors of a conversion webhook.
     """
     obj = attributes.obj
     if attributes.subresource == "scale":
         apply_scale(attributes.resource, obj, changed)
         return
-    subresource_info = version.find_subresource(attributes.subresource)
-    if subresource_info is not None and subresource_info.kind != version.kind:  # such as an Eviction
-        obj.clear()
-        obj.update(changed)
-        return
-    # The schema of another version does not prune a custom resource.
-    decoded = deep_copy(changed) if version.is_custom and version is not attributes.resource else changed
-    try:
-        decode_object(decoded, version.schema, version.version, version.kind, field_validation="Ignore")
-    except StatusError as error:
-        raise internal_error(error.message) from None
-    if version.is_custom:
-        changed["metadata"] = decoded["metadata"]
-        version.defaults(changed)
-    converted = await attributes.objects.convert(changed, version, attributes.resource)
-    if not version.is_custom:
-        attributes.resource.defaults(converted)
-    _keep_metadata(attributes, converted)
+    if find_other_kind(version, attributes.subresource) is None:
+        changed.setdefault("metadata", {})
+        if version.is_custom:
+            version.defaults(changed)
+            attributes.needs_pruning = True
+        changed = await attributes.objects.convert(changed, version, attributes.resource)
+        if not version.is_custom:
+            attributes.resource.defaults(changed)
+        _keep_metadata(attributes, changed)
     obj.clear()
-    obj.update(converted)
+    obj.update(changed)
 
 
 def _keep_metadata(attributes: Attributes, converted: Object) -> None:
     """Restores metadata. Raises BadRequest or Invalid if the name, namespace or uid has changed."""
     original, metadata = attributes.obj["metadata"], converted["metadata"]
+    if not metadata.get("namespace"):
+        restore(metadata, original, "namespace")
     if metadata.get("namespace") != original.get("namespace"):
         raise bad_request("the namespace of the provided object does not match the namespace sent on the request")
     if attributes.operation == CREATE:
         metadata["uid"] = original["uid"]
-        metadata["name"] = metadata.get("name") or original["name"]
+        metadata["name"] = metadata.get("name") or (original["name"] if metadata.get("generateName") else "")
     else:
         causes: list[Cause] = [
             invalid_value(f"metadata.{field}", metadata.get(field), "field is immutable")

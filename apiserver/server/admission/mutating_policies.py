@@ -14,13 +14,13 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from apiserver.errors import PatchError, StatusError
+from apiserver.errors import PatchError, StatusError, internal_error
 from apiserver.objects.kinds import Resource
 from apiserver.objects.kinds.admissionregistration.mutating_admission_policy import PATCHES
-from apiserver.objects.meta import Object, deep_copy, json_patch, overlay
+from apiserver.objects.meta import DecodeError, Object, deep_copy, json_patch, overlay
 from apiserver.server.admission.chain import CREATE, DELETE, UPDATE, Attributes, Plugin, PluginStep, Reinvoke, reject
 from apiserver.server.admission.matching import MatchConditionError, objects_in, within_limits
-from apiserver.server.admission.mutating import Reinvocation, replace, run_reinvocable
+from apiserver.server.admission.mutating import Reinvocation, decode_patched, replace, run_reinvocable
 from apiserver.server.admission.policies import AdmissionPolicy, Case, Policies, build_activation, with_variables
 from apiserver.server.admission.reviews import show
 
@@ -49,39 +49,57 @@ class MutatingPolicies(Policies):
             if not is_wanted(key):
                 continue
             subject = f"policy '{policy.name}' with binding '{binding.name}'" if binding else f'policy "{policy.name}"'
-            is_changed = False
-            try:
-                is_changed = await self._apply(case, attributes)
-            except MutationError as error:
-                if not policy.may_fail:
-                    errors.append(f"{subject} denied request: {error}")
+            is_changed, failures = await self._apply(case, attributes)
+            if not policy.may_fail:
+                errors += [f"{subject} denied request: {failure}" for failure in failures]
             reinvocation.note(key, policy.spec.get("reinvocationPolicy") == "IfNeeded", is_changed)
         if errors:
             raise _denial(attributes, errors)
 
-    async def _apply(self, case: Case, attributes: Attributes) -> bool:
-        """Applies one policy. Returns whether it has changed the object. Raises MutationError."""
+    async def _apply(self, case: Case, attributes: Attributes) -> tuple[bool, list[str]]:
+        """Applies one policy. Returns whether it has changed the object, and the errors that its failurePolicy covers.
+
+        A mutation that fails is skipped, and the next one still runs.
+        """
         if case.error:
-            raise MutationError(case.error)
+            return False, [case.error]
         if attributes.obj is None:
-            return False
-        policy = case.policy
-        version = case.version
-        is_changed = False
+            return False, []
+        policy, version = case.policy, case.version
         data = {**await build_activation(attributes, version, self._decide), "params": case.params}
         try:
             if not await policy.conditions.hold(data):
-                return False
+                return False, []
         except MatchConditionError as error:
-            raise MutationError(str(error)) from None
+            return False, [str(error)]
+        is_changed, errors = False, []
         for mutation in policy.spec["mutations"]:
-            current = data["object"]
-            patched = await within_limits(partial(patch, policy, mutation, version, data))
-            if patched != current:
-                await replace(attributes, version, patched)
-                is_changed = True
-                data["object"] = show(attributes, (await objects_in(version, attributes))[0], version)
-        return is_changed
+            try:
+                patched = await within_limits(partial(patch, policy, mutation, version, data))
+                if patched == data["object"]:
+                    continue
+                _decode(attributes, version, patched, mutation["patchType"])
+            except MutationError as error:
+                errors.append(str(error))
+                continue
+            await replace(attributes, version, patched)
+            is_changed = True
+            data["object"] = show(attributes, (await objects_in(version, attributes))[0], version)
+        return is_changed, errors
+
+
+def _decode(attributes: Attributes, version: Resource, patched: Object, patch_type: str) -> None:
+    """Decodes the result of a mutation strictly.
+
+    Raises MutationError. As in upstream's jsonPatcher, the error of a JSONPatch is an InternalError instead, which no
+    failurePolicy ignores.
+    """
+    try:
+        decode_patched(attributes, version, patched, is_strict=True)
+    except DecodeError as error:
+        if patch_type == "JSONPatch":
+            raise internal_error(str(error)) from None
+        raise MutationError(f"unable to convert unstructured object to {version.kind}: {error}") from None
 
 
 def _denial(attributes: Attributes, errors: list[str]) -> StatusError:
@@ -107,6 +125,9 @@ def patch(policy: AdmissionPolicy, mutation: Object, version: Resource, data: Ob
 def _apply_fields(version: Resource, obj: Object, found: Any, budget: Any) -> Object:
     from apiserver.objects.kinds.admissionregistration.policy_expressions import to_json
 
+    if obj["apiVersion"] != version.api_version:  # such as a Scale, which is not in the OpenAPI document of its group
+        why = f"no corresponding type for {obj['apiVersion']}, Kind={obj['kind']}"
+        raise MutationError(f"error applying patch: failed to convert patch object to typed object: {why}")
     fields = {**to_json(found, "Object", budget), "apiVersion": obj["apiVersion"], "kind": obj["kind"]}
     try:
         # The result is copied because defaults are set in it, and `obj` may share fields with the stored object.

@@ -10,7 +10,7 @@ import binascii
 from typing import Any, NamedTuple
 
 from apiserver.errors import PatchError, StatusError, internal_error
-from apiserver.objects.kinds import Resource, scale_of
+from apiserver.objects.kinds import Resource, Subresource, scale_of
 from apiserver.objects.meta import Object, json_patch, parse_json, split_api_version
 from apiserver.server.admission.chain import CONNECT, Attributes
 
@@ -28,10 +28,10 @@ def build_request(attributes: Attributes, version: Resource, uid: str = "") -> O
     is_namespace = requested.plural == "namespaces" and not requested.group
     request: Object = {
         "uid": uid,
-        "kind": _kind(version, subresource),
+        "kind": request_kind(version, subresource),
         "resource": _resource(version),
         "subResource": subresource,
-        "requestKind": _kind(requested, subresource),
+        "requestKind": request_kind(requested, subresource),
         "requestResource": _resource(requested),
         "requestSubResource": subresource,
         "name": "" if attributes.is_unnamed else attributes.name,
@@ -48,10 +48,16 @@ def _resource(resource: Resource) -> Object:
     return {"group": resource.group, "version": resource.version, "resource": resource.plural}
 
 
-def _kind(resource: Resource, subresource: str) -> Object:
+def find_other_kind(version: Resource, subresource: str) -> Subresource | None:
+    """Returns the subresource if its body has another kind than the resource, such as Scale or Eviction."""
+    found = version.find_subresource(subresource)
+    return None if found is None or found.kind == version.kind else found
+
+
+def request_kind(resource: Resource, subresource: str) -> Object:
     """Returns the kind of the body: a subresource may have its own kind, such as Scale."""
-    declared = resource.find_subresource(subresource) if subresource else None
-    if declared is None or declared.kind == resource.kind:
+    declared = find_other_kind(resource, subresource)
+    if declared is None:
         return {"group": resource.group, "version": resource.version, "kind": resource.kind}
     return {
         "group": declared.group or resource.group,
@@ -108,7 +114,15 @@ class ReviewResponse(NamedTuple):
 
 
 class WebhookResponseError(Exception):
-    """The response of a webhook is invalid."""
+    """The response of a webhook is invalid. `cause` is the start of the message for the client."""
+
+    cause = "received invalid webhook response"
+
+
+class UndecodablePatchError(WebhookResponseError):
+    """The patch of a webhook is not a list of operations."""
+
+    cause = "received undecodable patch in webhook response"
 
 
 _FIELDS = {
@@ -149,7 +163,7 @@ def read_response(review: Any, uid: str, api_version: str, *, may_patch: bool) -
         response.get("status") or {},
         [str(warning) for warning in response.get("warnings") or ()],
         response.get("auditAnnotations") or {},
-        _read_patch(patch) if patch else None,
+        _read_patch(patch) if patch and response.get("allowed") else None,
     )
 
 
@@ -158,11 +172,16 @@ def _format_gvk(api_version: str, kind: str) -> str:
 
 
 def _read_patch(encoded: str) -> Any:
-    """Decodes the patch. Raises InternalError: the failurePolicy does not apply once the webhook has responded."""
+    """Decodes the patch. Raises WebhookResponseError, to which the failurePolicy applies."""
     try:
-        return parse_json(base64.b64decode(encoded, validate=True))
+        operations = parse_json(base64.b64decode(encoded, validate=True))
     except (binascii.Error, TypeError, ValueError, StatusError) as error:
-        raise internal_error(f"the patch of the webhook is not valid JSON: {error}") from None
+        raise UndecodablePatchError(str(error)) from None
+    if operations is not None and not (
+        isinstance(operations, list) and all(isinstance(each, dict) for each in operations)
+    ):
+        raise UndecodablePatchError("json: cannot unmarshal it into Go value of type jsonpatch.Patch")
+    return operations
 
 
 def apply_patch(webhook: str, obj: Object | None, operations: Any) -> Any:
@@ -175,7 +194,7 @@ def apply_patch(webhook: str, obj: Object | None, operations: Any) -> Any:
     try:
         return json_patch(obj, operations)
     except PatchError as error:
-        op, path = error.operation.get("op"), error.operation["path"]
+        op, path = error.operation.get("op"), error.operation.get("path", "")
         message = f'{op} operation does not apply: doc is missing path: "{path}": missing value'
         raise internal_error(f"testing value {path} failed: test failed" if op == "test" else message) from None
     except StatusError as error:

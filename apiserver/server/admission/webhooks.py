@@ -17,7 +17,7 @@ from uuid import uuid4
 
 from apiserver.errors import bad_request, internal_error
 from apiserver.objects.kinds import Resource
-from apiserver.objects.meta import Object
+from apiserver.objects.meta import DecodeError, Object
 from apiserver.server.admission.chain import (
     CONNECT,
     CREATE,
@@ -30,7 +30,7 @@ from apiserver.server.admission.chain import (
     reject,
 )
 from apiserver.server.admission.matching import AdmissionMatcher, Conditions, MatchConditionError, objects_in
-from apiserver.server.admission.mutating import Reinvocation, replace, run_reinvocable
+from apiserver.server.admission.mutating import Reinvocation, decode_patched, replace, run_reinvocable
 from apiserver.server.admission.policies import Decide, VersionsOf, build_activation
 from apiserver.server.admission.reviews import (
     VERSIONS,
@@ -91,7 +91,7 @@ class Webhook:
         except (CallError, WebhookResponseError) as error:
             if self._may_fail:
                 return None
-            cause = "failed to call webhook" if isinstance(error, CallError) else "received invalid webhook response"
+            cause = "failed to call webhook" if isinstance(error, CallError) else error.cause
             raise internal_error(f'failed calling webhook "{self.name}": {cause}: {error}') from None
         self._record_response(attributes, response)
         if not response.allowed:
@@ -171,6 +171,10 @@ async def _patch(webhook: str, attributes: Attributes, version: Resource, respon
     patched = apply_patch(webhook, current, response.patch)
     if patched == current:
         return False
+    try:
+        decode_patched(attributes, version, patched)
+    except DecodeError as error:
+        raise internal_error(str(error)) from None
     await replace(attributes, version, patched)
     return True
 

@@ -385,6 +385,8 @@ class Registry(ServedResources):
         resource, namespace, name = attributes.resource, attributes.namespace, attributes.name
         options = attributes.options
         assert isinstance(options, WriteOptions)
+        if attributes.needs_pruning:
+            resource.prune(attributes.obj)
         old = None if before is None else before.origin or before
         obj = attributes.obj if resource.hub is None else await self.to_stored(resource, attributes.obj)
         if old is None:

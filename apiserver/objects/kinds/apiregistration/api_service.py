@@ -43,14 +43,26 @@ def _stamp(service: Object, old: Object | None, now: str) -> None:
         service["status"] = {**status, "conditions": stamped}
 
 
-def _validate(api_service: Object) -> Causes:
+def _validate_names(api_service: Object) -> Causes:
+    """Compares the name with the spec. Upstream applies the same rule to generateName."""
     spec = api_service.get("spec") or {}
-    group, version, service = spec.get("group", ""), spec.get("version", ""), spec.get("service")
-    expected = f"{version}.{group}"
-    for field in ("generateName", "name"):  # upstream applies the same rule to the prefix
+    expected = f"{spec.get('version', '')}.{spec.get('group', '')}"
+    for field in ("generateName", "name"):
         name = api_service["metadata"].get(field)
         if name and name != expected and not check_path_segment(name):
             yield invalid(f"metadata.{field}", name, f'must be `spec.version+"."+spec.group`: "{expected}"')
+
+
+def _validate_update(api_service: Object, old: Object) -> Causes:
+    """Checks the names after a change of only the metadata, for which `_validate` is not called."""
+    if api_service.get("spec") == old.get("spec"):
+        yield from _validate_names(api_service)
+
+
+def _validate(api_service: Object) -> Causes:
+    spec = api_service.get("spec") or {}
+    group, version, service = spec.get("group", ""), spec.get("version", ""), spec.get("service")
+    yield from _validate_names(api_service)
     if group:
         yield from dns_subdomain(group, "spec.group")
     elif version != "v1":
@@ -107,5 +119,6 @@ RESOURCE = declare(
     prepare_status_update=_prepare_status_update,
     stamp=_stamp,
     validate=_validate,
+    validate_update=_validate_update,
     validate_status=_validate_status,
 )

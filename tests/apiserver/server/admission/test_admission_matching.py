@@ -36,7 +36,14 @@ def request(
     obj = {"metadata": {"name": "x", "labels": labels or {}}}
     new, old = None if operation == DELETE else obj, None if operation == CREATE else obj
     where = namespace if resource.namespaced else ""
-    fields = {"resource": resource.rules, "asked": resource, "obj": new, "old": old, "options": WriteOptions(), **more}
+    fields = {
+        "resource": resource.rules,
+        "requested": resource,
+        "obj": new,
+        "old": old,
+        "options": WriteOptions(),
+        **more,
+    }
     return Attributes(
         operation=operation, subresource=subresource, namespace=where, name="x", objects=Cluster(), **fields
     )  # type: ignore[arg-type]

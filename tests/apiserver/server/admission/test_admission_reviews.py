@@ -31,7 +31,7 @@ def test_valid_responses():
         allowed=True, warnings=["w"], auditAnnotations={"a": "b"}, patch=encoded("[]"), patchType="JSONPatch"
     )
     assert response == (True, {}, ["w"], {"a": "b"}, [])
-    assert read(patch=encoded('[{"op":"remove"}]'), version="v1beta1").patch == [{"op": "remove"}]
+    assert read(allowed=True, patch=encoded('[{"op":"remove"}]'), version="v1beta1").patch == [{"op": "remove"}]
 
 
 @pytest.mark.parametrize(

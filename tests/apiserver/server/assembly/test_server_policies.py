@@ -266,3 +266,24 @@ async def test_invalid_mutations_reject_the_request(world: World, expression: st
     assert (status, body["reason"]) == (403, "Invalid")
     assert body["message"].startswith("policy 'bad' with binding 'bad' denied request: ")
     assert message in body["message"]
+
+
+def json_patch(*operations: str) -> Object:
+    expression = ", ".join(f"JSONPatch{{{operation}}}" for operation in operations)
+    return {"patchType": "JSONPatch", "jsonPatch": {"expression": f"[{expression}]"}}
+
+
+async def test_the_result_of_a_json_patch_is_decoded_strictly_despite_failure_policy_ignore(world: World):
+    typos = json_patch("op: 'add', path: '/metadata/lables', value: {}", "op: 'add', path: '/imutable', value: true")
+    await world.add("typos", typos, kind="Mutating", failurePolicy="Ignore", reinvocationPolicy="Never")
+    status, body = await world.create()
+    assert status == 500
+    assert body["message"].endswith('strict decoding error: unknown field "imutable", unknown field "metadata.lables"')
+
+
+async def test_the_mutations_after_an_ignored_failure_still_run(world: World):
+    failing = json_patch("op: 'remove', path: '/nothing'"), mutation("Object{binaryData: {'a': '!'}}")
+    spec: Object = {"failurePolicy": "Ignore", "reinvocationPolicy": "Never"}
+    await world.add("some", *failing, mutation("Object{immutable: true}"), kind="Mutating", **spec)
+    status, body = await world.create()
+    assert (status, body.get("immutable"), body.get("binaryData")) == (201, True, None)

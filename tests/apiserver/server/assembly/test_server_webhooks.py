@@ -157,6 +157,8 @@ async def test_an_invalid_patch_is_an_error_despite_failure_policy_ignore(world:
         ("/metadata/labels/x", "y", 500,
          'add operation does not apply: doc is missing path: "/metadata/labels/x": missing value'),
         ("/data", 7, 500, "cannot unmarshal number"),
+        ("/kind", "Secret", 500, "converting (v1.Secret) to (core.ConfigMap): unknown conversion"),
+        ("/metadata", {}, 422, "name or generateName is required"),
         ("/metadata/namespace", "other", 400,
          "the namespace of the provided object does not match the namespace sent on the request"),
         ("/data", {"not a key!": ""}, 422, "data[not a key!]: Invalid value"),
@@ -164,6 +166,33 @@ async def test_an_invalid_patch_is_an_error_despite_failure_policy_ignore(world:
         operation.update(path=path, value=value)
         status, body = await world.create()
         assert status == code and message in body["message"]
+
+
+@pytest.mark.parametrize(("policy", "code"), [("Fail", 500), ("Ignore", 201)])
+async def test_the_failure_policy_applies_to_an_undecodable_patch(world: World, policy: str, code: int):
+    response = {"patchType": "JSONPatch", "patch": base64.b64encode(b"{}").decode()}
+    await world.add("bad", lambda request: response, "Mutating", failurePolicy=policy)
+    assert (await world.create())[0] == code
+
+
+async def test_a_patched_custom_resource_is_validated_before_it_is_pruned(world: World):
+    schema = {"type": "object", "properties": {"size": {"type": "integer"}}}
+    version = {"name": "v1", "served": True, "storage": True, "schema": {"openAPIV3Schema": schema}}
+    spec = {"group": "x.io", "scope": "Cluster", "names": {"plural": "boxes", "kind": "Box"}, "versions": [version]}
+    crds = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
+    await world.call("POST", crds, {"metadata": {"name": "boxes.x.io"}, "spec": spec})
+    rule = {"apiGroups": ["x.io"], "apiVersions": ["v1"], "resources": ["boxes"], "operations": ["CREATE"]}
+    operation: Object = {}
+    await world.add("box", lambda request: patch({"op": "add", **operation}), "Mutating", rules=[rule])
+    for path, value, code in (
+        ("/size", None, 422), ("/kind", "Bag", 422), ("/apiVersion", "x.io/v2", 500),
+        ("/unknown", 1, 201), ("/metadata/labels", {"a": 1}, 201),
+    ):  # fmt: skip
+        operation.update(path=path, value=value)
+        box = {"apiVersion": "x.io/v1", "kind": "Box", "metadata": {"name": "b"}}
+        status, body = await world.call("POST", "/apis/x.io/v1/boxes?dryRun=All", box)
+        assert status == code, body
+        assert "unknown" not in body and "labels" not in body["metadata"]
 
 
 async def test_a_webhook_cannot_rename_an_object(world: World):
@@ -332,5 +361,7 @@ async def test_webhooks_receive_and_change_scale_objects(world: World):
     await world.add("scale", lambda request: patch(fewer), "Mutating", rules=[rule])
     scale = {"metadata": {"name": "d", "namespace": "default"}, "spec": {"replicas": 100}}
     assert (await world.call("PUT", f"{path}/d/scale", scale))[1]["spec"] == {"replicas": 3}
+    fewer["value"] = "three"
+    assert "cannot unmarshal string" in (await world.call("PUT", f"{path}/d/scale", scale))[1]["message"]
     request = world.received["scale"][0]
     assert (request["kind"]["kind"], request["object"]["spec"]) == ("Scale", {"replicas": 100})

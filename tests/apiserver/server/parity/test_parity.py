@@ -30,6 +30,7 @@ OTHER_OUTCOMES = {
     "terminated-pods resize spec.containers.resources": _NEWER,
     "horizontalpodautoscalers* * metadata.generation:removed": _NEWER,
     "pods binding metadata.labels:invalid": "We do not store invalid labels",
+    "apiservices status metadata.generateName": "We compare generateName with the spec in an update of the status too",
 }
 """The reasons for changes that have another outcome here, by patterns of "SAMPLE SUBRESOURCE CHANGE"."""
 

@@ -32,6 +32,7 @@ from apiserver.objects.meta.causes import (
     not_found_value,
     not_supported,
     shown,
+    shown_as_json,
     too_long,
 )
 from apiserver.objects.meta.codec import (
@@ -45,6 +46,7 @@ from apiserver.objects.meta.codec import (
     deep_copy,
     encode,
     encode_yaml,
+    go_float,
     go_format,
     go_type,
     load_config_file,
@@ -52,6 +54,7 @@ from apiserver.objects.meta.codec import (
     not_a_patch,
     parse_json,
     shorten_floats,
+    sort_keys,
     sorted_json,
     summarize_body,
     trim,

@@ -6,22 +6,21 @@ Upstream: apiextensions-apiserver/pkg/apis/apiextensions/validation.
 from __future__ import annotations
 
 import re
+from itertools import takewhile
 
 from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.admissionregistration.validating_webhook_configuration import (
     validate_client,
     validate_review_versions,
 )
-from apiserver.objects.kinds.custom.decoding import decode_custom, validate_embedded
+from apiserver.objects.kinds.apiextensions.crd_schema import validate_schema
 from apiserver.objects.kinds.fields import choice, too_many
 from apiserver.objects.meta import (
-    DecodeError,
     Object,
     at,
     check_dns1035_label,
     check_dns1123_subdomain,
     child,
-    deep_copy,
     duplicate,
     find_field,
     forbidden,
@@ -31,11 +30,7 @@ from apiserver.objects.meta import (
 )
 from apiserver.objects.meta.structural import (
     Schema,
-    check_schema,
-    field_path,
-    find_causes,
-    has_rules,
-    prune,
+    walk,
 )
 
 SCOPES = ("Cluster", "Namespaced")
@@ -45,36 +40,47 @@ COLUMN_FORMATS = ("byte", "date", "date-time", "double", "float", "int32", "int6
 MAX_SELECTABLE_FIELDS = 8
 MAX_DEPRECATION_WARNING = 256
 
+_PATH_TOKEN = re.compile(r"'.*?(?<!\\)'|'.*|[.\[\]]|[^.\[\]]+", re.DOTALL)
+
 
 def validate_spec(spec: Object) -> list[Cause]:
     causes = _validate_group(spec.get("group", ""))
     causes += choice(spec.get("scope"), "spec.scope", SCOPES)
-    if spec.get("preserveUnknownFields"):
-        why = "cannot set to true, set x-kubernetes-preserve-unknown-fields to true in spec.versions[*].schema instead"
-        causes.append(invalid("spec.preserveUnknownFields", True, why))
     causes += _validate_versions(spec.get("versions") or [])
     names = spec.get("names") or {}
     causes += [
         missing(f"spec.names.{field}") for field in ("plural", "singular", "kind", "listKind") if not names.get(field)
     ]
     causes += validate_names(names, "spec.names")
-    return causes + _validate_conversion(spec.get("conversion") or {})
+    causes += _validate_conversion(spec.get("conversion") or {})
+    if spec.get("preserveUnknownFields"):
+        causes += _reject_preserving(spec)
+    return causes
+
+
+def _reject_preserving(spec: Object) -> Causes:
+    """Rejects spec.preserveUnknownFields, and the features that conflict with it."""
+    schemas = [find_field(version, "schema.openAPIV3Schema") for version in spec.get("versions") or ()]
+    if any("default" in node for schema in schemas for node in walk(schema)):
+        yield invalid("spec.preserveUnknownFields", True, "must be false in order to use defaults in the schema")
+    if (strategy := find_field(spec, "conversion.strategy", "")) != "None":
+        yield invalid("spec.conversion.strategy", strategy, "must be None if spec.preserveUnknownFields is true")
+    why = "cannot set to true, set x-kubernetes-preserve-unknown-fields to true in spec.versions[*].schema instead"
+    yield invalid("spec.preserveUnknownFields", True, why)
 
 
 def _validate_conversion(conversion: Object) -> list[Cause]:
-    strategy, webhook = conversion.get("strategy"), conversion.get("webhook")
+    strategy, webhook = conversion.get("strategy"), conversion.get("webhook") or {}
     client_path, versions_path = "spec.conversion.webhookClientConfig", "spec.conversion.conversionReviewVersions"
-    if strategy not in STRATEGIES:
-        return choice(strategy, "spec.conversion.strategy", STRATEGIES)
-    if strategy == "None":
+    client, versions = webhook.get("clientConfig"), webhook.get("conversionReviewVersions")
+    if strategy != "Webhook":
         why = "should not be set when strategy is not set to Webhook"
-        return [] if webhook is None else [forbidden(client_path, why)]
-    client = (webhook or {}).get("clientConfig")
+        given = [where for where, value in ((client_path, client), (versions_path, versions)) if value is not None]
+        return choice(strategy, "spec.conversion.strategy", STRATEGIES) + [forbidden(where, why) for where in given]
     if client is None:
         causes = [missing(client_path, "required when strategy is set to Webhook")]
     else:
         causes = validate_client(client, client_path)
-    versions = (webhook or {}).get("conversionReviewVersions")
     return causes + (validate_review_versions(versions, versions_path) if versions else [missing(versions_path)])
 
 
@@ -120,89 +126,73 @@ def validate_names(names: Object, path: str) -> Causes:
 # Versions -----------------------------------------------------------------------------------------------------------
 
 
-_TOP_LEVEL_NAMES = {
-    "schema": "validation", "subresources": "subresources", "additionalPrinterColumns": "additionalPrinterColumns",
-    "selectableFields": "selectableFields",
-}  # fmt: skip
-"""Maps each per-version field to the name under `spec` at which its errors are reported."""
+_SHAREABLE = ("schema", "subresources", "additionalPrinterColumns", "selectableFields")
+"""Kubernetes moves these fields to the spec if they are equal in all versions, and validates them there."""
 
 
 def _validate_versions(versions: list[Object]) -> Causes:
     path = "spec.versions"
     seen = [version.get("name", "") for version in versions]
+    shared = {
+        field: value
+        for field, value in (versions[0] if versions else {}).items()
+        if field in _SHAREABLE and all(version.get(field) == value for version in versions)
+    }
+    for index, version in enumerate(versions):
+        if "openAPIV3Schema" not in version.get("schema", ()):
+            yield missing(f"{at(path, index)}.schema.openAPIV3Schema")
     for index, version in enumerate(versions):
         where = at(path, index)
         errors = check_dns1035_label(version.get("name", ""))
         if errors:
             yield invalid(child(where, "name"), version.get("name", ""), ",".join(errors))
         yield from _validate_deprecation(version, where)
+        own = {field: value for field, value in version.items() if field not in shared}
+        yield from _validate_version(own, where, "schema", has_status="status" in version.get("subresources", ()))
     shown = [{key: value for key, value in version.items() if key != "schema"} for version in versions]
     if len(dict.fromkeys(seen)) != len(seen):
         yield invalid(path, shown, "must contain unique version names")
     if sum(1 for version in versions if version.get("storage")) != 1:
         yield invalid(path, shown, "must have exactly one version marked as storage version")
-    # Kubernetes reports errors in fields that all versions share under the spec itself.
-    common = [
-        field for field in _TOP_LEVEL_NAMES if all(version.get(field) == versions[0].get(field) for version in versions)
-    ]
-    shared: list[Cause] = []
-    if versions and check_dns1035_label(versions[0].get("name", "")):
-        name = versions[0].get("name", "")
-        shared.append(invalid("spec.version", name, ",".join(check_dns1035_label(name))))
-    for index, version in enumerate(versions):
-        where = f"{at(path, index)}."
-        for cause in _validate_version(version, at(path, index)):
-            rest = cause.field.removeprefix(where)
-            field = re.split(r"[.\[]", rest, maxsplit=1)[0]
-            if field not in common or (field == "schema" and version.get(field, {}).get("openAPIV3Schema") is None):
-                yield cause
-            elif index == 0:
-                shared.append(cause._replace(field=f"spec.{_TOP_LEVEL_NAMES[field]}{rest[len(field) :]}"))
-    yield from shared
+    if versions and versions[0].get("name") and (errors := check_dns1035_label(versions[0]["name"])):
+        yield invalid("spec.version", versions[0]["name"], ",".join(errors))
+    if shared:
+        has_status = any("status" in version.get("subresources", ()) for version in versions)
+        yield from _validate_version(shared, "spec", "validation", has_status=has_status)
 
 
-def _validate_deprecation(version: Object, path: str) -> list[Cause]:
+def _validate_deprecation(version: Object, path: str) -> Causes:
     warning = version.get("deprecationWarning")
     if warning is None:
-        return []
+        return
     where = child(path, "deprecationWarning")
     if not version.get("deprecated"):
-        return [invalid(where, warning, "can only be set for deprecated versions")]
+        yield invalid(where, warning, "can only be set for deprecated versions")
+        return
     if len(warning.encode()) > MAX_DEPRECATION_WARNING:
-        return [invalid(where, warning, f"must be <= {MAX_DEPRECATION_WARNING} characters long")]
-    if not warning.strip():
-        return [invalid(where, warning, "must not be empty")]
+        yield invalid(where, warning, f"must be <= {MAX_DEPRECATION_WARNING} characters long")
+    if not warning:
+        yield invalid(where, warning, "must not be an empty string")
     if not warning.isprintable():
-        return [invalid(where, warning, "must only contain printable UTF-8 characters")]
-    return []
+        index = len("".join(takewhile(str.isprintable, warning)).encode())
+        why = f"must only contain printable UTF-8 characters; non-printable character found at index {index}"
+        yield invalid(where, warning, why)
 
 
-def _validate_version(version: Object, path: str) -> list[Cause]:
-    schema = (version.get("schema") or {}).get("openAPIV3Schema")
-    where = f"{path}.schema.openAPIV3Schema"
-    causes: list[Cause] = []
-    parsed: Schema | None = None
-    if schema is None:
-        causes.append(missing(where))
-    else:
-        causes += check_schema(schema, where)
-        if not causes:
-            parsed = Schema(schema)
-            causes += _validate_defaults(parsed, where, is_resource_root=True)
-            if has_rules(parsed):
-                from apiserver.objects.kinds.custom.rule_checks import check_expressions  # noqa: PLC0415 - CEL is slow to load
-
-                causes += check_expressions(parsed, where)
-    causes += _validate_subresources(version.get("subresources") or {}, child(path, "subresources"))
+def _validate_version(version: Object, path: str, schema_name: str, *, has_status: bool) -> Causes:
+    """Validates the fields of one version, or those that all share. The schema is reported under `schema_name`."""
+    schema = find_field(version, "schema.openAPIV3Schema")
+    if schema is not None:
+        yield from validate_schema(schema, f"{path}.{schema_name}.openAPIV3Schema", has_status=has_status)
+    yield from _validate_subresources(version.get("subresources") or {}, child(path, "subresources"))
     for index, column in enumerate(version.get("additionalPrinterColumns") or ()):
-        causes += _validate_column(column, at(child(path, "additionalPrinterColumns"), index))
-    fields = version.get("selectableFields") or []
-    if fields and schema is None:
-        why = "may only be set when validations.schema is included"
-        causes.append(invalid(child(path, "selectableFields"), "", why))
-    if fields and parsed is not None:
-        causes += _validate_selectable_fields(fields, parsed, child(path, "selectableFields"))
-    return causes
+        yield from _validate_column(column, at(child(path, "additionalPrinterColumns"), index))
+    fields, where = version.get("selectableFields"), child(path, "selectableFields")
+    if fields and schema is not None:
+        yield from _validate_selectable_fields(fields, Schema(schema), where)
+    elif fields:  # also if the versions share only one of the two
+        needed = "validations.schema is" if path == "spec" else "`version.schema.openAPIV3Schema` is not"
+        yield invalid(where, "", f"may only be set when {needed} included")
 
 
 def _validate_subresources(subresources: Object, path: str) -> Causes:
@@ -215,21 +205,12 @@ def _validate_subresources(subresources: Object, path: str) -> Causes:
             if parent:
                 yield missing(where)
             continue
-        errors = _validate_path(json_path, where)
-        if errors:
-            yield from errors
+        if not json_path.startswith("."):
+            yield invalid(where, json_path, "must be a simple json path starting with .")
         elif parent and not json_path.startswith(f"{parent}."):
             yield invalid(where, json_path, f"should be a json path under {parent}")
         elif not parent and not json_path.startswith((".status.", ".spec.")):
             yield invalid(where, json_path, "should be a json path under either .spec or .status")
-
-
-def _validate_path(json_path: str, path: str) -> list[Cause]:
-    if not json_path.startswith("."):
-        return [invalid(path, json_path, "must be a simple json path starting with .")]
-    if field_path(json_path) is None:
-        return [invalid(path, json_path, "must be a json path in the dot notation")]
-    return []
 
 
 def _validate_column(column: Object, path: str) -> Causes:
@@ -251,65 +232,43 @@ def _validate_column(column: Object, path: str) -> Causes:
         yield invalid(child(path, "JSONPath"), json_path, "must be a simple json path starting with .")
 
 
-def _validate_selectable_fields(fields: list[Object], schema: Schema, path: str) -> list[Cause]:
-    causes: list[Cause] = []
-    seen: dict[tuple[str, ...], None] = {}
+def _validate_selectable_fields(fields: list[Object], schema: Schema, path: str) -> Causes:
+    seen: set[tuple[str, ...]] = set()
     for index, field in enumerate(fields):
         where, json_path = child(at(path, index), "jsonPath"), field.get("jsonPath", "")
         if not json_path:
-            causes.append(missing(where))
+            yield missing(where)
             continue
-        names = field_path(json_path)
-        found: Schema | None = schema
-        for name in names or ("",):
-            found = found.properties.get(name) if found is not None else None
-        if names is not None and names[:1] == ("metadata",):
-            causes.append(invalid(at(path, index), json_path, "must not point to fields in metadata"))
-        elif names is None or found is None:
-            why = "does not refer to a valid field"
-            if json_path[0] not in ".[":
-                why = f"expected [ or . but got: {re.split(r'[.[]', json_path, maxsplit=1)[0]}"
-            causes.append(invalid(where, json_path, f"is an invalid path: {why}"))
-        elif found.type not in ("string", "boolean", "integer"):
+        try:
+            names, found = _find_selectable(json_path, schema)
+        except ValueError as problem:
+            yield invalid(where, json_path, f"is an invalid path: {problem}")
+            continue
+        if names[0] == "metadata":
+            yield invalid(where, json_path, "must not point to fields in metadata")
+        if found is None or found.type not in ("string", "boolean", "integer"):
             why = "must point to a field of type string, boolean or integer. Enum string fields and strings with formats are allowed."  # noqa: E501
-            causes.append(invalid(where, json_path, why))
-        if names is not None and names in seen:
-            causes.append(duplicate(where, json_path))
-        seen[names or (json_path,)] = None
-    return causes + ([too_many(path, len(seen), MAX_SELECTABLE_FIELDS)] if len(seen) > MAX_SELECTABLE_FIELDS else [])
+            yield invalid(where, json_path, why)
+        if names in seen:
+            yield duplicate(where, json_path)
+        seen.add(names)
+    if len(seen) > MAX_SELECTABLE_FIELDS:
+        yield too_many(path, len(seen), MAX_SELECTABLE_FIELDS)
 
 
-# Defaults -----------------------------------------------------------------------------------------------------------
-
-
-def _validate_defaults(schema: Schema, path: str, *, is_resource_root: bool = False) -> Causes:
-    """Validates each default against its schema. A default must not have unknown fields."""
-    if schema.has_default:
-        yield from _validate_default(schema, child(path, "default"))
-    for name, inner in schema.properties.items():
-        where = at(child(path, "properties"), name)
-        if is_resource_root and name in ("apiVersion", "kind", "metadata"):
-            continue
-        yield from _validate_defaults(inner, where, is_resource_root=inner.embedded)
-    for name, below in (("items", schema.items), ("additionalProperties", schema.additional)):
-        if below is not None:
-            yield from _validate_defaults(below, child(path, name), is_resource_root=below.embedded)
-
-
-def _validate_default(schema: Schema, path: str) -> list[Cause]:
-    value = schema.default
-    if isinstance(value, dict | list):
-        pruned = deep_copy(value)
-        unknown: list[str] = []
-        prune(pruned, schema, unknown)
-        if unknown:
-            return [invalid(path, value, "must not have unknown fields")]
-        if schema.embedded and isinstance(pruned, dict):
-            try:
-                decode_custom(pruned, schema)
-            except DecodeError as problem:
-                return [invalid(child(path, "metadata"), pruned.get("metadata"), str(problem))]
-            errors = validate_embedded(pruned, schema)
-            if errors:
-                return [cause._replace(field=child(path, cause.field)) for cause in errors]
-    return find_causes(value, schema, path)
+def _find_selectable(json_path: str, schema: Schema) -> tuple[tuple[str, ...], Schema | None]:
+    """Returns the names in a path of fields and map keys, and its schema. Raises ValueError, like ValidFieldPath."""
+    names: list[str] = []
+    found: Schema | None = schema
+    tokens = iter(_PATH_TOKEN.findall(json_path))
+    for token in tokens:
+        if token != ".":
+            raise ValueError("array notation is not allowed" if token == "[" else f"expected [ or . but got: {token}")
+        name = next(tokens, None)
+        if name is None:
+            raise ValueError("unexpected end of JSON path")
+        if found is None or not (name in found.properties if found.properties else found.has_additional):
+            raise ValueError("does not refer to a valid field")
+        names.append(name)
+        found = found.properties.get(name, found.additional)
+    return tuple(names), found

@@ -12,6 +12,7 @@ from typing import Any
 
 from apiserver.errors import Cause
 from apiserver.objects.meta import Object, deep_copy, is_condition_true, set_condition
+from apiserver.objects.meta.urls import parse_request_uri
 
 FINALIZER = "customresourcecleanup.apiextensions.k8s.io"
 
@@ -134,9 +135,16 @@ def approval_condition(crd: Object) -> Object | None:
         status, reason, message = "False", "MissingAnnotation", f"{_NEEDED}, {_LINK}"
     elif approval.startswith("unapproved"):
         status, reason, message = "False", "UnapprovedAnnotation", f'not approved: "{approval}"'
-    elif "://" in approval:
-        status, reason, message = "True", "ApprovedAnnotation", f'approved in "{approval}"'
+    elif _is_url(approval):
+        status, reason, message = "True", "ApprovedAnnotation", f"approved in {approval}"
     else:
         form = 'with either a URL or a reason starting with "unapproved"'
         status, reason, message = "False", "InvalidAnnotation", f"{_NEEDED} {form}, {_LINK}"
     return _condition("KubernetesAPIApprovalPolicyConformant", status, reason, message)
+
+
+def _is_url(text: str) -> bool:
+    try:
+        return bool(parse_request_uri(text).host)
+    except ValueError:
+        return False

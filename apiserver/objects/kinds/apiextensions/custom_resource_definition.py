@@ -30,16 +30,18 @@ from apiserver.objects.kinds.schemas import find_type
 from apiserver.objects.kinds.strategy import replace_status
 from apiserver.objects.kinds.tables import CREATED_AT, NAME, column, table_of
 from apiserver.objects.meta import (
+    DecodeError,
     Object,
     Type,
     at,
     check_dns1123_subdomain,
-    child,
     decode_typed,
     find_field,
     invalid,
     is_condition_true,
     missing,
+    shorten_floats,
+    shown,
 )
 
 _TYPE_NAME = "apiextensions.v1.CustomResourceDefinition"
@@ -56,30 +58,35 @@ def _crd_type() -> Type:
 
 def _decode(obj: Object) -> list[str]:
     unknown = decode_typed(obj, find_type(_TYPE_NAME))
-    for index, version in enumerate((obj.get("spec") or {}).get("versions") or ()):
-        schema = (version.get("schema") or {}).get("openAPIV3Schema")
-        if schema is not None:
-            _decode_raw(schema, f"{at('spec.versions', index)}.schema.openAPIV3Schema", unknown)
+    for schema in _schemas(obj):
+        _decode_raw(schema)
+    shorten_floats(obj)  # in defaults, enums and examples
     return unknown
 
 
-def _decode_raw(schema: Object, path: str, unknown: list[str]) -> None:
-    """Decodes the nested schemas, which schemas.json declares as raw JSON."""
-    for name in ("items", "additionalProperties"):
-        inner = schema.get(name)
-        where = child(path, name)
-        for each in inner if isinstance(inner, list) else [inner]:
-            if isinstance(each, dict):
-                unknown += [child(where, found) for found in decode_typed(each, find_type(_PROPS))]
-                _decode_raw(each, where, unknown)
+def _schemas(crd: Object) -> list[Object]:
+    found = (find_field(version, "schema.openAPIV3Schema") for version in find_field(crd, "spec.versions", ()))
+    return [schema for schema in found if schema is not None]
+
+
+def _decode_raw(schema: Object) -> None:
+    """Decodes the nested schemas that schemas.json declares as raw JSON. Kubernetes drops their unknown fields silently."""
+    if not isinstance(schema.get("items", {}), dict | list) or schema.get("items") == []:
+        del schema["items"]
+    for name in ("additionalProperties", "additionalItems"):
+        if not isinstance(schema.get(name, True), dict | bool):
+            raise DecodeError("boolean or JSON schema expected")
+    items = schema.get("items")
+    nested = [*(items if isinstance(items, list) else [items]), schema.get("additionalProperties")]
+    nested = [each for each in nested if each is not None and not isinstance(each, bool)]
+    for inner in nested:
+        decode_typed(inner, find_type(_PROPS))
     for name in ("properties", "patternProperties", "definitions"):
-        for key, inner in (schema.get(name) or {}).items():
-            _decode_raw(inner, at(child(path, name), key), unknown)
+        nested += (schema.get(name) or {}).values()
     for name in ("allOf", "anyOf", "oneOf"):
-        for index, inner in enumerate(schema.get(name) or ()):
-            _decode_raw(inner, at(child(path, name), index), unknown)
-    if schema.get("not") is not None:
-        _decode_raw(schema["not"], child(path, "not"), unknown)
+        nested += schema.get(name) or ()
+    for inner in [*nested, schema["not"]] if "not" in schema else nested:
+        _decode_raw(inner)
 
 
 def _default(crd: Object) -> None:
@@ -126,7 +133,7 @@ def _prepare_delete(crd: Object, now: str) -> None:
 
 
 def _storage_versions(crd: Object) -> list[str]:
-    return [version.get("name", "") for version in crd["spec"].get("versions") or () if version.get("storage")]
+    return [version.get("name", "") for version in crd["spec"].get("versions") or () if version.get("storage")][:1]
 
 
 def _validate(crd: Object) -> list[Cause]:
@@ -134,6 +141,7 @@ def _validate(crd: Object) -> list[Cause]:
 
     causes = validate_metadata(crd["metadata"], _check_name(crd), namespaced=False)
     causes += validate_spec(crd.get("spec") or {})
+    causes += _validate_stored_versions(crd["spec"], crd["status"]) if "status" in crd else ()
     causes += _validate_approval(crd)
     return causes
 
@@ -162,7 +170,7 @@ def _validate_change(crd: Object, old: Object) -> Causes:
         old_errors = validate_spec(before) if errors else []
         yield from (cause for cause in errors if cause not in old_errors)
         yield from validate_spec_update(spec, before, is_established=is_condition_true(old, "Established"))
-    if _approval(crd) != _approval(old):
+    if (approval_condition(crd) or {}).get("reason") != (approval_condition(old) or {}).get("reason"):
         yield from _validate_approval(crd)
     status = crd.get("status") or {}
     yield from validate_names(status.get("acceptedNames") or {}, "status.acceptedNames")
@@ -174,7 +182,7 @@ def _validate_stored_versions(spec: Object, status: Object) -> Causes:
     where = "status.storedVersions"
     stored = status.get("storedVersions") or []
     if not stored:
-        yield invalid(where, stored, "must have at least one stored version")
+        yield invalid(where, None, "must have at least one stored version")
         return
     known = [version.get("name", "") for version in spec.get("versions") or ()]
     for index, name in enumerate(stored):
@@ -205,28 +213,23 @@ def _approval(crd: Object) -> str | None:
 
 
 def _warn(crd: Object, old: Object | None) -> list[str]:
-    """Returns warnings for unknown formats in the schemas."""
-    from apiserver.objects.meta.structural import is_known_format
+    """Returns the warnings about schemas that the old CRD did not have."""
+    known = () if old is None else _schema_warnings(old)
+    return [warning for warning in _schema_warnings(crd) if warning not in known]
+
+
+def _schema_warnings(crd: Object) -> dict[str, None]:
+    from apiserver.objects.meta.structural import is_known_format, walk  # noqa: PLC0415 - only CRDs need it
 
     found: dict[str, None] = {}
-
-    def walk(schema: Any) -> None:
-        if isinstance(schema, list):
-            for inner in schema:
-                walk(inner)
-        elif isinstance(schema, dict):
-            name = schema.get("format")
-            if isinstance(name, str) and name and not is_known_format(name, schema.get("type") or ""):
-                found[name] = None
-            for key, inner in schema.items():
-                if key in ("properties", "patternProperties", "definitions"):
-                    walk(list(inner.values()) if isinstance(inner, dict) else [])
-                elif key not in ("default", "enum", "example"):
-                    walk(inner)
-
-    for version in (crd.get("spec") or {}).get("versions") or ():
-        walk((version.get("schema") or {}).get("openAPIV3Schema"))
-    return [f'unrecognized format "{name}"' for name in found]
+    for node in (node for schema in _schemas(crd) for node in walk(schema)):
+        if "format" in node and not is_known_format(node["format"], node.get("type", "")):
+            found[f"unrecognized format {shown(node['format'])}"] = None
+        item_type = find_field(node, "items.type") if node.get("x-kubernetes-list-type") == "set" else None
+        if item_type in ("object", "array"):
+            why = "is not supported by server-side apply or CEL validation rules"
+            found[f'x-kubernetes-list-type: set for items of type "{item_type}" {why}'] = None
+    return found
 
 
 _declared = declare(

@@ -6,15 +6,24 @@ Upstream: apiextensions-apiserver/pkg/registry/customresource/tableconvertor.
 from __future__ import annotations
 
 import contextlib
-import json
 from typing import Any
 
 from apiserver.objects.kinds.tables import AGE, NAME, Cell, Table, object_age, table_of
-from apiserver.objects.meta import Column, Object, age
-from apiserver.objects.meta.structural import PathError, compile_path
+from apiserver.objects.meta import (
+    Column,
+    Object,
+    go_float,
+    go_format,
+    human_duration,
+    parse_time,
+    shown_as_json,
+    sort_keys,
+)
+from apiserver.objects.meta.structural import PathError, compile_path, to_int64
 
 INVALID_DATE = "<invalid>"
-MAX_INTEGER = 1 << 63
+_ZERO_TIME_S = -62_135_596_800
+_MAX_DURATION_S = 2**63 / 1e9
 
 _ONLY_AGE = table_of(NAME, Cell(Column("Age", "date", description=AGE.column.description), object_age))
 
@@ -55,25 +64,22 @@ def _convert(found: list[Any], column_type: str, now: float) -> Any:
     value = found[0]
     is_number = isinstance(value, int | float) and not isinstance(value, bool)
     if column_type == "integer":
-        return int(value) if is_number and abs(value) < MAX_INTEGER else None
+        return to_int64(value) if is_number else None
     if column_type == "number":
-        return value if is_number else None
+        return go_float(value) if is_number else None
     if column_type == "boolean":
         return value if isinstance(value, bool) else None
-    if column_type != "date":
-        return "<no value>" if value is None else printed(value)
+    if column_type == "date":
+        return _age(value, now) if isinstance(value, str) else None
+    if value is None:
+        return "<no value>"
+    return shown_as_json(sort_keys(value)) if isinstance(value, dict | list) else go_format(value)
+
+
+def _age(text: str, now: float) -> str:
+    """Returns the age of a timestamp. Go's zero time is unknown, and its durations end at 292 years."""
     try:
-        return age(value, now) if isinstance(value, str) else None
+        seconds = _ZERO_TIME_S if text in ("", "null") else parse_time(text)
     except ValueError:
         return INVALID_DATE
-
-
-def printed(value: Any) -> str:
-    """Formats a value as Kubernetes prints it."""
-    if isinstance(value, str):
-        return value
-    if isinstance(value, bool):
-        return "true" if value else "false"
-    if value is None:
-        return "<nil>"
-    return str(value) if isinstance(value, int | float) else json.dumps(value, separators=(",", ":"), sort_keys=True)
+    return "<unknown>" if seconds == _ZERO_TIME_S else human_duration(min(now - seconds, _MAX_DURATION_S))

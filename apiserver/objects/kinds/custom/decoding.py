@@ -8,10 +8,11 @@ Upstream: apiextensions-apiserver/pkg/apiserver/schema (pruning, objectmeta).
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 from functools import lru_cache
 from typing import Any
 
-from apiserver.errors import Cause
+from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.metadata import check_path_segment, validate_metadata
 from apiserver.objects.kinds.schemas import find_type
 from apiserver.objects.meta import (
@@ -24,8 +25,9 @@ from apiserver.objects.meta import (
     decode_typed,
     invalid,
     missing,
+    sort_keys,
 )
-from apiserver.objects.meta.structural import Schema, drop_nulls, prune
+from apiserver.objects.meta.structural import Schema, describe, drop_nulls, prune
 
 
 @lru_cache(maxsize=1)
@@ -39,34 +41,54 @@ def decode_custom(obj: Object, schema: Schema) -> list[str]:
     Returns the paths of the unknown fields. Raises DecodeError for malformed metadata.
     """
     unknown: list[str] = []
-    _decode_metadata(obj, "", unknown)
+    if obj.get("metadata") is None:
+        obj.pop("metadata", None)
+    else:
+        _decode_metadata(obj, "", unknown)
     prune(obj, schema, unknown, is_whole=True)
     drop_nulls(obj, schema)
-    for path, inner in embedded(obj, schema):
-        for key in ("apiVersion", "kind"):
-            if not isinstance(inner.get(key, ""), str):
-                raise DecodeError(f"{path}.{key}: must be string")
-        _decode_metadata(inner, path, unknown)
+    if causes := decode_embedded(obj, schema, unknown):
+        raise DecodeError(describe(causes))
     return unknown
 
 
+def decode_embedded(value: Any, schema: Schema, unknown: list[str], path: str = "") -> list[Cause]:
+    """Converts the metadata of embedded objects to canonical form, in place. Returns the first error, if there is one."""
+    for where, inner in embedded(value, schema, path):
+        for key in ("apiVersion", "kind"):
+            if not isinstance(inner.get(key, ""), str):
+                return [invalid(child(where, key), inner[key], "must be a string")]
+        if "metadata" in inner:
+            sent = sort_keys(inner["metadata"])
+            try:
+                _decode_metadata(inner, where, unknown)
+            except DecodeError as problem:
+                return [invalid(child(where, "metadata"), sent, str(problem))]
+    return []
+
+
 def repair_custom(obj: Object, schema: Schema) -> None:
-    """Prunes a stored object like `decode_custom`, but drops invalid embedded metadata instead of rejecting it."""
+    """Prunes a stored object like `decode_custom`, but drops malformed embedded metadata instead of rejecting it."""
     prune(obj, schema, [], is_whole=True)
     drop_nulls(obj, schema)
     for _, inner in embedded(obj, schema):
-        try:
-            _decode_metadata(inner, "", [])
-        except DecodeError:
-            inner.pop("metadata", None)
+        for key in ("apiVersion", "kind"):
+            if not isinstance(inner.get(key, ""), str):
+                del inner[key]
+        metadata = inner.get("metadata", False)
+        if metadata is None or isinstance(metadata, dict):
+            inner["metadata"] = {}
+            for key, value in (metadata or {}).items():
+                with suppress(DecodeError):
+                    field = {key: value}
+                    decode_typed(field, object_meta())
+                    inner["metadata"] |= field
 
 
 def _decode_metadata(obj: Object, path: str, unknown: list[str]) -> None:
-    metadata = obj.get("metadata")
-    if metadata is None:
-        obj.pop("metadata", None)
-        return
-    found = decode_typed(metadata, object_meta())
+    if obj["metadata"] is None:
+        obj["metadata"] = {}
+    found = decode_typed(obj["metadata"], object_meta())
     unknown += [child(child(path, "metadata"), each) for each in found]
 
 
@@ -78,9 +100,10 @@ def embedded(value: Any, schema: Schema, path: str = "") -> Iterator[tuple[str, 
         if schema.embedded:
             yield path, value
         for key, inner in value.items():
-            found = schema.properties.get(key) or schema.additional
-            if found is not None and isinstance(inner, dict | list):
-                yield from embedded(inner, found, child(path, key))
+            if key in schema.properties:
+                yield from embedded(inner, schema.properties[key], child(path, key))
+            elif schema.additional is not None:
+                yield from embedded(inner, schema.additional, at(path, key))
     elif isinstance(value, list) and schema.items is not None:
         for index, item in enumerate(value):
             yield from embedded(item, schema.items, at(path, index))
@@ -93,25 +116,22 @@ def has_embedded(schema: Schema) -> bool:
     return schema.holds_embedded
 
 
-def validate_embedded(obj: Object, schema: Schema) -> list[Cause]:
-    """Validates embedded objects. They need apiVersion and kind, and valid metadata, which may lack a name."""
-    causes: list[Cause] = []
-    for path, inner in embedded(obj, schema):
-        version, kind = inner.get("apiVersion", ""), inner.get("kind", "")
-        if not version.strip():
-            causes.append(missing(child(path, "apiVersion"), "must not be empty"))
-        elif version.count("/") > 1:
-            causes.append(invalid(child(path, "apiVersion"), version, f"unexpected GroupVersion string: {version}"))
-        if not kind.strip():
-            causes.append(missing(child(path, "kind"), "must not be empty"))
-        else:
-            errors = check_dns1035_label(kind.lower())
-            if errors:
-                why = f"may have mixed case, but should otherwise match: {','.join(errors)}"
-                causes.append(invalid(child(path, "kind"), kind, why))
-        metadata = inner.get("metadata")
-        if isinstance(metadata, dict):
-            where = child(path, "metadata")
-            found = validate_metadata(metadata, check_path_segment, bool(metadata.get("namespace")), where)
-            causes += [cause for cause in found if cause.reason != "FieldValueRequired"]
-    return causes
+def validate_embedded(value: Any, schema: Schema, path: str = "") -> list[Cause]:
+    """Validates decoded embedded objects. They need apiVersion and kind, and valid metadata, which may lack a name."""
+    return [cause for where, inner in embedded(value, schema, path) for cause in _validate_resource(inner, where)]
+
+
+def _validate_resource(obj: Object, path: str) -> Causes:
+    for key in ("apiVersion", "kind"):
+        if key not in obj:
+            yield missing(child(path, key))
+        elif not obj[key]:
+            yield invalid(child(path, key), "", "must not be empty")
+    version, kind = obj.get("apiVersion", ""), obj.get("kind", "")
+    if version.count("/") > 1:
+        yield invalid(child(path, "apiVersion"), version, f"unexpected GroupVersion string: {version}")
+    if kind and (errors := check_dns1035_label(kind.lower())):
+        yield invalid(child(path, "kind"), kind, f"may have mixed case, but should otherwise match: {','.join(errors)}")
+    if "metadata" in obj:
+        metadata = {"name": "unnamed", **obj["metadata"]}
+        yield from validate_metadata(metadata, check_path_segment, "namespace" in metadata, child(path, "metadata"))

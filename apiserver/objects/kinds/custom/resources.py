@@ -19,7 +19,7 @@ from typing import Any
 
 from apiserver.errors import Cause, StatusError, internal_error
 from apiserver.objects.kinds.catalogs import version_order
-from apiserver.objects.kinds.custom.columns import custom_table, printed
+from apiserver.objects.kinds.custom.columns import custom_table
 from apiserver.objects.kinds.custom.decoding import (
     decode_custom,
     has_embedded,
@@ -38,6 +38,7 @@ from apiserver.objects.meta import (
     deep_copy,
     encode,
     find_field,
+    go_format,
     go_type,
     invalid,
     join_api_version,
@@ -271,7 +272,7 @@ class VersionRules:
             return []
         replicas = parent[name]
         if type(replicas) is not int:
-            found = f"{printed(replicas)} is of the type {go_type(replicas)}"
+            found = f"{go_format(replicas)} is of the type {go_type(replicas)}"
             return [invalid(where, 0, f"{where} accessor error: {found}, expected int64")]
         if replicas < 0:
             return [invalid(where, replicas, "should be a non-negative integer")]

@@ -7,7 +7,7 @@ The v3 schema is complete. The v2 schema leaves out what v2 does not support or 
 of values that can have several, the properties of objects with unknown fields, and logical combinations. In both, `metadata` is
 an ObjectMeta, and embedded resources have apiVersion, kind and metadata.
 
-Upstream: apiextensions-apiserver/pkg/controller/openapi/{builder,v2}, as of Kubernetes 1.36.
+Upstream: apiextensions-apiserver/pkg/controller/openapi/{builder,v2}.
 """
 
 from __future__ import annotations
@@ -17,10 +17,12 @@ from typing import Any
 
 from apiserver.objects.kinds.documents.openapi_schemas import GVK, META, V2, V3, Schema, gvk, reference
 from apiserver.objects.kinds.resource import Resource
+from apiserver.objects.meta import find_field
 
 _EMBEDDED = "x-kubernetes-embedded-resource"
 _UNKNOWN = "x-kubernetes-preserve-unknown-fields"
 _INT_OR_STRING = "x-kubernetes-int-or-string"
+_EITHER_TYPE = [{"type": "integer"}, {"type": "string"}]
 _OBJECT_META = f"{META}.ObjectMeta"
 
 # Fields that contain other schemas: one, a list, or a map from names.
@@ -28,9 +30,14 @@ _IN_ONE = ("items", "additionalProperties", "not")
 _IN_LISTS = ("allOf", "anyOf", "oneOf")
 _BY_NAME = ("properties", "patternProperties")
 # Not supported by v2, or by versions of kubectl that use v2.
-_NOT_IN_V2 = ("nullable", "anyOf", "oneOf", "allOf", "not", "default", "x-kubernetes-validations")
+_NOT_IN_V2 = ("nullable", "anyOf", "oneOf", "allOf", "not", "default")
 
 
+_CONVENTIONS = "More info: https://git.k8s.io/community/contributors/devel/sig-architecture/api-conventions.md"
+_EMBEDDED_DESCRIPTIONS = {
+    "apiVersion": f"apiVersion defines the versioned schema of this representation of an object. {_CONVENTIONS}#resources",
+    "kind": f"kind is a string value representing the type of this object. In CamelCase. {_CONVENTIONS}#types-kinds",
+}
 _DESCRIPTIONS = {
     "apiVersion": (
         "APIVersion defines the versioned schema of this representation of an object. Servers should convert recognized "
@@ -57,15 +64,14 @@ def published_schema(resource: Resource, dialect: str = V3) -> Schema:
     """Returns the published schema of a custom resource. `dialect` is V2 or V3."""
     schema = resource.openapi_schema
     extensions: Schema = {GVK: [gvk(resource.group, resource.version, resource.kind)]}
-    if resource.field_labels and dialect == V3:
+    if resource.field_labels:
         extensions["x-kubernetes-selectable-fields"] = [{"fieldPath": path} for path in resource.field_labels]
     if schema is None or (dialect == V2 and schema.get(_UNKNOWN)):
         # If there were properties, even these three, kubectl would report all others as unknown.
         return {"type": "object", **({_UNKNOWN: True} if dialect == V3 else {}), **extensions}
     published = _convert(schema, dialect)
-    published.setdefault("type", "object")
-    published["properties"] = {**published.get("properties", {}), **_standard_properties(dialect)}
-    published.pop(_EMBEDDED, None)
+    if not published.get(_EMBEDDED):
+        _add_standard_properties(published, dialect, _DESCRIPTIONS)
     return {**published, **extensions}
 
 
@@ -80,30 +86,46 @@ def _convert(schema: Mapping[str, Any], dialect: str) -> Schema:
     for key in _IN_LISTS:
         if key in converted:
             converted[key] = [_convert(inner, dialect) for inner in converted[key]]
-    if converted.get(_EMBEDDED):
-        converted["properties"] = {**converted.get("properties", {}), **_standard_properties(dialect)}
-        converted["required"] = sorted({*converted.get("required", ()), "apiVersion", "kind"})
     if dialect == V2:
-        _reduce_to_v2(converted)
+        _reduce_to_v2(converted, schema)
+    elif converted.get(_INT_OR_STRING):
+        _unfold_int_or_string(converted)
+    if converted.get(_EMBEDDED) and not (dialect == V2 and converted.get(_UNKNOWN)):
+        _add_standard_properties(converted, dialect, _EMBEDDED_DESCRIPTIONS)
+        required = converted.get("required", [])
+        converted["required"] = required + [name for name in ("kind", "apiVersion") if name not in required]
     return converted
 
 
-def _reduce_to_v2(converted: Schema) -> None:
-    if converted.get("nullable"):
-        for key in ("type", "items", "properties", "additionalProperties"):
-            converted.pop(key, None)
-    if converted.get(_INT_OR_STRING):
-        converted.pop("type", None)
-    if converted.get(_UNKNOWN):
-        for key in ("items", "properties", "additionalProperties"):
-            converted.pop(key, None)
+def _unfold_int_or_string(converted: Schema) -> None:
+    """Adds the two types in anyOf, unless the schema has them."""
+    all_of = converted.get("allOf", [])
+    if converted.get("anyOf") == _EITHER_TYPE or (all_of and all_of[0].get("anyOf") == _EITHER_TYPE):
+        return
+    if "anyOf" in converted:
+        converted["allOf"] = [{"anyOf": _EITHER_TYPE}, *all_of]
+    else:
+        converted["anyOf"] = _EITHER_TYPE
+
+
+def _reduce_to_v2(converted: Schema, source: Mapping[str, Any]) -> None:
+    if source.get("nullable") or source.get(_UNKNOWN):
+        converted.pop("items", None)
+        converted.pop("properties", None)
+        if source.get("nullable") or source.get("type") in ("array", "object"):
+            converted.pop("type", None)
+    # kubectl takes null for a missing value, so a nullable field must not be required.
+    nullable = [name for name in converted.get("properties", ()) if source["properties"][name].get("nullable")]
+    required = [name for name in converted.pop("required", ()) if name not in nullable]
+    if required and not find_field(source, "additionalProperties.nullable"):
+        converted["required"] = required
     for key in _NOT_IN_V2:
         converted.pop(key, None)
 
 
-def _standard_properties(dialect: str) -> dict[str, Schema]:
-    """Returns the properties that every object has: apiVersion, kind and metadata."""
+def _add_standard_properties(schema: Schema, dialect: str, descriptions: Mapping[str, str]) -> None:
+    """Adds the properties that every object has: apiVersion, kind and metadata."""
     target = reference(dialect, _OBJECT_META)
-    fields = {name: {"description": description, "type": "string"} for name, description in _DESCRIPTIONS.items()}
-    metadata: Schema = target if dialect == V2 else {"allOf": [target]}
-    return {**fields, "metadata": {"description": _DESCRIPTIONS["metadata"], **metadata}}
+    fields = {name: {"description": descriptions[name], "type": "string"} for name in ("apiVersion", "kind")}
+    metadata = {"description": _DESCRIPTIONS["metadata"], **(target if dialect == V2 else {"allOf": [target]})}
+    schema["properties"] = {**schema.get("properties", {}), **fields, "metadata": metadata}

@@ -20,9 +20,10 @@ from apiserver.objects.meta.structural.defaulting import drop_nulls, set_default
 from apiserver.objects.meta.structural.formats import is_known_format
 from apiserver.objects.meta.structural.jsonpath import PathError, compile_path, field_path
 from apiserver.objects.meta.structural.lists import find_duplicates
+from apiserver.objects.meta.structural.numbers import to_int64
 from apiserver.objects.meta.structural.patterns import PatternError, compile_pattern
-from apiserver.objects.meta.structural.pruning import prune
-from apiserver.objects.meta.structural.rules import check_schema, check_structural, describe
+from apiserver.objects.meta.structural.pruning import WHOLE_OBJECT, prune
+from apiserver.objects.meta.structural.rules import check_keywords, check_structural, describe, find_unsupported, walk
 from apiserver.objects.meta.structural.schema import Schema, has_rules, pattern_size
 from apiserver.objects.meta.structural.types import build_type
 from apiserver.objects.meta.structural.values import find_causes, find_causes_of_change

@@ -1,30 +1,30 @@
 """Validates CRD schemas: they must be structural, and use only the subset of OpenAPI v3 that Kubernetes supports.
 
 Structural means that the type of each field is specified outside of allOf, anyOf, oneOf and not; these may only restrict the
-values of fields that are specified outside. The only exception is int-or-string, whose two types are in anyOf.
+values of fields. The only exception is int-or-string, whose two types are in anyOf.
 
-Upstream: apiextensions-apiserver 1.36, pkg/apis/apiextensions/validation and pkg/apiserver/schema/validation.go.
+Upstream: apiextensions-apiserver/pkg/{apis/apiextensions/validation,apiserver/schema}.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import Any
+from collections.abc import Iterable, Iterator
+from typing import Any, NamedTuple
 
 from apiserver.errors import Cause, Causes
-from apiserver.objects.meta.causes import at, child, duplicate, forbidden, invalid, missing, not_supported
+from apiserver.objects.meta.causes import at, child, forbidden, invalid, missing, not_supported
 from apiserver.objects.meta.objects import Object
 from apiserver.objects.meta.structural.patterns import PatternError, compile_pattern
+from apiserver.objects.meta.structural.pruning import WHOLE_OBJECT
 from apiserver.objects.meta.structural.schema import ATOMIC, MAP, SET
 
 TYPES = ("array", "boolean", "integer", "number", "object", "string")
-SCALARS = ("boolean", "integer", "number", "string")
 LIST_TYPES = (ATOMIC, SET, MAP)
 MAP_TYPES = (ATOMIC, "granular")
 REASONS = ("FieldValueDuplicate", "FieldValueForbidden", "FieldValueInvalid", "FieldValueRequired")
 
 _UNSUPPORTED = ("id", "additionalItems", "patternProperties", "definitions", "dependencies", "$ref")
-_NOT_SUPPORTED = " is not supported"
+_LIST_OPERATORS = ("allOf", "anyOf", "oneOf")
 _INT_OR_STRING = [{"type": "integer"}, {"type": "string"}]
 _ROOT = "root"
 _ITEM = "item"
@@ -51,39 +51,46 @@ _EMPTY_TO_BE_STRUCTURAL = {
 }
 
 
-def check_schema(schema: Object, path: str) -> list[Cause]:
-    """Returns all errors of an openAPIV3Schema, except for those in its defaults and in its CEL expressions."""
-    causes = [*_check_node(schema, path, is_root=True, no_default="")]
-    if schema.get("nullable"):
-        causes.append(forbidden(child(path, "nullable"), "nullable cannot be true at the root"))
-    if any(cause.message.endswith(_NOT_SUPPORTED) for cause in causes):
-        return causes  # Kubernetes then cannot tell whether the schema is structural
-    if not causes and _has_schema_keyword(schema):
-        return [invalid(path, "", "OpenAPIV3Schema 'schema' is not supported")]
-    return check_structural(schema, path) + causes
+def check_keywords(schema: Object, path: str) -> list[Cause]:
+    """Returns the errors of keywords that Kubernetes does not support, or not in this combination."""
+    return [*_check_node(schema, path, _Place(is_root=True))]
 
 
-def _has_schema_keyword(schema: Any) -> bool:
-    """Whether a schema, or one in it, has the field `$schema`."""
-    if isinstance(schema, list):
-        return any(map(_has_schema_keyword, schema))
-    if not isinstance(schema, dict):
-        return False
-    if schema.get("$schema") and isinstance(schema["$schema"], str):
-        return True
-    return any(
-        _has_schema_keyword(inner) for name, inner in schema.items() if name not in ("default", "enum", "example")
-    )
+def find_unsupported(schema: Object) -> str:
+    """Returns why Kubernetes cannot even tell whether the schema is structural (NewStructural), or ""."""
+    for node in walk(schema):
+        for name in ("$schema", *_UNSUPPORTED):
+            if node.get(name) or (name == "additionalItems" and name in node):
+                return f"OpenAPIV3Schema '{name.replace('$schema', 'schema')}' is not supported"
+        if isinstance(node.get("items"), list):
+            return "OpenAPIV3Schema 'items' must be a schema, but is an array"
+        if node.get("x-kubernetes-preserve-unknown-fields") is False:
+            return "internal error: 'x-kubernetes-preserve-unknown-fields' must be true or undefined"
+    return ""
 
 
 def check_structural(schema: Object, path: str) -> list[Cause]:
     """Returns the reasons why a schema is not structural, in kube-apiserver's order."""
-    causes = (*_invariants(schema, _ROOT, path), *_completeness(schema, schema, path))
-    return sorted(dict.fromkeys(causes), key=lambda cause: (cause.field, cause.message))
+    # As in validateStructuralCompleteness, only the operators of the root must be complete.
+    causes = (*_invariants(schema, _ROOT, path), *_check_operators_specified(schema, schema, path, path))
+    return sorted(causes, key=lambda cause: f"{cause.field}: {cause.message}")
+
+
+def walk(schema: Object) -> Iterator[Object]:
+    """Yields an openAPIV3Schema and the schemas of its fields, items and operators, at any depth."""
+    stack: list[Any] = [schema]
+    while stack:
+        node = stack.pop()
+        if isinstance(node, dict):
+            yield node
+            stack += (node.get("items"), node.get("additionalProperties"), node.get("not"))
+            stack += (node.get("properties") or {}).values()
+            for name in _LIST_OPERATORS:
+                stack += node.get(name) or ()
 
 
 def _operators(schema: Object) -> Iterable[tuple[str, Object]]:
-    for name in ("allOf", "anyOf", "oneOf"):
+    for name in _LIST_OPERATORS:
         for index, inner in enumerate(schema.get(name) or ()):
             yield f"{name}[{index}]", inner
     if isinstance(schema.get("not"), dict):
@@ -93,37 +100,58 @@ def _operators(schema: Object) -> Iterable[tuple[str, Object]]:
 # Supported OpenAPI features -------------------------------------------------------------------------------------------
 
 
-def _check_node(schema: Object, path: str, *, is_root: bool, no_default: str) -> Causes:
-    if no_default and schema.get("default") is not None:
-        yield forbidden(child(path, "default"), f"must not be set {no_default}")
-    given = [name for name in _UNSUPPORTED if schema.get(name) or (name == "additionalItems" and name in schema)]
-    yield from (forbidden(child(path, name), f"{name}{_NOT_SUPPORTED}") for name in given)
+class _Place(NamedTuple):
+    """The context of a schema. `no_default` is the reason why it may not have a default."""
+
+    is_root: bool = False
+    is_in_metadata: bool = False
+    no_default: str = ""
+
+
+def _check_node(schema: Object, path: str, place: _Place) -> Causes:
     kind = schema.get("type") or ""
+    yield from _check_supported(schema, kind, path, place)
+    below, additional = place._replace(is_root=False) if place.is_root else place, schema.get("additionalProperties")
+    if additional is not None and additional is not True and schema.get("properties"):
+        yield forbidden(child(path, "additionalProperties"), "additionalProperties and properties are mutual exclusive")
+    if isinstance(additional, dict):
+        why = "inside additionalProperties applying to object metadata" if place.is_in_metadata else place.no_default
+        yield from _check_node(additional, child(path, "additionalProperties"), below._replace(no_default=why))
+    is_resource = place.is_root or schema.get("x-kubernetes-embedded-resource")
+    for name, inner in (schema.get("properties") or {}).items():
+        inside = below
+        if is_resource and name in WHOLE_OBJECT:
+            inside = _Place(False, True, f"in top-level {name}" if place.is_root else place.no_default)
+        yield from _check_node(inner, at(child(path, "properties"), name), inside)
+    for name, inner in _operators(schema):
+        yield from _check_node(inner, child(path, name), below)
+    for name, inner in (schema.get("definitions") or {}).items():
+        yield from _check_node(inner, at(child(path, "definitions"), name), below)
+    items = schema.get("items")
+    if isinstance(items, dict):
+        yield from _check_node(items, child(path, "items"), below)
+    for index, inner in enumerate(items if isinstance(items, list) else ()):
+        yield from _check_node(inner, at(child(path, "items"), index), below)
+    yield from _check_extensions(schema, kind, path)
+
+
+def _check_supported(schema: Object, kind: str, path: str, place: _Place) -> Causes:
+    if kind and kind not in TYPES:
+        yield not_supported(child(path, "type"), kind, TYPES)
+    if place.no_default and schema.get("default") is not None:
+        yield forbidden(child(path, "default"), f"must not be set {place.no_default}")
+    for name in _UNSUPPORTED:
+        if name in schema and (schema[name] or name in ("additionalItems", "dependencies", "$ref")):
+            yield forbidden(child(path, name), f"{name} is not supported")
     if kind == "null":
         yield forbidden(child(path, "type"), "type cannot be set to null, use nullable as an alternative")
-    elif kind and kind not in TYPES:
-        yield not_supported(child(path, "type"), kind, TYPES)
     if isinstance(schema.get("items"), list):
         yield forbidden(child(path, "items"), "items must be a schema object and not an array")
+    if place.is_in_metadata and schema.get("x-kubernetes-embedded-resource"):
+        yield forbidden(child(path, "x-kubernetes-embedded-resource"), "must not be used inside of resource meta")
     if schema.get("uniqueItems"):
         why = "uniqueItems cannot be set to true since the runtime complexity becomes quadratic"
         yield forbidden(child(path, "uniqueItems"), why)
-    additional = schema.get("additionalProperties")
-    if additional is False:
-        yield forbidden(child(path, "additionalProperties"), "additionalProperties cannot be set to false")
-    if additional is not None and additional is not True and schema.get("properties"):
-        yield forbidden(child(path, "additionalProperties"), "additionalProperties and properties are mutual exclusive")
-    yield from _check_extensions(schema, kind, path)
-    for name, inner in (schema.get("properties") or {}).items():
-        why = "in top-level metadata" if is_root and name == "metadata" else no_default
-        yield from _check_node(inner, at(child(path, "properties"), name), is_root=False, no_default=why)
-    if isinstance(additional, dict):
-        inside = no_default and "inside additionalProperties applying to object metadata"
-        yield from _check_node(additional, child(path, "additionalProperties"), is_root=False, no_default=inside)
-    if isinstance(schema.get("items"), dict):
-        yield from _check_node(schema["items"], child(path, "items"), is_root=False, no_default=no_default)
-    for name, inner in _operators(schema):
-        yield from _check_node(inner, child(path, name), is_root=False, no_default="")
 
 
 def _must_be(kind: str, wanted: str, path: str, why: str) -> list[Cause]:
@@ -142,8 +170,11 @@ def _check_extensions(schema: Object, kind: str, path: str) -> Causes:
             yield not_supported(child(path, "x-kubernetes-map-type"), map_type, MAP_TYPES)
     list_type, keys = schema.get("x-kubernetes-list-type"), schema.get("x-kubernetes-list-map-keys") or []
     where = child(path, "x-kubernetes-list-type")
+    items = schema.get("items")
     if list_type is not None:
         yield from _must_be(kind, "array", path, "must be array if x-kubernetes-list-type is specified")
+        if list_type == SET and kind == "array" and isinstance(items, dict):
+            yield from _check_set_items(items, child(path, "items"))
         if list_type not in LIST_TYPES:
             yield not_supported(where, list_type, LIST_TYPES)
     if keys:
@@ -152,78 +183,87 @@ def _check_extensions(schema: Object, kind: str, path: str) -> Causes:
             yield missing(where, why)
         elif list_type != MAP:
             yield invalid(where, list_type, why)
-    items = schema.get("items")
     if list_type == MAP:
         yield from _check_list_map(items, keys, path)
-    elif list_type == SET and isinstance(items, dict):
-        yield from _check_list_set(items, path)
+    if list_type in (SET, MAP) and isinstance(items, dict):
+        yield from _check_identifiable(items, list_type, keys, child(path, "items"))
     for index, rule in enumerate(schema.get("x-kubernetes-validations") or ()):
         yield from _check_rule(rule, at(child(path, "x-kubernetes-validations"), index))
 
 
 def _check_list_map(items: Any, keys: list[str], path: str) -> Causes:
-    where = child(path, "x-kubernetes-list-map-keys")
+    where, inside = child(path, "x-kubernetes-list-map-keys"), child(path, "items")
     if not keys:
         yield missing(where, "must not be empty if x-kubernetes-list-type is map")
-    if not isinstance(items, dict):
-        yield missing(child(path, "items"), "must have a schema if x-kubernetes-list-type is map")
-        return
-    inside = child(path, "items")
-    kind = items.get("type") or ""
-    yield from _must_be(kind, "object", inside, "must be object if parent array's x-kubernetes-list-type is map")
-    properties, needed = items.get("properties") or {}, items.get("required") or ()
-    seen: dict[str, None] = {}
-    for index, key in enumerate(keys):
-        if key in seen:
-            yield duplicate(at(where, index), key)
-            continue
-        seen[key] = None
-        found = properties.get(key)
-        if found is None:
-            yield invalid(at(where, index), key, "entries must all be names of item properties")
-            continue
-        field = at(child(inside, "properties"), key)
-        if (found.get("type") or "") not in SCALARS:
-            why = "must be a scalar type if parent array's x-kubernetes-list-type is map"
-            yield invalid(child(field, "type"), found.get("type") or "", why)
-        if found.get("nullable"):
-            why = "this property is in x-kubernetes-list-map-keys, so it cannot be nullable"
-            yield forbidden(child(field, "nullable"), why)
-        if key not in needed and found.get("default") is None:
-            why = "this property is in x-kubernetes-list-map-keys, so it must have a default or be a required property"
-            yield missing(child(field, "default"), why)
+    if items is None:
+        yield missing(inside, "must have a schema if x-kubernetes-list-type is map")
+    elif not isinstance(items, dict):
+        yield invalid(inside, items, "must only have a single schema if x-kubernetes-list-type is map")
+    elif items.get("type") != "object":
+        why = "must be object if parent array's x-kubernetes-list-type is map"
+        yield invalid(child(inside, "type"), items.get("type") or "", why)
+    else:
+        properties, seen = items.get("properties") or {}, set()
+        for key in keys:
+            if key not in properties:
+                yield invalid(where, keys, "entries must all be names of item properties")
+            elif properties[key].get("type") in ("array", "object"):
+                why = "must be a scalar type if parent array's x-kubernetes-list-type is map"
+                yield invalid(child(at(child(inside, "properties"), key), "type"), "object", why)
+            if key in seen:
+                yield invalid(where, keys, "must not contain duplicate entries")
+            seen.add(key)
 
 
-def _check_list_set(items: Object, path: str) -> Causes:
-    inside = child(path, "items")
+def _check_identifiable(items: Object, list_type: str, keys: list[str], path: str) -> Causes:
+    """Checks that neither the items of a set or map nor their keys can be null or missing."""
     if items.get("nullable"):
-        yield forbidden(child(inside, "nullable"), "cannot be nullable when x-kubernetes-list-type is set")
-    for kind, name in (("object", "x-kubernetes-map-type"), ("array", "x-kubernetes-list-type")):
-        if items.get("type") == kind and items.get(name) != ATOMIC:
-            if kind == "array" and items.get(name) is None:
-                continue  # lists are atomic by default
-            declared = items.get(name)
-            why = f"must be atomic as item of a list with x-kubernetes-list-type={SET}"
-            yield invalid(child(inside, name), declared, why) if declared else missing(child(inside, name), why)
+        yield forbidden(child(path, "nullable"), f"cannot be nullable when x-kubernetes-list-type is {list_type}")
+    properties, why = items.get("properties") or {}, "this property is in x-kubernetes-list-map-keys, so it"
+    for key in keys if list_type == MAP else ():
+        if key in properties:
+            field = at(child(path, "properties"), key)
+            if key not in (items.get("required") or ()) and properties[key].get("default") is None:
+                yield missing(child(field, "default"), f"{why} must have a default or be a required property")
+            if properties[key].get("nullable"):
+                yield forbidden(child(field, "nullable"), f"{why} cannot be nullable")
+
+
+def _check_set_items(items: Object, path: str) -> Causes:
+    """Checks that the items of a set are atomic. Both errors show the list type, as in Kubernetes."""
+    kind, list_type = items.get("type"), items.get("x-kubernetes-list-type")
+    why = "must be atomic as item of a list with x-kubernetes-list-type=set"
+    if kind == "array" and list_type not in (None, ATOMIC):
+        yield invalid(child(path, "x-kubernetes-list-type"), list_type, why)
+    if kind == "object" and items.get("x-kubernetes-map-type") != ATOMIC:
+        yield invalid(child(path, "x-kubernetes-map-type"), list_type, why)
 
 
 def _check_rule(rule: Object, path: str) -> Causes:
     """Checks a rule, except for its expressions."""
-    text, message = rule.get("rule") or "", rule.get("message")
-    if not text.strip():
+    text, message = (rule.get("rule") or "").strip(), rule.get("message") or ""
+    if not text:
         yield missing(child(path, "rule"), "rule is not specified")
-    if message is not None and not message.strip():
-        yield invalid(child(path, "message"), message, "message must be non-empty if specified")
-    elif message is not None and "\n" in message.strip():
+    elif message.isspace():
+        yield invalid(child(path, "message"), message, "must be non-empty if specified")
+    elif _has_line_break(message.strip()):
         yield invalid(child(path, "message"), message, "must not contain line breaks")
-    elif message is None and "\n" in text.strip():
+    elif _has_line_break(text) and not message:
         yield missing(child(path, "message"), "message must be specified if rule contains line breaks")
-    expression = rule.get("messageExpression")
-    if expression is not None and not expression.strip():
+    if (rule.get("messageExpression") or "").isspace():
         yield missing(child(path, "messageExpression"), "messageExpression must be non-empty if specified")
     reason = rule.get("reason")
     if reason is not None and reason not in REASONS:
         yield not_supported(child(path, "reason"), reason, REASONS)
+    field_path = rule.get("fieldPath") or ""
+    if field_path.isspace():
+        yield invalid(child(path, "fieldPath"), field_path, "must be non-empty if specified")
+    if _has_line_break(field_path):
+        yield invalid(child(path, "fieldPath"), field_path, "must not contain line breaks")
+
+
+def _has_line_break(text: str) -> bool:
+    return "\n" in text or "\r" in text
 
 
 # Structural ---------------------------------------------------------------------------------------------------------
@@ -290,8 +330,7 @@ def _check_metadata(properties: Object, level: str, path: str) -> Causes:
         yield invalid(child(path, "type"), metadata.get("type") or "", "must be object")
     if level == _ROOT:
         inside = set(metadata.get("properties") or ())
-        keywords = {name for name, value in metadata.items() if value and name not in ("type", "default", "properties")}
-        if inside - {"name", "generateName"} or keywords - {"description", "title"}:
+        if inside - {"name", "generateName"} or metadata.keys() - {"type", "default", "properties"}:
             why = "must not specify anything other than name and generateName, but metadata is implicitly specified"
             yield forbidden(path, why)
 
@@ -321,40 +360,28 @@ def _nested(schema: Object, path: str, *, skip: bool = False) -> Causes:
             yield forbidden(where, "must not be specified in a nested context")
         yield from _nested(inner, where)
     for name, why in _EMPTY_TO_BE_STRUCTURAL.items():
-        value = schema.get(name)
-        if value not in (None, "", False, [], ()) or (name == "default" and value is not None):
+        if name in schema and (name != "additionalProperties" or schema[name] is not False):
             yield forbidden(child(path, name), why)
 
 
-def _completeness(schema: Object, outside: Object, path: str) -> Causes:
-    """Checks that all fields in an operator are specified outside of it."""
-    for name, inner in _operators(schema):
-        yield from _check_specified(inner, outside, path, child(path, name))
-    for name, inner in (schema.get("properties") or {}).items():
-        yield from _completeness(inner, inner, at(child(path, "properties"), name))
-    for name in ("items", "additionalProperties"):
-        if isinstance(schema.get(name), dict):
-            yield from _completeness(schema[name], schema[name], child(path, name))
+def _check_operators_specified(nested: Object, outside: Object, path: str, nested_path: str) -> Causes:
+    for name, inner in _operators(nested):
+        yield from _check_specified(inner, outside, path, child(nested_path, name))
 
 
 def _check_specified(nested: Object, outside: Object | None, path: str, nested_path: str) -> Causes:
     """Checks that `outside`, at `path`, specifies all fields of `nested`, at `nested_path`."""
-    if isinstance(nested.get("items"), dict):
-        items = (outside or {}).get("items")
-        where, why = child(path, "items"), child(nested_path, "items")
-        if not isinstance(items, dict):
-            yield missing(where, f"because it is defined in {why}")
-        else:
-            yield from _check_specified(nested["items"], items, where, why)
+    if outside is None:
+        yield missing(path, f"because it is defined in {nested_path}")
+        return
+    yield from _check_operators_specified(nested, outside, path, nested_path)
+    if nested.get("items") is not None:
+        yield from _check_specified(
+            nested["items"], outside.get("items"), child(path, "items"), child(nested_path, "items")
+        )
     for name, inner in (nested.get("properties") or {}).items():
-        found = ((outside or {}).get("properties") or {}).get(name)
-        where, why = at(child(path, "properties"), name), at(child(nested_path, "properties"), name)
-        if found is None:
-            yield missing(where, f"because it is defined in {why}")
-        else:
-            yield from _check_specified(inner, found, where, why)
-    for name, inner in _operators(nested):
-        yield from _check_specified(inner, outside, path, child(nested_path, name))
+        where, nested_where = (at(child(each, "properties"), name) for each in (path, nested_path))
+        yield from _check_specified(inner, (outside.get("properties") or {}).get(name), where, nested_where)
 
 
 def describe(causes: list[Cause]) -> str:

@@ -6,13 +6,13 @@ from collections.abc import Iterator
 
 import pytest
 
+from apiserver.objects.kinds.apiextensions.crd_schema import validate_schema
 from apiserver.objects.meta import Type
 from apiserver.objects.meta.structural import (
     PathError,
     PatternError,
     Schema,
     build_type,
-    check_schema,
     compile_path,
     compile_pattern,
     field_path,
@@ -50,7 +50,7 @@ def _list_map(keys, properties, **more):
     ids=str,
 )  # fmt: skip
 def test_valid_schemas(schema):
-    assert check_schema(schema, "s") == []
+    assert validate_schema(schema, "s") == []
 
 
 @pytest.mark.parametrize(
@@ -162,7 +162,7 @@ def test_valid_schemas(schema):
     ids=lambda value: str(value)[:60],
 )
 def test_invalid_schemas(schema, errors):
-    assert error_messages(check_schema(schema, "s")) == errors
+    assert error_messages(validate_schema(schema, "s")) == errors
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,130 @@
+"""Validates the schema of a CRD version: its structure, its defaults, its keywords and its CEL rules.
+
+Upstream: apiextensions-apiserver/pkg/{apis/apiextensions/validation,apiserver/schema/defaulting}.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from apiserver.errors import Cause, Causes
+from apiserver.objects.kinds.custom.decoding import decode_embedded, validate_embedded
+from apiserver.objects.meta import Object, at, child, deep_copy, forbidden, invalid
+from apiserver.objects.meta.structural import (
+    WHOLE_OBJECT,
+    Schema,
+    check_keywords,
+    check_structural,
+    describe,
+    find_causes,
+    find_unsupported,
+    has_rules,
+    prune,
+    walk,
+)
+
+_ROOT_KEYWORDS = {
+    "description": "Description", "type": "Type", "format": "Format", "title": "Title", "maximum": "Maximum",
+    "exclusiveMaximum": "ExclusiveMaximum", "minimum": "Minimum", "exclusiveMinimum": "ExclusiveMinimum",
+    "maxLength": "MaxLength", "minLength": "MinLength", "pattern": "Pattern", "maxItems": "MaxItems",
+    "minItems": "MinItems", "uniqueItems": "UniqueItems", "multipleOf": "MultipleOf", "required": "Required",
+    "items": "Items", "properties": "Properties", "externalDocs": "ExternalDocs", "example": "Example",
+    "x-kubernetes-preserve-unknown-fields": "XPreserveUnknownFields", "x-kubernetes-validations": "XValidations",
+}  # fmt: skip
+"""The keywords that the root may have if the status subresource is enabled, with their names in Go."""
+_RESOURCE = Schema({"x-kubernetes-embedded-resource": True})
+
+
+def validate_schema(schema: Object, path: str, *, has_status: bool = False) -> list[Cause]:
+    """Returns the errors of an openAPIV3Schema. `has_status` is whether the status subresource is enabled."""
+    causes = _validate_root_with_status(schema, path) if has_status else []
+    if schema.get("nullable"):
+        causes.append(forbidden(child(path, "nullable"), "nullable cannot be true at the root"))
+    keyword_causes = check_keywords(schema, path)
+    if unsupported := find_unsupported(schema):
+        return causes + keyword_causes or [invalid(path, "", unsupported)]
+    if blocking := check_structural(schema, path) or _validate_defaults(schema, path):
+        return causes + blocking + keyword_causes
+    return causes + keyword_causes + _validate_rules(schema, path, keyword_causes)
+
+
+def _validate_root_with_status(schema: Object, path: str) -> list[Cause]:
+    """Rejects keywords that could relate the status to other fields, because the status is validated on its own."""
+    if schema.get("type", "object") != "object":
+        why = 'only "object" is allowed as the type at the root of the schema if the status subresource is enabled'
+        return [invalid(child(path, "type"), schema["type"], why)]
+    if schema.keys() - _ROOT_KEYWORDS.keys():
+        allowed = " ".join(_ROOT_KEYWORDS.values())
+        why = f"only [{allowed}] fields are allowed at the root of the schema if the status subresource is enabled"
+        return [invalid(path, schema, why)]
+    return []
+
+
+def _validate_rules(source: Object, path: str, keyword_causes: list[Cause]) -> list[Cause]:
+    """Checks the CEL rules, except those of schemas that contain an invalid keyword."""
+    schema = Schema(source)
+    if not has_rules(schema):
+        return []
+    from apiserver.objects.kinds.custom.rule_checks import check_expressions  # noqa: PLC0415 - CEL is slow to load
+
+    def is_reported(cause: Cause) -> bool:
+        owner = cause.field.partition("x-kubernetes-validations[")[0]
+        return not any(each.field.startswith(owner) for each in keyword_causes)
+
+    return [*filter(is_reported, check_expressions(schema, path))]
+
+
+# Defaults -------------------------------------------------------------------------------------------------------------
+
+
+def _validate_defaults(source: Object, path: str) -> list[Cause]:
+    if not any("default" in node for node in walk(source)):
+        return []
+    schema = Schema({**source, "x-kubernetes-embedded-resource": True}, is_for_defaults=True)
+    return [*_validate_defaults_below(schema, path, ())]
+
+
+def _validate_defaults_below(schema: Schema, path: str, keys: tuple[str | None, ...]) -> Causes:
+    """Validates the defaults in a schema. Like ValidateDefaults, it skips those under additionalProperties.
+
+    Inside apiVersion, kind or metadata, `keys` leads from the resource to the schema; None stands for an item.
+    """
+    keys = () if schema.embedded else keys
+    if schema.has_default:
+        where = child(path, "default")
+        yield from _validate_metadata_default(schema, where, keys) if keys else _validate_default(schema, where)
+    if schema.items is not None:
+        yield from _validate_defaults_below(schema.items, child(path, "items"), (*keys, None) if keys else ())
+    for name, inner in schema.properties.items():
+        is_metadata = keys or (schema.embedded and name in WHOLE_OBJECT)
+        yield from _validate_defaults_below(
+            inner, at(child(path, "properties"), name), (*keys, name) if is_metadata else ()
+        )
+
+
+def _validate_default(schema: Schema, path: str) -> Causes:
+    unknown: list[str] = []
+    prune(deep_copy(schema.default), schema, unknown)
+    if unknown:
+        yield invalid(path, schema.default, "must not have unknown fields")
+    value = deep_copy(schema.default)
+    yield from (
+        decode_embedded(value, schema, [], path)
+        or validate_embedded(value, schema, path)
+        or _validate_value(value, schema, path)
+    )
+
+
+def _validate_metadata_default(schema: Schema, path: str, keys: tuple[str | None, ...]) -> list[Cause]:
+    """Validates a default as a part of an otherwise empty resource."""
+    value = deep_copy(schema.default)
+    for key in reversed(keys):
+        value = [value] if key is None else {key: value}
+    resource = {"apiVersion": "validation/v1", "kind": "Validation", **value}
+    if causes := decode_embedded(resource, _RESOURCE, []) or validate_embedded(resource, _RESOURCE):
+        return [invalid(path, schema.default, f"must result in valid metadata: {describe(causes)}")]
+    return _validate_value(schema.default, schema, path)
+
+
+def _validate_value(value: Any, schema: Schema, path: str) -> list[Cause]:
+    return find_causes(value, schema, path)

@@ -1,7 +1,7 @@
 """The file format of the CRD cases in testdata/*.jsonl.
 
 Each line is a case. Its `crd` is created, with the status code `crd_status`, and then its `steps` are sent. The cases of a file
-whose CRDs have the same name share that CRD.
+whose CRDs have the same name share that CRD. A case without `crd` only has steps.
 
 A step has `method`, `path` and optionally `body`, `content_type` and `accept`. It passes if the response has the code
 `status`, and if the response's `part` equals `expect`. A step with `wait` is repeated until it passes. `part` is a path
@@ -19,6 +19,8 @@ from apiserver.client import Object
 
 TESTDATA = Path(__file__).parent / "testdata"
 ABSENT = "(absent)"
+WARNINGS = "(warnings)"
+"""The key under which the player adds the Warning headers to a body."""
 
 Case = dict[str, Any]
 Step = dict[str, Any]
@@ -31,12 +33,15 @@ def _causes(status: Object) -> list[Object]:
 ERROR_PARTS: dict[str, Callable[[Object], Any]] = {
     "said": lambda status: [cause.get("message", "").rsplit(": ", 1)[-1] for cause in _causes(status)],
     "causes": lambda status: sorted([cause.get("field", ""), cause.get("reason", "")] for cause in _causes(status)),
+    "message": lambda status: status.get("message"),
     "causes#": lambda status: len(_causes(status)),
     "messages": lambda status: sorted(f"{cause.get('field')}: {cause.get('message')}" for cause in _causes(status)),
 }
 """The parts of an error. "said" is the text after the last colon of each cause, which is the message of a validation rule."""
 PARTS: dict[str, Callable[[Object], Any]] = {
     **ERROR_PARTS,
+    "warnings": lambda body: sorted(body.get(WARNINGS, ())),
+    "spec as text": lambda obj: json.dumps(obj.get("spec")),
     "conditions": lambda crd: {
         each["type"]: [each["status"], each.get("reason")] for each in crd.get("status", {}).get("conditions") or []
     },
@@ -72,5 +77,5 @@ def by_crd(cases: Iterable[Case]) -> list[list[Case]]:
     """Groups the cases that share a CRD."""
     groups: dict[str, list[Case]] = {}
     for case in cases:
-        groups.setdefault(case["crd"]["metadata"]["name"], []).append(case)
+        groups.setdefault(case["crd"]["metadata"]["name"] if "crd" in case else "", []).append(case)
     return list(groups.values())

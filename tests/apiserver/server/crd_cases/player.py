@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
@@ -12,7 +13,7 @@ from typing import Any
 from urllib.parse import parse_qsl
 
 from apiserver.client import Object, Transport
-from tests.apiserver.server.crd_cases.cases import ERROR_PARTS, Case, Step, part_of
+from tests.apiserver.server.crd_cases.cases import ERROR_PARTS, WARNINGS, Case, Step, part_of
 from tests.apiserver.server.parity.api import CRDS, Result
 from tests.waiting import WAIT_S
 
@@ -37,8 +38,11 @@ class Player:
         self._pause_s = pause_s
 
     @asynccontextmanager
-    async def installed(self, crd: Object) -> AsyncIterator[Result]:
+    async def installed(self, crd: Object | None) -> AsyncIterator[Result]:
         """Creates a CRD, waits until it is established, yields the response to the create, and deletes the CRD."""
+        if crd is None:
+            yield Result(HTTPStatus.CREATED, {})
+            return
         path = f"{CRDS}/{crd['metadata']['name']}"
 
         async def is_established() -> bool:
@@ -61,14 +65,15 @@ class Player:
 
     async def compare(self, case: Case, created: Result, patience_s: float = WAIT_S) -> str | None:
         """Plays a case, and describes its first difference. A step with `wait` may take `patience_s`."""
-        if created.code != case["crd_status"]:
+        if created.code != case.get("crd_status", HTTPStatus.CREATED):
             return f"the CRD gets {created.code}, not {case['crd_status']}: {created.body.get('message', '')}"
         found = [await self._compare_step(step, patience_s if step.get("wait") else 0) for step in case["steps"]]
         return next((f"step {number}: {text}" for number, text in enumerate(found, 1) if text), None)
 
     async def record(self, case: Case, created: Result) -> None:
         """Plays a case, and writes the responses into it."""
-        case["crd_status"] = created.code
+        if "crd" in case:
+            case["crd_status"] = created.code
         if created.code != HTTPStatus.CREATED:
             case["steps"] = []
         for step in case["steps"]:
@@ -110,7 +115,10 @@ class Player:
         while True:
             response = await self._transport.request(step["method"], path, query=pairs, headers=headers, body=body)
             if response.status != HTTPStatus.TOO_MANY_REQUESTS:
-                return Result(response.status, json.loads(response.body) if response.body.startswith(b"{") else {})
+                content = json.loads(response.body) if response.body.startswith(b"{") else {}
+                if step.get("part") == "warnings":
+                    content[WARNINGS] = re.findall(r'299 - "((?:[^"\\]|\\.)*)"', response.headers.get("Warning", ""))
+                return Result(response.status, content)
             await asyncio.sleep(self._pause_s)
 
 

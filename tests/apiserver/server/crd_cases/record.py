@@ -23,7 +23,7 @@ async def main(kubeconfig: str, file: str, text: str = "") -> None:
     player, slots = Player(transport, PAUSE_S), asyncio.Semaphore(CONCURRENT_CRDS)
 
     async def record(group: list[cases.Case]) -> None:
-        async with slots, player.installed(group[0]["crd"]) as created:
+        async with slots, player.installed(group[0].get("crd")) as created:
             for case in group:
                 await player.record(case, created)
 

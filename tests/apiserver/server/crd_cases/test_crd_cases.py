@@ -41,7 +41,7 @@ async def player() -> AsyncIterator[Player]:
 async def test_responses_are_those_of_kubernetes(player: Player, file: Path, request: pytest.FixtureRequest):
     known, unexplained, fixed = known_differences(), [], set()
     for group in cases.by_crd(cases.load(file)):
-        async with player.installed(group[0]["crd"]) as created:
+        async with player.installed(group[0].get("crd")) as created:
             for case in group:
                 name = case["name"]
                 difference = await player.compare(case, created, 0 if name in known else WAIT_S)

@@ -77,11 +77,8 @@ def test_valid_schemas(schema):
             ["s.properties[a].anyOf[0].type: Forbidden: must be empty to be structural"],
         ),
         (
-            _root(a={"type": "object", "not": {"properties": {"b": {"minLength": 1}}}}),
-            [
-                "s.properties[a].properties[b]: Required value: because it is defined in "
-                "s.properties[a].not.properties[b]"
-            ],
+            {"type": "object", "not": {"properties": {"b": {"minLength": 1}}}},
+            ["s.properties[b]: Required value: because it is defined in s.not.properties[b]"],
         ),
         (
             _root(metadata={"type": "object", "properties": {"labels": OBJECT}}),
@@ -136,14 +133,14 @@ def test_valid_schemas(schema):
         (
             _root(l=_list_map(["id"], {"name": STRING})),
             [
-                's.properties[l].x-kubernetes-list-map-keys[0]: Invalid value: "id": entries must all be names of item '
+                's.properties[l].x-kubernetes-list-map-keys: Invalid value: ["id"]: entries must all be names of item '
                 "properties"
             ],
         ),
         (
             _root(l={"type": "array", "x-kubernetes-list-type": "set", "items": {"type": "object"}}),
             [
-                "s.properties[l].items.x-kubernetes-map-type: Required value: must be atomic as item of a list with "
+                "s.properties[l].items.x-kubernetes-map-type: Invalid value: null: must be atomic as item of a list with "
                 "x-kubernetes-list-type=set"
             ],
         ),

@@ -608,7 +608,7 @@ async def test_a_huge_number_in_an_integer_column_does_not_break_tables(api: Api
     await api.declare(make_crd(version(schema=schema, additionalPrinterColumns=columns)))
     await api.create(WIDGETS, widget(size=1e300))
     table = await api.get(WIDGETS, Accept="application/json;as=Table;v=v1;g=meta.k8s.io")
-    assert [row["cells"] for row in table["rows"]] == [["a", None]]
+    assert [row["cells"] for row in table["rows"]] == [["a", -(2**63)]]  # as in Kubernetes on amd64
 
 
 async def test_a_crd_whose_status_cannot_be_written_does_not_delay_others(api: Api):

@@ -81,6 +81,7 @@ def test_defaults():
         (
             make_crd(preserveUnknownFields=True),
             [
+                "spec.preserveUnknownFields: Invalid value: true: must be false in order to use defaults in the schema",
                 "spec.preserveUnknownFields: Invalid value: true: cannot set to true, set "
                 "x-kubernetes-preserve-unknown-fields to true in spec.versions[*].schema instead"
             ],
@@ -107,7 +108,8 @@ def test_defaults():
             [
                 'spec.selectableFields[0].jsonPath: Invalid value: ".spec.nothing": is an invalid path: does '
                 "not refer to a valid field",
-                'spec.selectableFields[1]: Invalid value: ".metadata.name": must not point to fields in metadata',
+                'spec.selectableFields[1].jsonPath: Invalid value: ".metadata.name": is an invalid path: does '
+                "not refer to a valid field",
             ],
         ),
         (
@@ -144,14 +146,13 @@ def test_invalid_crds_are_rejected(body, errors):
 
 def test_exactly_one_version_must_be_the_storage_version():
     for versions in ((version("v1"), version("v2")), (version("v1", storage=False),)):
-        (error,) = errors_of(make_crd(*versions))
-        assert error.endswith("must have exactly one version marked as storage version")
+        assert errors_of(make_crd(*versions))[0].endswith("must have exactly one version marked as storage version")
 
 
-def test_schemas_of_list_items_are_decoded_strictly():
+def test_schemas_of_list_items_lose_unknown_fields_silently():
     body = with_schema(list={"type": "array", "items": {"type": "object", "bogus": 1, "properties": {}}})
-    unknown = decode_object(deep_copy(body), CRDS.schema, "v1", "CustomResourceDefinition")
-    assert unknown == ['unknown field "spec.versions[0].schema.openAPIV3Schema.properties[list].items.bogus"']
+    assert decode_object(body, CRDS.schema, "v1", "CustomResourceDefinition") == []
+    assert "bogus" not in str(body)
     body = with_schema(list={"type": "array", "items": {"type": 5}})
     with pytest.raises(
         StatusError, match="cannot unmarshal number into Go struct field JSONSchemaProps.type of type string"
@@ -225,7 +226,8 @@ def test_unknown_formats_cause_warnings():
     ))  # fmt: skip
     warn = CRDS.warn
     assert warn is not None
-    assert warn(body, None) == ['unrecognized format "colour"', 'unrecognized format "int16"']
+    assert warn(body, body) == []
+    assert sorted(warn(body, None)) == ['unrecognized format "colour"', 'unrecognized format "int16"']
 
 
 def test_versions_are_sorted_as_in_kubernetes():

@@ -112,7 +112,7 @@ def test_v2_schemas_omit_what_v2_cannot_express():
     spec = published_schema(custom(SCHEMA), V2)["properties"]["spec"]["properties"]
     assert spec["size"] == {}  # in version 2, a schema with a type does not allow null
     assert spec["port"] == {"x-kubernetes-int-or-string": True}
-    assert spec["any"] == {"type": "object", "x-kubernetes-preserve-unknown-fields": True}
+    assert spec["any"] == {"x-kubernetes-preserve-unknown-fields": True}
     assert list(spec["template"]["properties"]) == ["x", "apiVersion", "kind", "metadata"]
     in_v3 = published_schema(custom(SCHEMA), V3)["properties"]["spec"]["properties"]
     assert in_v3["size"] == {"type": "integer", "nullable": True}

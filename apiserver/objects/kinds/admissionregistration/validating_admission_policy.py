@@ -18,7 +18,6 @@ from apiserver.objects.kinds.fields import choice, conditions, label_name, uniqu
 from apiserver.objects.kinds.strategy import empty_status, replace_only_status
 from apiserver.objects.kinds.tables import AGE, NAME, UNSET, Table, column, nested, slashed, table_of
 from apiserver.objects.meta import Object, invalid, missing
-from apiserver.objects.meta.structural import PathError, compile_path
 
 _REASONS = ("Unauthorized", "Forbidden", "Invalid", "RequestEntityTooLarge")
 
@@ -89,6 +88,8 @@ def validate_policy_spec(spec: Object) -> list[Cause]:
 
 
 def _validate_status(policy: Object, old: Object) -> Causes:
+    from apiserver.objects.meta.structural import PathError, compile_path  # noqa: PLC0415 - few servers need it
+
     status = nested(policy, "status")
     for index, warning in enumerate(nested(status, "typeChecking").get("expressionWarnings") or ()):
         where, reference = f"status.typeChecking.expressionWarnings[{index}]", warning.get("fieldRef", "").strip()

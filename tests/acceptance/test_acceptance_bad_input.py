@@ -61,7 +61,7 @@ def yaml_bomb() -> bytes:
     return ("apiVersion: v1\nkind: ConfigMap\nmetadata: {name: bomb}\n" + "\n".join(lines)).encode()
 
 
-def config_map(name: str, **fields: Any) -> bytes:
+def config_map_json(name: str, **fields: Any) -> bytes:
     return json.dumps({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, **fields}).encode()
 
 
@@ -130,9 +130,9 @@ CASES = [
     Case("a nested apply", "PATCH", f"{MAPS}/kept?fieldManager=m", (400,), nested_objects(10_000), APPLY),
     Case("nested protobuf", "POST", CRDS, (400, 415, 422), protobuf(nested_message(3_000)), PROTOBUF),
     # size
-    Case("a body of 4 MiB", "POST", MAPS, (413,), config_map("big", data={"a": "x" * 4 * MIB})),
+    Case("a body of 4 MiB", "POST", MAPS, (413,), config_map_json("big", data={"a": "x" * 4 * MIB})),
     Case("a JSON patch of 4 MiB", "PATCH", f"{MAPS}/kept", (413,), b"[" + b" " * 4 * MIB + b"]", JSON_PATCH),
-    Case("a config map of 2 MiB", "POST", MAPS, (422,), config_map("big", data={"a": "x" * 2 * MIB})),
+    Case("a config map of 2 MiB", "POST", MAPS, (422,), config_map_json("big", data={"a": "x" * 2 * MIB})),
     Case("a JSON patch that doubles its object", "PATCH", f"{MAPS}/kept", (400, 413, 422), doubling_patch(60), JSON_PATCH),
     Case("a JSON patch of 20,000 operations", "PATCH", f"{MAPS}/kept", (413,), json.dumps([{"op": "test", "path": "/kind", "value": "ConfigMap"}] * 20_000).encode(), JSON_PATCH),  # noqa: E501
     Case("annotations of 300 KiB", "POST", MAPS, (422,), json.dumps({"metadata": {"name": "a", "annotations": {"a": "x" * 300_000}}}).encode()),  # noqa: E501
@@ -159,7 +159,7 @@ CASES = [
     Case("a zero byte in a name", "GET", f"{MAPS}/a%00b", (400, 404)),
     Case("a slash in a name", "GET", f"{MAPS}/a%2Fb", (400, 404)),
     Case("a percent-encoded name that is not UTF-8", "GET", f"{MAPS}/%ff%fe", (400, 404)),
-    Case("an upper-case name", "POST", MAPS, (422,), config_map("UPPER")),
+    Case("an upper-case name", "POST", MAPS, (422,), config_map_json("UPPER")),
     Case("another kind of object", "POST", MAPS, (400,), b'{"apiVersion":"v1","kind":"Pod","metadata":{"name":"x"}}'),
     Case("an unknown apiVersion", "POST", MAPS, (400,), b'{"apiVersion":"v9","kind":"ConfigMap","metadata":{"name":"x"}}'),
     # query parameters
@@ -175,16 +175,16 @@ CASES = [
     Case("timeoutSeconds=abc", "GET", f"{MAPS}?watch=1&timeoutSeconds=abc", (400,)),
     Case("resourceVersionMatch=Maybe", "GET", f"{MAPS}?resourceVersion=1&resourceVersionMatch=Maybe", (422,)),
     Case("sendInitialEvents without watch", "GET", f"{MAPS}?sendInitialEvents=true", (422,)),
-    Case("dryRun=Some", "POST", f"{MAPS}?dryRun=Some", (400, 422), config_map("dry")),
-    Case("fieldValidation=Maybe", "POST", f"{MAPS}?fieldValidation=Maybe", (400, 422), config_map("dry")),
-    Case("a fieldManager of 300 letters", "POST", f"{MAPS}?fieldManager={'m' * 300}", (400, 422), config_map("dry")),
+    Case("dryRun=Some", "POST", f"{MAPS}?dryRun=Some", (400, 422), config_map_json("dry")),
+    Case("fieldValidation=Maybe", "POST", f"{MAPS}?fieldValidation=Maybe", (400, 422), config_map_json("dry")),
+    Case("a fieldManager of 300 letters", "POST", f"{MAPS}?fieldManager={'m' * 300}", (400, 422), config_map_json("dry")),
     # patches and options
     Case("a merge patch that is a list", "PATCH", f"{MAPS}/kept", (400, 422), b"[]", MERGE),
     Case("a JSON patch that is an object", "PATCH", f"{MAPS}/kept", (400,), b"{}", JSON_PATCH),
     Case("a JSON patch of a missing field", "PATCH", f"{MAPS}/kept", (422,), b'[{"op":"remove","path":"/x/y"}]', JSON_PATCH),
     Case("a patch that changes the type of a field", "PATCH", f"{MAPS}/kept", (400, 422), b'{"data":[1]}', MERGE),
     Case("a patch that changes the kind", "PATCH", f"{MAPS}/kept", (400, 422), b'{"kind":"Pod"}', MERGE),
-    Case("an apply without fieldManager", "PATCH", f"{MAPS}/kept", (400, 422), config_map("kept"), APPLY),
+    Case("an apply without fieldManager", "PATCH", f"{MAPS}/kept", (400, 422), config_map_json("kept"), APPLY),
     Case("an apply that is a list", "PATCH", f"{MAPS}/kept?fieldManager=m", (400,), b"- 1", APPLY),
     Case("delete with a broken body", "DELETE", f"{MAPS}/kept", (400,), b"{nonsense"),
     Case("delete with an unknown policy", "DELETE", f"{MAPS}/kept", (400, 422), b'{"propagationPolicy":"Perhaps"}'),
@@ -219,7 +219,7 @@ async def send(session: aiohttp.ClientSession, server: ApiServer, case: Case) ->
 
 
 async def test_bad_requests_get_their_status_and_change_nothing(server, session):
-    kept = Case("", "POST", MAPS, (201,), config_map("kept", data={"a": "1"}))
+    kept = Case("", "POST", MAPS, (201,), config_map_json("kept", data={"a": "1"}))
     before = json.loads((await send(session, server, kept))[1])
     wrong = []
     for case in CASES:

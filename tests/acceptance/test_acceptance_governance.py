@@ -18,6 +18,7 @@ import yaml
 from kubernetes.client import ApiException
 
 from apiserver.cluster import LocalCluster
+from tests import builders
 from tests.acceptance.conftest import Etcd, Kubectl
 from tests.acceptance.extension import serve_extension
 from tests.acceptance.player import play_all
@@ -85,10 +86,10 @@ def test_the_python_client_with_every_rule_and_extension(kube: LocalCluster):
     with kubernetes.config.new_client_from_config(config_file=str(kube.kubeconfig_path)) as api:
         core, admission = kubernetes.client.CoreV1Api(api), kubernetes.client.AdmissionregistrationV1Api(api)
 
-        def pod(image: str = "registry.example.com/web:1", **container: object) -> dict:
-            containers = [{"name": "web", "image": image, **container}]
+        def team_pod(image: str = "registry.example.com/web:1", **container: object) -> dict:
+            containers = [builders.container("web", image, **container)]
             metadata = {"generateName": "web-", "labels": {"team": "shop"}}
-            return {"metadata": metadata, "spec": {"containers": containers}}
+            return builders.pod("", namespace=None, metadata=metadata, containers=containers)
 
         def reject(pod: dict) -> str:
             """Tries to create a pod, and returns the server's message."""
@@ -98,27 +99,29 @@ def test_the_python_client_with_every_rule_and_extension(kube: LocalCluster):
 
         # Pod security, limits and quotas
         core.patch_namespace("default", {"metadata": {"labels": {"pod-security.kubernetes.io/enforce": "baseline"}}})
-        assert 'PodSecurity "baseline:latest"' in reject(pod(securityContext={"privileged": True}))
+        assert 'PodSecurity "baseline:latest"' in reject(team_pod(securityContext={"privileged": True}))
         limits = {"limits": [{"type": "Container", "defaultRequest": {"cpu": "100m"}, "max": {"cpu": "1"}}]}
         core.create_namespaced_limit_range("default", {"metadata": {"name": "sizes"}, "spec": limits})
-        large = pod(resources={"limits": {"cpu": "2"}})
+        large = team_pod(resources={"limits": {"cpu": "2"}})
         assert "maximum cpu usage per Container is 1, but limit is 2" in reject(large)
         quota = {"metadata": {"name": "small"}, "spec": {"hard": {"requests.cpu": "150m"}}}
         core.create_namespaced_resource_quota("default", quota)
         kube.wait("resourcequota/small", lambda found: found["status"].get("used"))
-        assert core.create_namespaced_pod("default", pod()).spec.containers[0].resources.requests == {"cpu": "100m"}
-        assert "exceeded quota: small, requested: requests.cpu=100m, used: requests.cpu=100m" in reject(pod())
+        assert core.create_namespaced_pod("default", team_pod()).spec.containers[0].resources.requests == {
+            "cpu": "100m"
+        }
+        assert "exceeded quota: small, requested: requests.cpu=100m, used: requests.cpu=100m" in reject(team_pod())
         core.delete_namespaced_resource_quota("small", "default")
 
         # The same rules as a policy and as a webhook
         binding = {"metadata": {"name": "rules"}, "spec": {"policyName": "rules", "validationActions": ["Deny"]}}
         admission.create_validating_admission_policy(manifest("rules.yaml"))
         admission.create_validating_admission_policy_binding(binding)
-        message = reject(pod("registry.example.com/web:latest"))
+        message = reject(team_pod("registry.example.com/web:latest"))
         assert message.endswith("denied request: images need a fixed version")
         admission.delete_validating_admission_policy("rules")
         admission.create_validating_webhook_configuration(manifest("rules-webhook.yaml"))
-        message = reject(pod("docker.io/web:1"))
+        message = reject(team_pod("docker.io/web:1"))
         assert message.endswith("denied the request: images have to come from registry.example.com")
 
         # An aggregated API

@@ -17,6 +17,7 @@ from apiserver.cluster import LocalCluster, write_kubeconfig
 from apiserver.config import ApiServerConfig
 from apiserver.server import ApiServer
 from kvcluster import AsyncCluster
+from tests import builders
 from tests.acceptance.script import MANIFESTS
 from tests.ports import free_ports
 
@@ -24,22 +25,12 @@ SHIRT = yaml.safe_load((MANIFESTS / "shirt.yaml").read_text())
 """A CRD."""
 
 
-def config_map(name: str, **data: str) -> dict:
-    metadata = {"name": name, "namespace": "default"}
-    return {"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data}
+def app_pod(name: str) -> dict:
+    return builders.pod(name, metadata={"labels": {"app": name}}, containers=[builders.container("main", "busybox")])
 
 
-def pod(name: str) -> dict:
-    metadata = {"name": name, "namespace": "default", "labels": {"app": name}}
-    spec = {"containers": [{"name": "main", "image": "busybox"}]}
-    return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
-
-
-def deployment(name: str, replicas: int) -> dict:
-    template = {"metadata": {"labels": {"app": name}}, "spec": pod(name)["spec"]}
-    spec = {"replicas": replicas, "selector": {"matchLabels": {"app": name}}, "template": template}
-    metadata = {"name": name, "namespace": "default"}
-    return {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": metadata, "spec": spec}
+def app_deployment(name: str, replicas: int) -> dict:
+    return builders.deployment(name, replicas=replicas, template_spec=app_pod(name)["spec"])
 
 
 def shirt(name: str, **spec: object) -> dict:

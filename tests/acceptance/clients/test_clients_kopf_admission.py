@@ -10,7 +10,7 @@ from kopf.testing import KopfRunner
 
 from apiserver.errors import StatusError
 from kvcluster.security.pki import issue_serving, make_authority
-from tests.acceptance.clients.conftest import config_map
+from tests.builders import config_map
 
 OPERATOR = Path(__file__).parent / "operator_admission.py"
 

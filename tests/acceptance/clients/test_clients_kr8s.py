@@ -9,7 +9,8 @@ import pytest
 from kr8s.asyncio.objects import ConfigMap, CustomResourceDefinition, Deployment, Pod, new_class
 
 from apiserver.config import KUBERNETES_VERSION
-from tests.acceptance.clients.conftest import SHIRT, config_map, deployment, pod, shirt
+from tests.acceptance.clients.conftest import SHIRT, app_deployment, app_pod, shirt
+from tests.builders import config_map
 from tests.waiting import WAIT_S
 
 
@@ -33,7 +34,7 @@ async def test_objects_and_patches(api):
 
 
 async def test_a_deployment_is_scaled(api):
-    made = await Deployment(deployment("d", replicas=1), api=api)
+    made = await Deployment(app_deployment("d", replicas=1), api=api)
     await made.create()
     await made.scale(2)
     async with asyncio.timeout(WAIT_S):
@@ -42,7 +43,7 @@ async def test_a_deployment_is_scaled(api):
 
 
 async def test_waiting_for_a_pod_and_reading_its_log(api):
-    talker = await Pod(pod("talker"), api=api)
+    talker = await Pod(app_pod("talker"), api=api)
     await talker.create()
     async with asyncio.timeout(WAIT_S):
         await talker.wait("condition=Ready")

@@ -15,7 +15,8 @@ from kubernetes.informer import SharedInformer
 
 from apiserver.cluster import LocalCluster
 from apiserver.config import KUBERNETES_VERSION
-from tests.acceptance.clients.conftest import SHIRT, config_map, deployment, pod, shirt
+from tests.acceptance.clients.conftest import SHIRT, app_deployment, app_pod, shirt
+from tests.builders import config_map
 from tests.waiting import WAIT_S
 
 
@@ -37,14 +38,14 @@ def watch_until(is_done: Callable, list_objects: Callable, *arguments: object, *
 
 
 def test_create_list_read_and_delete_a_pod(core):
-    created = core.create_namespaced_pod("default", pod("solo"))
+    created = core.create_namespaced_pod("default", app_pod("solo"))
     assert created.metadata.uid
     assert created.status.phase == "Pending"
     assert created.spec.service_account_name == "default"
     listed = core.list_namespaced_pod("default", label_selector="app=solo")
     assert [item.metadata.name for item in listed.items] == ["solo"]
     with pytest.raises(ApiException) as duplicate:
-        core.create_namespaced_pod("default", pod("solo"))
+        core.create_namespaced_pod("default", app_pod("solo"))
     assert duplicate.value.status == 409
     core.delete_namespaced_pod("solo", "default", grace_period_seconds=0)
     with pytest.raises(ApiException) as missing:
@@ -84,7 +85,7 @@ def test_apply_with_a_conflict(api):
 
 
 def test_create_from_dict(api, core):
-    kubernetes.utils.create_from_dict(api, pod("from-dict"))
+    kubernetes.utils.create_from_dict(api, app_pod("from-dict"))
     template = {"spec": {"restartPolicy": "Never", "containers": [{"name": "c", "image": "busybox"}]}}
     job = {"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "j"}, "spec": {"template": template}}
     kubernetes.utils.create_from_dict(api, job)
@@ -113,7 +114,7 @@ def test_a_watch_reports_a_pod_until_it_runs(core):
     with ThreadPoolExecutor() as threads:
         watcher = threads.submit(watch)
         watching.wait(WAIT_S)
-        core.create_namespaced_pod("default", pod("solo"))
+        core.create_namespaced_pod("default", app_pod("solo"))
         seen = watcher.result()
     assert seen[0] == ("ADDED", "Pending")
     assert seen[-1] == ("MODIFIED", "Running")
@@ -147,7 +148,7 @@ async def test_an_informer_continues_after_a_restart(server):
 
 def test_scale_autoscaler_and_dynamic_client(api):
     apps = kubernetes.client.AppsV1Api(api)
-    created = apps.create_namespaced_deployment("default", deployment("d", replicas=2))
+    created = apps.create_namespaced_deployment("default", app_deployment("d", replicas=2))
     scaled = apps.patch_namespaced_deployment_scale("d", "default", {"spec": {"replicas": 3}})
     assert scaled.spec.replicas == 3
     dynamic = kubernetes.dynamic.DynamicClient(api)
@@ -185,7 +186,7 @@ def test_custom_resources(api):
 
 
 def test_logs_eviction_and_versions(api, core):
-    core.create_namespaced_pod("default", pod("talker"))
+    core.create_namespaced_pod("default", app_pod("talker"))
     selector = {"field_selector": "metadata.name=talker"}
     watch_until(lambda pod: pod.status.phase == "Running", core.list_namespaced_pod, "default", **selector)
     assert core.read_namespaced_pod_log("talker", "default")

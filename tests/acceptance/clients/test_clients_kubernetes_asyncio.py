@@ -10,7 +10,8 @@ from kubernetes_asyncio import client as k
 from kubernetes_asyncio import config, watch
 from kubernetes_asyncio.dynamic import DynamicClient
 
-from tests.acceptance.clients.conftest import SHIRT, config_map, pod, shirt
+from tests.acceptance.clients.conftest import SHIRT, app_pod, shirt
+from tests.builders import config_map
 from tests.waiting import WAIT_S
 
 
@@ -39,7 +40,7 @@ async def test_a_watch_reports_a_pod_until_it_runs(api):
     core = k.CoreV1Api(api)
     phases = []
     async with asyncio.timeout(WAIT_S), watch.Watch() as stream:
-        await core.create_namespaced_pod("default", pod("p"))
+        await core.create_namespaced_pod("default", app_pod("p"))
         async for event in stream.stream(core.list_namespaced_pod, "default", timeout_seconds=WAIT_S):
             phases.append(event["object"].status.phase)
             if phases[-1] == "Running":

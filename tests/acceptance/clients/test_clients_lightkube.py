@@ -15,7 +15,7 @@ from lightkube.resources.apps_v1 import Deployment
 from lightkube.resources.core_v1 import ConfigMap, Pod
 from lightkube.types import PatchType
 
-from tests.acceptance.clients.conftest import SHIRT, deployment, pod, shirt
+from tests.acceptance.clients.conftest import SHIRT, app_deployment, app_pod, shirt
 from tests.waiting import WAIT_S
 
 Shirt = create_namespaced_resource("stable.example.com", "v1", "Shirt", "shirts")
@@ -28,12 +28,12 @@ async def client(kubeconfig) -> AsyncIterator[AsyncClient]:
     await made.close()
 
 
-def config_map(name: str, **data: str) -> ConfigMap:
+def config_map_model(name: str, **data: str) -> ConfigMap:
     return ConfigMap(metadata=ObjectMeta(name=name, namespace="default"), data=data)
 
 
 async def test_objects_and_patches(client):
-    made = await client.create(config_map("c", a="1"))
+    made = await client.create(config_map_model("c", a="1"))
     patched = await client.patch(ConfigMap, "c", {"data": {"b": "2"}}, patch_type=PatchType.MERGE)
     assert patched.data == {"a": "1", "b": "2"}
     with pytest.raises(ApiError) as stale:
@@ -48,17 +48,17 @@ async def test_objects_and_patches(client):
 
 
 async def test_apply_with_a_conflict(client):
-    await client.apply(config_map("s", a="1"))
+    await client.apply(config_map_model("s", a="1"))
     with pytest.raises(ApiError) as conflict:
-        await client.apply(config_map("s", a="2"), field_manager="other")
+        await client.apply(config_map_model("s", a="2"), field_manager="other")
     assert conflict.value.status.code == 409
     assert conflict.value.status.details.causes[0].reason == "FieldManagerConflict"
-    forced = await client.apply(config_map("s", a="2"), field_manager="other", force=True)
+    forced = await client.apply(config_map_model("s", a="2"), field_manager="other", force=True)
     assert forced.data == {"a": "2"}
 
 
 async def test_waiting_for_a_pod_and_reading_its_log(client):
-    await client.create(Pod.from_dict(pod("p")))
+    await client.create(Pod.from_dict(app_pod("p")))
     async with asyncio.timeout(WAIT_S):
         ready = await client.wait(Pod, "p", for_conditions=["Ready"])
     assert ready.status.podIP
@@ -67,7 +67,7 @@ async def test_waiting_for_a_pod_and_reading_its_log(client):
 
 
 async def test_a_deployment_is_scaled(client):
-    await client.create(Deployment.from_dict(deployment("d", replicas=1)))
+    await client.create(Deployment.from_dict(app_deployment("d", replicas=1)))
     scale = await client.get(Deployment.Scale, "d")
     assert scale.spec.replicas == 1
     await client.patch(Deployment.Scale, "d", {"spec": {"replicas": 2}})
@@ -75,15 +75,15 @@ async def test_a_deployment_is_scaled(client):
 
 
 async def test_a_collection_is_deleted(client):
-    await client.create(config_map("x"))
-    await client.create(config_map("y"))
+    await client.create(config_map_model("x"))
+    await client.create(config_map_model("y"))
     await client.deletecollection(ConfigMap)
     names = {each.metadata.name async for each in client.list(ConfigMap)}
     assert names.isdisjoint({"x", "y"})
 
 
 async def test_a_watch_reports_existing_objects(client):
-    await client.create(config_map("x"))
+    await client.create(config_map_model("x"))
     async with asyncio.timeout(WAIT_S):
         async for event, obj in client.watch(ConfigMap):
             if obj.metadata.name == "x":

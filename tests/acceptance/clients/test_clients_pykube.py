@@ -7,7 +7,8 @@ import asyncio
 import pykube
 import pytest
 
-from tests.acceptance.clients.conftest import SHIRT, config_map, deployment, pod, shirt
+from tests.acceptance.clients.conftest import SHIRT, app_deployment, app_pod, shirt
+from tests.builders import config_map
 
 
 @pytest.fixture
@@ -30,7 +31,7 @@ def test_objects_and_patches(api):
 
 
 def test_watching_a_pod_and_reading_its_log(api):
-    talker = pykube.Pod(api, pod("talker"))
+    talker = pykube.Pod(api, app_pod("talker"))
     talker.create()
     pods = pykube.Pod.objects(api, namespace="default").filter(field_selector={"metadata.name": "talker"})
     for event in pods.watch():
@@ -40,7 +41,7 @@ def test_watching_a_pod_and_reading_its_log(api):
 
 
 def test_a_deployment_is_scaled(api):
-    made = pykube.Deployment(api, deployment("d", replicas=1))
+    made = pykube.Deployment(api, app_deployment("d", replicas=1))
     made.create()
     while True:
         try:

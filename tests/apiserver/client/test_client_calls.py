@@ -18,6 +18,7 @@ from apiserver.client import (
 )
 from apiserver.errors import StatusError, expired, service_unavailable
 from tests.apiserver.transports import WithoutAccept
+from tests.builders import config_map
 
 POD = {
     "kind": "Pod",
@@ -72,22 +73,13 @@ async def test_a_wrong_uid_or_resource_version_is_a_conflict(client):
     assert rejected.value.reason == "Conflict"
 
 
-def config_map(value: str) -> dict:
-    return {
-        "apiVersion": "v1",
-        "kind": "ConfigMap",
-        "metadata": {"name": "one", "namespace": "default"},
-        "data": {"v": value},
-    }
-
-
 async def test_applying_a_field_of_another_manager_is_a_conflict(client):
-    applied = await client.apply("configmaps", config_map("1"), field_manager="first")
+    applied = await client.apply("configmaps", config_map("one", v="1"), field_manager="first")
     assert applied["data"] == {"v": "1"}
     with pytest.raises(StatusError) as caught:
-        await client.apply("configmaps", config_map("2"), field_manager="second")
+        await client.apply("configmaps", config_map("one", v="2"), field_manager="second")
     assert caught.value.reason == "Conflict"
-    applied = await client.apply("configmaps", config_map("2"), field_manager="second", force=True)
+    applied = await client.apply("configmaps", config_map("one", v="2"), field_manager="second", force=True)
     assert applied["data"] == {"v": "2"}
 
 

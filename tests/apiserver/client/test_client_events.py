@@ -18,7 +18,7 @@ def recorder(client, clock) -> EventRecorder:
     return EventRecorder(client, component="tester", clock=clock)
 
 
-def pod(number: int) -> dict:
+def numbered_pod(number: int) -> dict:
     return {**POD, "metadata": {**POD["metadata"], "name": f"p-{number}", "uid": f"u-{number}"}}
 
 
@@ -99,7 +99,7 @@ async def test_an_event_that_cannot_be_stored_is_dropped(recorder, api):
 
 async def test_new_events_are_dropped_while_the_queue_is_full(recorder, caplog):
     for number in range(MAX_QUEUED + 100):
-        recorder.event(pod(number), "Normal", "Flood", "")
+        recorder.event(numbered_pod(number), "Normal", "Flood", "")
     assert caplog.text.count("new ones are dropped") == 1
     await recorder.close()
 
@@ -129,6 +129,6 @@ async def test_events_about_one_object_are_rate_limited(recorder, api, clock):
 
 async def test_the_limit_does_not_affect_other_objects(recorder, api):
     for number in range(40):
-        recorder.event(pod(number), "Normal", "SuccessfulCreate", "")
+        recorder.event(numbered_pod(number), "Normal", "SuccessfulCreate", "")
     await recorder.flushed()
     assert len(api.all("events")) == 40

@@ -12,11 +12,11 @@ from hypothesis import strategies as st
 
 from apiserver.client import Indexer, Informer, InformerFactory, key_of
 from apiserver.errors import service_unavailable
+from tests import builders
 
 
-def config_map(name: str, value: str = "", **labels: str) -> dict:
-    metadata = {"name": name, "namespace": "default", "labels": labels}
-    return {"kind": "ConfigMap", "metadata": metadata, "data": {"v": value}}
+def labeled_config_map(name: str, value: str = "", **labels: str) -> dict:
+    return builders.config_map(name, metadata={"labels": labels}, v=value)
 
 
 class Log:
@@ -45,11 +45,11 @@ async def informer(client, clock) -> AsyncIterator[Informer]:
 
 
 async def test_handlers_see_each_change_once_in_order(client, informer, settle):
-    await client.create("configmaps", config_map("a"))
+    await client.create("configmaps", labeled_config_map("a"))
     log = Log(informer)
     await informer.synced()
     await settle()
-    await client.create("configmaps", config_map("b"))
+    await client.create("configmaps", labeled_config_map("b"))
     await client.patch("configmaps", "a", {"data": {"v": "2"}}, "default")
     await client.delete("configmaps", "b", "default")
     await settle()
@@ -62,14 +62,14 @@ async def test_an_interrupted_watch_is_resumed_without_a_list(client, api, infor
     await informer.synced()
     await settle()
     api.hang_up()
-    await client.create("configmaps", config_map("a"))
+    await client.create("configmaps", labeled_config_map("a"))
     await eventually(lambda: log.lines == ["add a"])
     assert api.requests.count("GET /api/v1/configmaps") == 1
 
 
 async def test_after_a_compaction_handlers_see_the_differences(client, api, informer, settle, eventually):
     for name in ("kept", "changed", "deleted", "replaced"):
-        await client.create("configmaps", config_map(name))
+        await client.create("configmaps", labeled_config_map(name))
     log = Log(informer)
     await informer.synced()
     await settle()
@@ -78,9 +78,9 @@ async def test_after_a_compaction_handlers_see_the_differences(client, api, info
     api.hang_up()
     await client.delete("configmaps", "deleted", "default")
     await client.delete("configmaps", "replaced", "default")
-    await client.create("configmaps", config_map("replaced"))
+    await client.create("configmaps", labeled_config_map("replaced"))
     await client.patch("configmaps", "changed", {"data": {"v": "2"}}, "default")
-    await client.create("configmaps", config_map("new"))
+    await client.create("configmaps", labeled_config_map("new"))
     api.compact()
     await eventually(lambda: len(log.lines) >= 5, step_s=0.2)
     assert sorted(log.lines) == ["add new", "add replaced", "delete deleted", "delete replaced", "update changed 2"]
@@ -117,7 +117,7 @@ async def test_a_handler_that_raises_does_not_affect_others(client, informer, se
     informer.add_handler(on_add=lambda obj: 1 / 0)
     log = Log(informer)
     await informer.synced()
-    await client.create("configmaps", config_map("a"))
+    await client.create("configmaps", labeled_config_map("a"))
     await settle()
     assert log.lines == ["add a"] and "a handler of v1/configmaps raised" in caplog.text
 

@@ -7,6 +7,7 @@ import asyncio
 import pytest
 
 from apiserver.client import InformerFactory
+from tests import builders
 from tests.waiting import WAIT_S
 
 
@@ -16,23 +17,18 @@ def api(api):
     return api
 
 
-def config_map(name: str, value: str = "1") -> dict:
-    return {
-        "apiVersion": "v1",
-        "kind": "ConfigMap",
-        "metadata": {"name": name, "namespace": "default", "labels": {"a": "b"}},
-        "data": {"v": value},
-    }
+def labeled_config_map(name: str, value: str = "1") -> dict:
+    return builders.config_map(name, metadata={"labels": {"a": "b"}}, v=value)
 
 
 async def test_one_watch_sends_existing_objects_and_changes(client, api, clock, settle):
-    await client.create("configmaps", config_map("one"))
+    await client.create("configmaps", labeled_config_map("one"))
     api.requests.clear()
     async with InformerFactory(client, clock) as informers:
         informer = informers.informer("configmaps", namespace="default")
         await informer.synced()
         assert [obj["metadata"]["name"] for obj in informer.list()] == ["one"]
-        await client.create("configmaps", config_map("two"))
+        await client.create("configmaps", labeled_config_map("two"))
         await settle()
         assert informer.get("two", "default")["data"] == {"v": "1"}
         path = "/api/v1/namespaces/default/configmaps"
@@ -43,10 +39,10 @@ async def test_an_interrupted_watch_is_resumed_without_a_list(client, api, clock
     async with InformerFactory(client, clock) as informers:
         informer = informers.informer("configmaps", namespace="default")
         await informer.synced()
-        await client.create("configmaps", config_map("one"))
+        await client.create("configmaps", labeled_config_map("one"))
         await settle()
         api.hang_up()
-        await client.create("configmaps", config_map("two"))
+        await client.create("configmaps", labeled_config_map("two"))
         await settle()
         clock.advance(2.0)
         await settle()
@@ -58,7 +54,7 @@ async def test_an_interrupted_watch_is_resumed_without_a_list(client, api, clock
 
 
 async def test_an_informer_can_watch_metadata_only(client, clock, settle):
-    await client.create("configmaps", config_map("one"))
+    await client.create("configmaps", labeled_config_map("one"))
     async with InformerFactory(client, clock) as informers:
         informer = informers.informer("configmaps", namespace="default", metadata_only=True)
         await informer.synced()
@@ -106,7 +102,7 @@ NO_PROGRESS = (
 async def test_objects_are_listed_in_pages_if_the_first_watch_ends_before_it_has_sent_all(
     client, api, clock, settle, last
 ):
-    await client.create("configmaps", config_map("one"))
+    await client.create("configmaps", labeled_config_map("one"))
     interrupted, real = Interrupted(last), api.stream
 
     async def stream(method, path, **options):
@@ -123,6 +119,6 @@ async def test_objects_are_listed_in_pages_if_the_first_watch_ends_before_it_has
         async with asyncio.timeout(WAIT_S):
             await informer.synced()
         assert [obj["metadata"]["name"] for obj in informer.list()] == ["one"]
-        await client.create("configmaps", config_map("two"))
+        await client.create("configmaps", labeled_config_map("two"))
         await settle()
         assert informer.get("two", "default")

@@ -17,6 +17,7 @@ from apiserver.client import Client, HttpTransport, is_ready, load_kubeconfig
 from apiserver.cluster import AsyncLocalCluster, LocalCluster, SupervisedCluster
 from apiserver.errors import StatusError
 from tests.apiserver.changes import changed
+from tests.builders import pod
 from tests.waiting import WAIT_S
 
 
@@ -34,11 +35,6 @@ def send(url: str, path: str, body: Any = None, method: str = "POST", **headers:
             return response.status, json.load(response)
     except HTTPError as error:
         return error.code, json.load(error)["message"]
-
-
-def pod(name: str) -> dict[str, Any]:
-    spec = {"containers": [{"name": "c", "image": "i"}]}
-    return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "namespace": "default"}, "spec": spec}
 
 
 def roles(url: str) -> dict[str, str]:

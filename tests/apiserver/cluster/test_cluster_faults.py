@@ -14,6 +14,7 @@ from kubernetes.watch import Watch
 from urllib3.exceptions import ProtocolError, ReadTimeoutError
 
 from apiserver.cluster import LocalCluster
+from tests.builders import job
 
 
 @pytest.fixture(scope="module")
@@ -52,11 +53,6 @@ def events(kube: LocalCluster, core: CoreV1Api) -> Iterator[Any]:
 
 def create(core: CoreV1Api, name: str = "login", **options: Any) -> None:
     core.create_namespaced_secret("default", {"metadata": {"name": name}}, **options)
-
-
-def job(name: str) -> dict[str, Any]:
-    template = {"spec": {"restartPolicy": "Never", "containers": [{"name": "c", "image": "i"}]}}
-    return {"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": name}, "spec": {"template": template}}
 
 
 def name_of(event: Any) -> str:
@@ -143,7 +139,7 @@ def test_the_response_to_a_successful_request_is_lost(kube: LocalCluster, core: 
 
 def test_a_fault_can_affect_a_single_controller(kube: LocalCluster):
     with kube.fail(503, verb="create", user_agent="*/job-controller"):
-        kube.apply(job("late"))
+        kube.apply(job("late", namespace=None))
         kube.apply({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "team"}})
         kube.settle()
         assert kube.get("serviceaccount/default", namespace="team"), "another controller was affected"
@@ -174,7 +170,7 @@ def test_the_controllers_resume_a_broken_watch_at_once(kube: LocalCluster):
     for number in range(4):
         kube.advance(seconds=2)
         kube.drop_watches(user_agent="kube-controller-manager")
-        kube.apply(job(f"job-{number}"))
+        kube.apply(job(f"job-{number}", namespace=None))
         kube.settle()
         assert kube.list("pods", label_selector=f"job-name=job-{number}"), f"no pod after {number + 1} breaks"
 

@@ -50,7 +50,7 @@ def running() -> Iterator[LocalCluster]:
         yield cluster
 
 
-def deployment(
+def deployment_yaml(
     name: str, container: str = "", pod: str = "", *, image: str = "web:1", namespace: str = "default"
 ) -> str:
     """Builds a manifest. `container` and `pod` are further fields, each with a leading comma."""
@@ -68,15 +68,15 @@ spec:
 
 BROKEN = "".join((
     RULES,
-    deployment("misspelt", image="web:no-such-version"),
-    deployment("large", ", resources: {requests: {memory: 1Ti}}"),
-    deployment("picky", pod=", nodeSelector: {disk: ssd}"),
-    deployment("data", pod=", volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]"),
-    deployment("crash", ", command: [sh, -c, exit 3]"),
-    deployment("guarded"),
-    deployment("extra", namespace="small"),
-    deployment("configured", ", envFrom: [{configMapRef: {name: site}}]"),
-    deployment("probed", ", readinessProbe: {httpGet: {port: web}}"),
+    deployment_yaml("misspelt", image="web:no-such-version"),
+    deployment_yaml("large", ", resources: {requests: {memory: 1Ti}}"),
+    deployment_yaml("picky", pod=", nodeSelector: {disk: ssd}"),
+    deployment_yaml("data", pod=", volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]"),
+    deployment_yaml("crash", ", command: [sh, -c, exit 3]"),
+    deployment_yaml("guarded"),
+    deployment_yaml("extra", namespace="small"),
+    deployment_yaml("configured", ", envFrom: [{configMapRef: {name: site}}]"),
+    deployment_yaml("probed", ", readinessProbe: {httpGet: {port: web}}"),
 ))  # fmt: skip
 REASONS = {
     "deployment/misspelt": "ImagePullBackOff: .*web:no-such-version: not found",
@@ -120,7 +120,7 @@ def test_ten_common_mistakes_have_the_same_reason_everywhere(kube: LocalCluster,
 
 
 def test_a_ready_object_has_no_reason(kube: LocalCluster):
-    kube.apply(deployment("web"))
+    kube.apply(deployment_yaml("web"))
     kube.advance(minutes=1)
     assert kube.why() == kube.why("deployment/web") == ""
 
@@ -128,8 +128,8 @@ def test_a_ready_object_has_no_reason(kube: LocalCluster):
 def test_the_reason_can_be_a_node_or_a_pvc(kube: LocalCluster):
     claim = "spec: {accessModes: [ReadWriteOnce], storageClassName: fast, resources: {requests: {storage: 1Gi}}}"
     kube.apply(f"apiVersion: v1\nkind: PersistentVolumeClaim\nmetadata: {{name: data}}\n{claim}\n")
-    kube.apply(deployment("db", pod=", volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]"))
-    kube.apply(deployment("web"))
+    kube.apply(deployment_yaml("db", pod=", volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]"))
+    kube.apply(deployment_yaml("web"))
     kube.advance(minutes=1)
     assert kube.why() == (
         "deployment/db: 0 of 1 pods are ready: 0/2 nodes are available: pod has unbound immediate PersistentVolumeClaims. "
@@ -143,9 +143,9 @@ def test_the_reason_can_be_a_node_or_a_pvc(kube: LocalCluster):
 
 
 def test_a_rollout_that_is_stuck_is_not_ready(kube: LocalCluster):
-    kube.apply(deployment("web"))
+    kube.apply(deployment_yaml("web"))
     kube.advance(minutes=1)
-    kube.apply(deployment("web", image="web:404"))
+    kube.apply(deployment_yaml("web", image="web:404"))
     kube.advance(minutes=1)
     assert kube.why("deployment/web").startswith("its rollout is not finished: ImagePullBackOff")
 

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from apiserver.cluster import LocalCluster
+from tests.builders import workload
 
 CONTROLLERS = "kube-controller-manager*"
 POD_SPEC = {"containers": [{"name": "web", "image": "nginx:1"}]}
@@ -35,12 +36,6 @@ def apply_custom_object(kube: LocalCluster, status: object, kind: str = "Site") 
 
 def ready(**fields: object) -> dict[str, Any]:
     return {"conditions": [{"type": "Ready", "status": "True", **fields}]}
-
-
-def workload(kind: str, image: str = "nginx:1") -> dict[str, Any]:
-    template = {"metadata": {"labels": {"app": "web"}}, "spec": {"containers": [{"name": "web", "image": image}]}}
-    spec = {"selector": {"matchLabels": {"app": "web"}}, "template": template}
-    return {"apiVersion": "apps/v1", "kind": kind, "metadata": {"name": "web"}, "spec": spec}
 
 
 KUBECTL_WAIT = [
@@ -90,7 +85,7 @@ def test_a_custom_kind_with_a_built_in_name_is_judged_by_its_conditions(kube: Lo
 
 
 def test_the_timeout_for_a_missing_condition_shows_the_status(kube: LocalCluster):
-    kube.apply(workload("StatefulSet"))
+    kube.apply(workload("StatefulSet", namespace=None, image="nginx:1"))
     kube.advance(seconds=5)
     with pytest.raises(TimeoutError, match="it has no conditions and no phase; its status: .*readyReplicas=1"):
         kube.wait("statefulset/web", "Ready", timeout_s=0)
@@ -98,12 +93,12 @@ def test_the_timeout_for_a_missing_condition_shows_the_status(kube: LocalCluster
 
 @pytest.mark.parametrize("kind", ["Deployment", "StatefulSet", "DaemonSet"])
 def test_a_changed_workload_is_not_ready_before_its_rollout_is_finished(kube: LocalCluster, kind: str):
-    kube.apply(workload(kind))
+    kube.apply(workload(kind, namespace=None, image="nginx:1"))
     kube.advance(seconds=5)
     assert kube.why() == ""
     with kube.fail(503, resource="pods", user_agent=CONTROLLERS):  # no pod is replaced
         with kube.fail(503, resource=f"{kind.lower()}s/status", user_agent=CONTROLLERS):
-            kube.apply(workload(kind, "nginx:2"))
+            kube.apply(workload(kind, namespace=None, image="nginx:2"))
             assert "its status is stale" in kube.why()
         kube.advance(seconds=60)
         assert kube.why().startswith(f"{kind.lower()}/web: its rollout is not finished")

@@ -17,6 +17,7 @@ from kubernetes import config
 
 from apiserver import LocalCluster
 from apiserver.server.fault_injection import LoggedRequest
+from tests.builders import config_map
 from tests.processes import run_process
 from tests.waiting import WAIT_S
 
@@ -36,10 +37,6 @@ DEPLOYMENT: dict[str, Any] = {
         "template": {"metadata": {"labels": {"app": "blog"}}, "spec": POD["spec"]},
     },
 }
-
-
-def config_map(name: str) -> dict[str, Any]:
-    return {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}}
 
 
 def test_a_pod_runs_in_a_cluster_with_default_options():
@@ -63,14 +60,16 @@ async def test_blocking_clients_and_subprocesses_work_inside_a_coroutine():
 
 def test_several_threads_and_event_loops_can_use_one_cluster():
     with LocalCluster(nodes=0) as kube:
-        threads = [threading.Thread(target=kube.apply, args=(config_map(f"t{number}"),)) for number in range(8)]
+        threads = [
+            threading.Thread(target=kube.apply, args=(config_map(f"t{number}", namespace=None),)) for number in range(8)
+        ]
         for thread in threads:
             thread.start()
         for thread in threads:
             thread.join()
 
         async def apply(name: str) -> None:
-            await kube.aio.apply(config_map(name))
+            await kube.aio.apply(config_map(name, namespace=None))
             async with kube.client() as client:
                 assert await client.get("configmaps", name, "default")
 
@@ -159,7 +158,13 @@ def test_reset_restores_the_baseline():
     with LocalCluster(time="auto") as kube:
         first = kube.dump("namespaces", "configmaps", "services", "nodes")
         kube.fail(status=500, verb="get")
-        kube.apply([config_map("a"), POD, {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "team"}}])
+        kube.apply(
+            [
+                config_map("a", namespace=None),
+                POD,
+                {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "team"}},
+            ]
+        )
         kube.node("node-0").fail()
         kube.reset()
         assert kube.dump("namespaces", "configmaps", "services", "nodes") == first

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from tests import builders
 from tests.apiserver.transports import PassingTransport
 
 CONTAINERS = [{"name": "c", "image": "agent:1"}]
@@ -24,10 +25,8 @@ async def add_node(world, name: str) -> None:
 
 
 def daemon_set(template_spec: dict | None = None, **spec) -> dict:
-    template = {"metadata": {"labels": {"app": "agent"}}, "spec": {"containers": CONTAINERS, **(template_spec or {})}}
-    spec = {"selector": {"matchLabels": {"app": "agent"}}, "template": template, **spec}
-    metadata = {"name": "agent", "namespace": "default"}
-    return {"metadata": metadata, "spec": spec}
+    template_spec = {"containers": CONTAINERS, **(template_spec or {})}
+    return builders.workload("DaemonSet", "agent", template_spec=template_spec, **spec)
 
 
 def node_of(pod: dict) -> str:

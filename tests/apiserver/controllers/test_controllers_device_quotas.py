@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.apiserver.controllers.claims import CLAIMS
-from tests.apiserver.controllers.test_controllers_quotas import add_quota, has_used, pod, rejection
+from tests.apiserver.controllers.test_controllers_quotas import add_quota, has_used, pod_with_resources, rejection
 
 CLASSES = "resource.k8s.io/v1/deviceclasses"
 GPUS = "gpu.example.com.deviceclass.resource.k8s.io/devices"
@@ -70,7 +70,7 @@ async def test_pods_and_claims_share_the_quota_of_an_extended_resource(world):
     await add_class(world, extendedResourceName="example.com/gpu")
     await add_quota(world, {EXTENDED: "3"})
     amounts = {"example.com/gpu": "1"}
-    await world.client.create("pods", pod("p", resources={"requests": amounts, "limits": amounts}))
+    await world.client.create("pods", pod_with_resources("p", resources={"requests": amounts, "limits": amounts}))
     await world.client.create(CLAIMS, claim("a", of_class(count=2)))
     assert f"requested: {EXTENDED}=1, used: {EXTENDED}=3" in await rejection(world, CLAIMS, claim("b", of_class()))
     await world.client.delete(CLAIMS, "a", "default")
@@ -82,7 +82,9 @@ async def test_the_claim_that_the_scheduler_makes_for_a_pod_is_not_counted_again
     await add_class(world, extendedResourceName="example.com/gpu")
     await add_quota(world, {EXTENDED: "2"})
     amounts = {"example.com/gpu": "2"}
-    created = await world.client.create("pods", pod("p", resources={"requests": amounts, "limits": amounts}))
+    created = await world.client.create(
+        "pods", pod_with_resources("p", resources={"requests": amounts, "limits": amounts})
+    )
     owner = {"apiVersion": "v1", "kind": "Pod", "name": "p", "uid": created["metadata"]["uid"], "controller": True}
     metadata = {
         "annotations": {"resource.kubernetes.io/extended-resource-claim": "true"},

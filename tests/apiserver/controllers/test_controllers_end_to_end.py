@@ -16,6 +16,7 @@ from apiserver.server import ApiServer
 from kvcluster import AsyncCluster
 from tests.apiserver.changes import until
 from tests.apiserver.controllers.conftest import cancel
+from tests.builders import deployment
 from tests.waiting import WAIT_S
 
 LABELS = {"app": "web"}
@@ -58,18 +59,6 @@ async def cluster(client) -> AsyncIterator[Client]:
     await cancel(tasks)
 
 
-def deployment(replicas: int, namespace: str = "default") -> dict:
-    containers = [{"name": "web", "image": "web:1"}]
-    return {
-        "metadata": {"name": "web", "namespace": namespace},
-        "spec": {
-            "replicas": replicas,
-            "selector": {"matchLabels": LABELS},
-            "template": {"metadata": {"labels": LABELS}, "spec": {"containers": containers}},
-        },
-    }
-
-
 def is_ready(pod: dict) -> bool:
     conditions = pod.get("status", {}).get("conditions") or []
     return any(condition["type"] == "Ready" and condition["status"] == "True" for condition in conditions)
@@ -99,7 +88,7 @@ def rolled_out(replicas: int) -> Callable[[list[dict]], bool]:
 
 
 async def test_a_deployment_is_scaled_and_updated(cluster):
-    await cluster.create("apps/v1/deployments", deployment(3))
+    await cluster.create("apps/v1/deployments", deployment(replicas=3))
     await until(cluster, "pods", running(3))
     await cluster.patch("apps/v1/deployments", "web", {"spec": {"replicas": 10}}, "default")
     await until(cluster, "pods", running(10))
@@ -117,7 +106,7 @@ async def test_a_deployment_is_scaled_and_updated(cluster):
 
 
 async def test_a_deleted_deployment_deletes_its_replica_sets_and_pods(cluster):
-    await cluster.create("apps/v1/deployments", deployment(3))
+    await cluster.create("apps/v1/deployments", deployment(replicas=3))
     await until(cluster, "pods", running(3))
     await cluster.delete("apps/v1/deployments", "web", "default")
     await until(cluster, "pods", lambda pods: not pods)
@@ -127,7 +116,7 @@ async def test_a_deleted_deployment_deletes_its_replica_sets_and_pods(cluster):
 async def test_a_deleted_namespace_is_emptied_and_removed(cluster):
     await cluster.create("namespaces", {"metadata": {"name": "team"}})
     await until(cluster, "serviceaccounts", lambda found: bool(found), "team")
-    await cluster.create("apps/v1/deployments", deployment(3, "team"))
+    await cluster.create("apps/v1/deployments", deployment(replicas=3, namespace="team"))
     await until(cluster, "pods", running(3), "team")
     await cluster.delete("namespaces", "team")
     await until(cluster, "namespaces", lambda found: "team" not in [n["metadata"]["name"] for n in found])
@@ -139,7 +128,7 @@ async def test_a_service_finds_its_pods(cluster):
     spec = {"selector": LABELS, "ports": [{"port": 80, "targetPort": 8080}]}
     metadata = {"name": "web", "namespace": "default"}
     await cluster.create("services", {"metadata": metadata, "spec": spec})
-    await cluster.create("apps/v1/deployments", deployment(3))
+    await cluster.create("apps/v1/deployments", deployment(replicas=3))
 
     def serves_three(slices: list[dict]) -> bool:
         ours = [s for s in slices if s["metadata"].get("labels", {}).get("kubernetes.io/service-name") == "web"]

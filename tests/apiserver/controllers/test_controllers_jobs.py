@@ -8,6 +8,7 @@ from apiserver.controllers.job_indexes import COMPLETION_INDEX, format_indexes, 
 from apiserver.controllers.job_plan import count_pods, plan
 from apiserver.controllers.pod_control import BURST
 from apiserver.errors import StatusError
+from tests.builders import job
 
 JOBS = "batch/v1/jobs"
 TRACKING = "batch.kubernetes.io/job-tracking"
@@ -17,12 +18,6 @@ TRACKING = "batch.kubernetes.io/job-tracking"
 async def jobs(world):
     await world.run("job-controller")
     return world
-
-
-def job(restart: str = "Never", **spec) -> dict:
-    template = {"spec": {"containers": [{"name": "c", "image": "i"}], "restartPolicy": restart}}
-    metadata = {"name": "work", "namespace": "default"}
-    return {"metadata": metadata, "spec": {"template": template, **spec}}
 
 
 async def status(world) -> dict:

@@ -13,14 +13,13 @@ from apiserver.controllers import LocalVolumeController
 from apiserver.controllers.local_volumes import CLASSES, PROVISIONER
 from apiserver.controllers.volume_binder import STORAGE_PROVISIONERS
 from apiserver.objects.placement import SELECTED_NODE
+from tests import builders
 from tests.waiting import WAIT_S
 
 
-def claim(name: str, node: str = "", **spec) -> Object:
+def pvc_for_node(name: str, node: str = "", **spec) -> Object:
     """Builds a PVC. `node` is the node that the scheduler has selected for the pod that uses it."""
-    spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}, **spec}
-    annotations = {SELECTED_NODE: node} if node else {}
-    return {"metadata": {"name": name, "namespace": "default", "annotations": annotations}, "spec": spec}
+    return builders.pvc(name, metadata={"annotations": {SELECTED_NODE: node} if node else {}}, **spec)
 
 
 def pod_with(claim_name: str) -> Object:
@@ -51,7 +50,7 @@ async def wait_for_no_volumes(volumes) -> None:
 
 
 async def test_a_directory_exists_from_node_selection_until_the_claim_is_gone(volumes, tmp_path):
-    await volumes.client.create("persistentvolumeclaims", claim("data"))
+    await volumes.client.create("persistentvolumeclaims", pvc_for_node("data"))
     await volumes.settle()
     assert (await volumes.one("persistentvolumeclaims", "data"))["status"] == {"phase": "Pending"}
     await volumes.client.create("pods", pod_with("data"))
@@ -77,7 +76,7 @@ async def test_a_directory_exists_from_node_selection_until_the_claim_is_gone(vo
 
 
 async def test_a_claim_says_since_when_no_pod_uses_it(volumes):
-    await volumes.client.create("persistentvolumeclaims", claim("data", "n"))
+    await volumes.client.create("persistentvolumeclaims", pvc_for_node("data", "n"))
     await volumes.client.create("pods", pod_with("data"))
     await volumes.settle()
 
@@ -93,7 +92,7 @@ async def test_a_claim_says_since_when_no_pod_uses_it(volumes):
 
 
 async def test_a_volume_is_expanded_with_its_claim(volumes):
-    await volumes.client.create("persistentvolumeclaims", claim("data", "n"))
+    await volumes.client.create("persistentvolumeclaims", pvc_for_node("data", "n"))
     await volumes.settle()
     more = {"spec": {"resources": {"requests": {"storage": "2Gi"}}}}
     await volumes.client.patch("persistentvolumeclaims", "data", more, "default")
@@ -103,11 +102,11 @@ async def test_a_volume_is_expanded_with_its_claim(volumes):
 
 
 async def test_a_claim_does_not_expand_the_volume_of_another_claim(volumes):
-    await volumes.client.create("persistentvolumeclaims", claim("data", "n"))
+    await volumes.client.create("persistentvolumeclaims", pvc_for_node("data", "n"))
     await volumes.settle()
     (volume,) = await volumes.all("persistentvolumes", None)
     more = {"requests": {"storage": "9Gi"}}
-    greedy = claim("greedy", resources=more, volumeName=volume["metadata"]["name"])
+    greedy = pvc_for_node("greedy", resources=more, volumeName=volume["metadata"]["name"])
     greedy["metadata"]["annotations"] = {STORAGE_PROVISIONERS[0]: PROVISIONER}
     await volumes.client.create("persistentvolumeclaims", greedy)
     await volumes.settle()
@@ -117,7 +116,7 @@ async def test_a_claim_does_not_expand_the_volume_of_another_claim(volumes):
 
 async def test_storage_classes_can_bind_immediately_and_retain_data(volumes, tmp_path):
     kept = {"metadata": {"name": "kept"}, "provisioner": PROVISIONER, "reclaimPolicy": "Retain"}
-    await volumes.client.create("persistentvolumeclaims", claim("data", storageClassName="kept"))
+    await volumes.client.create("persistentvolumeclaims", pvc_for_node("data", storageClassName="kept"))
     await volumes.client.create(CLASSES, kept)
     await volumes.settle()
     (volume,) = await volumes.all("persistentvolumes", None)
@@ -144,15 +143,15 @@ async def test_directories_of_others_are_never_removed(volumes, tmp_path):
 
 
 async def test_claims_of_other_storage_classes_are_ignored(volumes):
-    await volumes.client.create("persistentvolumeclaims", claim("data", "n", storageClassName="fast"))
-    await volumes.client.create("persistentvolumeclaims", claim("none", "n", storageClassName=""))
+    await volumes.client.create("persistentvolumeclaims", pvc_for_node("data", "n", storageClassName="fast"))
+    await volumes.client.create("persistentvolumeclaims", pvc_for_node("none", "n", storageClassName=""))
     await volumes.settle()
     assert await volumes.all("persistentvolumes", None) == []
 
 
 async def test_a_directory_that_cannot_be_created_is_reported(volumes, tmp_path):
     (tmp_path / "volumes").write_text("not a directory")
-    await volumes.client.create("persistentvolumeclaims", claim("data", "n"))
+    await volumes.client.create("persistentvolumeclaims", pvc_for_node("data", "n"))
     await volumes.settle()
     (event_message,) = {message for reason, message in await volumes.events() if reason == "ProvisioningFailed"}
     assert event_message.startswith('failed to provision volume with StorageClass "standard": ')
@@ -161,7 +160,7 @@ async def test_a_directory_that_cannot_be_created_is_reported(volumes, tmp_path)
 async def test_an_external_node_gets_a_directory_of_its_own(volumes, tmp_path):
     await volumes.client.create("nodes", {"metadata": {"name": "n1", "labels": {"kubernetes.io/hostname": "host-1"}}})
     await volumes.settle()
-    await volumes.client.create("persistentvolumeclaims", claim("data", node="n1"))
+    await volumes.client.create("persistentvolumeclaims", pvc_for_node("data", node="n1"))
     await volumes.settle()
     (volume,) = await volumes.all("persistentvolumes", None)
     directory = f"/var/lib/kvcluster/volumes/{volume['metadata']['name']}"

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from tests import builders
 from tests.apiserver.controllers.conftest import CONTAINERS
 
 
-def config_map(name: str, **metadata) -> dict:
-    return {"metadata": {"name": name, "namespace": "team", **metadata}}
+def team_config_map(name: str, **metadata) -> dict:
+    return builders.config_map(name, namespace="team", metadata=metadata)
 
 
 async def add_namespace(world) -> None:
@@ -29,7 +30,7 @@ async def test_a_namespace_gets_a_service_account_and_the_ca_certificate(world):
 async def test_in_a_deleted_namespace_pods_are_deleted_first(world):
     await world.run("namespace-controller", "serviceaccount-controller")
     await add_namespace(world)
-    await world.client.create("configmaps", config_map("settings"))
+    await world.client.create("configmaps", team_config_map("settings"))
     pod = {"metadata": {"name": "p", "namespace": "team"}, "spec": {"nodeName": "node-0", "containers": CONTAINERS}}
     await world.client.create("pods", pod)
     await world.client.delete("namespaces", "team")
@@ -51,7 +52,7 @@ async def is_gone(world) -> bool:
 async def test_a_finalizer_delays_the_deletion_of_a_namespace_and_is_reported(world):
     await world.run("namespace-controller")
     await add_namespace(world)
-    await world.client.create("configmaps", config_map("held", finalizers=["example.com/hold"]))
+    await world.client.create("configmaps", team_config_map("held", finalizers=["example.com/hold"]))
     await world.client.delete("namespaces", "team")
     await world.settle()
     conditions = (await world.one("namespaces", "team", None))["status"]["conditions"]

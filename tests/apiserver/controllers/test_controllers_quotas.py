@@ -11,20 +11,16 @@ from apiserver.config import ApiServerConfig
 from apiserver.errors import StatusError, ignoring
 from apiserver.server import ApiServer
 from kvcluster.cluster import AsyncCluster
+from tests import builders
 from tests.apiserver.controllers.conftest import World
+from tests.builders import config_map
 
 QUOTAS = "resourcequotas"
 CRDS = "apiextensions.k8s.io/v1/customresourcedefinitions"
 
 
-def config_map(name: str) -> dict:
-    return {"metadata": {"name": name, "namespace": "default"}}
-
-
-def pod(name: str, **spec) -> dict:
-    containers = [{"name": "c", "image": "i", "resources": spec.pop("resources", {})}]
-    metadata = {"name": name, "namespace": "default"}
-    return {"metadata": metadata, "spec": {"containers": containers, **spec}}
+def pod_with_resources(name: str, resources: dict | None = None, **spec) -> dict:
+    return builders.pod(name, **{"containers": [builders.container(resources=resources or {})], **spec})
 
 
 async def add_quota(world, hard: dict[str, str], name: str = "q", **spec) -> None:
@@ -51,22 +47,22 @@ async def test_a_full_quota_rejects_pods_until_one_finishes_or_is_deleted(world)
     await world.run("resourcequota-controller")
     await add_quota(world, {"pods": "1", "requests.cpu": "1", "count/pods": "5"})
     assert (
-        await rejection(world, "pods", pod("a"))
+        await rejection(world, "pods", pod_with_resources("a"))
         == 'pods "a" is forbidden: failed quota: q: must specify requests.cpu for: c'
     )
     half = {"requests": {"cpu": "500m"}}
-    assert await rejection(world, "pods", pod("a", resources={"requests": {"cpu": "2"}})) == (
+    assert await rejection(world, "pods", pod_with_resources("a", resources={"requests": {"cpu": "2"}})) == (
         'pods "a" is forbidden: exceeded quota: q, requested: requests.cpu=2, used: requests.cpu=0, limited: requests.cpu=1'
     )
-    await world.client.create("pods", pod("a", resources=half))
+    await world.client.create("pods", pod_with_resources("a", resources=half))
     assert await has_used(world, **{"pods": "1", "requests.cpu": "500m"})
     assert "requested: pods=1, used: pods=1, limited: pods=1" in await rejection(
-        world, "pods", pod("b", resources=half)
+        world, "pods", pod_with_resources("b", resources=half)
     )
     await world.finish("a")
     before_s = world.clock.monotonic_s()
     await world.until(lambda: has_used(world, **{"pods": "0", "requests.cpu": "0", "count/pods": "1"}), step_s=0.02)
-    await world.client.create("pods", pod("b", resources=half))
+    await world.client.create("pods", pod_with_resources("b", resources=half))
     await world.client.delete("pods", "b", "default", grace_period_s=0)
     await world.until(lambda: has_used(world, pods="0"), step_s=0.02)
     assert world.clock.monotonic_s() - before_s < 2, "freed quota was not available within 2 s"
@@ -75,7 +71,7 @@ async def test_a_full_quota_rejects_pods_until_one_finishes_or_is_deleted(world)
 async def test_a_replica_set_reports_once_why_it_cannot_create_pods(world):
     await world.run("resourcequota-controller", "replicaset-controller")
     await add_quota(world, {"pods": "1"})
-    template = {"metadata": {"labels": {"app": "a"}}, "spec": pod("")["spec"]}
+    template = {"metadata": {"labels": {"app": "a"}}, "spec": pod_with_resources("")["spec"]}
     spec = {"replicas": 3, "selector": {"matchLabels": {"app": "a"}}, "template": template}
     await world.client.create("apps/v1/replicasets", {"metadata": {"name": "a", "namespace": "default"}, "spec": spec})
 
@@ -172,15 +168,15 @@ async def test_a_custom_resource_is_counted_after_its_version_has_changed(world)
 async def test_a_quota_counts_the_pods_of_its_scope(world, scope, inside, outside):
     await world.run("resourcequota-controller")
     await add_quota(world, {"pods": "0"}, **scope)
-    await world.client.create("pods", pod("outside", **outside))
-    assert "exceeded quota: q" in await rejection(world, "pods", pod("inside", **inside))
+    await world.client.create("pods", pod_with_resources("outside", **outside))
+    assert "exceeded quota: q" in await rejection(world, "pods", pod_with_resources("inside", **inside))
 
 
 async def test_a_change_that_moves_an_object_into_the_scope_of_a_full_quota_is_rejected(world):
     await world.run("resourcequota-controller")
     await add_quota(world, {"pods": "0"}, scopes=["Terminating"])
     await add_quota(world, {"requests.cpu": "1"}, "other")
-    await world.client.create("pods", pod("p", resources={"requests": {"cpu": "1"}}))
+    await world.client.create("pods", pod_with_resources("p", resources={"requests": {"cpu": "1"}}))
     with pytest.raises(StatusError, match="exceeded quota: q, requested: pods=1, used: pods=0, limited: pods=0"):
         await world.client.patch("pods", "p", {"spec": {"activeDeadlineSeconds": 1000}}, "default")
     await world.client.patch("pods", "p", {"metadata": {"labels": {"a": "b"}}}, "default")

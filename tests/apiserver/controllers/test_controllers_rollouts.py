@@ -9,16 +9,9 @@ import pytest
 
 from apiserver.client import InformerFactory
 from apiserver.errors import StatusError
+from tests.builders import deployment, workload
 
 LABELS = {"app": "web"}
-
-
-def deployment(replicas: int = 3, image: str = "web:1", **spec) -> dict:
-    template = {"metadata": {"labels": LABELS}, "spec": {"containers": [{"name": "web", "image": image}]}}
-    return {
-        "metadata": {"name": "web", "namespace": "default"},
-        "spec": {"replicas": replicas, "selector": {"matchLabels": LABELS}, "template": template, **spec},
-    }
 
 
 class Rollout:
@@ -94,7 +87,7 @@ async def rollout(run, api, client, clock, eventually) -> Rollout:
 
 
 async def test_a_deployment_creates_pods_and_reports_their_status(rollout):
-    await rollout.client.create("apps/v1/deployments", deployment(3))
+    await rollout.client.create("apps/v1/deployments", deployment(replicas=3))
     await rollout.eventually(lambda: len(rollout.pods()) == 3)
     (replica_set,) = rollout.api.all("replicasets")
     template_hash = replica_set["metadata"]["labels"]["pod-template-hash"]
@@ -113,7 +106,7 @@ async def test_a_deployment_creates_pods_and_reports_their_status(rollout):
 
 
 async def test_scaling_up_and_down(rollout):
-    await rollout.client.create("apps/v1/deployments", deployment(3))
+    await rollout.client.create("apps/v1/deployments", deployment(replicas=3))
     await rollout.eventually(lambda: len(rollout.pods()) == 3)
     await rollout.roll_out()
     await rollout.client.scale("apps/v1/deployments", "web", "default", 10)
@@ -125,7 +118,7 @@ async def test_scaling_up_and_down(rollout):
 
 
 async def test_a_rolling_update_respects_max_surge_and_max_unavailable(rollout):
-    await rollout.client.create("apps/v1/deployments", deployment(4))
+    await rollout.client.create("apps/v1/deployments", deployment(replicas=4))
     await rollout.eventually(lambda: len(rollout.pods()) == 4)
     await rollout.roll_out()
     rolling = {"type": "RollingUpdate", "rollingUpdate": {"maxSurge": 1, "maxUnavailable": 1}}
@@ -150,7 +143,7 @@ async def test_a_rolling_update_respects_max_surge_and_max_unavailable(rollout):
 
 
 async def test_a_failing_update_keeps_enough_old_pods_and_can_be_undone(rollout, settle):
-    await rollout.client.create("apps/v1/deployments", deployment(4))
+    await rollout.client.create("apps/v1/deployments", deployment(replicas=4))
     await rollout.eventually(lambda: len(rollout.pods()) == 4)
     await rollout.roll_out()
     await rollout.set_image("web:bad")
@@ -170,7 +163,7 @@ async def test_a_failing_update_keeps_enough_old_pods_and_can_be_undone(rollout,
 
 
 async def test_recreate_stops_all_old_pods_before_the_first_new_one(rollout, settle):
-    await rollout.client.create("apps/v1/deployments", deployment(2, strategy={"type": "Recreate"}))
+    await rollout.client.create("apps/v1/deployments", deployment(replicas=2, strategy={"type": "Recreate"}))
     await rollout.eventually(lambda: len(rollout.pods()) == 2)
     for pod in rollout.pods():
         await rollout.client.bind(pod["metadata"]["name"], "default", "node-0")
@@ -185,7 +178,7 @@ async def test_recreate_stops_all_old_pods_before_the_first_new_one(rollout, set
 
 
 async def test_a_paused_deployment_is_scaled_but_not_updated(rollout, settle):
-    await rollout.client.create("apps/v1/deployments", deployment(2))
+    await rollout.client.create("apps/v1/deployments", deployment(replicas=2))
     await rollout.eventually(lambda: len(rollout.pods()) == 2)
     await rollout.roll_out()
     await rollout.edit(paused=True)
@@ -202,7 +195,7 @@ async def test_a_paused_deployment_is_scaled_but_not_updated(rollout, settle):
 
 
 async def test_progress_is_not_judged_while_a_deployment_is_paused(rollout, settle):
-    await rollout.client.create("apps/v1/deployments", deployment(2))
+    await rollout.client.create("apps/v1/deployments", deployment(replicas=2))
     await rollout.eventually(lambda: len(rollout.pods()) == 2)
     await rollout.roll_out()
     seen: list[str] = []
@@ -226,7 +219,7 @@ async def test_progress_is_not_judged_while_a_deployment_is_paused(rollout, sett
 
 
 async def test_only_changes_by_users_are_new_generations(rollout):
-    await rollout.client.create("apps/v1/deployments", deployment(1))
+    await rollout.client.create("apps/v1/deployments", deployment(replicas=1))
     for generation, image in enumerate(("web:1", "web:2", "web:3"), start=1):
         await rollout.set_image(image)
         await rollout.eventually(lambda image=image: rollout.pods(image))
@@ -237,7 +230,7 @@ async def test_only_changes_by_users_are_new_generations(rollout):
 
 
 async def test_old_replica_sets_beyond_the_history_limit_are_deleted(rollout):
-    await rollout.client.create("apps/v1/deployments", deployment(1, revisionHistoryLimit=1))
+    await rollout.client.create("apps/v1/deployments", deployment(replicas=1, revisionHistoryLimit=1))
     for number in range(1, 5):
         await rollout.set_image(f"web:{number}")
         await rollout.eventually(lambda number=number: rollout.pods(f"web:{number}"))
@@ -247,7 +240,7 @@ async def test_old_replica_sets_beyond_the_history_limit_are_deleted(rollout):
 
 
 async def test_a_deleted_pod_is_replaced_before_it_has_stopped(rollout):
-    await rollout.client.create("apps/v1/deployments", deployment(2))
+    await rollout.client.create("apps/v1/deployments", deployment(replicas=2))
     await rollout.eventually(lambda: len(rollout.pods()) == 2)
     victim = rollout.pods()[0]["metadata"]["name"]
     await rollout.client.bind(victim, "default", "node-0")
@@ -262,7 +255,7 @@ async def test_pods_are_adopted_and_released_by_their_labels(rollout):
         "spec": {"containers": [{"name": "web", "image": "web:0"}]},
     }
     await rollout.client.create("pods", orphan)
-    await rollout.client.create("apps/v1/replicasets", deployment(2))  # both kinds have the same fields
+    await rollout.client.create("apps/v1/replicasets", workload("ReplicaSet", replicas=2))
     await rollout.eventually(lambda: len(rollout.pods()) == 2)
     await rollout.eventually(lambda: rollout.api.one("pods", "orphan")["metadata"].get("ownerReferences"))
     patch = {"metadata": {"labels": {"app": "other"}}}
@@ -274,7 +267,7 @@ async def test_pods_are_adopted_and_released_by_their_labels(rollout):
 async def test_after_a_rejection_pods_are_retried_in_small_batches(rollout, settle):
     posts = "POST /api/v1/namespaces/default/pods"
     rollout.api.fail(posts, StatusError(403, "Forbidden", "exceeded quota"), times=3)
-    await rollout.client.create("apps/v1/deployments", deployment(100))
+    await rollout.client.create("apps/v1/deployments", deployment(replicas=100))
     await settle()
     assert rollout.api.requests.count(posts) <= 3, "the controller did not stop after a rejection"
     await rollout.eventually(lambda: len(rollout.pods()) == 100)
@@ -282,7 +275,7 @@ async def test_after_a_rejection_pods_are_retried_in_small_batches(rollout, sett
 
 
 async def test_interrupted_watches_do_not_cause_surplus_pods(rollout, settle):
-    await rollout.client.create("apps/v1/deployments", deployment(5))
+    await rollout.client.create("apps/v1/deployments", deployment(replicas=5))
     await rollout.eventually(lambda: len(rollout.pods()) == 5)
     for _ in range(3):
         rollout.api.hang_up()
@@ -296,7 +289,7 @@ async def test_interrupted_watches_do_not_cause_surplus_pods(rollout, settle):
 
 async def test_controllers_do_not_modify_the_deployment_spec(rollout, api):
     """The fixture `api` also checks that no controller modifies the objects that it shares with the server."""
-    await rollout.client.create("apps/v1/deployments", deployment(3))
+    await rollout.client.create("apps/v1/deployments", deployment(replicas=3))
     before = copy.deepcopy(api.one("deployments", "web")["spec"])
     await rollout.eventually(lambda: len(rollout.pods()) == 3)
     await rollout.roll_out()

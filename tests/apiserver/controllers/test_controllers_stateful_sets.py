@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from tests import builders
 from tests.call_counter import CountedCalls
 
 CONTAINERS = [{"name": "c", "image": "web:1"}]
@@ -18,20 +19,13 @@ async def sets(world):
 
 
 def stateful_set(replicas: int = 3, **spec) -> dict:
-    spec = {
-        "replicas": replicas,
-        "serviceName": "web",
-        "selector": {"matchLabels": {"app": "web"}},
-        "template": TEMPLATE,
-        **spec,
-    }
-    metadata = {"name": "web", "namespace": "default"}
-    return {"metadata": metadata, "spec": spec}
+    return builders.workload(
+        "StatefulSet", **{"replicas": replicas, "serviceName": "web", "template": TEMPLATE, **spec}
+    )
 
 
-def claim(name: str) -> dict:
-    spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
-    return {"metadata": {"name": name}, "spec": spec}
+def claim_template(name: str) -> dict:
+    return {"metadata": {"name": name}, "spec": builders.pvc(name)["spec"]}
 
 
 async def roll_out(world, **status) -> None:
@@ -212,7 +206,7 @@ async def test_a_failed_pod_is_created_again(sets):
 
 async def test_the_retention_policy_sets_the_owner_of_claims(sets):
     policy = {"whenDeleted": "Delete", "whenScaled": "Delete"}
-    obj = stateful_set(2, volumeClaimTemplates=[claim("data")], persistentVolumeClaimRetentionPolicy=policy)
+    obj = stateful_set(2, volumeClaimTemplates=[claim_template("data")], persistentVolumeClaimRetentionPolicy=policy)
     await sets.client.create(SETS, obj)
     await roll_out(sets, readyReplicas=2)
     assert await sets.names("persistentvolumeclaims") == ["data-web-0", "data-web-1"]
@@ -230,11 +224,11 @@ async def test_the_retention_policy_sets_the_owner_of_claims(sets):
 
 
 async def test_a_set_owns_claims_that_were_there_before_although_their_pods_still_wait(sets):
-    early = claim("data-web-0")
+    early = claim_template("data-web-0")
     early["metadata"]["namespace"] = "default"
     await sets.client.create("persistentvolumeclaims", early)
     policy = {"whenDeleted": "Delete"}
-    obj = stateful_set(1, volumeClaimTemplates=[claim("data")], persistentVolumeClaimRetentionPolicy=policy)
+    obj = stateful_set(1, volumeClaimTemplates=[claim_template("data")], persistentVolumeClaimRetentionPolicy=policy)
     await sets.client.create(SETS, obj)
     await sets.settle()
     assert (await sets.one("pods", "web-0"))["status"]["phase"] == "Pending"
@@ -267,12 +261,12 @@ async def test_a_new_set_takes_the_revision_of_an_earlier_one_with_the_same_temp
 
 
 async def test_events_say_which_claim_keeps_a_pod_from_being_created(sets):
-    held = claim("data-web-0")
+    held = claim_template("data-web-0")
     held["metadata"] |= {"namespace": "default", "finalizers": ["example.com/hold"]}
     await sets.client.create("persistentvolumeclaims", held)
     await sets.client.delete("persistentvolumeclaims", "data-web-0", "default")
     await sets.settle()
-    await sets.client.create(SETS, stateful_set(1, volumeClaimTemplates=[claim("data")]))
+    await sets.client.create(SETS, stateful_set(1, volumeClaimTemplates=[claim_template("data")]))
     await sets.settle()
     why = "Create Pod web-0 in StatefulSet web failed error: pvc data-web-0 is being deleted"
     assert await sets.events() == [("FailedCreate", why)] and not await sets.pods()
@@ -283,7 +277,7 @@ async def test_events_say_which_claim_keeps_a_pod_from_being_created(sets):
 
 
 async def test_a_retained_claim_has_no_owner(sets):
-    await sets.client.create(SETS, stateful_set(1, volumeClaimTemplates=[claim("data")]))
+    await sets.client.create(SETS, stateful_set(1, volumeClaimTemplates=[claim_template("data")]))
     await sets.settle()
     assert "ownerReferences" not in (await sets.one("persistentvolumeclaims", "data-web-0"))["metadata"]
 

@@ -10,6 +10,7 @@ import yaml
 
 from apiserver.diagnosis.activity import describe_change
 from apiserver.diagnosis.changes import ObjectChange
+from tests import builders
 
 CASES = yaml.safe_load(Path(__file__).with_name("activity.yaml").read_text())
 
@@ -19,8 +20,8 @@ def test_a_change_has_an_actor_and_a_verb(kind, old, new, line):
     assert str(describe_change(ObjectChange(kind, old, new, 0))) == line
 
 
-def pod(**status: Any) -> dict[str, Any]:
-    return {"metadata": {"name": "web"}, "spec": {"nodeName": "node-1"}, "status": status}
+def pod_with_status(**status: Any) -> dict[str, Any]:
+    return builders.pod("web", namespace=None, status=status, nodeName="node-1")
 
 
 ENDED = {"name": "c", "state": {"terminated": {"exitCode": 3, "reason": "Error"}}}
@@ -30,14 +31,16 @@ TAINT = {"key": "node.kubernetes.io/unreachable", "effect": "NoExecute", "timeAd
 @pytest.mark.parametrize(
     ("kind", "old", "new", "line"),
     [
-        ("Pod", pod(phase="Running"), pod(phase="Failed", containerStatuses=[ENDED]), "reports pod/web Error, exit code 3"),
-        ("Deployment", {**pod(), "spec": {"paused": True, "replicas": 1}}, {**pod(), "spec": {"replicas": 2}},
+        ("Pod", pod_with_status(phase="Running"), pod_with_status(phase="Failed", containerStatuses=[ENDED]),
+         "reports pod/web Error, exit code 3"),
+        ("Deployment", {**pod_with_status(), "spec": {"paused": True, "replicas": 1}},
+         {**pod_with_status(), "spec": {"replicas": 2}},
          "changes deployment/web spec.paused: true → (none), and 1 more"),
-        ("Node", {**pod(), "spec": {}}, {**pod(), "spec": {"taints": [TAINT]}},
+        ("Node", {**pod_with_status(), "spec": {}}, {**pod_with_status(), "spec": {"taints": [TAINT]}},
          "changes node/web spec.taints: + node.kubernetes.io/unreachable:NoExecute"),
-        ("ConfigMap", {**pod(), "data": {"mode": "old"}}, {**pod(), "data": {"mode": "new"}},
+        ("ConfigMap", {**pod_with_status(), "data": {"mode": "old"}}, {**pod_with_status(), "data": {"mode": "new"}},
          "changes configmap/web data.mode: old → new"),
-        ("Secret", {**pod(), "data": {"key": "b25l"}}, {**pod(), "data": {"key": "dHdv"}},
+        ("Secret", {**pod_with_status(), "data": {"key": "b25l"}}, {**pod_with_status(), "data": {"key": "dHdv"}},
          "changes secret/web data.key: changed"),
         ("Event", None, {"metadata": {"name": "web.1"}, "reason": "Killing", "message": "Stopping container c"},
          "creates event/web.1 Killing: Stopping container c"),

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
-from typing import Any
 
 import pytest
 
 from apiserver.client import is_ready
 from apiserver.cluster import LocalCluster
 from apiserver.diagnosis.changes import Changes, ObjectChange
+from tests.builders import pod
 
 RESOURCES = {"Pod": "pods", "ConfigMap": "configmaps", "Unknown": "example.com/v1/unknowns"}
 
@@ -19,11 +19,6 @@ RESOURCES = {"Pod": "pods", "ConfigMap": "configmaps", "Unknown": "example.com/v
 def running() -> Iterator[LocalCluster]:
     with LocalCluster(nodes=1) as cluster:
         yield cluster
-
-
-def pod(name: str) -> dict[str, Any]:
-    spec = {"containers": [{"name": "c", "image": "i"}]}
-    return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "namespace": "default"}, "spec": spec}
 
 
 def ends(changes: list[ObjectChange], name: str) -> list[tuple[bool, bool]]:

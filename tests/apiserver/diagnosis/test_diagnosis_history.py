@@ -17,6 +17,7 @@ from apiserver.diagnosis.history import build_history, build_last_changes, read_
 from apiserver.objects.kinds import catalog
 from apiserver.server.registry import Writers
 from kvcluster.timing.clock import SystemClock
+from tests.builders import config_map
 
 
 @pytest.fixture
@@ -33,12 +34,8 @@ def operator(cluster: AsyncLocalCluster) -> Client:
     return cluster.client(user_agent="my-operator/1.0")
 
 
-def config_map(name: str = "settings", **data: str) -> dict[str, Any]:
-    return {"metadata": {"name": name, "namespace": "default"}, "data": data}
-
-
 async def test_each_change_has_its_time_author_and_differences(cluster: AsyncLocalCluster, operator: Client):
-    await operator.create("configmaps", config_map(mode="old"))
+    await operator.create("configmaps", config_map("settings", mode="old"))
     await operator.patch("configmaps", "settings", {"data": {"mode": "new"}}, "default", field_manager="roll-out")
     await operator.delete("configmaps", "settings", "default")
     text = str(await cluster.history("cm/settings"))
@@ -69,7 +66,7 @@ async def test_the_history_of_a_pod_names_scheduler_and_kubelet(cluster: AsyncLo
 
 
 async def test_the_whole_history_begins_with_the_last_reset(cluster: AsyncLocalCluster, operator: Client):
-    await operator.create("configmaps", config_map())
+    await operator.create("configmaps", config_map("settings"))
     await operator.create("namespaces", {"metadata": {"name": "team"}})
     await operator.create("configmaps", {"metadata": {"name": "settings", "namespace": "team"}})
     names = {"configmaps/settings", "namespaces/team", "configmaps/settings -n team"}
@@ -79,13 +76,13 @@ async def test_the_whole_history_begins_with_the_last_reset(cluster: AsyncLocalC
 
 
 async def test_the_history_names_who_has_deleted_a_collection(cluster: AsyncLocalCluster, operator: Client):
-    await operator.create("configmaps", config_map())
+    await operator.create("configmaps", config_map("settings"))
     await cluster.client(user_agent="cleaner/1.0").delete_collection("configmaps", "default")
     assert [change.by for change in await cluster.history("cm/settings")] == ["my-operator", "cleaner"]
 
 
 async def test_compacted_changes_are_left_out(cluster: AsyncLocalCluster, operator: Client):
-    await operator.create("configmaps", config_map(mode="old"))
+    await operator.create("configmaps", config_map("settings", mode="old"))
     await operator.create("configmaps", config_map("later"))  # a compaction keeps the newest revision
     await cluster.store.faults.compact()
     await operator.patch("configmaps", "settings", {"data": {"mode": "new"}}, "default")
@@ -163,7 +160,7 @@ async def test_of_changes_that_the_server_has_forgotten_the_object_names_the_aut
 async def test_a_server_in_its_own_process_knows_the_authors_too(tmp_path: Path):
     async with SupervisedCluster(nodes=0, members=1, port=0, socket_dir=tmp_path, controllers=()) as cluster:
         client = cluster.client()
-        await client.create("configmaps", config_map(), field_manager="kubectl-create")
+        await client.create("configmaps", config_map("settings"), field_manager="kubectl-create")
         await client.delete("configmaps", "settings", "default")
         response = await client.raw("/kvcluster/history", query={"object": "cm/settings"})
         assert [(change["action"], change["by"]) for change in response["changes"]] == [

@@ -10,6 +10,7 @@ import pytest
 
 from apiserver.client import Client, Object, find_condition
 from apiserver.scheduler import Scheduler, SchedulerConfig
+from tests import builders
 
 
 @pytest.fixture
@@ -35,9 +36,8 @@ async def add_node(client: Client, name: str, cpu: str = "1") -> None:
     await client.patch("nodes", name, {"spec": {"taints": None}})
 
 
-def pod(name: str, cpu: str = "100m", **spec: Any) -> Object:
-    container = {"name": "c", "image": "i", "resources": {"requests": {"cpu": cpu}}}
-    return {"metadata": {"name": name, "namespace": "default"}, "spec": {"containers": [container], **spec}}
+def pod_with_cpu(name: str, cpu: str = "100m", **spec: Any) -> Object:
+    return builders.pod(name, **{"containers": builders.requesting(cpu=cpu), **spec})
 
 
 def node_of(api, name: str) -> str:

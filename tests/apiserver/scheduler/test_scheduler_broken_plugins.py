@@ -10,7 +10,7 @@ import pytest
 
 from apiserver.client import find_condition
 from apiserver.scheduler import SUCCESS, Scheduler, SchedulerConfig, Status
-from tests.apiserver.scheduler.conftest import add_node, node_of, pod, unscheduled_because
+from tests.apiserver.scheduler.conftest import add_node, node_of, pod_with_cpu, unscheduled_because
 
 REPAIRED = threading.Event()
 
@@ -81,7 +81,7 @@ async def test_a_faulty_plugin_delays_only_the_pods_it_fails_for(api, client, ru
         await add_node(client, name, cpu="8")
     run(config=SchedulerConfig(plugins=[Faulty()], plugin_limit_s=0.2))
     for name in (*MESSAGES, "good"):
-        await client.create("pods", pod(name))
+        await client.create("pods", pod_with_cpu(name))
     await eventually(lambda: node_of(api, "good"))
     for name, message in MESSAGES.items():  # on a busy host, any call may exceed the limit once, and is then retried
         await eventually(lambda name=name, message=message: unscheduled_because(api, name).startswith(message))
@@ -128,5 +128,5 @@ class Unhashable:
 async def test_an_unhashable_signature_is_reported(api, client, run, eventually):
     await add_node(client, "a")
     run(Unhashable())
-    await client.create("pods", pod("p"))
+    await client.create("pods", pod_with_cpu("p"))
     await eventually(lambda: "unhashable type" in unscheduled_because(api, "p"))

@@ -7,6 +7,7 @@ import pytest
 from apiserver.objects.meta import Object, load_config_file
 from apiserver.scheduler import Placement, PluginError, check_config, parse_config, simulate
 from apiserver.scheduler.config import build_profiles
+from tests import builders
 from tests.apiserver.scheduler.configurations import PATH, Case, describe, load, shorten
 
 CASES = [case for case in load() if case.line and case.line[0] != "#"]
@@ -56,9 +57,8 @@ def test_a_file_may_have_further_documents_but_no_duplicate_keys():
 GPU, DISK = "vendor.example/gpu", "ephemeral-storage"
 
 
-def node(name: str, **allocatable: str) -> Object:
-    status = {"allocatable": {"cpu": "4", "memory": "4Gi", "pods": "9", **allocatable}}
-    return {"metadata": {"name": name}, "status": status}
+def node_with(name: str, **allocatable: str) -> Object:
+    return builders.node(name, status={"allocatable": {"cpu": "4", "memory": "4Gi", "pods": "9", **allocatable}})
 
 
 def place(line: str, nodes: list[Object], requests: Object) -> Placement:
@@ -82,7 +82,7 @@ def place(line: str, nodes: list[Object], requests: Object) -> Placement:
     ],
 )
 def test_the_configuration_decides_whether_a_pod_fits(line: str, requests: Object, fits: bool):
-    assert bool(place(line, [node("a"), node("b")], requests).node) == fits
+    assert bool(place(line, [node_with("a"), node_with("b")], requests).node) == fits
 
 
 CURVE = "{type: RequestedToCapacityRatio, requestedToCapacityRatio: {shape: [{}, {utilization: 100, score: 10}]}}"
@@ -102,5 +102,5 @@ WITH_GPU = f"{{resources: [{{name: cpu}}, {{name: memory}}, {{name: {GPU}}}]}}"
     ids=["rounded", "without zeros", "disk", "unlisted GPU", "three resources", "no GPU requested"],
 )
 def test_arguments_change_scores(line: str, requests: Object, score: int):
-    placement = place(line, [node("a", **{GPU: "1", DISK: "1Gi"})], requests)
+    placement = place(line, [node_with("a", **{GPU: "1", DISK: "1Gi"})], requests)
     assert placement.scores["a"][line.split()[0]] == score

@@ -21,6 +21,7 @@ from apiserver.scheduler.config import build_profiles
 from apiserver.scheduler.cycle import ScheduleResult, SchedulingCycle
 from apiserver.scheduler.plugins import default_plugins
 from apiserver.scheduler.profile import SchedulingProfile
+from tests import builders
 from tests.apiserver.scheduler.configurations import HEADER
 from tests.call_counter import CountedCalls
 
@@ -33,9 +34,8 @@ def make_cache(*names: str, **specs: dict) -> Cache:
     return cache
 
 
-def make_pod(cpu: str = "100m") -> PodInfo:
-    spec = {"containers": [{"resources": {"requests": {"cpu": cpu}}}]}
-    return PodInfo({"metadata": {"namespace": "d", "name": "p", "uid": "u"}, "spec": spec})
+def pod_info(cpu: str = "100m") -> PodInfo:
+    return PodInfo(builders.pod(namespace="d", metadata={"uid": "u"}, containers=builders.requesting(cpu=cpu)))
 
 
 def default_profile() -> SchedulingProfile:
@@ -49,7 +49,7 @@ def schedule(profile: SchedulingProfile, pod: PodInfo, cache: Cache, choice: int
 
 def test_the_message_counts_nodes_by_reason_like_kube_scheduler():
     cache = make_cache("a", "b", "c", a={"unschedulable": True}, b={"taints": [{"key": "k", "effect": "NoSchedule"}]})
-    decision = schedule(default_profile(), make_pod("2"), cache)
+    decision = schedule(default_profile(), pod_info("2"), cache)
     assert decision.node_name is None
     assert decision.reason == (
         "0/3 nodes are available: 1 Insufficient cpu, 1 node(s) had untolerated taint(s), 1 node(s) were unschedulable. "
@@ -59,13 +59,13 @@ def test_the_message_counts_nodes_by_reason_like_kube_scheduler():
 
 
 def test_without_nodes_the_message_says_so():
-    decision = schedule(default_profile(), make_pod(), Cache())
+    decision = schedule(default_profile(), pod_info(), Cache())
     assert decision.reason == "no nodes available to schedule pods"
 
 
 def test_ties_are_broken_at_random():
     cache = make_cache("a", "b", "c")
-    chosen = {schedule(default_profile(), make_pod(), cache, choice).node_name for choice in range(3)}
+    chosen = {schedule(default_profile(), pod_info(), cache, choice).node_name for choice in range(3)}
     assert chosen == {"a", "b", "c"}
 
 
@@ -115,7 +115,7 @@ class HighScore:
     ids=lambda value: getattr(value, "name", ""),
 )
 def test_a_faulty_plugin_fails_the_decision(plugin: object, message: str):
-    decision = schedule(with_plugin(plugin), make_pod(), make_cache("a", "b"))
+    decision = schedule(with_plugin(plugin), pod_info(), make_cache("a", "b"))
     assert decision.failed
     assert decision.reason.startswith(message)
 
@@ -130,7 +130,7 @@ class RejectsAll:
 
 def test_a_plugin_names_the_events_after_which_to_retry():
     profile = with_plugin(RejectsAll())
-    decision = schedule(profile, make_pod(), make_cache("a"))
+    decision = schedule(profile, pod_info(), make_cache("a"))
     assert decision.reason.startswith("0/1 nodes are available: 1 node(s) were rejected.")
     assert profile.events_of(decision.rejected_by) == ["Node/Update"]
 
@@ -159,8 +159,8 @@ def test_built_in_plugins_accept_the_arguments_of_kube_scheduler():
         return build_profiles(parse_config(given), None)["default-scheduler"]
 
     cache = make_cache("a", "b")
-    cache.assume(make_pod("500m"), "b")
-    later = PodInfo({**make_pod().pod, "metadata": {"namespace": "d", "name": "later", "uid": "later"}})
+    cache.assume(pod_info("500m"), "b")
+    later = PodInfo({**pod_info().pod, "metadata": {"namespace": "d", "name": "later", "uid": "later"}})
     assert schedule(build(), later, cache).node_name == "a"
     assert (
         schedule(build(kind="NodeResourcesFitArgs", scoringStrategy={"type": "MostAllocated"}), later, cache).node_name
@@ -180,9 +180,9 @@ def test_a_plugin_can_be_disabled_for_one_extension_point():
         return build_profiles(parse_config(given), None)["default-scheduler"]
 
     cache = make_cache("a", "b", a={"taints": [{"key": "k", "effect": "NoSchedule"}]})
-    assert schedule(build("filter"), make_pod(), cache).node_name == "b"
+    assert schedule(build("filter"), pod_info(), cache).node_name == "b"
     lenient = build("filter", disabled=[{"name": "TaintToleration"}])
-    assert {schedule(lenient, make_pod(), cache, choice).node_name for choice in range(2)} == {"a", "b"}
+    assert {schedule(lenient, pod_info(), cache, choice).node_name for choice in range(2)} == {"a", "b"}
     assert build("score", enabled=[{"name": "ImageLocality", "weight": 9}]).weights["ImageLocality"] == 9
 
 
@@ -197,13 +197,13 @@ def test_nodes_are_compared_with_very_many_rules_in_steps_while_the_cluster_chan
     terms = [{"matchExpressions": [{"key": f"k{number}", "operator": "Exists"}]} for number in range(2000)]
     terms.append({"matchExpressions": [{"key": "k", "operator": "DoesNotExist"}]})
     needed = {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}}}
-    pod = PodInfo({"metadata": {"name": "q", "uid": "q"}, "spec": {**make_pod().spec, "affinity": needed}})
+    pod = PodInfo({"metadata": {"name": "q", "uid": "q"}, "spec": {**pod_info().spec, "affinity": needed}})
     decider = SchedulingCycle(default_profile(), cache, lambda count: 0)
-    assert list(decider.prepare(make_pod())) == [], "an ordinary pod needs no steps"
+    assert list(decider.prepare(pod_info())) == [], "an ordinary pod needs no steps"
     steps = decider.prepare(pod)
     for _ in range(15):
         next(steps)
-    cache.assume(make_pod("1"), "n0")
+    cache.assume(pod_info("1"), "n0")
     cache.remove_node("n1")
     cache.set_node({**cache.nodes["n2"].node, "metadata": {"name": "new"}})
     assert list(steps)
@@ -228,7 +228,7 @@ def test_pods_of_two_deployments_with_equal_templates_share_the_results_of_plugi
     cache = make_cache("a", "b", "c")
     decider = SchedulingCycle(with_plugin(Recording()), cache, lambda count: 0)
     for number, owner in enumerate(["one", "two", "one", "two"]):
-        pod = make_pod().pod
+        pod = pod_info().pod
         reference = {"kind": "ReplicaSet", "uid": owner, "controller": True}
         metadata = {**pod["metadata"], "name": f"p{number}", "ownerReferences": [reference]}
         info = PodInfo({**pod, "metadata": metadata})
@@ -243,7 +243,7 @@ def test_the_first_pod_of_a_deployment_does_not_scan_every_node():
     for owner in ("one", "two"):
         reference = {"kind": "ReplicaSet", "uid": owner, "controller": True}
         metadata = {"namespace": "d", "name": owner, "uid": owner, "ownerReferences": [reference]}
-        info = PodInfo({**make_pod().pod, "metadata": metadata})
+        info = PodInfo({**pod_info().pod, "metadata": metadata})
         with CountedCalls("apiserver.scheduler.plugins") as counted:
             cache.assume(info, decider.decide(info).node_name)
         calls.append(len(counted.names))

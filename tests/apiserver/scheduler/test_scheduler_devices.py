@@ -8,7 +8,7 @@ from apiserver.client import Client, Object
 from apiserver.errors import StatusError
 from apiserver.scheduler import ProfileConfig, SchedulerConfig, parse_config
 from tests.apiserver.scheduler.configurations import HEADER
-from tests.apiserver.scheduler.conftest import add_node, node_of, pod, unscheduled_because
+from tests.apiserver.scheduler.conftest import add_node, node_of, pod_with_cpu, unscheduled_because
 
 CLAIMS, CLASSES, SLICES = (
     f"resource.k8s.io/v1/{each}" for each in ("resourceclaims", "deviceclasses", "resourceslices")
@@ -41,7 +41,7 @@ async def add_claim(client: Client, name: str, count: int = 1) -> None:
 
 def user(name: str, claim: str, **spec: Any) -> Object:
     """Builds a pod that uses a claim."""
-    return pod(name, resourceClaims=[{"name": "gpu", "resourceClaimName": claim}], **spec)
+    return pod_with_cpu(name, resourceClaims=[{"name": "gpu", "resourceClaimName": claim}], **spec)
 
 
 def devices_of(api, claim: str) -> list[str]:
@@ -152,7 +152,7 @@ async def test_an_extended_resource_gets_devices_of_its_class(api, client, run, 
     await add_class(client, extendedResourceName="example.com/gpu")
     await add_gpus(client, "a", "gpu-0", "gpu-1")
     run()
-    wanted = pod("p")
+    wanted = pod_with_cpu("p")
     wanted["spec"]["containers"][0]["resources"] = {"limits": {"example.com/gpu": "2"}}
     await client.create("pods", wanted)
     await eventually(lambda: node_of(api, "p") == "a")
@@ -291,7 +291,7 @@ async def test_a_claim_for_extended_resources_is_replaced_if_the_binding_fails(a
     await add_gpus(client, "a", "gpu-0")
     api.fail("/binding", StatusError(500, "InternalError", "not now"))
     run()
-    wanted = pod("p")
+    wanted = pod_with_cpu("p")
     wanted["spec"]["containers"][0]["resources"] = {"limits": {"deviceclass.resource.kubernetes.io/gpu": "1"}}
     await client.create("pods", wanted)
     await eventually(lambda: node_of(api, "p") == "a", step_s=0.1)
@@ -310,7 +310,7 @@ async def test_nodes_with_a_device_plugin_need_no_claim_for_an_extended_resource
     await client.patch("nodes", "a", {"spec": {"taints": None}})
     run()
     for name in ("p", "q"):
-        wanted = pod(name)
+        wanted = pod_with_cpu(name)
         wanted["spec"]["containers"][0]["resources"] = {"limits": {"example.com/gpu": "1"}}
         await client.create("pods", wanted)
     await eventually(lambda: node_of(api, "p") == "a")
@@ -336,5 +336,5 @@ async def test_pods_without_claims_need_no_server_that_knows_devices(api, client
     api.fail("/apis/resource.k8s.io", StatusError(404, "NotFound", "an older server"), times=100)
     await add_node(client, "a")
     run()
-    await client.create("pods", pod("p"))
+    await client.create("pods", pod_with_cpu("p"))
     await eventually(lambda: node_of(api, "p") == "a")

@@ -8,22 +8,24 @@ import pytest
 
 from apiserver.scheduler import PodInfo
 from apiserver.scheduler.extended_resources import extended_requests
+from tests import builders
 
 GPU = "example.com/gpu"
 
 
-def container(name: str, count: int, **more: Any) -> dict[str, Any]:
-    return {"name": name, "resources": {"requests": {"cpu": "1", GPU: str(count)}}, **more}
+def gpu_container(name: str, count: int, **more: Any) -> dict[str, Any]:
+    return builders.container(name, resources={"requests": {"cpu": "1", GPU: str(count)}}, **more)
 
 
 @pytest.mark.parametrize(
     ("inits", "mains", "requests", "mappings"),
     [
-        ([], [container("a", 2), container("b", 1)], {"0-1": 2, "1-1": 1}, {("a", "0-1"), ("b", "1-1")}),
-        ([container("i", 1)], [container("a", 2)], {"1-1": 2}, {("i", "1-1"), ("a", "1-1")}),
-        ([container("i", 3)], [container("a", 2)], {"0-1": 1, "1-1": 2}, {("i", "0-1"), ("i", "1-1"), ("a", "1-1")}),
-        ([container("i", 1), container("j", 4)], [], {"1-1": 4}, {("i", "1-1"), ("j", "1-1")}),
-        ([container("s", 1, restartPolicy="Always"), container("i", 1)], [], {"0-1": 1, "1-1": 1}, {("s", "0-1"), ("i", "1-1")}),
+        ([], [gpu_container("a", 2), gpu_container("b", 1)], {"0-1": 2, "1-1": 1}, {("a", "0-1"), ("b", "1-1")}),
+        ([gpu_container("i", 1)], [gpu_container("a", 2)], {"1-1": 2}, {("i", "1-1"), ("a", "1-1")}),
+        ([gpu_container("i", 3)], [gpu_container("a", 2)], {"0-1": 1, "1-1": 2}, {("i", "0-1"), ("i", "1-1"), ("a", "1-1")}),
+        ([gpu_container("i", 1), gpu_container("j", 4)], [], {"1-1": 4}, {("i", "1-1"), ("j", "1-1")}),
+        ([gpu_container("s", 1, restartPolicy="Always"), gpu_container("i", 1)], [],
+         {"0-1": 1, "1-1": 1}, {("s", "0-1"), ("i", "1-1")}),
     ],
     ids=["each container", "init container uses others' devices", "and needs more", "one after the other", "sidecar"],
 )  # fmt: skip

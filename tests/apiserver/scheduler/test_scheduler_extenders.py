@@ -10,7 +10,7 @@ from aiohttp import web
 
 from apiserver.scheduler import SchedulerConfig, parse_config
 from tests.apiserver.scheduler.configurations import HEADER
-from tests.apiserver.scheduler.conftest import add_node, node_of, pod, unscheduled_because
+from tests.apiserver.scheduler.conftest import add_node, node_of, pod_with_cpu, unscheduled_because
 
 GPU = "example.com/gpu"
 
@@ -64,7 +64,7 @@ async def test_an_extender_filters_scores_and_binds(api, client, run, extender, 
             extender.url, filterVerb="filter", prioritizeVerb="prioritize", bindVerb="bind", nodeCacheCapable=True
         )
     )
-    await client.create("pods", pod("p"))
+    await client.create("pods", pod_with_cpu("p"))
     await eventually(lambda: "not yet" in unscheduled_because(api, "p"))
     (filter_request, *_), (bind_request, *_) = extender.requests["filter"], extender.requests["bind"]
     assert filter_request["Pod"]["metadata"]["name"] == "p"
@@ -87,12 +87,12 @@ async def test_an_extender_with_managed_resources_sees_only_their_pods(api, clie
     await add_node(client, "a")
     managed = [{"name": GPU, "ignoredByScheduler": True}]
     run(config=config(extender.url, filterVerb="filter", managedResources=managed))
-    gpu_pod = pod("gpu")
+    gpu_pod = pod_with_cpu("gpu")
     gpu_pod["spec"]["containers"][0]["resources"] = {"requests": {GPU: "1"}, "limits": {GPU: "1"}}
     await client.create("pods", gpu_pod)
     why = f'running "extender {extender.url}" filter plugin: filter responded with status 500'
     await eventually(lambda: unscheduled_because(api, "gpu") == why)
-    await client.create("pods", pod("other"))
+    await client.create("pods", pod_with_cpu("other"))
     await eventually(lambda: node_of(api, "other") == "a")
     assert {each["Pod"]["metadata"]["name"] for each in extender.requests["filter"]} == {"gpu"}
     extender.responses["filter"] = {"nodes": {"items": [{"metadata": {"name": "a"}}]}}
@@ -102,7 +102,7 @@ async def test_an_extender_with_managed_resources_sees_only_their_pods(api, clie
 async def test_an_unreachable_extender_is_skipped_if_it_is_ignorable(api, client, run, eventually):
     await add_node(client, "a")
     run(config=config("http://127.0.0.1:1/gone", filterVerb="filter", prioritizeVerb="prioritize", ignorable=True))
-    await client.create("pods", pod("p"))
+    await client.create("pods", pod_with_cpu("p"))
     await eventually(lambda: node_of(api, "p") == "a")
 
 
@@ -110,11 +110,11 @@ async def test_an_extender_restricts_the_victims_of_preemption(api, client, run,
     await client.create("scheduling.k8s.io/v1/priorityclasses", {"metadata": {"name": "high"}, "value": 1000})
     for name in ("a", "b"):
         await add_node(client, name)
-        low = await client.create("pods", pod(f"low-{name}", cpu="1"))
+        low = await client.create("pods", pod_with_cpu(f"low-{name}", cpu="1"))
         await client.bind(f"low-{name}", "default", name, uid=low["metadata"]["uid"])
         extender.responses["preempt"] = {"NodeNameToMetaVictims": {name: {"Pods": [{"UID": low["metadata"]["uid"]}]}}}
     run(config=config(extender.url, preemptVerb="preempt"))
-    await client.create("pods", pod("high", cpu="1", priorityClassName="high"))
+    await client.create("pods", pod_with_cpu("high", cpu="1", priorityClassName="high"))
     await eventually(lambda: api.one("pods", "low-b")["metadata"].get("deletionTimestamp"))
     assert "deletionTimestamp" not in api.one("pods", "low-a")["metadata"]
     assert sorted(extender.requests["preempt"][0]["NodeNameToVictims"]) == ["a", "b"]
@@ -123,5 +123,5 @@ async def test_an_extender_restricts_the_victims_of_preemption(api, client, run,
 async def test_an_invalid_url_fails_only_the_requests(client, api, run, eventually):
     await add_node(client, "a")
     run(config=config("example.com", filterVerb="filter"))
-    await client.create("pods", pod("p"))
+    await client.create("pods", pod_with_cpu("p"))
     await eventually(lambda: "unsupported protocol scheme" in str(api.one("pods", "p").get("status")))

@@ -13,7 +13,7 @@ from apiserver import scheduler
 from apiserver.scheduler import SUCCESS, FilterPlugin, PluginError, SchedulerConfig, check_config, simulate
 from apiserver.scheduler.plugin_checks import find_problems
 from apiserver.scheduler.plugins import default_plugins
-from tests.apiserver.scheduler.conftest import add_node, pod, unscheduled_because
+from tests.apiserver.scheduler.conftest import add_node, pod_with_cpu, unscheduled_because
 
 NODE = {"metadata": {"name": "a"}, "status": {"allocatable": {"cpu": "4", "memory": "4Gi", "pods": "10"}}}
 
@@ -91,7 +91,7 @@ async def parse_nothing_later(*_: object) -> Any:
 async def test_an_exception_names_the_line_in_the_plugin(api, client, run, eventually, point: str, method: Any):
     await add_node(client, "a")
     run(config=config_with(**{point: method}))
-    await client.create("pods", pod("p"))
+    await client.create("pods", pod_with_cpu("p"))
     await eventually(lambda: unscheduled_because(api, "p"))
     assert unscheduled_because(api, "p").startswith("plugin Mine: JSONDecodeError: ")
     assert unscheduled_because(api, "p").endswith(f"({__file__}:{method.__code__.co_firstlineno + 1})")
@@ -99,7 +99,7 @@ async def test_an_exception_names_the_line_in_the_plugin(api, client, run, event
 
 @pytest.mark.parametrize("more", [{}, {"sign": lambda *_: None}], ids=["uncached", "cached"])
 def test_a_float_score_is_reported_as_such(more: dict[str, object]):
-    (placement,) = simulate([NODE], [pod("p")], config_with(score=lambda *_: 50.0, **more))
+    (placement,) = simulate([NODE], [pod_with_cpu("p")], config_with(score=lambda *_: 50.0, **more))
     assert placement.why == "plugin Mine: score 50.0 of node a is a float, but must be an int"
 
 

@@ -11,7 +11,7 @@ from apiserver.objects.placement import BIND_COMPLETED, SELECTED_NODE
 from apiserver.scheduler import SUCCESS, Code, PodKey, Scheduler, SchedulerConfig, Status, allow, parse_config, wait
 from apiserver.scheduler.pod_info import key_of
 from tests.apiserver.scheduler.configurations import HEADER
-from tests.apiserver.scheduler.conftest import add_node, node_of, pod, unscheduled_because
+from tests.apiserver.scheduler.conftest import add_node, node_of, pod_with_cpu, unscheduled_because
 from tests.call_counter import CountedCalls
 
 
@@ -52,7 +52,7 @@ def key(api, name: str) -> PodKey:
 async def test_a_pod_is_bound_and_an_event_recorded(api, client, run, eventually):
     await add_node(client, "a")
     run()
-    await client.create("pods", pod("p"))
+    await client.create("pods", pod_with_cpu("p"))
     await eventually(lambda: node_of(api, "p") == "a")
     await eventually(lambda: any(event["reason"] == "Scheduled" for event in api.all("events")))
     (event,) = [event for event in api.all("events") if event["reason"] == "Scheduled"]
@@ -62,7 +62,7 @@ async def test_a_pod_is_bound_and_an_event_recorded(api, client, run, eventually
 async def test_an_unschedulable_pod_is_bound_when_a_node_is_added(api, client, run, eventually):
     await add_node(client, "small", cpu="50m")
     run()
-    await client.create("pods", pod("p"))
+    await client.create("pods", pod_with_cpu("p"))
     await eventually(lambda: unscheduled_because(api, "p"))
     condition = find_condition(api.one("pods", "p"), "PodScheduled")
     assert (condition["status"], condition["reason"]) == ("False", "Unschedulable")
@@ -78,7 +78,7 @@ async def test_an_unschedulable_pod_is_bound_when_a_node_is_added(api, client, r
 async def test_a_report_that_could_not_be_written_is_written_later(api, client, run, eventually):
     api.fail("/pods/p/status", StatusError(500, "InternalError", "not now"), times=2)
     run()
-    await client.create("pods", pod("p"))
+    await client.create("pods", pod_with_cpu("p"))
     await eventually(lambda: unscheduled_because(api, "p"))
     await eventually(lambda: any(event["reason"] == "FailedScheduling" for event in api.all("events")))
     (event,) = api.all("events")
@@ -98,7 +98,7 @@ async def test_other_tasks_run_while_nodes_are_compared_with_very_many_rules(api
     other_task = asyncio.create_task(work())
     run()
     with CountedCalls("apiserver.objects.placement", __name__) as calls:
-        await client.create("pods", pod("p", affinity={"nodeAffinity": needed}))
+        await client.create("pods", pod_with_cpu("p", affinity={"nodeAffinity": needed}))
         await eventually(lambda: node_of(api, "p"))
     other_task.cancel()
     names = [name for name in calls.names if name in ("node_matches", "work")]
@@ -110,7 +110,7 @@ async def test_pods_being_bound_already_use_resources(api, client, run, eventual
     for name in ("a", "b"):
         await add_node(client, name, cpu="100m")
     for name in ("p", "q"):
-        await client.create("pods", pod(name))
+        await client.create("pods", pod_with_cpu(name))
     run()
     await eventually(lambda: {node_of(api, "p"), node_of(api, "q")} == {"a", "b"})
 
@@ -122,7 +122,7 @@ async def test_a_binding_brings_nothing_that_was_not_assumed(api, client, run, e
     scheduler = run()
     await eventually(lambda: "n1" in scheduler.cache.nodes)
     changes = scheduler.cache.position
-    await client.create("pods", pod("web"))
+    await client.create("pods", pod_with_cpu("web"))
     await eventually(lambda: node_of(api, "web") and not scheduler.cache.is_assumed(key(api, "web")))
     assert api.one("pods", "web")["metadata"]["labels"] == {"topology.kubernetes.io/zone": "a"}
     assert cached_pods(scheduler, "n1") == ["web"]
@@ -133,21 +133,21 @@ async def test_a_failed_binding_is_retried(api, client, run, eventually):
     await add_node(client, "a")
     api.fail("/binding", StatusError(500, "InternalError", "not now"), times=1)
     scheduler = run()
-    await client.create("pods", pod("p"))
+    await client.create("pods", pod_with_cpu("p"))
     await eventually(lambda: node_of(api, "p") == "a", step_s=0.1)
     assert cached_pods(scheduler, "a") == ["p"]
 
 
 async def test_a_pod_that_is_being_deleted_is_not_scheduled(api, client, run, eventually, settle):
     scheduler = run()
-    doomed = pod("doomed")
+    doomed = pod_with_cpu("doomed")
     doomed["metadata"]["finalizers"] = ["example.com/wait"]
     await client.create("pods", doomed)
     await eventually(lambda: unscheduled_because(api, "doomed"))
     await client.delete("pods", "doomed", "default")
     await settle()
     await add_node(client, "a")
-    await client.create("pods", pod("p"))
+    await client.create("pods", pod_with_cpu("p"))
     await eventually(lambda: node_of(api, "p") == "a")
     assert key(api, "doomed") not in scheduler.queue
     assert not [request for request in api.requests if "doomed/binding" in request]
@@ -156,7 +156,7 @@ async def test_a_pod_that_is_being_deleted_is_not_scheduled(api, client, run, ev
 async def test_a_pod_with_a_waiting_permit_is_bound_when_allowed(api, client, run, eventually, settle):
     await add_node(client, "a")
     scheduler = run(f"{__name__}:Gatekeeper")
-    await client.create("pods", pod("p"))
+    await client.create("pods", pod_with_cpu("p"))
     await eventually(lambda: scheduler.cache.is_assumed(key(api, "p")))
     await settle()
     assert node_of(api, "p") == ""
@@ -168,7 +168,7 @@ async def test_a_rejected_pod_is_unreserved(api, client, run, eventually, settle
     reservations = Reservations()
     await add_node(client, "a")
     scheduler = run(reservations, Gatekeeper())
-    await client.create("pods", pod("p"))
+    await client.create("pods", pod_with_cpu("p"))
     await eventually(lambda: scheduler.cache.is_assumed(key(api, "p")))
     await settle()
     scheduler.reject(key(api, "p"), "no")
@@ -197,14 +197,14 @@ async def test_a_pod_bound_by_another_client_is_skipped(api, client, run, eventu
     slow = Slow()
     await add_node(client, "a")
     scheduler = run(config=SchedulerConfig(plugins=[slow], max_bindings=1))
-    await client.create("pods", pod("first"))
+    await client.create("pods", pod_with_cpu("first"))
     await eventually(lambda: slow.pods)
-    await client.create("pods", pod("second"))
+    await client.create("pods", pod_with_cpu("second"))
     await settle()  # waits for the first binding, as only one is allowed
     await client.bind("second", "default", "a", uid=key(api, "second").uid)
     await settle()
     slow.go.set()
-    await client.create("pods", pod("third"))
+    await client.create("pods", pod_with_cpu("third"))
     await eventually(lambda: node_of(api, "third") == "a")
     assert cached_pods(scheduler, "a") == ["first", "second", "third"]
     assert slow.pods == ["first", "third"]
@@ -214,8 +214,8 @@ async def test_a_hanging_pre_bind_delays_only_its_pod(api, client, clock, run, e
     slow = Slow()
     await add_node(client, "a")
     run(slow)
-    await client.create("pods", pod("first"))
-    await client.create("pods", pod("second"))
+    await client.create("pods", pod_with_cpu("first"))
+    await client.create("pods", pod_with_cpu("second"))
     await eventually(lambda: node_of(api, "second") == "a")
     clock.advance(600)
     await eventually(lambda: unscheduled_because(api, "first") == "plugin Slow: pre_bind took more than 600 s")
@@ -240,18 +240,18 @@ async def test_pods_waiting_for_a_permit_do_not_count_for_max_bindings(api, clie
     await add_node(client, "a")
     run(config=SchedulerConfig(plugins=[Gang()], max_bindings=1))
     for name in ("p", "q", "r"):
-        await client.create("pods", pod(name))
+        await client.create("pods", pod_with_cpu(name))
     await eventually(lambda: [node_of(api, name) for name in ("p", "q", "r")] == ["a"] * 3)
 
 
 async def test_a_pod_recreated_during_its_binding_is_scheduled(api, client, run, eventually):
     await add_node(client, "a")
     scheduler = run(f"{__name__}:Gatekeeper")
-    await client.create("pods", pod("p"))
+    await client.create("pods", pod_with_cpu("p"))
     old = key(api, "p")
     await eventually(lambda: scheduler.cache.is_assumed(old))
     await client.delete("pods", "p", "default")
-    await client.create("pods", pod("p"))
+    await client.create("pods", pod_with_cpu("p"))
     await eventually(lambda: scheduler.cache.is_assumed(key(api, "p")))
     scheduler.allow(key(api, "p"))
     await eventually(lambda: node_of(api, "p") == "a")
@@ -262,9 +262,9 @@ async def test_a_pod_recreated_during_its_binding_is_scheduled(api, client, run,
 async def test_pods_of_another_scheduler_and_gated_pods_are_ignored(api, client, run, eventually, settle):
     await add_node(client, "a")
     run()
-    await client.create("pods", pod("other", schedulerName="another-scheduler"))
-    await client.create("pods", pod("gated", schedulingGates=[{"name": "example.com/later"}]))
-    await client.create("pods", pod("mine"))
+    await client.create("pods", pod_with_cpu("other", schedulerName="another-scheduler"))
+    await client.create("pods", pod_with_cpu("gated", schedulingGates=[{"name": "example.com/later"}]))
+    await client.create("pods", pod_with_cpu("mine"))
     await eventually(lambda: node_of(api, "mine") == "a")
     await settle()
     assert node_of(api, "other") == node_of(api, "gated") == ""
@@ -276,13 +276,13 @@ async def test_a_pod_with_a_higher_priority_replaces_another(api, client, run, e
     await add_node(client, "a")
     await client.create("scheduling.k8s.io/v1/priorityclasses", {"metadata": {"name": "high"}, "value": 1000})
     scheduler = run()
-    await client.create("pods", pod("low", cpu="800m"))
+    await client.create("pods", pod_with_cpu("low", cpu="800m"))
     await eventually(lambda: node_of(api, "low") == "a")
-    await client.create("pods", pod("high", cpu="800m", priorityClassName="high"))
+    await client.create("pods", pod_with_cpu("high", cpu="800m", priorityClassName="high"))
     await eventually(lambda: api.one("pods", "low")["metadata"].get("deletionTimestamp"))
     assert find_condition(api.one("pods", "low"), "DisruptionTarget")["reason"] == "PreemptionByScheduler"
     await eventually(lambda: api.one("pods", "high")["status"].get("nominatedNodeName") == "a")
-    await client.create("pods", pod("later", cpu="800m"))
+    await client.create("pods", pod_with_cpu("later", cpu="800m"))
     await client.delete("pods", "low", "default", grace_period_s=0)  # as a kubelet does when the pod has stopped
     await eventually(lambda: node_of(api, "high") == "a", step_s=0.1)
     assert node_of(api, "later") == "", "the freed resources were not reserved for the preemptor"
@@ -300,7 +300,9 @@ async def test_a_pod_is_bound_after_its_claim(api, client, run, eventually):
     }
     await client.create("persistentvolumeclaims", {"metadata": {"name": "data", "namespace": "default"}, "spec": spec})
     run()
-    await client.create("pods", pod("p", volumes=[{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]))
+    await client.create(
+        "pods", pod_with_cpu("p", volumes=[{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}])
+    )
 
     def selected() -> str:
         annotations = api.one("persistentvolumeclaims", "data")["metadata"].get("annotations") or {}
@@ -322,11 +324,11 @@ async def test_a_pod_is_placed_by_the_profile_that_it_names(api, client, run, ev
     profiles = [{"schedulerName": "default-scheduler"}, packer]
     for name in ("a", "b"):
         await add_node(client, name)
-    await client.create("pods", pod("existing", cpu="500m"))
+    await client.create("pods", pod_with_cpu("existing", cpu="500m"))
     await client.bind("existing", "default", "a", uid=key(api, "existing").uid)
     run(config=parse_config({**HEADER, "profiles": profiles}))
-    await client.create("pods", pod("packed", schedulerName="packer"))
-    await client.create("pods", pod("spread"))
+    await client.create("pods", pod_with_cpu("packed", schedulerName="packer"))
+    await client.create("pods", pod_with_cpu("spread"))
     await eventually(lambda: (node_of(api, "packed"), node_of(api, "spread")) == ("a", "b"))
 
 
@@ -336,9 +338,9 @@ async def test_a_preemption_that_fails_is_retried(api, client, run, eventually, 
     await client.create("scheduling.k8s.io/v1/priorityclasses", {"metadata": {"name": "high"}, "value": 1000})
     api.fail("DELETE /api/v1/namespaces/default/pods/low", StatusError(500, "InternalError", "not now"), times=1)
     run()
-    await client.create("pods", pod("low", cpu="800m"))
+    await client.create("pods", pod_with_cpu("low", cpu="800m"))
     await eventually(lambda: node_of(api, "low") == "a")
     began_s = clock.monotonic_s()
-    await client.create("pods", pod("high", cpu="800m", priorityClassName="high"))
+    await client.create("pods", pod_with_cpu("high", cpu="800m", priorityClassName="high"))
     await eventually(lambda: api.one("pods", "low")["metadata"].get("deletionTimestamp"), step_s=0.2)
     assert clock.monotonic_s() - began_s < 10

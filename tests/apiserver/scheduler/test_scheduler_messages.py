@@ -11,6 +11,7 @@ from apiserver.scheduler.cache import Cache
 from apiserver.scheduler.cycle import SchedulingCycle
 from apiserver.scheduler.plugins import default_plugins
 from apiserver.scheduler.profile import SchedulingProfile
+from tests import builders
 
 ZONE, HOSTNAME = "topology.kubernetes.io/zone", "kubernetes.io/hostname"
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
@@ -24,12 +25,12 @@ NO_VICTIMS = (
 )
 
 
-def pod(name: str, node: str = "", port: int = 0, requests: dict[str, str] | None = None, **spec: Any) -> PodInfo:
+def web_pod(name: str, node: str = "", port: int = 0, requests: dict[str, str] | None = None, **spec: Any) -> PodInfo:
     """Builds a pod with the label app=web."""
     ports = [{"containerPort": port, "hostPort": port}] if port else []
-    containers = [{"name": "c", "ports": ports, "resources": {"requests": requests or {}}}]
-    metadata = {"namespace": "d", "name": name, "uid": name, "labels": {"app": "web"}}
-    return PodInfo({"metadata": metadata, "spec": {"containers": containers, "nodeName": node, **spec}})
+    containers = [builders.container(ports=ports, resources={"requests": requests or {}})]
+    metadata = {"uid": name, "labels": {"app": "web"}}
+    return PodInfo(builders.pod(name, namespace="d", metadata=metadata, containers=containers, nodeName=node, **spec))
 
 
 def affinity(kind: str, **labels: str) -> dict[str, Any]:
@@ -78,9 +79,9 @@ def test_messages_equal_those_of_kube_scheduler(incoming: dict[str, Any], nodes:
     for name in ("a", "b"):
         metadata = {"name": name, "labels": {HOSTNAME: name}}
         cache.set_node({"metadata": metadata, "spec": nodes, "status": {"allocatable": allocatable}})
-        cache.set_pod(pod(f"on-{name}", name, port=80))
+        cache.set_pod(web_pod(f"on-{name}", name, port=80))
     decision = SchedulingCycle(SchedulingProfile(default_plugins(None)), cache, lambda count: 0).decide(
-        pod("p", **incoming)
+        web_pod("p", **incoming)
     )
     assert decision.reason == f"0/2 nodes are available: {message}"
 
@@ -90,7 +91,7 @@ def test_the_node_affinity_of_a_profile_has_its_own_message():
     cache, arguments = Cache(), {"NodeAffinity": {"added_affinity": {REQUIRED: terms}}}
     cache.set_node({"metadata": {"name": "a"}, "status": {"allocatable": {"pods": "9"}}})
     decision = SchedulingCycle(SchedulingProfile(default_plugins(None, arguments)), cache, lambda count: 0).decide(
-        pod("p")
+        web_pod("p")
     )
     assert decision.reason.startswith(
         "0/1 nodes are available: 1 node(s) didn't match scheduler-enforced node affinity. "

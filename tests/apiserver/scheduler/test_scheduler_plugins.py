@@ -26,28 +26,22 @@ from apiserver.scheduler.plugins import (
 )
 from apiserver.scheduler.profile import SchedulingProfile
 from apiserver.scheduler.simulated_claims import fill_informers
+from tests import builders
 from tests.call_counter import CountedCalls
 
 
-def make_node(name: str, labels: dict[str, str] | None = None, **spec: Any) -> NodeInfo:
+def node_info(name: str, labels: dict[str, str] | None = None, **spec: Any) -> NodeInfo:
     allocatable = {"cpu": "4", "memory": "8Gi", "pods": "10"} | spec.pop("allocatable", {})
     labels = {"kubernetes.io/hostname": name} | (labels or {})
-    return NodeInfo(
-        {"metadata": {"name": name, "labels": labels}, "spec": spec, "status": {"allocatable": allocatable}}
-    )
+    return NodeInfo(builders.node(name, metadata={"labels": labels}, status={"allocatable": allocatable}, **spec))
 
 
-def make_pod(name: str = "p", requests: dict[str, str] | None = None, owner: str = "", **spec: Any) -> PodInfo:
-    metadata: dict[str, Any] = {
-        "namespace": "default",
-        "name": name,
-        "uid": f"uid-{name}",
-        "labels": spec.pop("labels", {}),
-    }
+def pod_info(name: str = "p", requests: dict[str, str] | None = None, owner: str = "", **spec: Any) -> PodInfo:
+    metadata: dict[str, Any] = {"uid": f"uid-{name}", "labels": spec.pop("labels", {})}
     if owner:
         metadata["ownerReferences"] = [{"uid": owner, "kind": "ReplicaSet", "controller": True}]
-    containers = spec.pop("containers", [{"name": "c", "resources": {"requests": requests or {}}}])
-    return PodInfo({"metadata": metadata, "spec": {"containers": containers, **spec}})
+    spec.setdefault("containers", builders.requesting(**requests or {}))
+    return PodInfo(builders.pod(name, metadata=metadata, **spec))
 
 
 @pytest.mark.parametrize(
@@ -90,7 +84,7 @@ def test_the_overhead_of_a_resized_pod_counts_once():
 
 
 def test_the_requests_of_a_pod_include_init_containers_and_overhead():
-    pod = make_pod(
+    pod = pod_info(
         containers=[
             {"resources": {"requests": {"cpu": "100m", "memory": "1Gi"}}},
             {"resources": {"requests": {"cpu": "1"}}},
@@ -105,10 +99,10 @@ def test_the_requests_of_a_pod_include_init_containers_and_overhead():
 
 
 def test_the_reason_names_every_insufficient_resource():
-    node = make_node("n", allocatable={"cpu": "1", "memory": "1Gi", "pods": "1"})
-    node.add_pod(make_pod("other", {"cpu": "800m"}))
+    node = node_info("n", allocatable={"cpu": "1", "memory": "1Gi", "pods": "1"})
+    node.add_pod(pod_info("other", {"cpu": "800m"}))
     status = NodeResourcesFit().filter(
-        {}, make_pod(requests={"cpu": "300m", "memory": "2Gi", "nvidia.com/gpu": "1"}), node
+        {}, pod_info(requests={"cpu": "300m", "memory": "2Gi", "nvidia.com/gpu": "1"}), node
     )
     assert status.rejected
     assert status.reason.split("\n") == [
@@ -118,13 +112,13 @@ def test_the_reason_names_every_insufficient_resource():
         "Insufficient nvidia.com/gpu",
     ]
     node.remove_pod(next(iter(node.pods)))
-    assert NodeResourcesFit().filter({}, make_pod(requests={"cpu": "1"}), node).ok
+    assert NodeResourcesFit().filter({}, pod_info(requests={"cpu": "1"}), node).ok
 
 
 def test_nodes_with_more_free_resources_score_higher():
-    empty, busy = make_node("empty"), make_node("busy")
-    busy.add_pod(make_pod("other", {"cpu": "2", "memory": "4Gi"}))
-    pod = make_pod(requests={"cpu": "1", "memory": "2Gi"})
+    empty, busy = node_info("empty"), node_info("busy")
+    busy.add_pod(pod_info("other", {"cpu": "2", "memory": "4Gi"}))
+    pod = pod_info(requests={"cpu": "1", "memory": "2Gi"})
     assert NodeResourcesFit().score({}, pod, empty) == 75
     assert NodeResourcesFit().score({}, pod, busy) == 25
 
@@ -141,10 +135,10 @@ def test_nodes_with_more_free_resources_score_higher():
     ],
 )
 def test_balanced_allocation_rates_the_change_of_the_balance(used, asked, score):
-    node = make_node("n", allocatable={"cpu": "4", "memory": "4Gi"})
+    node = node_info("n", allocatable={"cpu": "4", "memory": "4Gi"})
     if used:
-        node.add_pod(make_pod("other", requests=used))
-    assert NodeResourcesBalancedAllocation().score({}, make_pod(requests=asked), node) == score
+        node.add_pod(pod_info("other", requests=used))
+    assert NodeResourcesBalancedAllocation().score({}, pod_info(requests=asked), node) == score
 
 
 @pytest.mark.parametrize(
@@ -160,14 +154,14 @@ def test_balanced_allocation_rates_the_change_of_the_balance(used, asked, score)
     ],
 )
 def test_a_pod_fits_on_a_tainted_node_if_it_tolerates_the_taint(toleration: dict[str, str], fits: bool):
-    node = make_node("n", taints=[{"key": "k", "value": "v", "effect": "NoSchedule"}])
-    status = TaintToleration().filter({}, make_pod(tolerations=[toleration]), node)
+    node = node_info("n", taints=[{"key": "k", "value": "v", "effect": "NoSchedule"}])
+    status = TaintToleration().filter({}, pod_info(tolerations=[toleration]), node)
     assert status.ok is fits
 
 
 def test_prefer_no_schedule_taints_lower_the_score():
-    clean, soft = make_node("clean"), make_node("soft", taints=[{"key": "k", "effect": "PreferNoSchedule"}])
-    plugin, pod = TaintToleration(), make_pod()
+    clean, soft = node_info("clean"), node_info("soft", taints=[{"key": "k", "effect": "PreferNoSchedule"}])
+    plugin, pod = TaintToleration(), pod_info()
     assert plugin.filter({}, pod, soft).ok
     scores = {node.name: plugin.score({}, pod, node) for node in (clean, soft)}
     plugin.normalize_scores({}, pod, scores)
@@ -175,30 +169,30 @@ def test_prefer_no_schedule_taints_lower_the_score():
 
 
 def test_an_unschedulable_node_accepts_only_pods_that_tolerate_it():
-    node = make_node("n", unschedulable=True)
-    assert NodeUnschedulable().filter({}, make_pod(), node).reason == "node(s) were unschedulable"
-    tolerant = make_pod(tolerations=[{"key": "node.kubernetes.io/unschedulable", "operator": "Exists"}])
+    node = node_info("n", unschedulable=True)
+    assert NodeUnschedulable().filter({}, pod_info(), node).reason == "node(s) were unschedulable"
+    tolerant = pod_info(tolerations=[{"key": "node.kubernetes.io/unschedulable", "operator": "Exists"}])
     assert NodeUnschedulable().filter({}, tolerant, node).ok
 
 
 def test_a_pod_fits_only_on_nodes_with_the_features_that_it_needs():
     rules = [{"action": "RestartAllContainers", "exitCodes": {"operator": "In", "values": [42]}}]
     pod, old, new = (
-        make_pod(containers=[{"name": "c", "restartPolicyRules": rules}]),
-        make_node("old"),
-        make_node("new"),
+        pod_info(containers=[{"name": "c", "restartPolicyRules": rules}]),
+        node_info("old"),
+        node_info("new"),
     )
     new.node["status"]["declaredFeatures"] = ["RestartAllContainersOnContainerExits"]
     plugin, state = NodeDeclaredFeatures(), {}
-    assert plugin.pre_filter(state, make_pod(), [old, new]) is SKIP
+    assert plugin.pre_filter(state, pod_info(), [old, new]) is SKIP
     assert plugin.pre_filter(state, pod, [old, new]).ok
     assert plugin.filter(state, pod, new).ok
     assert plugin.filter(state, pod, old).reason == "node(s) didn't match Pod's required features"
 
 
 def test_a_pod_fits_only_on_the_node_that_it_names():
-    assert NodeName().filter({}, make_pod(nodeName="a"), make_node("a")).ok
-    assert NodeName().filter({}, make_pod(nodeName="a"), make_node("b")).rejected
+    assert NodeName().filter({}, pod_info(nodeName="a"), node_info("a")).ok
+    assert NodeName().filter({}, pod_info(nodeName="a"), node_info("b")).rejected
 
 
 def _required(*requirements: dict[str, Any]) -> dict[str, Any]:
@@ -220,30 +214,30 @@ def _required(*requirements: dict[str, Any]) -> dict[str, Any]:
     ],
 )
 def test_required_node_affinity(requirement: dict[str, Any], fits: bool):
-    node = make_node("n", {"zone": "a", "cores": "8"})
-    assert NodeAffinity().filter({}, make_pod(affinity=_required(requirement)), node).ok is fits
+    node = node_info("n", {"zone": "a", "cores": "8"})
+    assert NodeAffinity().filter({}, pod_info(affinity=_required(requirement)), node).ok is fits
 
 
 def test_many_affinity_terms_are_compared_again_only_if_the_labels_of_a_node_change():
     terms = [{"matchExpressions": [{"key": f"k{number}", "operator": "Exists"}]} for number in range(30)]
     needed = {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}}
-    node, incoming, state = make_node("a"), make_pod(affinity={"nodeAffinity": needed}), {}
+    node, incoming, state = node_info("a"), pod_info(affinity={"nodeAffinity": needed}), {}
     with_pod = node.copy()
-    with_pod.add_pod(make_pod("other"))
+    with_pod.add_pod(pod_info("other"))
     with CountedCalls("apiserver") as calls:
-        for each in (node, with_pod, make_node("b")):
+        for each in (node, with_pod, node_info("b")):
             assert NodeAffinity().filter(state, incoming, each).rejected
-        assert NodeAffinity().filter(state, incoming, make_node("a", {"k29": ""})).ok
+        assert NodeAffinity().filter(state, incoming, node_info("a", {"k29": ""})).ok
     assert calls.names.count("node_matches") == 3
 
 
 def test_node_selectors_filter_and_preferred_affinity_scores():
-    near, far = make_node("near", {"zone": "a"}), make_node("far", {"zone": "b"})
-    assert NodeAffinity().filter({}, make_pod(nodeSelector={"zone": "a"}), far).rejected
+    near, far = node_info("near", {"zone": "a"}), node_info("far", {"zone": "b"})
+    assert NodeAffinity().filter({}, pod_info(nodeSelector={"zone": "a"}), far).rejected
     preferred = [
         {"weight": 10, "preference": {"matchExpressions": [{"key": "zone", "operator": "In", "values": ["a"]}]}}
     ]
-    pod = make_pod(affinity={"nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": preferred}})
+    pod = pod_info(affinity={"nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": preferred}})
     plugin = NodeAffinity()
     scores = {node.name: plugin.score({}, pod, node) for node in (near, far)}
     plugin.normalize_scores({}, pod, scores)
@@ -252,11 +246,11 @@ def test_node_selectors_filter_and_preferred_affinity_scores():
 
 def _with_port(name: str, port: int, ip: str | None = None) -> PodInfo:
     ports = [{"containerPort": 80, "hostPort": port, **({"hostIP": ip} if ip else {})}]
-    return make_pod(name, containers=[{"name": "c", "ports": ports}])
+    return pod_info(name, containers=[{"name": "c", "ports": ports}])
 
 
 def test_host_ports_conflict_only_on_the_same_address():
-    node = make_node("n")
+    node = node_info("n")
     node.add_pod(_with_port("held", 8080, "10.0.0.1"))
     plugin = NodePorts()
     assert plugin.filter({}, _with_port("p", 8081), node).ok
@@ -266,10 +260,10 @@ def test_host_ports_conflict_only_on_the_same_address():
 
 def test_sidecars_keep_their_host_ports_and_other_init_containers_do_not():
     ports = [{"containerPort": 80, "hostPort": 8080}]
-    node = make_node("n")
-    node.add_pod(make_pod("done", initContainers=[{"name": "i", "ports": ports}]))
+    node = node_info("n")
+    node.add_pod(pod_info("done", initContainers=[{"name": "i", "ports": ports}]))
     assert NodePorts().filter({}, _with_port("p", 8080), node).ok
-    node.add_pod(make_pod("held", initContainers=[{"name": "i", "ports": ports, "restartPolicy": "Always"}]))
+    node.add_pod(pod_info("held", initContainers=[{"name": "i", "ports": ports, "restartPolicy": "Always"}]))
     assert NodePorts().filter({}, _with_port("p", 8080), node).rejected
 
 
@@ -302,10 +296,10 @@ def results(plugin: Any, pod: PodInfo, *nodes: NodeInfo) -> tuple[dict[str, str]
 
 
 def test_do_not_schedule_excludes_nodes_that_exceed_max_skew():
-    full, empty = make_node("full", {"zone": "a"}), make_node("empty", {"zone": "b"})
-    full.add_pod(make_pod("other", labels={"app": "web"}))
+    full, empty = node_info("full", {"zone": "a"}), node_info("empty", {"zone": "b"})
+    full.add_pod(pod_info("other", labels={"app": "web"}))
     reasons, _ = results(
-        PodTopologySpread(), make_pod(**_spread("DoNotSchedule")), full, empty, make_node("unlabelled")
+        PodTopologySpread(), pod_info(**_spread("DoNotSchedule")), full, empty, node_info("unlabelled")
     )
     assert reasons == {
         "full": "node(s) didn't match pod topology spread constraints",
@@ -314,25 +308,25 @@ def test_do_not_schedule_excludes_nodes_that_exceed_max_skew():
 
 
 def test_pods_of_one_replica_set_are_spread_by_default():
-    full, empty = make_node("full"), make_node("empty")
-    full.add_pod(make_pod("sibling", owner="rs"))
-    _, scores = results(PodTopologySpread(), make_pod(owner="rs"), full, empty)
+    full, empty = node_info("full"), node_info("empty")
+    full.add_pod(pod_info("sibling", owner="rs"))
+    _, scores = results(PodTopologySpread(), pod_info(owner="rs"), full, empty)
     assert scores["empty"] == 100 > scores["full"]
 
 
 def test_a_profile_can_define_default_spread_constraints():
     constraint = {"maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "DoNotSchedule"}
     plugin = PodTopologySpread(default_constraints=[constraint], defaulting_type="List")
-    full, empty = make_node("full", {"zone": "a"}), make_node("empty", {"zone": "b"})
-    full.add_pod(make_pod("sibling", owner="rs"))
-    reasons, _ = results(plugin, make_pod(owner="rs"), full, empty)
+    full, empty = node_info("full", {"zone": "a"}), node_info("empty", {"zone": "b"})
+    full.add_pod(pod_info("sibling", owner="rs"))
+    reasons, _ = results(plugin, pod_info(owner="rs"), full, empty)
     assert reasons == {"full": "node(s) didn't match pod topology spread constraints"}
 
 
 def test_scheduling_gates_are_named_in_the_reason():
-    status = SchedulingGates().pre_enqueue(make_pod(schedulingGates=[{"name": "example.com/later"}]))
+    status = SchedulingGates().pre_enqueue(pod_info(schedulingGates=[{"name": "example.com/later"}]))
     assert status.reason == "waiting for scheduling gates: [example.com/later]"
-    assert SchedulingGates().pre_enqueue(make_pod()).ok
+    assert SchedulingGates().pre_enqueue(pod_info()).ok
 
 
 def _term(color: str, key: str = "zone", **term: Any) -> dict[str, Any]:
@@ -371,15 +365,15 @@ def test_required_affinity_between_pods(
 ):
     """A pod with color=blue and the affinity `existing` runs on node a, which is in the same zone as a2."""
     nodes = [
-        make_node("a", {"zone": "a"}),
-        make_node("a2", {"zone": "a"}),
-        make_node("b", {"zone": "b"}),
-        make_node("none"),
+        node_info("a", {"zone": "a"}),
+        node_info("a2", {"zone": "a"}),
+        node_info("b", {"zone": "b"}),
+        node_info("none"),
     ]
-    nodes[0].add_pod(make_pod("other", labels=BLUE, affinity=existing))
+    nodes[0].add_pod(pod_info("other", labels=BLUE, affinity=existing))
     plugin = InterPodAffinity()
     plugin.set_namespace({"metadata": {"name": "default", "labels": {"team": "x"}}})
-    found, _ = results(plugin, make_pod(labels=labels, affinity=affinity), *nodes)
+    found, _ = results(plugin, pod_info(labels=labels, affinity=affinity), *nodes)
     assert found == reasons
 
 
@@ -388,23 +382,23 @@ def test_preferred_affinity_between_pods_adds_up_weights():
         "podAffinity": {PREFERRED: [{"weight": 10, "podAffinityTerm": _term("blue")}]},
         "podAntiAffinity": {PREFERRED: [{"weight": 5, "podAffinityTerm": _term("blue", "kubernetes.io/hostname")}]},
     }
-    nodes = [make_node("a", {"zone": "a"}), make_node("a2", {"zone": "a"}), make_node("b", {"zone": "b"})]
-    nodes[0].add_pod(make_pod("other", labels=BLUE))
-    assert results(InterPodAffinity(), make_pod(affinity=rules), *nodes) == ({}, {"a": 50, "a2": 100, "b": 0})
+    nodes = [node_info("a", {"zone": "a"}), node_info("a2", {"zone": "a"}), node_info("b", {"zone": "b"})]
+    nodes[0].add_pod(pod_info("other", labels=BLUE))
+    assert results(InterPodAffinity(), pod_info(affinity=rules), *nodes) == ({}, {"a": 50, "a2": 100, "b": 0})
 
 
 def test_topology_keys_that_a_node_does_not_have_cost_nothing_there():
-    tracker = InterPodAffinity().track(make_pod(), [*(f"key-{number}" for number in range(1000)), "zone"])
+    tracker = InterPodAffinity().track(pod_info(), [*(f"key-{number}" for number in range(1000)), "zone"])
     assert tracker is not None
-    tracker.add_node(make_node("a", {"zone": "a"}))
+    tracker.add_node(node_info("a", {"zone": "a"}))
     assert tracker.group("a") == (("zone", "a"),)
 
 
 def test_nodes_that_have_the_image_of_the_pod_are_preferred():
-    nodes = [make_node("a"), make_node("b"), make_node("without")]
+    nodes = [node_info("a"), node_info("b"), node_info("without")]
     for node in nodes[:2]:
         node.node["status"]["images"] = [{"names": ["docker.io/model:latest"], "sizeBytes": 1500 << 20}]
-    pod = make_pod(containers=[{"name": "c", "image": "docker.io/model"}])
+    pod = pod_info(containers=[{"name": "c", "image": "docker.io/model"}])
     assert results(ImageLocality(), pod, *nodes) == ({}, {"a": 100, "b": 100, "without": 0})
 
 
@@ -421,14 +415,14 @@ CURVE = {"shape": [{"utilization": 0, "score": 0}, {"utilization": 50, "score": 
     ],
 )
 def test_scoring_strategies_of_node_resources_fit(strategy: dict[str, Any], score: int):
-    pod = make_pod(requests={"cpu": "1", "memory": "2Gi"})
-    assert NodeResourcesFit(scoring_strategy=strategy).score({}, pod, make_node("n")) == score
+    pod = pod_info(requests={"cpu": "1", "memory": "2Gi"})
+    assert NodeResourcesFit(scoring_strategy=strategy).score({}, pod, node_info("n")) == score
 
 
 def test_a_profile_can_add_node_affinity():
     plugin = NodeAffinity(added_affinity=_required({"key": "zone", "operator": "In", "values": ["a"]})["nodeAffinity"])
-    assert plugin.filter({}, make_pod(), make_node("a", {"zone": "a"})).ok
-    status = plugin.filter({}, make_pod(), make_node("b", {"zone": "b"}))
+    assert plugin.filter({}, pod_info(), node_info("a", {"zone": "a"})).ok
+    status = plugin.filter({}, pod_info(), node_info("b", {"zone": "b"}))
     assert status.reason == "node(s) didn't match scheduler-enforced node affinity"
 
 
@@ -445,8 +439,8 @@ def test_pods_of_one_service_are_spread_by_default():
         ),
         [service],
     )
-    full, empty = make_node("full"), make_node("empty")
-    full.add_pod(make_pod("other", labels={"app": "web", "version": "1"}))
-    _, scores = results(plugin, make_pod(labels={"app": "web", "version": "2"}), full, empty)
+    full, empty = node_info("full"), node_info("empty")
+    full.add_pod(pod_info("other", labels={"app": "web", "version": "1"}))
+    _, scores = results(plugin, pod_info(labels={"app": "web", "version": "2"}), full, empty)
     assert scores["empty"] == 100 > scores["full"]
-    assert plugin.track(make_pod(labels={"app": "mail"}), ()) is None
+    assert plugin.track(pod_info(labels={"app": "mail"}), ()) is None

@@ -12,15 +12,14 @@ from apiserver.scheduler.cycle import ScheduleResult, SchedulingCycle
 from apiserver.scheduler.plugins import default_plugins
 from apiserver.scheduler.profile import SchedulingProfile
 from apiserver.scheduler.simulated_claims import fill_informers
+from tests import builders
 
 
-def pod(name: str, cpu: str = "1", priority: int = 0, start: str = "", **spec: Any) -> PodInfo:
-    metadata = {"namespace": "d", "name": name, "uid": name, "labels": {"app": name[0]}}
-    containers = [{"resources": {"requests": {"cpu": cpu}}}]
+def ranked_pod(name: str, cpu: str = "1", priority: int = 0, start: str = "", **spec: Any) -> PodInfo:
+    metadata = {"uid": name, "labels": {"app": name[0]}}
     status = {"startTime": start} if start else {}
-    return PodInfo(
-        {"metadata": metadata, "spec": {"containers": containers, "priority": priority, **spec}, "status": status}
-    )
+    spec = {"containers": builders.requesting(cpu=cpu), "priority": priority, **spec}
+    return PodInfo(builders.pod(name, namespace="d", metadata=metadata, status=status, **spec))
 
 
 def budget(app: str, allowed: int) -> dict[str, Any]:
@@ -51,18 +50,27 @@ def victims(decision: ScheduleResult) -> tuple[str | None, list[str]]:
     return decision.nomination.node_name, [victim.key.name for victim in decision.nomination.victims]
 
 
-HIGH = pod("high", priority=100)
+HIGH = ranked_pod("high", priority=100)
 
 
 @pytest.mark.parametrize(
     ("nodes", "expected"),
     [
-        ({"n": [pod("a"), pod("b", priority=5)]}, ("n", ["a"])),
-        ({"n": [pod("a", "500m"), pod("b", "1500m", 5)]}, ("n", ["b"])),
-        ({"n": [pod("a", "2", 5)], "m": [pod("b", "2", 1)]}, ("m", ["b"])),
-        ({"n": [pod("a", "500m"), pod("b", "500m"), pod("c", "1", 100)], "m": [pod("d", "2")]}, ("m", ["d"])),
-        ({"n": [pod("a", "2", start="2026-01-01")], "m": [pod("b", "2", start="2026-01-02")]}, ("m", ["b"])),
-        ({"n": [pod("a", "2", 100)]}, (None, [])),
+        ({"n": [ranked_pod("a"), ranked_pod("b", priority=5)]}, ("n", ["a"])),
+        ({"n": [ranked_pod("a", "500m"), ranked_pod("b", "1500m", 5)]}, ("n", ["b"])),
+        ({"n": [ranked_pod("a", "2", 5)], "m": [ranked_pod("b", "2", 1)]}, ("m", ["b"])),
+        (
+            {
+                "n": [ranked_pod("a", "500m"), ranked_pod("b", "500m"), ranked_pod("c", "1", 100)],
+                "m": [ranked_pod("d", "2")],
+            },
+            ("m", ["d"]),
+        ),
+        (
+            {"n": [ranked_pod("a", "2", start="2026-01-01")], "m": [ranked_pod("b", "2", start="2026-01-02")]},
+            ("m", ["b"]),
+        ),
+        ({"n": [ranked_pod("a", "2", 100)]}, (None, [])),
     ],
     ids=[
         "lower priority first",
@@ -78,28 +86,31 @@ def test_the_least_important_pods_are_removed(nodes: dict[str, list[PodInfo]], e
 
 
 def test_disruption_budgets_are_violated_only_if_there_is_no_other_way():
-    nodes = {"n": [pod("a", "2")], "m": [pod("b", "2", 5)]}
+    nodes = {"n": [ranked_pod("a", "2")], "m": [ranked_pod("b", "2", 5)]}
     assert victims(decide(HIGH, **nodes)) == ("n", ["a"])
     assert victims(decide(HIGH, budget("a", 0), **nodes)) == ("m", ["b"])
     assert victims(decide(HIGH, budget("a", 1), **nodes)) == ("n", ["a"])
-    assert victims(decide(HIGH, budget("a", 0), n=[pod("a", "2")])) == ("n", ["a"])
+    assert victims(decide(HIGH, budget("a", 0), n=[ranked_pod("a", "2")])) == ("n", ["a"])
 
 
 @pytest.mark.parametrize(
     ("incoming", "message"),
     [
-        (pod("p", preemptionPolicy="Never", priority=9), "preemption: not eligible due to preemptionPolicy=Never."),
-        (pod("p"), "preemption: 0/1 nodes are available: 1 No preemption victims found for incoming pod."),
-        (pod("p", "3", 9), "preemption: 0/1 nodes are available: 1 Preemption is not helpful for scheduling."),
         (
-            pod("p", priority=9, nodeSelector={"no": "where"}),
+            ranked_pod("p", preemptionPolicy="Never", priority=9),
+            "preemption: not eligible due to preemptionPolicy=Never.",
+        ),
+        (ranked_pod("p"), "preemption: 0/1 nodes are available: 1 No preemption victims found for incoming pod."),
+        (ranked_pod("p", "3", 9), "preemption: 0/1 nodes are available: 1 Preemption is not helpful for scheduling."),
+        (
+            ranked_pod("p", priority=9, nodeSelector={"no": "where"}),
             "preemption: 0/1 nodes are available: 1 Preemption is not helpful for scheduling.",
         ),
     ],
     ids=["never", "no victims", "too large", "unresolvable"],
 )
 def test_the_message_says_why_preemption_does_not_help(incoming: PodInfo, message: str):
-    assert decide(incoming, n=[pod("a", "2")]).reason.endswith(message)
+    assert decide(incoming, n=[ranked_pod("a", "2")]).reason.endswith(message)
 
 
 def test_resources_of_a_nominated_pod_are_reserved_against_lower_priorities():
@@ -109,22 +120,22 @@ def test_resources_of_a_nominated_pod_are_reserved_against_lower_priorities():
     decider = SchedulingCycle(SchedulingProfile(default_plugins(None)), cache, lambda count: 0)
     cache.nominate(HIGH, "b")
     assert decider.decide(HIGH).node_name == "b"
-    assert decider.decide(pod("low")).node_name == "a"
-    cache.assume(pod("low"), "a")
-    rejected = decider.decide(pod("lower"))
+    assert decider.decide(ranked_pod("low")).node_name == "a"
+    cache.assume(ranked_pod("low"), "a")
+    rejected = decider.decide(ranked_pod("lower"))
     assert rejected.reason.startswith("0/2 nodes are available: 2 Insufficient cpu.")
-    assert decider.decide(pod("higher", priority=101)).node_name == "b"
+    assert decider.decide(ranked_pod("higher", priority=101)).node_name == "b"
 
 
 def test_pods_do_not_count_on_resources_freed_for_others():
     cache = Cache()
     cache.set_node({"metadata": {"name": "n"}, "status": {"allocatable": {"cpu": "2", "pods": "10"}}})
     for name in ("a", "b"):
-        cache.assume(pod(name), "n")
+        cache.assume(ranked_pod(name), "n")
     decider = SchedulingCycle(SchedulingProfile(default_plugins(None)), cache, lambda count: 0)
     found = []
     for name in ("x", "y", "z"):
-        important = pod(name, priority=100)
+        important = ranked_pod(name, priority=100)
         decision = decider.decide(important)
         found.append(victims(decision))
         if decision.nomination.node_name:
@@ -132,4 +143,4 @@ def test_pods_do_not_count_on_resources_freed_for_others():
             for victim in decision.nomination.victims:
                 cache.remove_pod(victim.key)
     assert found == [("n", ["b"]), ("n", ["a"]), (None, [])]
-    assert decider.decide(pod("x", priority=100)).node_name == "n"
+    assert decider.decide(ranked_pod("x", priority=100)).node_name == "n"

@@ -8,18 +8,19 @@ from hypothesis import strategies as st
 from apiserver.scheduler import PodInfo, PodKey
 from apiserver.scheduler.cache import Cache
 from apiserver.scheduler.queue import SchedulingQueue
+from tests import builders
 from tests.clocks import ManualClock
 
 
-def make_pod(name: str, *, priority: int = 0, node: str = "", gates: bool = False, uid: str = "") -> PodInfo:
-    spec = {"priority": priority, "nodeName": node, "containers": [{"resources": {"requests": {"cpu": "100m"}}}]}
+def queued_pod(name: str, *, priority: int = 0, node: str = "", gates: bool = False, uid: str = "") -> PodInfo:
+    spec = {"priority": priority, "nodeName": node, "containers": builders.requesting(cpu="100m")}
     if gates:
         spec["schedulingGates"] = [{"name": "g"}]
-    return PodInfo({"metadata": {"namespace": "d", "name": name, "uid": uid or name}, "spec": spec})
+    return PodInfo(builders.pod(name, namespace="d", metadata={"uid": uid or name}, **spec))
 
 
 def key(name: str) -> PodKey:
-    """Returns the key of `make_pod(name)`."""
+    """Returns the key of `queued_pod(name)`."""
     return PodKey("d", name, name)
 
 
@@ -41,7 +42,7 @@ def test_pods_are_popped_by_priority_and_then_by_age():
     clock = ManualClock()
     queue = make_queue(clock)
     for name, priority in (("a", 0), ("b", 10), ("c", 0), ("d", 10)):
-        queue.add(make_pod(name, priority=priority))
+        queue.add(queued_pod(name, priority=priority))
         clock.advance(1)
     assert pop_all(queue) == ["b", "d", "a", "c"]
 
@@ -49,7 +50,7 @@ def test_pods_are_popped_by_priority_and_then_by_age():
 def test_an_event_that_can_help_readies_a_pod_after_its_backoff():
     clock = ManualClock()
     queue = make_queue(clock)
-    queue.add(make_pod("a"))
+    queue.add(queued_pod("a"))
     queued = queue.pop()
     queue.park(queued, ("Node/Add",))
     queue.on_event("Pod/Delete")
@@ -72,7 +73,7 @@ def test_the_backoff_doubles_up_to_ten_seconds():
 def test_an_error_does_not_delay_a_pod_that_has_long_been_unschedulable():
     clock = ManualClock()
     queue = make_queue(clock)
-    queue.add(make_pod("a"))
+    queue.add(queued_pod("a"))
     for _ in range(4):
         queue.park(queue.pop(), ("Node/Add",))
         queue.on_event("Node/Add")
@@ -87,7 +88,7 @@ def test_an_error_does_not_delay_a_pod_that_has_long_been_unschedulable():
 def test_an_event_while_a_pod_is_in_flight_is_not_missed():
     clock = ManualClock()
     queue = make_queue(clock)
-    queue.add(make_pod("a"))
+    queue.add(queued_pod("a"))
     queued = queue.pop()
     queue.on_event("Node/Add")
     queue.park(queued, ("Node/Add",))
@@ -99,7 +100,7 @@ def test_an_event_while_a_pod_is_in_flight_is_not_missed():
 def test_an_unschedulable_pod_is_retried_after_five_minutes():
     clock = ManualClock()
     queue = make_queue(clock)
-    queue.add(make_pod("a"))
+    queue.add(queued_pod("a"))
     queue.park(queue.pop(), ())
     assert queue.next_due_s() == 300.0
     clock.advance(300)
@@ -112,7 +113,7 @@ def test_a_pod_is_ready_at_its_due_time():
         clock = ManualClock()
         clock.advance(number * 7.7)
         queue = make_queue(clock)
-        queue.add(make_pod("a"))
+        queue.add(queued_pod("a"))
         queue.park(queue.pop(), ())
         while (left_s := queue.next_due_s()) != 0:
             clock.advance(left_s)
@@ -121,16 +122,16 @@ def test_a_pod_is_ready_at_its_due_time():
 
 def test_gated_pods_are_not_popped_until_their_gates_are_removed():
     queue = make_queue(ManualClock())
-    queue.add(make_pod("a", gates=True))
+    queue.add(queued_pod("a", gates=True))
     assert queue.pop() is None
     assert queue.counts()["gated"] == 1
-    queue.add(make_pod("a"))
+    queue.add(queued_pod("a"))
     assert pop_all(queue) == ["a"]
 
 
 def test_a_pod_removed_in_flight_cannot_be_parked():
     queue = make_queue(ManualClock())
-    queue.add(make_pod("a"))
+    queue.add(queued_pod("a"))
     queued = queue.pop()
     queue.remove(queued.info.key)
     queue.park(queued, ("*",))
@@ -141,10 +142,10 @@ def test_a_pod_removed_in_flight_cannot_be_parked():
 def test_a_recreated_pod_is_independent_of_the_old_one():
     clock = ManualClock()
     queue = make_queue(clock)
-    queue.add(make_pod("a"))
+    queue.add(queued_pod("a"))
     old = queue.pop()
     queue.remove(old.info.key)  # deleted during its binding
-    queue.add(make_pod("a", uid="new"))
+    queue.add(queued_pod("a", uid="new"))
     new = queue.pop()
     assert new is not old and new.attempts == 1
     assert not queue.park(old, ("*",)), "the deleted pod was put back"
@@ -155,8 +156,8 @@ def test_a_recreated_pod_is_independent_of_the_old_one():
     assert len(queue) == 1
 
 
-def make_node(name: str) -> dict:
-    return {"metadata": {"name": name}, "status": {"allocatable": {"cpu": "4", "pods": "10"}}}
+def small_node(name: str) -> dict:
+    return builders.node(name, status={"allocatable": {"cpu": "4", "pods": "10"}})
 
 
 @settings(max_examples=80)
@@ -177,15 +178,15 @@ def test_the_cache_stays_consistent_and_snapshots_never_change(steps: list[tuple
         pod, node = f"p{pod_number}", f"n{node_number}"
         if action == "assume":
             if cache.node_of(key(pod)) is None:
-                cache.assume(make_pod(pod), node)
+                cache.assume(queued_pod(pod), node)
         elif action == "forget":
             cache.forget(key(pod))
         elif action == "set_pod":
-            cache.set_pod(make_pod(pod, node=node))
+            cache.set_pod(queued_pod(pod, node=node))
         elif action == "remove_pod":
             cache.remove_pod(key(pod))
         elif action == "set_node":
-            cache.set_node(make_node(node))
+            cache.set_node(small_node(node))
         elif action == "remove_node":
             cache.remove_node(node)
         else:
@@ -200,10 +201,10 @@ def test_the_cache_stays_consistent_and_snapshots_never_change(steps: list[tuple
 
 def test_the_watch_overrides_an_assumed_node():
     cache = Cache()
-    cache.set_node(make_node("n0"))
-    cache.set_node(make_node("n1"))
-    cache.assume(make_pod("p"), "n0")
-    cache.set_pod(make_pod("p", node="n1"))
+    cache.set_node(small_node("n0"))
+    cache.set_node(small_node("n1"))
+    cache.assume(queued_pod("p"), "n0")
+    cache.set_pod(queued_pod("p", node="n1"))
     cache.forget(key("p"))
     assert cache.node_of(key("p")) == "n1"
 
@@ -221,7 +222,7 @@ def test_after_an_event_only_one_of_many_equal_pods_is_tried():
     clock = ManualClock()
     queue = make_queue(clock)
     for name in "abcd":
-        queue.add(make_pod(name))
+        queue.add(queued_pod(name))
     assert park_all(queue, "Node/Add") == ["a", "b", "c", "d"]
     clock.advance(10)
     queue.on_event("Node/Add")
@@ -239,7 +240,7 @@ def test_an_error_of_one_pod_does_not_stop_equal_ones():
     clock = ManualClock()
     queue = make_queue(clock)
     for name in "ab":
-        queue.add(make_pod(name))
+        queue.add(queued_pod(name))
     assert park_all(queue, "Node/Add") == ["a", "b"]
     clock.advance(10)
     queue.on_event("Node/Add")
@@ -261,7 +262,7 @@ def test_new_reasons_are_reported_for_one_of_many_equal_pods():
             queue.park(queued, ("Node/Add",), alike="equal")
 
     for name in "abcd":
-        queue.add(make_pod(name))
+        queue.add(queued_pod(name))
     try_all()
     assert reported == ["a", "b", "c", "d"], "the first reason was not reported for each pod"
     clock.advance(10)
@@ -287,7 +288,7 @@ def test_no_pod_is_lost(steps: list[tuple[str, int]]):
     for action, number in steps:
         name = f"p{number}"
         if action == "add" or (action == "update" and name in waiting):
-            queue.add(make_pod(name, priority=number % 2 if action == "add" else 2))
+            queue.add(queued_pod(name, priority=number % 2 if action == "add" else 2))
             waiting.add(name)
         elif action == "remove":
             queue.remove(key(name))

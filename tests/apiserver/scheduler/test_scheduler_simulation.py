@@ -11,24 +11,25 @@ from typer.testing import CliRunner
 
 from apiserver.cli.app import app
 from apiserver.scheduler import Simulation, simulate
+from tests import builders
 
 
-def node(name: str, cpu: str) -> dict[str, Any]:
-    return {
-        "kind": "Node",
-        "metadata": {"name": name},
-        "status": {"allocatable": {"cpu": cpu, "memory": "8Gi", "pods": "9"}},
-    }
+def node_manifest(name: str, cpu: str) -> dict[str, Any]:
+    return builders.node(name, status={"allocatable": {"cpu": cpu, "memory": "8Gi", "pods": "9"}})
 
 
-def pod(name: str, cpu: str = "1", **spec: Any) -> dict[str, Any]:
-    container = {"name": "c", "resources": {"requests": {"cpu": cpu}}}
-    return {"kind": "Pod", "metadata": {"name": name}, "spec": {"containers": [container], **spec}}
+def pod_manifest(name: str, cpu: str = "1", **spec: Any) -> dict[str, Any]:
+    return builders.pod(name, namespace=None, **{"containers": builders.requesting(cpu=cpu), **spec})
 
 
 def test_each_placement_has_a_reason():
-    nodes = [node("small", "2"), node("large", "8")]
-    pods = [pod("a"), pod("b", "4"), pod("c", nodeName="small"), pod("d", schedulingGates=[{"name": "later"}])]
+    nodes = [node_manifest("small", "2"), node_manifest("large", "8")]
+    pods = [
+        pod_manifest("a"),
+        pod_manifest("b", "4"),
+        pod_manifest("c", nodeName="small"),
+        pod_manifest("d", schedulingGates=[{"name": "later"}]),
+    ]
     placements = {each.pod: (each.node, each.why) for each in simulate(nodes, pods)}
     assert placements["default/a"][0] == "large"
     assert placements["default/a"][1].startswith("better than small: NodeResourcesFit +")
@@ -39,12 +40,15 @@ def test_each_placement_has_a_reason():
 
 def test_a_limit_without_a_request_is_also_the_request():
     gpus = {"containers": [{"name": "c", "resources": {"limits": {"nvidia.com/gpu": 2}}}]}
-    (placement,) = simulate([node("small", "2")], [pod("train", **gpus)])
+    (placement,) = simulate([node_manifest("small", "2")], [pod_manifest("train", **gpus)])
     assert placement.node == "" and "1 Insufficient nvidia.com/gpu" in placement.why
 
 
 def test_victims_are_placed_again():
-    simulation = Simulation([node("n", "2"), node("m", "1")], [pod("low", nodeName="n"), pod("high", "2", priority=5)])
+    simulation = Simulation(
+        [node_manifest("n", "2"), node_manifest("m", "1")],
+        [pod_manifest("low", nodeName="n"), pod_manifest("high", "2", priority=5)],
+    )
     found = [(each.pod, each.node, each.why) for each in simulation.run()]
     assert found == [
         ("default/high", "n", "preempted default/low"),
@@ -53,9 +57,9 @@ def test_victims_are_placed_again():
 
 
 def test_again_also_places_pods_that_have_a_node():
-    full = [pod(name, nodeName="n") for name in ("a", "b")]
-    assert simulate([node("n", "4"), node("m", "4")], full) == []
-    simulation = Simulation([node("n", "4"), node("m", "4")], full, again=True)
+    full = [pod_manifest(name, nodeName="n") for name in ("a", "b")]
+    assert simulate([node_manifest("n", "4"), node_manifest("m", "4")], full) == []
+    simulation = Simulation([node_manifest("n", "4"), node_manifest("m", "4")], full, again=True)
     assert {each.node for each in simulation.run()} == {"n", "m"}
 
 
@@ -63,7 +67,9 @@ def test_again_also_places_pods_that_have_a_node():
 def dump(tmp_path: Path) -> str:
     """Returns the path of a file with the output of `kubectl get nodes,pods -o yaml`."""
     file = tmp_path / "dump.yaml"
-    file.write_text(yaml.safe_dump({"kind": "List", "items": [node("n", "2"), pod("a"), pod("b", "3")]}))
+    file.write_text(
+        yaml.safe_dump({"kind": "List", "items": [node_manifest("n", "2"), pod_manifest("a"), pod_manifest("b", "3")]})
+    )
     return str(file)
 
 
@@ -99,7 +105,7 @@ def test_the_command_explains_invalid_files(tmp_path: Path, text: str, message: 
 
 def test_volumes_are_considered_only_if_claims_are_given():
     volumes = [{"name": "v", "persistentVolumeClaim": {"claimName": "gone"}}]
-    nodes, pods = [node("n", "2")], [pod("a", volumes=volumes)]
+    nodes, pods = [node_manifest("n", "2")], [pod_manifest("a", volumes=volumes)]
     claim = {"kind": "PersistentVolumeClaim", "metadata": {"name": "other", "namespace": "default"}, "spec": {}}
     assert simulate(nodes, pods)[0].node == "n"
     (placement,) = Simulation(nodes, pods, others=[claim]).run()
@@ -126,7 +132,9 @@ def test_it_shows_who_gets_which_device_and_why_another_pod_gets_none():
     wanted = {"resourceClaims": [{"name": "gpus", "resourceClaimTemplateName": "two"}]}
     others = list(yaml.safe_load_all(DEVICES))
     first, second = Simulation(
-        [node("n", "9"), node("m", "9")], [pod("p", **wanted), pod("q", **wanted)], others=others
+        [node_manifest("n", "9"), node_manifest("m", "9")],
+        [pod_manifest("p", **wanted), pod_manifest("q", **wanted)],
+        others=others,
     ).run()
     assert (first.node, first.devices) == ("n", ("n/a", "n/b"))
     assert second.node == ""
@@ -142,5 +150,7 @@ def test_pods_placed_again_may_get_other_devices():
         "metadata": {"name": "two", "namespace": "default", "uid": "1"},
         "status": {"allocation": {"devices": {"results": results}}},
     }
-    (placement,) = Simulation([node("n", "9")], [pod("p", **uses)], others=[*others, claim], again=True).run()
+    (placement,) = Simulation(
+        [node_manifest("n", "9")], [pod_manifest("p", **uses)], others=[*others, claim], again=True
+    ).run()
     assert placement.devices == ("n/a", "n/b")

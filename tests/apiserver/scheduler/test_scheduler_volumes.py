@@ -13,6 +13,7 @@ from apiserver.scheduler.cycle import ScheduleResult, SchedulingCycle
 from apiserver.scheduler.plugins import default_plugins
 from apiserver.scheduler.profile import SchedulingProfile
 from apiserver.scheduler.simulated_claims import fill_informers
+from tests import builders
 
 BOUND = {"pv.kubernetes.io/bind-completed": "yes"}
 ZONE = "topology.kubernetes.io/zone"
@@ -30,22 +31,16 @@ def affinity(key: str, *values: str) -> Object:
     return {"required": {"nodeSelectorTerms": [{"matchExpressions": [rule]}]}}
 
 
-def claim(volume: str = "", **metadata: Any) -> Object:
-    spec = {
-        "accessModes": ["ReadWriteOnce"],
-        "resources": {"requests": {"storage": "1Gi"}},
-        "storageClassName": "disks",
-    }
-    spec |= metadata.pop("spec", {}) | ({"volumeName": volume} if volume else {})
-    named = {"namespace": "d", "name": "data", "uid": "data", "annotations": BOUND if volume else {}, **metadata}
-    return {"kind": "PersistentVolumeClaim", "metadata": named, "spec": spec}
+def disk_pvc(volume: str = "", **metadata: Any) -> Object:
+    spec = {"storageClassName": "disks"} | metadata.pop("spec", {}) | ({"volumeName": volume} if volume else {})
+    metadata = {"uid": "data", "annotations": BOUND if volume else {}, **metadata}
+    return builders.pvc("data", namespace="d", metadata=metadata, **spec)
 
 
-def volume(name: str, labels: dict[str, str] | None = None, **spec: Any) -> Object:
+def disk_pv(name: str, labels: dict[str, str] | None = None, **spec: Any) -> Object:
     """Builds a PV, which is bound if `spec` has a claimRef."""
-    spec = {"capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"], "storageClassName": "disks", **spec}
     status = {"phase": "Bound" if "claimRef" in spec else "Available"}
-    return {"kind": "PersistentVolume", "metadata": {"name": name, "labels": labels}, "spec": spec, "status": status}
+    return builders.pv(name, labels=labels, status=status, **{"storageClassName": "disks", **spec})
 
 
 def storage_class(mode: str = "WaitForFirstConsumer", provisioner: str = "x/y", **more: Any) -> Object:
@@ -71,11 +66,9 @@ def capacity(zone: str = "b", **fields: Any) -> Object:
     return {**named, "metadata": metadata, "storageClassName": "disks", "nodeTopology": labels, **fields}
 
 
-def pod(name: str, *claims: str, priority: int = 0) -> PodInfo:
+def pod_with_pvcs(name: str, *claims: str, priority: int = 0) -> PodInfo:
     volumes = [{"name": each, "persistentVolumeClaim": {"claimName": each}} for each in claims]
-    return PodInfo(
-        {"metadata": {"namespace": "d", "name": name, "uid": name}, "spec": {"volumes": volumes, "priority": priority}}
-    )
+    return PodInfo(builders.pod(name, namespace="d", metadata={"uid": name}, volumes=volumes, priority=priority))
 
 
 def decide(incoming: PodInfo, *objects: Object, **existing: PodInfo) -> ScheduleResult:
@@ -95,51 +88,51 @@ def decide(incoming: PodInfo, *objects: Object, **existing: PodInfo) -> Schedule
     ("objects", "message"),
     [
         ([], f'persistentvolumeclaim "data" not found. {NOT_TRIED}'),
-        ([claim()], f"pod has unbound immediate PersistentVolumeClaims. {NOT_TRIED}"),
-        ([claim(), storage_class("Immediate")], f"pod has unbound immediate PersistentVolumeClaims. {NOT_TRIED}"),
-        ([claim(deletionTimestamp="2026")], f'persistentvolumeclaim "data" is being deleted. {NOT_TRIED}'),
+        ([disk_pvc()], f"pod has unbound immediate PersistentVolumeClaims. {NOT_TRIED}"),
+        ([disk_pvc(), storage_class("Immediate")], f"pod has unbound immediate PersistentVolumeClaims. {NOT_TRIED}"),
+        ([disk_pvc(deletionTimestamp="2026")], f'persistentvolumeclaim "data" is being deleted. {NOT_TRIED}'),
         (
-            [{**claim("gone"), "status": {"phase": "Lost"}}],
+            [{**disk_pvc("gone"), "status": {"phase": "Lost"}}],
             f'persistentvolumeclaim "data" bound to non-existent persistentvolume "gone". {NOT_TRIED}',
         ),
         (
-            [claim("gone")],
+            [disk_pvc("gone")],
             f"2 node(s) unavailable due to one or more pvc(s) bound to non-existent pv(s). {NOT_HELPFUL}",
         ),
         (
-            [claim("v"), volume("v", nodeAffinity=affinity(ZONE, "c"), claimRef={})],
+            [disk_pvc("v"), disk_pv("v", nodeAffinity=affinity(ZONE, "c"), claimRef={})],
             f"2 node(s) didn't match PersistentVolume's node affinity. {NOT_HELPFUL}",
         ),
-        ([claim("v"), volume("v", {ZONE: "c"}, claimRef={})], f"2 node(s) had no available volume zone. {NOT_HELPFUL}"),
+        ([disk_pvc("v"), disk_pv("v", {ZONE: "c"}, claimRef={})], f"2 node(s) had no available volume zone. {NOT_HELPFUL}"),
         (
-            [claim(), storage_class(provisioner="kubernetes.io/no-provisioner")],
+            [disk_pvc(), storage_class(provisioner="kubernetes.io/no-provisioner")],
             f"2 node(s) didn't find available persistent volumes to bind. {NOT_HELPFUL}",
         ),
-        ([claim(), storage_class(), csi_node("n", 0), csi_node("m", 0)], f"2 node(s) exceed max volume count. {NO_VICTIMS}"),
+        ([disk_pvc(), storage_class(), csi_node("n", 0), csi_node("m", 0)], f"2 node(s) exceed max volume count. {NO_VICTIMS}"),
     ],
     ids=[
         "missing", "unbound", "immediate", "deleted", "lost", "volume gone", "affinity", "zone", "no volume", "limit",
     ],
 )  # fmt: skip
 def test_messages_name_the_problem_of_the_volume(objects: list[Object], message: str):
-    assert decide(pod("p", "data"), *objects).reason == f"0/2 nodes are available: {message}"
+    assert decide(pod_with_pvcs("p", "data"), *objects).reason == f"0/2 nodes are available: {message}"
 
 
 @pytest.mark.parametrize(
     "objects",
     [
-        [claim("v"), volume("v", nodeAffinity=affinity(ZONE, "b"), claimRef={})],
-        [claim("v"), volume("v", {ZONE: "b__c"}, claimRef={})],
-        [claim(), storage_class(provisioner="kubernetes.io/no-provisioner"),
-         volume("v", nodeAffinity=affinity("kubernetes.io/hostname", "m"))],
-        [claim(), storage_class(allowedTopologies=[{"matchLabelExpressions": [{"key": ZONE, "values": ["b"]}]}])],
-        [claim(annotations={"volume.kubernetes.io/selected-node": "m"}), storage_class()],
-        [claim(), storage_class(), csi_node("n", 0), csi_node("m", 1)],
+        [disk_pvc("v"), disk_pv("v", nodeAffinity=affinity(ZONE, "b"), claimRef={})],
+        [disk_pvc("v"), disk_pv("v", {ZONE: "b__c"}, claimRef={})],
+        [disk_pvc(), storage_class(provisioner="kubernetes.io/no-provisioner"),
+         disk_pv("v", nodeAffinity=affinity("kubernetes.io/hostname", "m"))],
+        [disk_pvc(), storage_class(allowedTopologies=[{"matchLabelExpressions": [{"key": ZONE, "values": ["b"]}]}])],
+        [disk_pvc(annotations={"volume.kubernetes.io/selected-node": "m"}), storage_class()],
+        [disk_pvc(), storage_class(), csi_node("n", 0), csi_node("m", 1)],
     ],
     ids=["affinity", "zone", "free local disk", "allowed topologies", "selected before", "limit"],
 )  # fmt: skip
 def test_a_pod_runs_where_its_volume_is_or_can_be_created(objects: list[Object]):
-    assert decide(pod("p", "data"), *objects).node_name == "m"
+    assert decide(pod_with_pvcs("p", "data"), *objects).node_name == "m"
 
 
 @pytest.mark.parametrize(
@@ -156,7 +149,7 @@ def test_a_pod_runs_where_its_volume_is_or_can_be_created(objects: list[Object])
         ([csi_driver(), capacity(capacity="9Gi", maximumVolumeSize="1023Mi")], ""),
         ([csi_driver(), capacity(capacity="9Gi", storageClassName="others")], ""),
         ([csi_driver(), capacity()], ""),
-        ([csi_driver(), volume("v", nodeAffinity=affinity(ZONE, "b"))], "m"),
+        ([csi_driver(), disk_pv("v", nodeAffinity=affinity(ZONE, "b"))], "m"),
     ],
     ids=[
         "unknown driver", "driver does not report", "nothing reported", "one zone", "two zones", "everywhere", "nowhere",
@@ -165,34 +158,42 @@ def test_a_pod_runs_where_its_volume_is_or_can_be_created(objects: list[Object])
 )  # fmt: skip
 def test_new_volumes_need_reported_capacity(objects: list[Object], nodes: str):
     """To find all suitable nodes, the pod is placed once for each node, while the other one can attach no volumes."""
-    objects = [claim(), storage_class(), *objects]
+    objects = [disk_pvc(), storage_class(), *objects]
     found = {
         name
         for name in "nm"
-        if decide(pod("p", "data"), *objects, *(csi_node(o, 0) for o in "nm" if o != name)).node_name
+        if decide(pod_with_pvcs("p", "data"), *objects, *(csi_node(o, 0) for o in "nm" if o != name)).node_name
     }
     assert found == set(nodes)
     if not nodes:
         message = f"0/2 nodes are available: 2 node(s) did not have enough free storage. {NOT_HELPFUL}"
-        assert decide(pod("p", "data"), *objects).reason == message
+        assert decide(pod_with_pvcs("p", "data"), *objects).reason == message
 
 
 def test_two_claims_cannot_share_a_volume():
-    other = claim(name="more", uid="more")
+    other = disk_pvc(name="more", uid="more")
     no_provisioner = storage_class(provisioner="kubernetes.io/no-provisioner")
-    objects = [claim(), other, no_provisioner, volume("v")]
-    assert decide(pod("p", "data", "more"), *objects).node_name is None
-    assert decide(pod("p", "data", "more"), *objects, volume("w")).node_name
+    objects = [disk_pvc(), other, no_provisioner, disk_pv("v")]
+    assert decide(pod_with_pvcs("p", "data", "more"), *objects).node_name is None
+    assert decide(pod_with_pvcs("p", "data", "more"), *objects, disk_pv("w")).node_name
 
 
 def test_a_read_write_once_pod_claim_is_used_by_one_pod_at_a_time():
-    exclusive = [claim("v", spec={"accessModes": ["ReadWriteOncePod"]}), volume("v", claimRef={})]
-    user = pod("user", "data")
+    exclusive = [disk_pvc("v", spec={"accessModes": ["ReadWriteOncePod"]}), disk_pv("v", claimRef={})]
+    user = pod_with_pvcs("user", "data")
     message = "node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode already in-use by another pod"
-    assert decide(pod("p", "data"), *exclusive, m=user).reason == f"0/2 nodes are available: 2 {message}. {NO_VICTIMS}"
-    assert decide(pod("p", "data", priority=1), *exclusive, m=user).nomination.node_name == "m"
+    assert (
+        decide(pod_with_pvcs("p", "data"), *exclusive, m=user).reason
+        == f"0/2 nodes are available: 2 {message}. {NO_VICTIMS}"
+    )
+    assert decide(pod_with_pvcs("p", "data", priority=1), *exclusive, m=user).nomination.node_name == "m"
 
 
 def test_a_volume_used_by_two_pods_counts_once_for_the_limit():
-    disk = [claim("v"), volume("v", csi={"driver": "x/y", "volumeHandle": "1"}, claimRef={})]
-    assert decide(pod("p", "data"), *disk, csi_node("n", 0), csi_node("m", 1), m=pod("user", "data")).node_name == "m"
+    disk = [disk_pvc("v"), disk_pv("v", csi={"driver": "x/y", "volumeHandle": "1"}, claimRef={})]
+    assert (
+        decide(
+            pod_with_pvcs("p", "data"), *disk, csi_node("n", 0), csi_node("m", 1), m=pod_with_pvcs("user", "data")
+        ).node_name
+        == "m"
+    )

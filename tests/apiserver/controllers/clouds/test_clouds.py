@@ -17,6 +17,7 @@ from apiserver.controllers.clouds import (
     simulated_cloud,
 )
 from apiserver.protocols.forwarding import open_port
+from tests import builders
 from tests.apiserver.controllers.conftest import World, world
 from tests.ports import free_ports
 
@@ -63,11 +64,10 @@ async def cloud(world: World) -> ListCloud:
     return cloud
 
 
-def node(name: str, ready: str = "True") -> Object:
+def uninitialized_node(name: str, ready: str = "True") -> Object:
     taints = [{"key": UNINITIALIZED, "value": "true", "effect": "NoSchedule"}, {"key": "mine", "effect": "NoSchedule"}]
-    conditions = [{"type": "Ready", "status": ready}]
-    spec = {"taints": taints, "podCIDRs": ["10.0.1.0/24"], "podCIDR": "10.0.1.0/24"}
-    return {"metadata": {"name": name}, "spec": spec, "status": {"conditions": conditions}}
+    status = {"conditions": [{"type": "Ready", "status": ready}]}
+    return builders.node(name, status=status, taints=taints, podCIDRs=["10.0.1.0/24"], podCIDR="10.0.1.0/24")
 
 
 async def report(world: World, name: str, ready: str) -> None:
@@ -75,7 +75,7 @@ async def report(world: World, name: str, ready: str) -> None:
 
 
 async def test_a_node_follows_the_state_of_its_instance(world, cloud):
-    await world.client.create("nodes", node("a"))
+    await world.client.create("nodes", uninitialized_node("a"))
     await world.settle()
     assert UNINITIALIZED in str(await world.one("nodes", "a", None))  # it has no instance yet
     address = {"type": "ExternalIP", "address": "203.0.113.1"}
@@ -101,7 +101,7 @@ async def test_a_node_follows_the_state_of_its_instance(world, cloud):
 
 
 async def test_each_node_has_a_route_and_others_are_deleted(world, cloud):
-    await world.client.create("nodes", node("a"))
+    await world.client.create("nodes", uninitialized_node("a"))
     await world.settle()
     assert cloud.routes == {CloudRoute("a", "10.0.1.0/24")}
     conditions = (await world.one("nodes", "a", None))["status"]["conditions"]
@@ -116,7 +116,7 @@ async def test_a_service_of_type_load_balancer_has_a_load_balancer(world, cloud)
     message = "Error syncing load balancer: failed to ensure load balancer: no address is left"
     assert ("SyncLoadBalancerFailed", message) in await world.events()
     cloud.trouble = ""
-    await world.client.create("nodes", node("a"))
+    await world.client.create("nodes", uninitialized_node("a"))
     world.clock.advance(5)
     await world.settle()
     service = await world.one("services", "web")

@@ -11,6 +11,7 @@ import pytest
 
 from apiserver.client import Object
 from apiserver.nodes.kubelet import ClusterDns, Kubelet, NodeIdentity
+from tests import builders
 from tests.apiserver.nodes.kubelet.fake_runtime import FakeRuntime
 from tests.waiting import WAIT_S
 
@@ -52,19 +53,12 @@ async def start_kubelet(client, clock, runtime, tmp_path, monkeypatch) -> AsyncI
     await end()
 
 
-def pod(name: str = "shop", container: Object | None = None, **spec: object) -> Object:
+def bound_pod(name: str = "shop", container: Object | None = None, **spec: object) -> Object:
     """Returns a pod on node n1 with one container, "web", which gets the additional fields in `container`."""
-    return {
-        "apiVersion": "v1",
-        "kind": "Pod",
-        "metadata": {"name": name, "namespace": "default"},
-        "spec": {
-            "nodeName": "n1",
-            "automountServiceAccountToken": False,
-            "containers": [{"name": "web", "image": "web:1", **(container or {})}],
-            **spec,
-        },
-    }
+    containers = [builders.container("web", "web:1") | (container or {})]
+    return builders.pod(
+        name, **{"nodeName": "n1", "automountServiceAccountToken": False, "containers": containers, **spec}
+    )
 
 
 def state_of(api, name: str = "shop") -> Object:

@@ -13,7 +13,7 @@ import pytest
 
 from apiserver.errors import StatusError
 from apiserver.nodes.runtimes import Mount
-from tests.apiserver.nodes.kubelet.conftest import event_messages, pod, state_of
+from tests.apiserver.nodes.kubelet.conftest import bound_pod, event_messages, state_of
 from tests.apiserver.nodes.kubelet.drivers import ClaimDriver, place
 
 USES_GPU = {"resources": {"claims": [{"name": "train"}]}}
@@ -36,7 +36,7 @@ async def test_a_container_that_names_a_claim_gets_its_device(
 ):
     await start_kubelet()
     containers = [{"name": "web", "image": "web:1", **USES_GPU}, {"name": "log", "image": "log:1"}]
-    await place(client, pod(containers=containers), "train")
+    await place(client, bound_pod(containers=containers), "train")
     await eventually(lambda: runtime.running() == ["log", "web"], step_s=1)
     assert (driver.statuses, driver.calls) == (["registered"], ["prepare train"])
     assert env_of(runtime)["GPU_OF_TRAIN"] == "gpu-0"
@@ -47,7 +47,7 @@ async def test_a_container_that_names_a_claim_gets_its_device(
 async def test_an_event_names_the_hooks_of_a_device(api, client, driver, start_kubelet, eventually):
     await start_kubelet()
     driver.hooks = ["/usr/bin/gpu-hook"]
-    await place(client, pod(container=USES_GPU), "train")
+    await place(client, bound_pod(container=USES_GPU), "train")
     text = "This node does not run the hooks of CDI devices: /usr/bin/gpu-hook"
     await eventually(lambda: f"DeviceHooksIgnored: {text}" in event_messages(api), step_s=1)
     await eventually(lambda: "running" in state_of(api), step_s=1)
@@ -58,7 +58,7 @@ async def test_a_shared_claim_is_prepared_once_and_unprepared_after_the_last_pod
 ):
     await start_kubelet()
     for name in ("first", "second"):
-        await place(client, pod(name, USES_GPU), "train")
+        await place(client, bound_pod(name, USES_GPU), "train")
     await eventually(lambda: len(runtime.running()) == 2, step_s=1)
     await client.delete("pods", "first", "default")
     await eventually(lambda: len(api.all("pods")) == 1, step_s=1)
@@ -73,8 +73,8 @@ async def test_a_pod_waits_for_its_driver_and_other_pods_continue(
 ):
     await start_kubelet()
     driver.error = "the device is hot"
-    await place(client, pod("waits", USES_GPU), "train")
-    await client.create("pods", pod("other"))
+    await place(client, bound_pod("waits", USES_GPU), "train")
+    await client.create("pods", bound_pod("other"))
     text = "prepare dynamic resources: NodePrepareResources failed for ResourceClaim train: the device is hot"
     expected = f"FailedPrepareDynamicResources: Failed to prepare dynamic resources: {text}"
     await eventually(lambda: expected in event_messages(api), step_s=1)
@@ -98,7 +98,7 @@ async def test_a_pod_can_be_deleted_while_its_driver_is_broken(
 ):
     await start_kubelet()
     driver.fault = fault
-    await place(client, pod("waits", USES_GPU), "train")
+    await place(client, bound_pod("waits", USES_GPU), "train")
     await eventually(lambda: any(why in text for text in event_messages(api)), step_s=1)
     driver.fault = ""
     await client.delete("pods", "waits", "default")
@@ -113,20 +113,20 @@ async def test_a_pod_that_waits_for_one_claim_does_not_keep_others(
     silent.fault = "silence"
     await silent.start()
     await start_kubelet()
-    await place(client, pod("first", USES_GPU), "train", driver="nic.example.com")
+    await place(client, bound_pod("first", USES_GPU), "train", driver="nic.example.com")
     await eventually(lambda: silent.calls, step_s=1)
-    await place(client, pod("second"), "free", "train")
+    await place(client, bound_pod("second"), "free", "train")
     await settle()
     await client.delete("pods", "second", "default")
     await eventually(lambda: len(api.all("pods")) == 1)
-    await place(client, pod("third"), "free")
+    await place(client, bound_pod("third"), "free")
     await eventually(lambda: "running" in state_of(api, "third"))
     await silent.stop()
 
 
 async def test_a_deleted_pod_waits_until_its_driver_is_back(api, client, driver, start_kubelet, eventually):
     await start_kubelet()
-    await place(client, pod(container=USES_GPU), "train")
+    await place(client, bound_pod(container=USES_GPU), "train")
     await eventually(lambda: "running" in state_of(api), step_s=1)
     await driver.stop()
     await client.delete("pods", "shop", "default")
@@ -141,7 +141,7 @@ async def test_a_driver_killed_before_the_start_of_a_container_changes_nothing(
 ):
     await start_kubelet()
     runtime.registry.remove("web:1")
-    await place(client, pod(container=USES_GPU), "train")
+    await place(client, bound_pod(container=USES_GPU), "train")
     await eventually(lambda: "pull_image web:1" in runtime.calls, step_s=1)
     await driver.stop()
     runtime.registry.add("web:1")
@@ -153,7 +153,7 @@ async def test_pods_keep_their_devices_when_the_kubelet_restarts(
     api, client, runtime, driver, start_kubelet, eventually
 ):
     await start_kubelet()
-    await place(client, pod(container=USES_GPU), "train")
+    await place(client, bound_pod(container=USES_GPU), "train")
     await eventually(lambda: "running" in state_of(api), step_s=1)
     await start_kubelet()
     runtime.exit("web", 1)
@@ -168,7 +168,7 @@ async def test_claims_of_pods_that_terminated_without_a_kubelet_are_unprepared(
     api, client, runtime, driver, start_kubelet, eventually
 ):
     await start_kubelet()
-    await place(client, pod(container=USES_GPU), "train")
+    await place(client, bound_pod(container=USES_GPU), "train")
     await eventually(lambda: "running" in state_of(api), step_s=1)
     await start_kubelet.end()
     await client.delete("pods", "shop", "default", grace_period_s=0)
@@ -182,10 +182,10 @@ async def test_unpreparing_does_not_wait_for_the_drivers_of_other_pods(
     silent = ClaimDriver(tmp_path / "node/drivers", "nic.example.com", "nic.sock")
     await silent.start()
     await start_kubelet()
-    await place(client, pod("shop"), "train")
+    await place(client, bound_pod("shop"), "train")
     others = ["a", "b", "c", "d"]
     for name in others:
-        await place(client, pod(name), name, driver="nic.example.com")
+        await place(client, bound_pod(name), name, driver="nic.example.com")
     await eventually(lambda: all("running" in state_of(api, name) for name in ["shop", *others]), step_s=1)
     await start_kubelet.end()
     silent.fault = "silence"
@@ -204,7 +204,7 @@ async def test_the_status_of_a_pod_shows_the_health_of_its_devices(
         return [device for each in status.get("allocatedResourcesStatus", ()) for device in each["resources"]]
 
     await start_kubelet()
-    await place(client, pod(container=USES_GPU), "train")
+    await place(client, bound_pod(container=USES_GPU), "train")
     await eventually(lambda: "running" in state_of(api), step_s=1)
     id = f"example.com/gpu={api.one('resourceclaims', 'train')['metadata']['uid']}"
     assert devices() == [{"resourceID": id, "health": "Unknown"}]
@@ -223,7 +223,7 @@ async def test_of_two_drivers_with_one_name_the_newer_one_works(
     newer = ClaimDriver(tmp_path / "node/drivers", socket="gpu-2.sock", version="v1beta1.DRAPlugin")
     await newer.start()
     await eventually(lambda: newer.statuses, step_s=1)
-    await place(client, pod(container=USES_GPU), "train")
+    await place(client, bound_pod(container=USES_GPU), "train")
     await eventually(lambda: "running" in state_of(api), step_s=1)
     assert (driver.calls, newer.calls) == ([], ["prepare train"])
     await newer.stop()
@@ -269,7 +269,7 @@ async def test_garbage_in_the_directory_of_drivers_blocks_no_driver(
             garbage.bind(name)
         await asyncio.start_unix_server(reply, sock=garbage)
     await start_kubelet()
-    await place(client, pod(container=USES_GPU), "train")
+    await place(client, bound_pod(container=USES_GPU), "train")
     await eventually(lambda: "running" in state_of(api), step_s=1)
 
 
@@ -278,7 +278,7 @@ async def test_a_node_without_directories_for_drivers_runs_pods(api, client, tmp
     for name in ("plugins", "plugins_registry", "device-plugins", "pod-resources", "cdi"):
         (tmp_path / "node/drivers" / name).write_text("a pod has replaced this directory")
     await start_kubelet()
-    await client.create("pods", pod())
+    await client.create("pods", bound_pod())
     await eventually(lambda: "running" in state_of(api))
 
 
@@ -337,7 +337,7 @@ async def test_no_claim_stays_prepared_whatever_has_happened(
         if step == "create":
             claims = random.sample(["a", "b", "c"], random.randint(1, 3))
             pods += 1
-            await place(client, pod(f"pod{pods}"), *claims)
+            await place(client, bound_pod(f"pod{pods}"), *claims)
         elif step == "delete" and names:
             await client.delete("pods", random.choice(names), "default", grace_period_s=random.choice([0, 30]))
         elif step in ("break", "repair"):

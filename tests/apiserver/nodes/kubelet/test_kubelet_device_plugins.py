@@ -15,7 +15,7 @@ from apiserver.errors import StatusError
 from apiserver.nodes.devices.sockets import DriverError, DriverSocket
 from apiserver.nodes.runtimes import DeviceNode, Mount
 from kvcluster import pb
-from tests.apiserver.nodes.kubelet.conftest import pod, state_of
+from tests.apiserver.nodes.kubelet.conftest import bound_pod, state_of
 from tests.apiserver.nodes.kubelet.drivers import ClaimDriver, DevicePlugin, place
 from tests.waiting import WAIT_S
 
@@ -45,7 +45,7 @@ async def test_a_container_gets_devices_with_everything_that_it_needs(
     await start_kubelet()
     await plugin.start()
     await eventually(lambda: amounts(api) == ("3", "2"))
-    await client.create("pods", pod(container={"env": [{"name": "OWN", "value": "pod"}], **disks()}))
+    await client.create("pods", bound_pod(container={"env": [{"name": "OWN", "value": "pod"}], **disks()}))
     await eventually(lambda: "running" in state_of(api))
     config = runtime.configs[runtime.find("web").id]
     assert {"DISKS": "b", "OWN": "pod"}.items() <= dict(config.env).items()  # the plugin prefers the last device
@@ -58,13 +58,13 @@ async def test_a_pod_is_rejected_if_its_devices_are_not_free(api, client, plugin
     await start_kubelet()
     await plugin.start()
     await eventually(lambda: amounts(api) == ("3", "2"))
-    await client.create("pods", pod("first", disks(2)))
-    await client.create("pods", pod("second", disks()))
+    await client.create("pods", bound_pod("first", disks(2)))
+    await client.create("pods", bound_pod("second", disks()))
     await eventually(lambda: api.one("pods", "second").get("status", {}).get("phase") == "Failed")
     assert api.one("pods", "second")["status"]["reason"] == f"OutOf{DISK}"
     await client.delete("pods", "first", "default")
     await eventually(lambda: len(api.all("pods")) == 1)
-    await client.create("pods", pod("third", disks(2)))
+    await client.create("pods", bound_pod("third", disks(2)))
     await eventually(lambda: "running" in state_of(api, "third"))
 
 
@@ -82,7 +82,7 @@ async def test_a_pod_is_rejected_if_the_plugin_cannot_allocate(
     await plugin.start()
     plugin.error, plugin.hangs = error, not error
     await eventually(lambda: amounts(api) == ("3", "2"))
-    await client.create("pods", pod(container=disks()))
+    await client.create("pods", bound_pod(container=disks()))
     await eventually(lambda: api.one("pods", "shop").get("status", {}).get("phase") == "Failed", step_s=1)
     status = api.one("pods", "shop")["status"]
     expected = f"Pod was rejected: Allocate failed due to rpc error: {why}, which is unexpected"
@@ -143,7 +143,7 @@ async def test_the_status_of_a_pod_shows_the_health_of_its_devices(api, client, 
     await start_kubelet()
     await plugin.start()
     await eventually(lambda: amounts(api) == ("3", "2"))
-    await client.create("pods", pod(container=disks()))
+    await client.create("pods", bound_pod(container=disks()))
     await eventually(lambda: "running" in state_of(api))
     assert devices() == [{"name": DISK, "resources": [{"resourceID": "b", "health": "Healthy"}]}]
     plugin.change(a="Healthy", b="Unhealthy")
@@ -156,7 +156,7 @@ async def test_pods_keep_their_devices_when_the_kubelet_restarts(
     await start_kubelet()
     await plugin.start()
     await eventually(lambda: amounts(api) == ("3", "2"))
-    await client.create("pods", pod(container=disks()))
+    await client.create("pods", bound_pod(container=disks()))
     await eventually(lambda: "running" in state_of(api))
     await start_kubelet()
     assert amounts(api) == ("0", "0")  # until the plugin sees the new socket and registers again
@@ -166,7 +166,7 @@ async def test_pods_keep_their_devices_when_the_kubelet_restarts(
     runtime.exit("web", 1)
     await eventually(lambda: runtime.find("web").attempt == 1)
     assert dict(runtime.configs[runtime.find("web").id].env)["DISKS"] == "b"
-    await client.create("pods", pod("next", disks()))
+    await client.create("pods", bound_pod("next", disks()))
     await eventually(lambda: "running" in state_of(api, "next"))
     assert plugin.calls == ["allocate b", "start b", "start b", "allocate a", "start a"]
 
@@ -178,7 +178,7 @@ async def test_init_containers_leave_their_devices_to_the_others(
     await plugin.start()
     await eventually(lambda: amounts(api) == ("3", "2"))
     init = [{"name": "init", "image": "init:1", **disks(2)}]
-    await client.create("pods", pod(container=disks(), initContainers=init))
+    await client.create("pods", bound_pod(container=disks(), initContainers=init))
     await eventually(lambda: runtime.running() == ["init"])
     runtime.exit("init")
     await eventually(lambda: runtime.running() == ["web"])
@@ -192,7 +192,7 @@ async def test_monitoring_agents_can_query_device_assignments(api, client, plugi
     await plugin.start()
     await eventually(lambda: amounts(api) == ("3", "2"))
     resources = {**disks()["resources"], "claims": [{"name": "train"}]}
-    await place(client, pod(container={"resources": resources}), "train")
+    await place(client, bound_pod(container={"resources": resources}), "train")
     await eventually(lambda: "running" in state_of(api), step_s=1)
     socket = DriverSocket(tmp_path / "node/drivers/pod-resources/kubelet.sock", agent)
     service = "/v1.PodResourcesLister/"
@@ -275,7 +275,7 @@ async def test_no_device_is_given_to_two_pods(
         names = [each["metadata"]["name"] for each in api.all("pods")]
         if step == "create":
             pods += 1
-            await client.create("pods", pod(f"pod{pods}", disks(random.randint(1, 2))))
+            await client.create("pods", bound_pod(f"pod{pods}", disks(random.randint(1, 2))))
         elif step == "delete" and names:
             await client.delete("pods", random.choice(names), "default")
         elif step == "change":

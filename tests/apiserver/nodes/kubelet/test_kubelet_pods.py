@@ -11,7 +11,7 @@ from apiserver.client import MIRROR, Object
 from apiserver.errors import ServerUnreachableError, StatusError, service_unavailable
 from apiserver.nodes.runtimes import RuntimeFailure
 from tests.apiserver.nodes.foreign_writes import NODE_CHANGES, POD_CHANGES, summarize
-from tests.apiserver.nodes.kubelet.conftest import event_messages, pod, state_of
+from tests.apiserver.nodes.kubelet.conftest import bound_pod, event_messages, state_of
 
 
 def ready_condition(api) -> Object:
@@ -26,7 +26,7 @@ def waits_for(api, reason: str) -> bool:
 
 async def test_a_pod_runs_until_it_is_deleted(api, client, runtime, start_kubelet, eventually, tmp_path):
     await start_kubelet()
-    await client.create("pods", pod())
+    await client.create("pods", bound_pod())
     await eventually(lambda: "running" in state_of(api))
     status = api.one("pods", "shop")["status"]
     assert (status["phase"], status["podIP"], status["hostIP"]) == ("Running", "10.1.0.2", "192.0.2.1")
@@ -42,22 +42,22 @@ async def test_a_pod_runs_until_it_is_deleted(api, client, runtime, start_kubele
 
 async def test_a_mirror_pod_does_not_run_even_if_it_loses_its_annotation(api, client, start_kubelet, eventually):
     kubelet = await start_kubelet()
-    mirror = pod("mirror")
+    mirror = bound_pod("mirror")
     mirror["metadata"]["annotations"] = {MIRROR: "a"}
     mirror = await client.create("pods", mirror)
-    await client.create("pods", pod("first"))
+    await client.create("pods", bound_pod("first"))
     await eventually(lambda: "running" in state_of(api, "first"))
     # The API server rejects this change, so the test puts it into the watch of the kubelet.
     changed = {**mirror, "metadata": {**mirror["metadata"], "annotations": {}, "resourceVersion": str(api.version)}}
     api.inject("/pods", {"type": "MODIFIED", "object": changed})
-    await client.create("pods", pod("second"))
+    await client.create("pods", bound_pod("second"))
     await eventually(lambda: "running" in state_of(api, "second"))
     assert kubelet.find_pod("default", "mirror") is None
 
 
 async def test_a_missing_image_is_reported_and_pulled_again(api, client, runtime, start_kubelet, eventually):
     await start_kubelet()
-    await client.create("pods", pod(container={"image": "wbe:1"}))
+    await client.create("pods", bound_pod(container={"image": "wbe:1"}))
     await eventually(lambda: waits_for(api, "ErrImagePull"))
     await eventually(lambda: waits_for(api, "ImagePullBackOff"), step_s=0.1)
     waiting = state_of(api)["waiting"]
@@ -75,13 +75,13 @@ async def test_a_missing_image_is_reported_and_pulled_again(api, client, runtime
 
 async def test_the_pull_policy_is_respected(api, client, runtime, start_kubelet, eventually):
     await start_kubelet()
-    await client.create("pods", pod("never", {"imagePullPolicy": "Never"}))
+    await client.create("pods", bound_pod("never", {"imagePullPolicy": "Never"}))
     await eventually(lambda: state_of(api, "never").get("waiting", {}).get("reason") == "ErrImageNeverPull")
     runtime.images.add("web:1")
-    await client.create("pods", pod("present"))
+    await client.create("pods", bound_pod("present"))
     await eventually(lambda: "running" in state_of(api, "present"))
     assert not [call for call in runtime.calls if call.startswith("pull_image")]
-    await client.create("pods", pod("always", {"imagePullPolicy": "Always"}))
+    await client.create("pods", bound_pod("always", {"imagePullPolicy": "Always"}))
     await eventually(lambda: "running" in state_of(api, "always"))
     assert "pull_image web:1" in runtime.calls
 
@@ -90,7 +90,7 @@ async def test_a_missing_binary_is_reported(api, client, runtime, start_kubelet,
     error = RuntimeFailure("", 'exec: "wbe": executable file not found in $PATH')
     runtime.failures["start_container"] = [error] * 9
     await start_kubelet()
-    await client.create("pods", pod())
+    await client.create("pods", bound_pod())
     await eventually(lambda: waits_for(api, "CrashLoopBackOff"))
     status = api.one("pods", "shop")["status"]["containerStatuses"][0]
     ended = status["lastState"]["terminated"]
@@ -101,7 +101,7 @@ async def test_a_missing_binary_is_reported(api, client, runtime, start_kubelet,
 async def test_a_container_waits_for_the_config_map_of_a_variable(api, client, start_kubelet, eventually):
     await start_kubelet()
     env = [{"name": "MODE", "valueFrom": {"configMapKeyRef": {"name": "settings", "key": "mode"}}}]
-    await client.create("pods", pod(container={"env": env}))
+    await client.create("pods", bound_pod(container={"env": env}))
     await eventually(lambda: waits_for(api, "CreateContainerConfigError"))
     assert state_of(api)["waiting"]["message"] == 'configmap "settings" not found'
     await eventually(lambda: 'Failed: Error: configmap "settings" not found' in event_messages(api))
@@ -113,7 +113,7 @@ async def test_a_crashed_container_is_restarted_and_its_message_reported(
     api, client, runtime, start_kubelet, eventually
 ):
     await start_kubelet()
-    await client.create("pods", pod())
+    await client.create("pods", bound_pod())
     await eventually(lambda: "running" in state_of(api))
     mounts = {mount.container_path: mount.host_path for mount in runtime.configs[runtime.find("web").id].mounts}
     Path(mounts["/dev/termination-log"]).write_text("out of coffee")  # noqa: ASYNC240 - takes microseconds
@@ -130,8 +130,8 @@ async def test_a_restarted_kubelet_keeps_its_pods_and_removes_deleted_ones(
     api, client, runtime, start_kubelet, eventually
 ):
     await start_kubelet()
-    await client.create("pods", pod("kept"))
-    await client.create("pods", pod("deleted", terminationGracePeriodSeconds=0))
+    await client.create("pods", bound_pod("kept"))
+    await client.create("pods", bound_pod("deleted", terminationGracePeriodSeconds=0))
     await eventually(lambda: "running" in state_of(api, "kept") and "running" in state_of(api, "deleted"))
     before = api.one("pods", "kept")["status"]
     sandbox_id = next(
@@ -148,7 +148,7 @@ async def test_pods_deleted_without_a_kubelet_are_removed_at_its_start(
     api, client, runtime, start_kubelet, eventually, tmp_path
 ):
     await start_kubelet()
-    await client.create("pods", pod())
+    await client.create("pods", bound_pod())
     await eventually(lambda: "running" in state_of(api))
     await start_kubelet.end()
     await client.delete("pods", "shop", "default", grace_period_s=0)
@@ -159,7 +159,7 @@ async def test_pods_deleted_without_a_kubelet_are_removed_at_its_start(
 
 async def test_a_new_image_restarts_the_container(api, client, runtime, start_kubelet, eventually):
     await start_kubelet()
-    await client.create("pods", pod())
+    await client.create("pods", bound_pod())
     await eventually(lambda: "running" in state_of(api))
     await client.patch("pods", "shop", {"spec": {"containers": [{"name": "web", "image": "web:2"}]}}, "default")
     await eventually(lambda: runtime.find("web").image == "id of web:2" and "running" in state_of(api))
@@ -189,9 +189,9 @@ async def test_a_new_image_restarts_the_container(api, client, runtime, start_ku
 async def test_a_pod_that_does_not_fit_on_the_node_fails(api, client, start_kubelet, eventually, spec, reason, message):
     await start_kubelet(capacity={"cpu": "2"})
     first = {"ports": [{"containerPort": 80, "hostPort": 80}], "resources": {"requests": {"cpu": "500m"}}}
-    await client.create("pods", pod("first", first))
+    await client.create("pods", bound_pod("first", first))
     await eventually(lambda: "running" in state_of(api, "first"))
-    await client.create("pods", pod(**spec))
+    await client.create("pods", bound_pod(**spec))
     await eventually(lambda: api.one("pods", "shop")["status"]["phase"] == "Failed")
     status = api.one("pods", "shop")["status"]
     assert (status["reason"], status["message"]) == (reason, f"Pod was rejected: {message}")
@@ -209,16 +209,16 @@ async def test_pods_can_use_one_host_port_on_several_addresses_and_for_several_p
         ("address", {"hostIP": "127.0.0.2"}),
         ("protocol", {"hostIP": "127.0.0.2", "protocol": "UDP"}),
     ):
-        await client.create("pods", pod(name, {"ports": [{"containerPort": 80, "hostPort": 8080, **place}]}))
+        await client.create("pods", bound_pod(name, {"ports": [{"containerPort": 80, "hostPort": 8080, **place}]}))
     await eventually(lambda: runtime.running() == ["web"] * 3)
-    await client.create("pods", pod("any", {"ports": [{"containerPort": 80, "hostPort": 8080}]}))
+    await client.create("pods", bound_pod("any", {"ports": [{"containerPort": 80, "hostPort": 8080}]}))
     await eventually(lambda: api.one("pods", "any").get("status", {}).get("reason") == "NodePorts")
 
 
 async def test_a_resize_waits_until_the_node_has_capacity(api, client, runtime, start_kubelet, eventually):
     await start_kubelet(capacity={"cpu": "4"})
     for name in ("shop", "other"):
-        await client.create("pods", pod(name, {"resources": {"requests": {"cpu": "1"}}}))
+        await client.create("pods", bound_pod(name, {"resources": {"requests": {"cpu": "1"}}}))
     await eventually(lambda: runtime.running() == ["web", "web"])
 
     async def resize(cpu: str) -> None:
@@ -242,7 +242,7 @@ async def test_resizes_that_wait_for_capacity_are_done_by_priority(api, client, 
     await start_kubelet(capacity={"cpu": "4"})
     await client.create("scheduling.k8s.io/v1/priorityclasses", {"metadata": {"name": "top"}, "value": 9})
     for name, spec in (("low", {}), ("high", {"priorityClassName": "top"}), ("other", {})):
-        await client.create("pods", pod(name, {"resources": {"requests": {"cpu": "1"}}}, **spec))
+        await client.create("pods", bound_pod(name, {"resources": {"requests": {"cpu": "1"}}}, **spec))
     await eventually(lambda: runtime.running() == ["web"] * 3)
 
     async def resize(name: str, cpu: str) -> None:
@@ -268,7 +268,7 @@ async def test_a_resize_waits_although_the_container_or_the_kubelet_restarts(
 ):
     await start_kubelet(capacity={"cpu": "4"})
     for name, container in (("a-shop", "web"), ("other", "db")):
-        await client.create("pods", pod(name, {"name": container, "resources": {"requests": {"cpu": "1"}}}))
+        await client.create("pods", bound_pod(name, {"name": container, "resources": {"requests": {"cpu": "1"}}}))
     await eventually(lambda: sorted(runtime.running()) == ["db", "web"])
     wanted = {"spec": {"containers": [{"name": "web", "resources": {"requests": {"cpu": "3500m"}}}]}}
     await client.patch("pods", "a-shop", wanted, "default", subresource="resize")
@@ -287,7 +287,7 @@ async def test_a_resize_waits_although_the_container_or_the_kubelet_restarts(
 
 async def test_a_container_keeps_the_memory_that_it_uses(api, client, runtime, start_kubelet, eventually):
     await start_kubelet()
-    await client.create("pods", pod(container={"resources": {"limits": {"memory": "64Mi"}}}))
+    await client.create("pods", bound_pod(container={"resources": {"limits": {"memory": "64Mi"}}}))
     await eventually(lambda: runtime.running() == ["web"])
     runtime.used_bytes = 40 << 20
 
@@ -308,7 +308,7 @@ async def test_a_container_keeps_the_memory_that_it_uses(api, client, runtime, s
 
 async def test_each_run_of_a_container_has_a_log_file(client, runtime, start_kubelet, eventually):
     kubelet = await start_kubelet()
-    await client.create("pods", pod())
+    await client.create("pods", bound_pod())
 
     def runs() -> list[str]:
         """Returns the log files of the current and the previous run."""
@@ -355,12 +355,12 @@ def write_line(log: Path) -> None:
 async def test_a_log_that_cannot_be_rotated_does_not_stop_the_kubelet(api, client, runtime, start_kubelet, eventually):
     runtime.failures["reopen_log"] = [RuntimeFailure("", "the container has ended")]
     await start_kubelet(max_log_bytes=1)
-    await client.create("pods", pod())
+    await client.create("pods", bound_pod())
     await eventually(lambda: "running" in state_of(api))
     log = Path(next(iter(runtime.sandbox_configs.values())).log_dir, runtime.configs[runtime.find("web").id].log_path)
     write_line(log)
     await eventually(lambda: "reopen_log web" in runtime.calls, step_s=1)
-    await client.create("pods", pod("next"))
+    await client.create("pods", bound_pod("next"))
     await eventually(lambda: "running" in state_of(api, "next"))
 
 
@@ -385,7 +385,7 @@ async def test_a_deleted_node_registers_again_only_when_its_kubelet_restarts(
 async def test_pods_keep_running_while_the_api_server_fails(api, client, runtime, start_kubelet, eventually):
     """The container is restarted at once, and its status is written later."""
     await start_kubelet()
-    await client.create("pods", pod())
+    await client.create("pods", bound_pod())
     await eventually(lambda: "running" in state_of(api))
     api.fail("PATCH /api/v1/namespaces/default/pods/shop/status", service_unavailable("no leader"), 5)
     runtime.exit("web", 1)
@@ -407,7 +407,7 @@ async def test_conditions_lose_their_reasons_although_responses_are_lost(
         return response
 
     monkeypatch.setattr(api, "request", lose_response)
-    await client.create("pods", pod(container={"image": "wbe:1"}))
+    await client.create("pods", bound_pod(container={"image": "wbe:1"}))
     await eventually(lambda: ready_condition(api).get("reason") == "ContainersNotReady")
     runtime.registry.add("wbe:1")
     await eventually(lambda: ready_condition(api)["status"] == "True", step_s=1)
@@ -417,14 +417,14 @@ async def test_conditions_lose_their_reasons_although_responses_are_lost(
 async def test_a_status_that_was_forbidden_for_a_moment_is_written_later(api, client, start_kubelet, eventually):
     api.fail("/pods/shop/status", StatusError(403, "Forbidden", "the webhook is not ready"), times=20)
     await start_kubelet()
-    await client.create("pods", pod())
+    await client.create("pods", bound_pod())
     await eventually(lambda: ready_condition(api).get("status") == "True", step_s=1)
 
 
 async def test_a_pod_that_others_have_set_to_not_ready_is_ready_again(api, client, start_kubelet, eventually):
     """Controllers do this when the kubelet cannot reach the API server for a while."""
     await start_kubelet()
-    await client.create("pods", pod())
+    await client.create("pods", bound_pod())
     await eventually(lambda: ready_condition(api).get("status") == "True")
     await client.patch_status(
         "pods", "shop", {"status": {"conditions": [{"type": "Ready", "status": "False"}]}}, "default"
@@ -436,7 +436,7 @@ async def test_containers_that_disappear_without_an_event_are_started_again(
     api, client, runtime, start_kubelet, eventually
 ):
     await start_kubelet()
-    await client.create("pods", pod())
+    await client.create("pods", bound_pod())
     await eventually(lambda: "running" in state_of(api))
     runtime.sandboxes, runtime.containers = {}, {}
     await eventually(lambda: runtime.running() == ["web"], step_s=1)
@@ -446,7 +446,7 @@ async def test_containers_that_disappear_without_an_event_are_started_again(
 @pytest.mark.parametrize("change", POD_CHANGES, ids=str)
 async def test_the_kubelet_repairs_the_status_of_its_pods(api, client, start_kubelet, eventually, change):
     await start_kubelet()
-    await client.create("pods", pod())
+    await client.create("pods", bound_pod())
     await eventually(lambda: ready_condition(api).get("status") == "True")
     before = summarize(api.one("pods", "shop"))
     await client.patch_status("pods", "shop", {"status": change}, "default")

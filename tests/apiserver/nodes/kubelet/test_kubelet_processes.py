@@ -18,7 +18,7 @@ from apiserver.nodes.runtimes import missing_packages
 from apiserver.nodes.runtimes.cri import ImageArchives
 from apiserver.nodes.runtimes.node_network import NamespacesRejectedError
 from tests.apiserver.changes import until
-from tests.apiserver.nodes.kubelet.conftest import pod
+from tests.apiserver.nodes.kubelet.conftest import bound_pod
 from tests.apiserver.nodes.runtimes.containers import write_busybox
 
 SERVER = """
@@ -80,7 +80,7 @@ async def test_a_web_server_becomes_ready_is_restarted_and_is_deleted(api, clien
         "volumeMounts": [{"name": "shop", "mountPath": "/etc/shop"}],
     }
     volume = {"name": "shop", "configMap": {"name": "shop"}}
-    await client.create("pods", pod(container=web, volumes=[volume]))
+    await client.create("pods", bound_pod(container=web, volumes=[volume]))
 
     status = container_status(await find(client, lambda pod: container_status(pod).get("ready")))
     name, _ = await kubelet.runtime.version()
@@ -99,7 +99,7 @@ async def test_a_web_server_becomes_ready_is_restarted_and_is_deleted(api, clien
 
 
 async def test_a_missing_binary_is_a_start_error(client, kubelet):
-    await client.create("pods", pod(container={"command": ["wbe"]}, restartPolicy="Never"))
+    await client.create("pods", bound_pod(container={"command": ["wbe"]}, restartPolicy="Never"))
     failed = await find(client, lambda event: event["reason"] == "Failed", "events")
     assert "wbe" in failed["message"]
     ended = await find(client, lambda pod: pod["status"].get("phase") == "Failed")
@@ -113,7 +113,7 @@ async def test_only_privileged_containers_can_change_the_settings_of_the_kernel(
     """The sysctls are host-wide if root has started the cluster."""
     for name, context in (("plain", {}), ("privileged", {"privileged": True})):
         web = {"command": ["sh", "-c", f"{IS_PROTECTED} < /proc/self/mountinfo"], "securityContext": context}
-        await client.create("pods", pod(name, web, restartPolicy="Never"))
+        await client.create("pods", bound_pod(name, web, restartPolicy="Never"))
         await find(
             client, lambda pod, name=name: pod["metadata"]["name"] == name and pod["status"].get("phase") == "Succeeded"
         )

@@ -14,7 +14,7 @@ from apiserver.errors import service_unavailable
 from apiserver.nodes.kubelet.atomic_writer import File, write_files
 from apiserver.nodes.pods.volume_files import Sources
 from apiserver.nodes.runtimes import make_dir
-from tests.apiserver.nodes.kubelet.conftest import event_messages, pod, state_of
+from tests.apiserver.nodes.kubelet.conftest import bound_pod, event_messages, state_of
 
 
 def test_all_files_of_a_volume_change_at_once(tmp_path: Path):
@@ -68,7 +68,7 @@ def contents(directory: Path) -> dict[str, str]:
 
 
 def volumes(*volumes: Object) -> Object:
-    """Returns the arguments of `pod` for these volumes, each mounted at "/NAME"."""
+    """Returns the arguments of `bound_pod` for these volumes, each mounted at "/NAME"."""
     mounts = [{"name": each["name"], "mountPath": f"/{each['name']}"} for each in volumes]
     return {"container": {"volumeMounts": mounts}, "volumes": list(volumes)}
 
@@ -80,7 +80,7 @@ async def test_a_config_map_volume_is_updated_with_its_config_map(api, client, r
     part = {"name": "config", "mountPath": "/part", "subPath": "mode"}
     spec = volumes({"name": "config", "configMap": {"name": "settings"}})
     spec["container"]["volumeMounts"].append(part)
-    await client.create("pods", pod(**spec))
+    await client.create("pods", bound_pod(**spec))
     await eventually(lambda: "running" in state_of(api))
     found = mounted(runtime)
     assert (contents(found["/config"]), found["/part"].read_text()) == ({"mode": "fast"}, "fast")
@@ -90,7 +90,7 @@ async def test_a_config_map_volume_is_updated_with_its_config_map(api, client, r
 
 async def test_a_pod_waits_for_a_missing_config_map(api, client, start_kubelet, eventually):
     await start_kubelet()
-    await client.create("pods", pod(**volumes({"name": "config", "configMap": {"name": "settings"}})))
+    await client.create("pods", bound_pod(**volumes({"name": "config", "configMap": {"name": "settings"}})))
     text = 'FailedMount: MountVolume.SetUp failed for volume "config" : configmap "settings" not found'
     await eventually(lambda: text in event_messages(api))
     assert state_of(api) == {"waiting": {"reason": "ContainerCreating"}}
@@ -110,7 +110,7 @@ async def test_a_pod_waits_for_a_missing_config_map(api, client, start_kubelet, 
 )
 async def test_a_pod_waits_if_its_volume_is_not_supported(api, client, start_kubelet, eventually, volume, message):
     await start_kubelet()
-    await client.create("pods", pod(**volumes({"name": "data", **volume})))
+    await client.create("pods", bound_pod(**volumes({"name": "data", **volume})))
     text = f'FailedMount: MountVolume.SetUp failed for volume "data" : {message}'
     await eventually(lambda: text in event_messages(api))
 
@@ -121,11 +121,11 @@ async def test_images_are_volumes_that_containers_can_only_read(api, client, run
     runtime.registry.add("data:1")
     spec = volumes({"name": "data", "image": {"reference": "data:1", "pullPolicy": "Always"}})
     spec["volumes"].append({"name": "unused", "image": {"reference": "missing:1"}})
-    await client.create("pods", pod(**spec))
+    await client.create("pods", bound_pod(**spec))
     await eventually(lambda: "running" in state_of(api))
     mounts = {each.container_path: each.read_only for each in runtime.configs[runtime.find("web").id].mounts}
     assert mounts["/data"] and "mount_image id of data:1" in runtime.calls
-    await client.create("pods", pod("other", **volumes({"name": "data", "image": {"reference": "missing:1"}})))
+    await client.create("pods", bound_pod("other", **volumes({"name": "data", "image": {"reference": "missing:1"}})))
     await eventually(lambda: state_of(api, "other").get("waiting", {}).get("reason") == "ErrImagePull")
     text = 'Failed: Failed to pull image "missing:1": missing:1: not found'
     await eventually(lambda: text in event_messages(api))
@@ -135,7 +135,7 @@ async def test_recursive_read_only_mounts_are_rejected(api, client, start_kubele
     await start_kubelet()
     spec = volumes({"name": "data", "emptyDir": {}})
     spec["container"]["volumeMounts"][0] |= {"readOnly": True, "recursiveReadOnly": "Enabled"}
-    await client.create("pods", pod(**spec))
+    await client.create("pods", bound_pod(**spec))
     await eventually(lambda: state_of(api).get("waiting", {}).get("reason") == "CreateContainerConfigError")
     assert "recursive read-only mode" in state_of(api)["waiting"]["message"]
 
@@ -162,7 +162,7 @@ async def test_the_token_of_the_service_account_is_renewed(
         {"serviceAccountToken": {"path": "token", "expirationSeconds": 3600}},
         {"downwardAPI": {"items": [{"path": "namespace", "fieldRef": {"fieldPath": "metadata.namespace"}}]}},
     ]
-    await client.create("pods", pod(**volumes({"name": "account", "projected": {"sources": sources}})))
+    await client.create("pods", bound_pod(**volumes({"name": "account", "projected": {"sources": sources}})))
     await eventually(lambda: "running" in state_of(api))
     directory = mounted(runtime)["/account"]
     first = contents(directory)
@@ -184,7 +184,7 @@ async def test_a_volume_in_memory_has_the_smallest_limit(
     await start_kubelet(capacity={"memory": "3Mi"})
     cache = {"name": "cache", "emptyDir": {"medium": "Memory", **({"sizeLimit": size_limit} if size_limit else {})}}
     limits = {"resources": {"limits": {"memory": pod_limit}, "requests": {"memory": "0"}}} if pod_limit else {}
-    await client.create("pods", pod(container=limits, volumes=[cache]))
+    await client.create("pods", bound_pod(container=limits, volumes=[cache]))
     await eventually(lambda: runtime.running() == ["web"])
     (mounted_with,) = [call for call in runtime.calls if call.startswith("mount_memory")]
     assert mounted_with.startswith(f"mount_memory size={size},mode=")
@@ -195,7 +195,7 @@ async def test_the_group_of_a_pod_can_read_its_files(api, client, runtime, start
     await client.create("secrets", {"metadata": {"name": "key", "namespace": "default"}, "stringData": {"a": "b"}})
     await start_kubelet()
     secret = {"name": "data", "secret": {"secretName": "key", "defaultMode": 0o400}}
-    await client.create("pods", pod(**volumes(secret), securityContext={"fsGroup": 2000}))
+    await client.create("pods", bound_pod(**volumes(secret), securityContext={"fsGroup": 2000}))
     await eventually(lambda: "running" in state_of(api))
     found = (mounted(runtime)["/data"] / "a").stat()
     assert (found.st_mode & 0o777, found.st_gid) == ((0o440, 2000) if os.getuid() == 0 else (0o444, os.getgid()))
@@ -205,16 +205,16 @@ async def test_directories_of_the_node_can_be_mounted(api, client, runtime, star
     (tmp_path / "data").mkdir()
     await start_kubelet()
     host_path = {"name": "data", "hostPath": {"path": str(tmp_path / "data"), "type": "Directory"}}
-    await client.create("pods", pod(**volumes({"name": "scratch", "emptyDir": {}}, host_path)))
+    await client.create("pods", bound_pod(**volumes({"name": "scratch", "emptyDir": {}}, host_path)))
     await eventually(lambda: "running" in state_of(api))
     assert (mounted(runtime)["/data"], mounted(runtime)["/scratch"].is_dir()) == (tmp_path / "data", True)
     os.mkfifo(tmp_path / "pipe")  # Opening it would block until another process writes to it.
     pipe = {"name": "data", "hostPath": {"path": str(tmp_path / "pipe"), "type": "FileOrCreate"}}
-    await client.create("pods", pod("pipe", **volumes(pipe)))
+    await client.create("pods", bound_pod("pipe", **volumes(pipe)))
     text = f'volume "data" : hostPath type check failed: {tmp_path / "pipe"} is not a file'
     await eventually(lambda: any(text in message for message in event_messages(api)))
     missing = {"name": "data", "hostPath": {"path": "/no/such/directory", "type": "Directory"}}
-    await client.create("pods", pod("bad", **volumes(missing)))
+    await client.create("pods", bound_pod("bad", **volumes(missing)))
     text = (
         'MountVolume.SetUp failed for volume "data" : hostPath type check failed: /no/such/directory is not a directory'
     )
@@ -224,7 +224,7 @@ async def test_directories_of_the_node_can_be_mounted(api, client, runtime, star
 async def test_drivers_do_not_see_the_secrets_of_pods(api, client, runtime, start_kubelet, eventually):
     """In their pods, the kubelet's directory contains only what is for drivers."""
     await start_kubelet()
-    await client.create("pods", pod(**volumes({"name": "kubelet", "hostPath": {"path": "/var/lib/kubelet"}})))
+    await client.create("pods", bound_pod(**volumes({"name": "kubelet", "hostPath": {"path": "/var/lib/kubelet"}})))
     await eventually(lambda: "running" in state_of(api))
     directory = mounted(runtime)["/kubelet"]
     assert "plugins_registry" in os.listdir(directory)
@@ -238,7 +238,7 @@ async def test_containers_cannot_write_to_a_directory_that_the_kubelet_updates(
     await start_kubelet()
     field = {"path": "name", "fieldRef": {"fieldPath": "metadata.name"}}
     own = [{"name": "about", "downwardAPI": {"items": [field]}}, {"name": "scratch", "emptyDir": {}}]
-    await client.create("pods", pod(**volumes(*own)))
+    await client.create("pods", bound_pod(**volumes(*own)))
     await eventually(lambda: "running" in state_of(api))
     mounts = {each.container_path: each.read_only for each in runtime.configs[runtime.find("web").id].mounts}
     assert (mounts["/about"], mounts["/scratch"]) == (True, False)
@@ -254,7 +254,7 @@ async def test_a_pvc_mounts_the_directory_of_its_persistent_volume(
     others = {"namespace": "other", "name": "mine", "uid": "u"}
     volume_spec = {**common, "capacity": size, "hostPath": {"path": str(tmp_path)}, "claimRef": others}
     await client.create("persistentvolumes", {"metadata": {"name": "disk"}, "spec": volume_spec})
-    await client.create("pods", pod(**volumes({"name": "data", "persistentVolumeClaim": {"claimName": "mine"}})))
+    await client.create("pods", bound_pod(**volumes({"name": "data", "persistentVolumeClaim": {"claimName": "mine"}})))
     await eventually(lambda: any('persistentvolumeclaim "mine" not found' in text for text in event_messages(api)))
     await client.create(
         "persistentvolumeclaims", {"metadata": {"name": "mine", "namespace": "default"}, "spec": claim_spec}

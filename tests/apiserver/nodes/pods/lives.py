@@ -7,6 +7,7 @@ from itertools import product
 from typing import Any
 
 from apiserver.client import Client, Object
+from tests import builders
 from tests.apiserver.nodes.pods.both_nodes import ENDLESS, IGNORES_TERM, Act, Life
 
 ENDS = ["true"]
@@ -21,12 +22,12 @@ KEPT = {"finalizers": ["example.com/keep"]}
 """Keeps the pod in the API after it has terminated."""
 
 
-def container(command: list[str] = FOR_EVER, name: str = "web", **more: Any) -> Object:
-    return {"name": name, "image": "busybox:1", "command": command, **more}
+def busybox(command: list[str] = FOR_EVER, name: str = "web", **more: Any) -> Object:
+    return builders.container(name, "busybox:1", command=command) | more
 
 
-def pod(*containers: Object, **spec: Any) -> Object:
-    return {"containers": list(containers) or [container()], **spec}
+def spec_of(*containers: Object, **spec: Any) -> Object:
+    return builders.pod_spec(containers=list(containers) or [busybox()], **spec)
 
 
 # User actions ---------------------------------------------------------------------------------------------------------
@@ -61,19 +62,19 @@ async def evict(client: Client, namespace: str, pod: str) -> None:
 
 POLICIES = ("Always", "OnFailure", "Never")
 COMMANDS = {"ends": ENDS, "fails": FAILS, "runs": FOR_EVER}
-SETUP = container(ENDS, "setup")
-MESH = container(FOR_EVER, "mesh", restartPolicy="Always")
+SETUP = busybox(ENDS, "setup")
+MESH = busybox(FOR_EVER, "mesh", restartPolicy="Always")
 SHAPES: Mapping[str, Object] = {
     "alone": {},
     "after-setup": {"initContainers": [SETUP]},
-    "after-failing-setup": {"initContainers": [container(FAILS, "setup")]},
+    "after-failing-setup": {"initContainers": [busybox(FAILS, "setup")]},
     "with-sidecar": {"initContainers": [MESH]},
     "with-deadline": {"activeDeadlineSeconds": 50},
     "with-all": {"initContainers": [SETUP, MESH], "activeDeadlineSeconds": 150},
 }
 RESTARTS = {
     f"{command}-{policy.lower()}-{shape}": Life(
-        pod(container(COMMANDS[command]), restartPolicy=policy, **SHAPES[shape])
+        spec_of(busybox(COMMANDS[command]), restartPolicy=policy, **SHAPES[shape])
     )
     for policy, command, shape in product(POLICIES, COMMANDS, SHAPES)
 }
@@ -94,7 +95,7 @@ def env(kind: str, name: str, key: str, **more: Any) -> Object:
 
 
 def volume(**source: Any) -> Object:
-    return pod(container(volumeMounts=[{"name": "v", "mountPath": "/v"}]), volumes=[{"name": "v", **source}])
+    return spec_of(busybox(volumeMounts=[{"name": "v", "mountPath": "/v"}]), volumes=[{"name": "v", **source}])
 
 
 def projected(**source: Any) -> Object:
@@ -110,23 +111,23 @@ async def lose_account(client: Client, namespace: str, pod: str) -> None:
 
 
 NEEDS = {
-    "env-of-missing-configmap": Life(pod(container(**env("configMapKeyRef", "no", "color")))),
-    "env-of-missing-secret": Life(pod(container(**env("secretKeyRef", "no", "db")))),
-    "env-of-missing-configmap-key": Life(pod(container(**env("configMapKeyRef", "settings", "size")))),
-    "env-of-missing-secret-key": Life(pod(container(**env("secretKeyRef", "passwords", "mail")))),
-    "env-of-optional-configmap": Life(pod(container(**env("configMapKeyRef", "no", "color", optional=True)))),
-    "env-of-optional-key": Life(pod(container(**env("secretKeyRef", "passwords", "mail", optional=True)))),
-    "env-from-missing-configmap": Life(pod(container(envFrom=[{"configMapRef": {"name": "no"}}]))),
-    "env-from-missing-secret": Life(pod(container(envFrom=[{"secretRef": {"name": "no"}}]), restartPolicy="Never")),
-    "env-from-optional-secret": Life(pod(container(envFrom=[{"secretRef": {"name": "no", "optional": True}}]))),
+    "env-of-missing-configmap": Life(spec_of(busybox(**env("configMapKeyRef", "no", "color")))),
+    "env-of-missing-secret": Life(spec_of(busybox(**env("secretKeyRef", "no", "db")))),
+    "env-of-missing-configmap-key": Life(spec_of(busybox(**env("configMapKeyRef", "settings", "size")))),
+    "env-of-missing-secret-key": Life(spec_of(busybox(**env("secretKeyRef", "passwords", "mail")))),
+    "env-of-optional-configmap": Life(spec_of(busybox(**env("configMapKeyRef", "no", "color", optional=True)))),
+    "env-of-optional-key": Life(spec_of(busybox(**env("secretKeyRef", "passwords", "mail", optional=True)))),
+    "env-from-missing-configmap": Life(spec_of(busybox(envFrom=[{"configMapRef": {"name": "no"}}]))),
+    "env-from-missing-secret": Life(spec_of(busybox(envFrom=[{"secretRef": {"name": "no"}}]), restartPolicy="Never")),
+    "env-from-optional-secret": Life(spec_of(busybox(envFrom=[{"secretRef": {"name": "no", "optional": True}}]))),
     "env-that-appears": Life(
-        pod(container(**env("configMapKeyRef", "late", "color"))),
+        spec_of(busybox(**env("configMapKeyRef", "late", "color"))),
         {35: create("configmaps", "late", data={"color": "red"})},
     ),
     "env-of-second-container": Life(
-        pod(container(), container(FOR_EVER, "other", **env("configMapKeyRef", "no", "color")))
+        spec_of(busybox(), busybox(FOR_EVER, "other", **env("configMapKeyRef", "no", "color")))
     ),
-    "env-of-init-container": Life(pod(initContainers=[{**SETUP, **env("secretKeyRef", "no", "db")}])),
+    "env-of-init-container": Life(spec_of(initContainers=[{**SETUP, **env("secretKeyRef", "no", "db")}])),
     "volume-of-missing-configmap": Life(volume(configMap={"name": "no"})),
     "volume-of-missing-secret": Life(volume(secret={"secretName": "no"})),
     "volume-of-missing-configmap-key": Life(volume(configMap={"name": "settings", "items": ITEMS})),
@@ -151,18 +152,18 @@ def probe(kind: str, **more: Any) -> Object:
 
 def sub_path(expression: str, value: str = "a") -> Object:
     mount = {"name": "v", "mountPath": "/v", "subPathExpr": expression}
-    web = container(volumeMounts=[mount], env=[{"name": "X", "value": value}])
-    return pod(web, volumes=[{"name": "v", "emptyDir": {}}])
+    web = busybox(volumeMounts=[mount], env=[{"name": "X", "value": value}])
+    return spec_of(web, volumes=[{"name": "v", "emptyDir": {}}])
 
 
 NO_ROOT = {"runAsNonRoot": True}
 REJECTIONS = {
-    "root-by-user": Life(pod(container(securityContext={**NO_ROOT, "runAsUser": 0}))),
-    "root-by-image": Life(pod(securityContext=NO_ROOT)),
-    "not-root": Life(pod(container(securityContext={"runAsUser": 1000}), securityContext=NO_ROOT)),
-    "readiness-of-unknown-port": Life(pod(container(**probe("readiness")))),
-    "liveness-of-unknown-port": Life(pod(container(**probe("liveness")))),
-    "startup-of-unknown-port": Life(pod(container(**probe("startup")))),
+    "root-by-user": Life(spec_of(busybox(securityContext={**NO_ROOT, "runAsUser": 0}))),
+    "root-by-image": Life(spec_of(securityContext=NO_ROOT)),
+    "not-root": Life(spec_of(busybox(securityContext={"runAsUser": 1000}), securityContext=NO_ROOT)),
+    "readiness-of-unknown-port": Life(spec_of(busybox(**probe("readiness")))),
+    "liveness-of-unknown-port": Life(spec_of(busybox(**probe("liveness")))),
+    "startup-of-unknown-port": Life(spec_of(busybox(**probe("startup")))),
     "sub-path": Life(sub_path("$(X)/b")),
     "sub-path-of-unknown-variable": Life(sub_path("$(Y)")),
     "sub-path-that-leaves": Life(sub_path("$(X)", "../b")),
@@ -177,33 +178,33 @@ def hook(kind: str, seconds: int = 0, command: list[str] = ENDS) -> Object:
 
 
 ENDINGS = {
-    "deleted": Life(pod(), {10: delete()}, KEPT),
-    "deleted-after-its-end": Life(pod(container(ENDS), restartPolicy="Never"), {10: delete()}, KEPT),
-    "deadline-that-changes": Life(pod(activeDeadlineSeconds=500), {35: patch(activeDeadlineSeconds=60)}),
-    "deleted-between-restarts": Life(pod(container(FAILS)), {15: delete()}, KEPT),
-    "deleted-during-post-start": Life(pod(container(**hook("postStart", 25))), {10: delete()}, KEPT),
-    "deleted-during-setup": Life(pod(initContainers=[container(name="setup")]), {10: delete()}, KEPT),
-    "deleted-without-image": Life(pod({**container(), "image": "web:no-such-tag"}), {10: delete()}, KEPT),
+    "deleted": Life(spec_of(), {10: delete()}, KEPT),
+    "deleted-after-its-end": Life(spec_of(busybox(ENDS), restartPolicy="Never"), {10: delete()}, KEPT),
+    "deadline-that-changes": Life(spec_of(activeDeadlineSeconds=500), {35: patch(activeDeadlineSeconds=60)}),
+    "deleted-between-restarts": Life(spec_of(busybox(FAILS)), {15: delete()}, KEPT),
+    "deleted-during-post-start": Life(spec_of(busybox(**hook("postStart", 25))), {10: delete()}, KEPT),
+    "deleted-during-setup": Life(spec_of(initContainers=[busybox(name="setup")]), {10: delete()}, KEPT),
+    "deleted-without-image": Life(spec_of({**busybox(), "image": "web:no-such-tag"}), {10: delete()}, KEPT),
     "deadline-without-volume": Life({**volume(secret={"secretName": "no"}), "activeDeadlineSeconds": 50}),
-    "deleted-polite": Life(pod(container(POLITE)), {10: delete()}, {**KEPT, "annotations": POLITE_NOTES}),
-    "deleted-stubborn": Life(pod(container(STUBBORN)), {10: delete(5)}, {**KEPT, "annotations": STUBBORN_NOTES}),
-    "deleted-at-once": Life(pod(), {10: delete(0)}, KEPT),
+    "deleted-polite": Life(spec_of(busybox(POLITE)), {10: delete()}, {**KEPT, "annotations": POLITE_NOTES}),
+    "deleted-stubborn": Life(spec_of(busybox(STUBBORN)), {10: delete(5)}, {**KEPT, "annotations": STUBBORN_NOTES}),
+    "deleted-at-once": Life(spec_of(), {10: delete(0)}, KEPT),
     "deleted-twice": Life(
-        pod(container(STUBBORN)), {10: delete(500), 30: delete(20)}, {**KEPT, "annotations": STUBBORN_NOTES}
+        spec_of(busybox(STUBBORN)), {10: delete(500), 30: delete(20)}, {**KEPT, "annotations": STUBBORN_NOTES}
     ),
-    "deleted-with-sidecar": Life(pod(initContainers=[MESH]), {10: delete()}, KEPT),
+    "deleted-with-sidecar": Life(spec_of(initContainers=[MESH]), {10: delete()}, KEPT),
     "deleted-while-it-waits": Life(volume(secret={"secretName": "no"}), {10: delete()}, KEPT),
-    "evicted": Life(pod(restartPolicy="Never"), {10: evict}, KEPT),
+    "evicted": Life(spec_of(restartPolicy="Never"), {10: evict}, KEPT),
     "evicted-stubborn": Life(
-        pod(container(STUBBORN), restartPolicy="OnFailure", terminationGracePeriodSeconds=15),
+        spec_of(busybox(STUBBORN), restartPolicy="OnFailure", terminationGracePeriodSeconds=15),
         {10: evict},
         {**KEPT, "annotations": STUBBORN_NOTES},
     ),
-    "pre-stop": Life(pod(container(**hook("preStop", 25))), {10: delete()}, KEPT),
-    "pre-stop-too-long": Life(pod(container(**hook("preStop", 25))), {10: delete(20)}, KEPT),
-    "pre-stop-fails": Life(pod(container(**hook("preStop", command=["false"]))), {10: delete()}, KEPT),
-    "post-start": Life(pod(container(**hook("postStart", 50)), terminationGracePeriodSeconds=90)),
-    "post-start-fails": Life(pod(container(**hook("postStart", command=["false"])))),
+    "pre-stop": Life(spec_of(busybox(**hook("preStop", 25))), {10: delete()}, KEPT),
+    "pre-stop-too-long": Life(spec_of(busybox(**hook("preStop", 25))), {10: delete(20)}, KEPT),
+    "pre-stop-fails": Life(spec_of(busybox(**hook("preStop", command=["false"]))), {10: delete()}, KEPT),
+    "post-start": Life(spec_of(busybox(**hook("postStart", 50)), terminationGracePeriodSeconds=90)),
+    "post-start-fails": Life(spec_of(busybox(**hook("postStart", command=["false"])))),
 }
 
 # Rules, images, sizes -------------------------------------------------------------------------------------------------
@@ -227,43 +228,43 @@ def resize(cpu: str) -> Act:
 
 
 REST = {
-    "rule-restarts": Life(pod(container(FAILS, restartPolicy="Never", restartPolicyRules=rule("Restart")))),
+    "rule-restarts": Life(spec_of(busybox(FAILS, restartPolicy="Never", restartPolicyRules=rule("Restart")))),
     "rule-restarts-all": Life(
-        pod(
-            container(FAILS, restartPolicy="Never", restartPolicyRules=rule("RestartAllContainers")),
-            container(name="b"),
+        spec_of(
+            busybox(FAILS, restartPolicy="Never", restartPolicyRules=rule("RestartAllContainers")),
+            busybox(name="b"),
         )
     ),
     "rule-restarts-setup": Life(
-        pod(
-            container(FAILS, restartPolicy="Never", restartPolicyRules=rule("RestartAllContainers")),
+        spec_of(
+            busybox(FAILS, restartPolicy="Never", restartPolicyRules=rule("RestartAllContainers")),
             initContainers=[SETUP, MESH],
             restartPolicy="Never",
         )
     ),
     "sidecar-that-changes": Life(
-        pod(initContainers=[MESH]), {35: patch(initContainers=[{"name": "mesh", "image": "web:2"}])}
+        spec_of(initContainers=[MESH]), {35: patch(initContainers=[{"name": "mesh", "image": "web:2"}])}
     ),
-    "own-policy": Life(pod(container(FAILS, restartPolicy="Never"), container(name="b"))),
-    "own-policies": Life(pod(container(FAILS, restartPolicy="Never"), container(ENDS, "b", restartPolicy="Never"))),
+    "own-policy": Life(spec_of(busybox(FAILS, restartPolicy="Never"), busybox(name="b"))),
+    "own-policies": Life(spec_of(busybox(FAILS, restartPolicy="Never"), busybox(ENDS, "b", restartPolicy="Never"))),
     "debugged": Life(
-        pod(),
-        {10: patch("ephemeralcontainers", ephemeralContainers=[container(FAILS, "failed"), container(name="shell")])},
+        spec_of(),
+        {10: patch("ephemeralcontainers", ephemeralContainers=[busybox(FAILS, "failed"), busybox(name="shell")])},
     ),
-    "image-that-is-missing": Life(pod({**container(), "image": "web:no-such-tag"})),
+    "image-that-is-missing": Life(spec_of({**busybox(), "image": "web:no-such-tag"})),
     "image-that-is-repaired": Life(
-        pod({**container(), "image": "web:no-such-tag"}), {35: patch(containers=[{"name": "web", "image": "web:1"}])}
+        spec_of({**busybox(), "image": "web:no-such-tag"}), {35: patch(containers=[{"name": "web", "image": "web:1"}])}
     ),
-    "image-without-syntax": Life(pod({**container(), "image": "Web:1:2"})),
-    "image-that-changes": Life(pod(), {35: patch(containers=[{"name": "web", "image": "web:2"}])}),
-    "resized": Life(pod(container(**sized("1"))), {35: resize("2")}),
-    "resized-too-much": Life(pod(container(**sized("1"))), {35: resize("7")}),
+    "image-without-syntax": Life(spec_of({**busybox(), "image": "Web:1:2"})),
+    "image-that-changes": Life(spec_of(), {35: patch(containers=[{"name": "web", "image": "web:2"}])}),
+    "resized": Life(spec_of(busybox(**sized("1"))), {35: resize("2")}),
+    "resized-too-much": Life(spec_of(busybox(**sized("1"))), {35: resize("7")}),
     "resized-by-restart": Life(
-        pod(container(**sized("1", resizePolicy=[{"resourceName": "cpu", "restartPolicy": "RestartContainer"}]))),
+        spec_of(busybox(**sized("1", resizePolicy=[{"resourceName": "cpu", "restartPolicy": "RestartContainer"}]))),
         {35: resize("2")},
     ),
-    "gate-that-opens": Life(pod(readinessGates=[{"conditionType": "example.com/open"}]), {35: open_gate}),
-    "gated": Life(pod(readinessGates=[{"conditionType": "example.com/open"}])),
+    "gate-that-opens": Life(spec_of(readinessGates=[{"conditionType": "example.com/open"}]), {35: open_gate}),
+    "gated": Life(spec_of(readinessGates=[{"conditionType": "example.com/open"}])),
 }
 
 OTHERS: Mapping[str, Life] = {**NEEDS, **REJECTIONS, **ENDINGS, **REST}

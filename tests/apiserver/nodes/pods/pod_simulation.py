@@ -12,6 +12,7 @@ from apiserver.nodes.pods.container_tracker import RESOURCES
 from apiserver.nodes.pods.pod_report import HostInfo, build_status
 from apiserver.nodes.pods.state_machine import PodStateMachine
 from apiserver.nodes.runtimes import Container, Sandbox
+from tests import builders
 
 START_S = 1_700_000_000.0
 
@@ -202,9 +203,7 @@ class PodSimulation:
             self.containers[id] = container._replace(state="exited", exit_code=exit_code, finished_s=self.now_s)
 
 
-def pod(*containers: Object, **spec: object) -> Object:
+def shop_pod(*containers: Object, **spec: object) -> Object:
     """Returns a pod with these containers, by default one named "web"."""
-    return {
-        "metadata": {"name": "shop", "namespace": "default", "uid": "u1", "generation": 1},
-        "spec": {"containers": list(containers) or [{"name": "web", "image": "web:1"}], **spec},
-    }
+    containers = containers or (builders.container("web", "web:1"),)
+    return builders.pod("shop", metadata={"uid": "u1", "generation": 1}, containers=list(containers), **spec)

@@ -14,6 +14,7 @@ from apiserver.nodes.pods import check_user, expand_sub_path
 from apiserver.nodes.pods.environment import build_environment, expand, service_variables
 from apiserver.nodes.pods.pod_fields import DownwardApiSource, field_value
 from apiserver.nodes.runtimes import DnsConfig, PullSecret, RuntimeFailure, SecurityProfile
+from tests import builders
 
 POD: Object = {
     "metadata": {"name": "shop-0", "namespace": "prod", "uid": "u1", "labels": {"app": "shop", "a": 'say "hi"\n'}},
@@ -109,17 +110,14 @@ def test_all_labels_can_be_written_to_a_file():
 
 
 def test_the_services_of_the_namespace_have_variables():
-    def service(namespace: str, name: str, address: str, *ports: Object) -> Object:
-        return {
-            "metadata": {"namespace": namespace, "name": name},
-            "spec": {"clusterIP": address, "ports": list(ports)},
-        }
+    def service_at(namespace: str, name: str, address: str, *ports: Object) -> Object:
+        return builders.service(name, namespace=namespace, clusterIP=address, ports=list(ports))
 
     services = [
-        service("prod", "my-db", "10.96.0.5", {"port": 5432, "name": "sql"}),
-        service("prod", "headless", "None", {"port": 1}),
-        service("test", "other", "10.96.0.6", {"port": 1}),
-        service("default", "kubernetes", "10.96.0.1", {"port": 443}),
+        service_at("prod", "my-db", "10.96.0.5", {"port": 5432, "name": "sql"}),
+        service_at("prod", "headless", "None", {"port": 1}),
+        service_at("test", "other", "10.96.0.6", {"port": 1}),
+        service_at("default", "kubernetes", "10.96.0.1", {"port": 443}),
     ]
     environment = service_variables(POD, services)
     assert {name: text for name, text in environment.items() if name.startswith("MY_DB")} == {

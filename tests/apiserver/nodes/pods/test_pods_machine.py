@@ -11,13 +11,14 @@ from hypothesis import strategies as st
 from apiserver.nodes.kubelet.configs import limits_of
 from apiserver.nodes.pods.actions import ActionFailure
 from apiserver.nodes.runtimes import Limits
-from tests.apiserver.nodes.pods.pod_simulation import START_S, Behavior, PodSimulation, pod
+from tests import builders
+from tests.apiserver.nodes.pods.pod_simulation import START_S, Behavior, PodSimulation, shop_pod
 
 PROBE = {"periodSeconds": 10, "failureThreshold": 3}
 
 
-def container(name: str, **spec: object) -> dict:
-    return {"name": name, "image": f"{name}:1", **spec}
+def app_container(name: str, **spec: object) -> dict:
+    return builders.container(name, f"{name}:1") | spec
 
 
 # The state of a pod after 13 seconds, by its restart policy, and what its container does ------------------------------
@@ -59,8 +60,8 @@ STATES = [
 
 @pytest.mark.parametrize(("policy", "behavior", "probe", "phase", "state", "is_ready", "restarts"), STATES)
 def test_the_restart_policy_determines_what_follows(policy, behavior, probe, phase, state, is_ready, restarts):
-    web = container("web", **({f"{probe}Probe": {"periodSeconds": 2, "failureThreshold": 2}} if probe else {}))
-    sim = PodSimulation(pod(web, restartPolicy=policy), web=behavior)
+    web = app_container("web", **({f"{probe}Probe": {"periodSeconds": 2, "failureThreshold": 2}} if probe else {}))
+    sim = PodSimulation(shop_pod(web, restartPolicy=policy), web=behavior)
     sim.advance(13)
     status = sim.status
     assert (status["phase"], sim.state("web")) == (phase, state)
@@ -74,9 +75,9 @@ def test_the_restart_policy_determines_what_follows(policy, behavior, probe, pha
 
 
 def test_init_containers_run_one_by_one_before_the_others():
-    inits = [container("one"), container("two")]
+    inits = [app_container("one"), app_container("two")]
     behaviors = {"one": Behavior(runs_s=3), "two": Behavior(runs_s=4)}
-    sim = PodSimulation(pod(container("web"), container("log"), initContainers=inits), **behaviors)
+    sim = PodSimulation(shop_pod(app_container("web"), app_container("log"), initContainers=inits), **behaviors)
     assert (sim.state("one"), sim.state("two"), sim.state("web")) == (
         "running", "waiting: PodInitializing", "waiting: PodInitializing"
     )  # fmt: skip
@@ -90,18 +91,20 @@ def test_init_containers_run_one_by_one_before_the_others():
 
 def test_a_failed_init_container_is_retried_or_fails_the_pod():
     fails_once = Behavior(runs_s=1, exit_code=1)
-    sim = PodSimulation(pod(initContainers=[container("one")], restartPolicy="Never"), one=fails_once)
+    sim = PodSimulation(shop_pod(initContainers=[app_container("one")], restartPolicy="Never"), one=fails_once)
     sim.advance(5)
     assert (sim.status["phase"], sim.times("start", "web")) == ("Failed", [])
-    sim = PodSimulation(pod(initContainers=[container("one")]), one=fails_once)
+    sim = PodSimulation(shop_pod(initContainers=[app_container("one")]), one=fails_once)
     sim.advance(15)
     assert (sim.status["phase"], sim.times("start", "one")) == ("Pending", [0.0, 1.0, 12.0])
 
 
 def test_a_sidecar_starts_before_the_others_and_stops_after_them():
-    sidecars = [container(name, restartPolicy="Always", startupProbe={"periodSeconds": 1}) for name in ("mesh", "log")]
+    sidecars = [
+        app_container(name, restartPolicy="Always", startupProbe={"periodSeconds": 1}) for name in ("mesh", "log")
+    ]
     slow = Behavior(probes=lambda kind, age_s: age_s >= 2)
-    sim = PodSimulation(pod(initContainers=sidecars), mesh=slow, log=slow, web=Behavior(stops_s=5))
+    sim = PodSimulation(shop_pod(initContainers=sidecars), mesh=slow, log=slow, web=Behavior(stops_s=5))
     sim.advance(10)
     assert [sim.times("start", name) for name in ("mesh", "log", "web")] == [[0.0], [2.0], [4.0]]
     sim.delete()
@@ -112,23 +115,25 @@ def test_a_sidecar_starts_before_the_others_and_stops_after_them():
 
 
 def test_a_pod_succeeds_although_its_sidecar_still_runs():
-    sidecar = container("mesh", restartPolicy="Always")
-    sim = PodSimulation(pod(initContainers=[sidecar], restartPolicy="Never"), web=Behavior(runs_s=3))
+    sidecar = app_container("mesh", restartPolicy="Always")
+    sim = PodSimulation(shop_pod(initContainers=[sidecar], restartPolicy="Never"), web=Behavior(runs_s=3))
     sim.advance(5)
     assert (sim.status["phase"], sim.running) == ("Succeeded", set())
     assert sim.verbs("stop", "stop_sandbox", "remove_pod") == ["stop mesh", "stop_sandbox sandbox-0"]
 
 
 def test_a_sidecar_that_exits_is_restarted():
-    sim = PodSimulation(pod(initContainers=[container("mesh", restartPolicy="Always")]), mesh=Behavior(runs_s=2))
+    sim = PodSimulation(
+        shop_pod(initContainers=[app_container("mesh", restartPolicy="Always")]), mesh=Behavior(runs_s=2)
+    )
     sim.advance(3)
     assert sim.times("start", "mesh") == [0.0, 2.0]
     assert sim.times("start", "web") == [0.0]
 
 
 def test_an_ephemeral_container_is_never_restarted():
-    sim = PodSimulation(pod(), debug=Behavior(runs_s=1, exit_code=1))
-    spec = {**sim.state_machine.pod["spec"], "ephemeralContainers": [container("debug")]}
+    sim = PodSimulation(shop_pod(), debug=Behavior(runs_s=1, exit_code=1))
+    spec = {**sim.state_machine.pod["spec"], "ephemeralContainers": [app_container("debug")]}
     sim.state_machine.update({**sim.state_machine.pod, "spec": spec})
     sim.advance(0)
     sim.settle()
@@ -141,17 +146,17 @@ def test_an_ephemeral_container_is_never_restarted():
 
 
 def test_a_pod_is_reported_running_after_the_post_start_hook():
-    web = container("web", lifecycle={"postStart": {"exec": {"command": ["true"]}}}, readinessProbe=PROBE)
-    sim = PodSimulation(pod(web), web=Behavior(hook_s=3))
+    web = app_container("web", lifecycle={"postStart": {"exec": {"command": ["true"]}}}, readinessProbe=PROBE)
+    sim = PodSimulation(shop_pod(web), web=Behavior(hook_s=3))
     assert (sim.status["phase"], sim.state("web"), sim.verbs("probe")) == ("Pending", "waiting: ContainerCreating", [])
     sim.advance(3)
     assert (sim.status["phase"], sim.state("web"), sim.verbs("probe")) == ("Running", "running", ["probe web"])
 
 
 def test_a_failed_post_start_hook_restarts_the_container():
-    web = container("web", lifecycle={"postStart": {"exec": {"command": ["false"]}}})
+    web = app_container("web", lifecycle={"postStart": {"exec": {"command": ["false"]}}})
     sim = PodSimulation(
-        pod(web), web=Behavior(fails=lambda verb, attempt: ActionFailure("", "exit 1") if verb == "hook" else None)
+        shop_pod(web), web=Behavior(fails=lambda verb, attempt: ActionFailure("", "exit 1") if verb == "hook" else None)
     )
     sim.advance(1)
     assert sim.times("start", "web") == [0.0, 0.0]
@@ -166,8 +171,8 @@ def test_a_failed_post_start_hook_restarts_the_container():
     [(0, 0, 30), (10, 10, 20), (29, 29, 2), (100, 30, 2)],  # at least 2 s remain after the hook
 )
 def test_the_pre_stop_hook_counts_towards_the_grace_period(hook_s: float, term_s: float, grace_s: float):
-    web = container("web", lifecycle={"preStop": {"exec": {"command": ["sleep"]}}})
-    sim = PodSimulation(pod(web), web=Behavior(hook_s=hook_s, stops_s=1000))
+    web = app_container("web", lifecycle={"preStop": {"exec": {"command": ["sleep"]}}})
+    sim = PodSimulation(shop_pod(web), web=Behavior(hook_s=hook_s, stops_s=1000))
     sim.delete(grace_s=30)
     sim.advance(200)
     stop = next(action for _, action in sim.done if action.verb == "stop")
@@ -176,7 +181,7 @@ def test_the_pre_stop_hook_counts_towards_the_grace_period(hook_s: float, term_s
 
 
 def test_a_second_deletion_shortens_the_grace_period():
-    sim = PodSimulation(pod(), web=Behavior(stops_s=1000))
+    sim = PodSimulation(shop_pod(), web=Behavior(stops_s=1000))
     sim.delete(grace_s=100)
     sim.advance(10)
     sim.delete(grace_s=5)
@@ -185,7 +190,7 @@ def test_a_second_deletion_shortens_the_grace_period():
 
 
 def test_a_pod_fails_after_its_deadline():
-    sim = PodSimulation(pod(activeDeadlineSeconds=60))
+    sim = PodSimulation(shop_pod(activeDeadlineSeconds=60))
     sim.advance(61)
     status = sim.status
     assert (status["phase"], status["reason"]) == ("Failed", "DeadlineExceeded")
@@ -198,12 +203,14 @@ def test_extra_probes_after_the_start_detect_readiness_early():
     def succeeds(kind: str, age_s: float) -> bool:
         return age_s >= 0.5
 
-    web = container("web", readinessProbe=PROBE)
-    sim = PodSimulation(pod(web), web=Behavior(probes=succeeds))
+    web = app_container("web", readinessProbe=PROBE)
+    sim = PodSimulation(shop_pod(web), web=Behavior(probes=succeeds))
     sim.advance(1)
     assert sim.status["containerStatuses"][0]["ready"]
     assert sim.events == ["Unhealthy: Readiness probe failed: HTTP probe failed with statuscode: 500"]
-    sim = PodSimulation(pod(container("web", startupProbe=PROBE)), web=Behavior(probes=lambda kind, age_s: False))
+    sim = PodSimulation(
+        shop_pod(app_container("web", startupProbe=PROBE)), web=Behavior(probes=lambda kind, age_s: False)
+    )
     sim.advance(25)
     assert sim.times("stop", "web") == [20.0]  # after the third regular failure
 
@@ -213,8 +220,8 @@ def test_extra_probes_after_the_start_detect_readiness_early():
 
 def test_a_restarted_kubelet_continues_with_its_pods():
     """No container is started or stopped, and the pod does not become unready."""
-    web = container("web", readinessProbe=PROBE, startupProbe=PROBE)
-    sim = PodSimulation(pod(web, initContainers=[container("one")]), one=Behavior(runs_s=1))
+    web = app_container("web", readinessProbe=PROBE, startupProbe=PROBE)
+    sim = PodSimulation(shop_pod(web, initContainers=[app_container("one")]), one=Behavior(runs_s=1))
     sim.advance(100)
     before = sim.status
     sim.restart_kubelet()
@@ -225,7 +232,7 @@ def test_a_restarted_kubelet_continues_with_its_pods():
 
 @pytest.mark.parametrize(("policy", "phase", "restarts"), [("Always", "Running", 1), ("Never", "Failed", 0)])
 def test_a_pod_whose_containers_are_lost_starts_again(policy: str, phase: str, restarts: int):
-    sim = PodSimulation(pod(initContainers=[container("one")], restartPolicy=policy), one=Behavior(runs_s=1))
+    sim = PodSimulation(shop_pod(initContainers=[app_container("one")], restartPolicy=policy), one=Behavior(runs_s=1))
     sim.advance(5)
     sim.lose_containers()
     sim.advance(5)
@@ -236,7 +243,7 @@ def test_a_pod_whose_containers_are_lost_starts_again(policy: str, phase: str, r
 
 
 def test_a_dead_sandbox_is_replaced_and_init_containers_run_again():
-    sim = PodSimulation(pod(initContainers=[container("one")]), one=Behavior(runs_s=1))
+    sim = PodSimulation(shop_pod(initContainers=[app_container("one")]), one=Behavior(runs_s=1))
     sim.advance(5)
     sim.sandboxes = [sim.sandboxes[0]._replace(is_ready=False)]
     for id in list(sim.containers):
@@ -249,7 +256,7 @@ def test_a_dead_sandbox_is_replaced_and_init_containers_run_again():
 
 def test_a_volume_that_cannot_be_mounted_is_retried():
     broken = ActionFailure("FailedMount", 'MountVolume.SetUp failed for volume "c" : configmap "c" not found')
-    sim = PodSimulation(pod(), **{"": Behavior(fails=lambda verb, attempt: broken if verb == "mount" else None)})
+    sim = PodSimulation(shop_pod(), **{"": Behavior(fails=lambda verb, attempt: broken if verb == "mount" else None)})
     sim.advance(4)
     assert sim.times("mount", "") == [0.0, 0.5, 1.5, 3.5]
     assert (sim.state("web"), sim.events[0]) == ("waiting: ContainerCreating", f"FailedMount: {broken.message}")
@@ -284,10 +291,10 @@ EXTRAS = st.fixed_dictionaries(
 @given(data=st.data())
 def test_a_deleted_pod_terminates_within_its_grace_period(data: st.DataObject):
     behaviors = {name: data.draw(BEHAVIORS) for name in ("one", "mesh", "web", "log")}
-    inits = [container("one"), container("mesh", restartPolicy="Always", **data.draw(EXTRAS))]
-    main = [container(name, **data.draw(EXTRAS)) for name in ("web", "log")]
+    inits = [app_container("one"), app_container("mesh", restartPolicy="Always", **data.draw(EXTRAS))]
+    main = [app_container(name, **data.draw(EXTRAS)) for name in ("web", "log")]
     policy = data.draw(st.sampled_from(["Always", "OnFailure", "Never"]))
-    sim = PodSimulation(pod(*main, initContainers=inits, restartPolicy=policy), **behaviors)
+    sim = PodSimulation(shop_pod(*main, initContainers=inits, restartPolicy=policy), **behaviors)
     sim.advance(data.draw(st.sampled_from([0, 3, 30, 1000])))
     grace_s = data.draw(st.sampled_from([0, 1, 30]))
     deleted_s = sim.now_s - START_S
@@ -314,7 +321,7 @@ def test_a_deleted_pod_terminates_within_its_grace_period(data: st.DataObject):
 @given(runs=st.lists(st.sampled_from([1.0, 30.0, 599.0, 900.0]), min_size=2, max_size=12))
 def test_backoffs_between_restarts_double_until_a_container_runs_long(runs: list[float]):
     """The backoff is 0, 10, 20, 40 … up to 300 s, and resets after a container has run for ten minutes."""
-    sim, lengths = PodSimulation(pod()), iter(runs)
+    sim, lengths = PodSimulation(shop_pod()), iter(runs)
     delays: list[float] = []
     for length in lengths:
         sim.advance(length)
@@ -349,7 +356,7 @@ def rule(action: str, *codes: int, operator: str = "In") -> dict:
 )
 def test_a_container_can_have_its_own_restart_policy_and_rules(own, exit_code, is_restarted):
     sim = PodSimulation(
-        pod(container("web", **own), container("other"), restartPolicy="Never"),
+        shop_pod(app_container("web", **own), app_container("other"), restartPolicy="Never"),
         web=Behavior(runs_s=5, exit_code=exit_code),
     )
     sim.advance(6)
@@ -357,10 +364,10 @@ def test_a_container_can_have_its_own_restart_policy_and_rules(own, exit_code, i
 
 
 def test_a_rule_can_restart_all_containers_of_the_pod():
-    trigger = container("trigger", restartPolicy="Never", restartPolicyRules=[rule("RestartAllContainers", 88)])
-    init = [container("setup"), container("mesh", restartPolicy="Always")]
+    trigger = app_container("trigger", restartPolicy="Never", restartPolicyRules=[rule("RestartAllContainers", 88)])
+    init = [app_container("setup"), app_container("mesh", restartPolicy="Always")]
     sim = PodSimulation(
-        pod(container("web"), trigger, container("done"), initContainers=init, restartPolicy="Never"),
+        shop_pod(app_container("web"), trigger, app_container("done"), initContainers=init, restartPolicy="Never"),
         setup=Behavior(runs_s=1), trigger=Behavior(runs_s=50, exit_code=88), done=Behavior(runs_s=1, exit_code=1),
         web=Behavior(stops_s=1),
     )  # fmt: skip
@@ -379,8 +386,8 @@ def test_a_rule_can_restart_all_containers_of_the_pod():
 
 
 def test_backoffs_between_restarts_of_all_containers_double():
-    again = container("again", restartPolicy="Never", restartPolicyRules=[rule("RestartAllContainers", 88)])
-    sim = PodSimulation(pod(container("web"), again), again=Behavior(runs_s=1, exit_code=88))
+    again = app_container("again", restartPolicy="Never", restartPolicyRules=[rule("RestartAllContainers", 88)])
+    sim = PodSimulation(shop_pod(app_container("web"), again), again=Behavior(runs_s=1, exit_code=88))
     sim.advance(60)
     starts = sim.times("start", "again")
     assert [round(after - before) for before, after in itertools.pairwise(starts)] == [1, 11, 21]
@@ -408,7 +415,7 @@ def resize_condition(sim: PodSimulation) -> tuple[str, str, str] | None:
 
 
 def test_a_running_container_gets_its_new_resources():
-    sim = PodSimulation(pod(container("web", resources={"requests": {"cpu": "1"}})))
+    sim = PodSimulation(shop_pod(app_container("web", resources={"requests": {"cpu": "1"}})))
     assert sizes(sim) == ("1", "1")
     resize(sim, "2")
     assert sim.verbs("resize", "start") == ["start web", "resize web"]
@@ -420,7 +427,7 @@ def test_a_running_container_gets_its_new_resources():
 
 def test_a_container_is_restarted_for_new_resources_if_its_policy_demands_it():
     policy = [{"resourceName": "cpu", "restartPolicy": "RestartContainer"}]
-    sim = PodSimulation(pod(container("web", resources={"requests": {"cpu": "1"}}, resizePolicy=policy)))
+    sim = PodSimulation(shop_pod(app_container("web", resources={"requests": {"cpu": "1"}}, resizePolicy=policy)))
     resize(sim, "2")
     sim.advance(20)
     assert sim.verbs("resize", "start", "stop") == ["start web", "stop web", "start web"]
@@ -431,7 +438,7 @@ def test_a_container_is_restarted_for_new_resources_if_its_policy_demands_it():
 def test_a_resize_that_fails_is_retried():
     failures = [ActionFailure("", "busy")]
     behavior = Behavior(fails=lambda verb, attempt: failures.pop() if verb == "resize" and failures else None)
-    sim = PodSimulation(pod(container("web", resources={"requests": {"cpu": "1"}})), web=behavior)
+    sim = PodSimulation(shop_pod(app_container("web", resources={"requests": {"cpu": "1"}})), web=behavior)
     resize(sim, "2")
     assert sizes(sim) == ("1", "2")
     assert resize_condition(sim) == ("PodResizeInProgress", "Error", "busy")
@@ -447,8 +454,8 @@ def test_a_resize_that_fails_is_retried():
 
 def test_the_limits_of_a_pod_apply_to_containers_without_limits():
     shared = {"limits": {"cpu": "2", "memory": "1Gi"}, "requests": {"cpu": "1", "memory": "1Gi"}}
-    own = container("small", resources={"limits": {"cpu": "500m"}})
-    sim = PodSimulation(pod(container("web"), own, resources=shared))
+    own = app_container("small", resources={"limits": {"cpu": "500m"}})
+    sim = PodSimulation(shop_pod(app_container("web"), own, resources=shared))
     assert [limits_of(sim.state_machine.size.granted(tracker)) for tracker in sim.state_machine.trackers.values()] == [
         Limits(2000, 2000, 1 << 30, 1 << 30),
         Limits(500, 500, 1 << 30, 1 << 30),

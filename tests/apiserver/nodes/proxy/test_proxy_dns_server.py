@@ -16,7 +16,7 @@ import pytest
 from apiserver.client import Client, Informer
 from apiserver.nodes.proxy.dns_server import DnsServer, publish_dns_server
 from apiserver.nodes.proxy.names import ClusterNames
-from tests.apiserver.nodes.proxy.test_proxy_names import ZONE, endpoint, service, slice_of
+from tests.apiserver.nodes.proxy.test_proxy_names import ZONE, endpoint, shop_service, slice_of
 from tests.ports import free_ports
 from tests.waiting import WAIT_S
 
@@ -58,11 +58,11 @@ async def start() -> AsyncIterator:
 @pytest.fixture
 def names() -> ClusterNames:
     services, slices = Informer(None, "services"), Informer(None, "discovery.k8s.io/v1/endpointslices")
-    outside = service("files", "", type="ExternalName", externalName="files.example.com")
-    inside = service("alias", "", type="ExternalName", externalName=f"web.{ZONE}")
-    circle = service("circle", "", type="ExternalName", externalName=f"circle.{ZONE}")
-    too_long = service("long", "", type="ExternalName", externalName=f"{'a' * 64}.example.com")
-    services.replace([service("web", "10.96.0.20"), service("many"), outside, inside, circle, too_long], "1")
+    outside = shop_service("files", "", type="ExternalName", externalName="files.example.com")
+    inside = shop_service("alias", "", type="ExternalName", externalName=f"web.{ZONE}")
+    circle = shop_service("circle", "", type="ExternalName", externalName=f"circle.{ZONE}")
+    too_long = shop_service("long", "", type="ExternalName", externalName=f"{'a' * 64}.example.com")
+    services.replace([shop_service("web", "10.96.0.20"), shop_service("many"), outside, inside, circle, too_long], "1")
     slices.replace([slice_of("many", *(endpoint(f"10.244.1.{last}") for last in range(MANY)))], "1")
     return ClusterNames(services, slices)
 
@@ -125,7 +125,7 @@ async def test_cached_responses_change_with_their_service():
     server, query = DnsServer(ClusterNames(services, slices), list), dns.message.make_query(f"web.{ZONE}", "A")
     found = []
     for version, address in enumerate(["10.96.0.20", "10.96.0.20", "10.96.0.21"]):
-        changed = service("web", address)
+        changed = shop_service("web", address)
         changed["metadata"]["resourceVersion"] = str(version // 2)
         services.apply("MODIFIED", changed)
         query.id = version

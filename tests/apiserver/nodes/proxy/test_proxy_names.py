@@ -9,13 +9,15 @@ import pytest
 
 from apiserver.client import Informer
 from apiserver.nodes.proxy.names import ClusterNames
+from tests import builders
 
 READY, STARTING = {"ready": True}, {"ready": False}
 
 
-def service(name: str, address: str = "None", **spec) -> dict:
-    ports = [{"name": "http", "port": 80}, {"port": 81}]
-    return {"metadata": {"name": name, "namespace": "shop"}, "spec": {"clusterIP": address, "ports": ports, **spec}}
+def shop_service(name: str, address: str = "None", **spec) -> dict:
+    return builders.service(
+        name, {"name": "http", "port": 80}, {"port": 81}, namespace="shop", clusterIP=address, **spec
+    )
 
 
 def endpoint(address: str, conditions: dict = READY, **fields: str) -> dict:
@@ -36,8 +38,8 @@ def slice_of(name: str, *endpoints: dict) -> dict:
 def names() -> ClusterNames:
     services, slices = Informer(None, "services"), Informer(None, "discovery.k8s.io/v1/endpointslices")
     names = ClusterNames(services, slices)
-    external = service("files", "", type="ExternalName", externalName="files.example.com")
-    services.replace([service("web", "10.96.0.20"), service("db"), service("idle"), external], "1")
+    external = shop_service("files", "", type="ExternalName", externalName="files.example.com")
+    services.replace([shop_service("web", "10.96.0.20"), shop_service("db"), shop_service("idle"), external], "1")
     pods = endpoint("10.244.0.2", hostname="db-0"), endpoint("10.244.0.3"), endpoint("10.244.0.4", STARTING)
     slices.replace([slice_of("db", *pods), slice_of("web", endpoint("10.244.0.9"))], "1")
     return names

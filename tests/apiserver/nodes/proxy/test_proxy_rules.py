@@ -6,6 +6,7 @@ import pytest
 
 from apiserver.nodes.proxy.rules import NO_RULES, build_changes, build_rules
 from apiserver.nodes.proxy.service_ports import ServicePort, read_service
+from tests import builders
 
 READY = {"ready": True, "serving": True, "terminating": False}
 STARTING = {"ready": False, "serving": False, "terminating": False}
@@ -13,12 +14,9 @@ ENDING = {"ready": False, "serving": True, "terminating": True}
 ENDED = {"ready": False, "serving": False, "terminating": True}
 
 
-def service(**spec) -> dict:
-    ports = [{"name": "http", "port": 80, "protocol": "TCP", "nodePort": 30080}]
-    return {
-        "metadata": {"name": "web", "namespace": "default"},
-        "spec": {"clusterIP": "10.96.0.20", "ports": ports, **spec},
-    }
+def web_service(**spec) -> dict:
+    port = {"name": "http", "port": 80, "protocol": "TCP", "nodePort": 30080}
+    return builders.service("web", port, **{"clusterIP": "10.96.0.20", **spec})
 
 
 def endpoints(*conditions: dict, port: str = "http", first: int = 2, kind: str = "IPv4") -> dict:
@@ -42,7 +40,7 @@ def endpoints(*conditions: dict, port: str = "http", first: int = 2, kind: str =
     ],
 )
 def test_a_port_leads_to_its_ready_endpoints(slices, expected):
-    (port,) = read_service(service(), slices)
+    (port,) = read_service(web_service(), slices)
     assert port.endpoints == tuple((f"10.244.0.{last}", 8080) for last in expected)
 
 
@@ -60,19 +58,19 @@ def test_a_port_leads_to_its_ready_endpoints(slices, expected):
     ],
 )
 def test_the_spec_determines_addresses_node_port_and_affinity(spec, expected):
-    (port,) = read_service(service(**spec), [])
+    (port,) = read_service(web_service(**spec), [])
     assert port._asdict().items() >= expected.items()
 
 
 @pytest.mark.parametrize("spec", [{"clusterIP": "None"}, {"type": "ExternalName", "clusterIP": ""}, {"clusterIP": ""}])
 def test_services_without_an_address_have_no_ports(spec):
-    assert read_service(service(**spec), [endpoints(READY)]) == []
+    assert read_service(web_service(**spec), [endpoints(READY)]) == []
 
 
 def test_addresses_of_load_balancers_lead_to_the_endpoints():
     """The exception is a load balancer in Proxy mode, which connects to a NodePort."""
     ingress = [{"ip": "192.0.2.1"}, {"ip": "127.0.0.1", "ipMode": "Proxy"}, {"hostname": "lb.example"}]
-    (port,) = read_service({**service(), "status": {"loadBalancer": {"ingress": ingress}}}, [])
+    (port,) = read_service({**web_service(), "status": {"loadBalancer": {"ingress": ingress}}}, [])
     assert port.addresses == ("10.96.0.20", "192.0.2.1")
 
 

@@ -8,20 +8,20 @@ import pytest
 
 from apiserver.client import Object
 from apiserver.objects.placement import is_free_volume, smallest_volume, volume_fits_node, volume_matches_claim
+from tests import builders
 
 
-def volume(name: str, size: str, labels: dict[str, str] | None = None, **spec: Any) -> Object:
-    offer = {"accessModes": ["ReadWriteOnce"], "capacity": {"storage": size}, **spec}
-    return {"metadata": {"name": name, "labels": labels or {}}, "spec": offer, "status": {"phase": "Available"}}
+def available_pv(name: str, size: str, labels: dict[str, str] | None = None, **spec: Any) -> Object:
+    return builders.pv(name, size, labels, status={"phase": "Available"}, **spec)
 
 
 VOLUMES = [
-    volume("large", "10Gi"),
-    volume("small", "1Gi"),
-    volume("taken", "1Gi", claimRef={"name": "other"}),
-    volume("ssd", "3Gi", {"disk": "ssd"}),
-    volume("shared", "3Gi", accessModes=["ReadWriteMany", "ReadOnlyMany"]),
-    volume("fast", "3Gi", storageClassName="fast"),
+    available_pv("large", "10Gi"),
+    available_pv("small", "1Gi"),
+    available_pv("taken", "1Gi", claimRef={"name": "other"}),
+    available_pv("ssd", "3Gi", {"disk": "ssd"}),
+    available_pv("shared", "3Gi", accessModes=["ReadWriteMany", "ReadOnlyMany"]),
+    available_pv("fast", "3Gi", storageClassName="fast"),
 ]
 
 
@@ -46,6 +46,6 @@ def test_claims_get_the_smallest_suitable_volume(size: str, claim: Object, expec
 
 def test_node_affinity_limits_the_nodes_of_a_volume():
     terms = [{"matchExpressions": [{"key": "zone", "operator": "In", "values": ["a"]}]}]
-    zonal = volume("v", "1Gi", nodeAffinity={"required": {"nodeSelectorTerms": terms}})
+    zonal = available_pv("v", "1Gi", nodeAffinity={"required": {"nodeSelectorTerms": terms}})
     assert volume_fits_node(zonal, "n", {"zone": "a"}) and not volume_fits_node(zonal, "n", {"zone": "b"})
     assert volume_fits_node(VOLUMES[0], "n", {})

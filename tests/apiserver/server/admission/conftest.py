@@ -9,6 +9,7 @@ import pytest
 from apiserver.errors import StatusError
 from apiserver.server.admission import CREATE, PLUGINS, Attributes, Chain, Plugin
 from apiserver.server.admission.options import WriteOptions
+from tests import builders
 from tests.apiserver.objects.kinds.cases import find
 
 Object = dict[str, Any]
@@ -64,6 +65,6 @@ def named(name: str, namespace: str = "", **metadata: Any) -> Object:
     return {"metadata": {"name": name, **({"namespace": namespace} if namespace else {}), **metadata}}
 
 
-def pod(**spec: Any) -> Object:
+def team_pod(**spec: Any) -> Object:
     """A pod named p in the namespace team."""
-    return {**named("p", "team", uid="u"), "spec": {"containers": [{"name": "c", "image": "i"}], **spec}}
+    return builders.pod(namespace="team", metadata={"uid": "u"}, **spec)

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from apiserver.server.admission import UPDATE
-from tests.apiserver.server.admission.conftest import BY_NAME, Cluster, named, pod
+from tests import builders
+from tests.apiserver.server.admission.conftest import BY_NAME, Cluster, named, team_pod
 
 PLUGIN = BY_NAME["LimitRanger"]
 
@@ -16,12 +17,12 @@ def cluster(type: str, **limit) -> Cluster:
     return Cluster(limitranges=[elsewhere, {**named("l", "team"), "spec": {"limits": [{"type": type, **limit}]}}])
 
 
-def container(name: str = "c", **resources) -> dict:
-    return {"name": name, "image": "i", "resources": resources}
+def container_with(name: str = "c", **resources) -> dict:
+    return builders.container(name, resources=resources)
 
 
 async def test_containers_get_missing_requests_and_limits():
-    given = pod(containers=[container(limits={"cpu": "2"})], initContainers=[container("first")])
+    given = team_pod(containers=[container_with(limits={"cpu": "2"})], initContainers=[container_with("first")])
     defaults = {"default": {"cpu": "1", "memory": "1Gi"}, "defaultRequest": {"memory": "512Mi"}}
     found = await cluster("Container", **defaults).admit(PLUGIN, "v1 pods", given)
     assert found["spec"]["containers"][0]["resources"] == {
@@ -68,33 +69,35 @@ async def test_containers_get_missing_requests_and_limits():
     ],
 )
 async def test_containers_outside_the_limits_are_rejected(limit, resources, message):
-    given = pod(containers=[container(**resources)])
+    given = team_pod(containers=[container_with(**resources)])
     error = await cluster("Container", **limit).reject(PLUGIN, "v1 pods", given)
     assert (error.code, error.message) == (403, f'pods "p" is forbidden: {message}')
 
 
 async def test_the_limits_of_a_pod_apply_to_the_sum_of_its_containers():
     half = {"limits": {"memory": "600M"}, "requests": {"memory": "600M"}}
-    two = pod(containers=[container("a", **half), container("b", **half)])
+    two = team_pod(containers=[container_with("a", **half), container_with("b", **half)])
     limited = cluster("Pod", max={"memory": "1G"})
-    await limited.admit(PLUGIN, "v1 pods", pod(containers=[container(**half)]))
+    await limited.admit(PLUGIN, "v1 pods", team_pod(containers=[container_with(**half)]))
     message = "maximum memory usage per Pod is 1G, but limit is 1200M"
     assert message in (await limited.reject(PLUGIN, "v1 pods", two)).message
-    assert message in (await limited.reject(PLUGIN, "v1 pods", two, UPDATE, pod(), "resize")).message
+    assert message in (await limited.reject(PLUGIN, "v1 pods", two, UPDATE, team_pod(), "resize")).message
 
 
 async def test_pvcs_have_a_minimum_and_a_maximum_size():
     limited = cluster("PersistentVolumeClaim", min={"storage": "1Gi"}, max={"storage": "2Gi"})
 
-    def claim(size: str) -> dict:
-        return {**named("c", "team"), "spec": {"resources": {"requests": {"storage": size}}}}
+    def team_pvc(size: str) -> dict:
+        return builders.pvc("c", size, namespace="team")
 
-    await limited.admit(PLUGIN, "v1 persistentvolumeclaims", claim("2Gi"))
+    await limited.admit(PLUGIN, "v1 persistentvolumeclaims", team_pvc("2Gi"))
     for size, bound in (("500Mi", "minimum storage usage per PersistentVolumeClaim is 1Gi"), ("3Gi", "maximum")):
-        error = await limited.reject(PLUGIN, "v1 persistentvolumeclaims", claim(size))
+        error = await limited.reject(PLUGIN, "v1 persistentvolumeclaims", team_pvc(size))
         assert bound in error.message and error.message.endswith(f", but request is {size}")
 
 
 async def test_a_container_without_a_name_is_left_to_validation():
-    found = await cluster("Container", default={"cpu": "1"}).admit(PLUGIN, "v1 pods", pod(containers=[{"image": "i"}]))
+    found = await cluster("Container", default={"cpu": "1"}).admit(
+        PLUGIN, "v1 pods", team_pod(containers=[{"image": "i"}])
+    )
     assert found["spec"]["containers"][0]["resources"] == {"limits": {"cpu": "1"}}

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from apiserver.server.admission import DELETE, PLUGINS, UPDATE, service_account, without
-from tests.apiserver.server.admission.conftest import BY_NAME, Cluster, Object, named, pod
+from tests import builders
+from tests.apiserver.server.admission.conftest import BY_NAME, Cluster, Object, named, team_pod
 
 
 def test_plugins_can_be_disabled_by_name():
@@ -45,9 +46,9 @@ def test_plugins_run_in_the_order_of_kubernetes():
 async def test_objects_need_a_namespace_that_exists_and_is_not_terminating():
     plugin = BY_NAME["NamespaceLifecycle"]
     ending = {**named("team", deletionTimestamp="2026-01-01T00:00:00Z"), "status": {"phase": "Terminating"}}
-    missing = await Cluster().reject(plugin, "v1 pods", pod())
+    missing = await Cluster().reject(plugin, "v1 pods", team_pod())
     assert (missing.code, missing.message) == (404, 'namespaces "team" not found')
-    error = await Cluster(namespaces=[ending]).reject(plugin, "v1 pods", pod())
+    error = await Cluster(namespaces=[ending]).reject(plugin, "v1 pods", team_pod())
     assert error.message == (
         'pods "p" is forbidden: unable to create new content in namespace team because it is being terminated'
     )
@@ -59,7 +60,7 @@ async def test_objects_need_a_namespace_that_exists_and_is_not_terminating():
             "field": "metadata.namespace",
         }
     ]
-    await Cluster(namespaces=[ending]).admit(plugin, "v1 pods", pod(), UPDATE, pod())
+    await Cluster(namespaces=[ending]).admit(plugin, "v1 pods", team_pod(), UPDATE, team_pod())
 
 
 async def test_some_namespaces_cannot_be_deleted():
@@ -74,7 +75,7 @@ async def test_some_namespaces_cannot_be_deleted():
 
 async def test_pods_get_the_token_of_their_service_account():
     cluster = Cluster(serviceaccounts=[{**named("default", "team"), "imagePullSecrets": [{"name": "s"}]}])
-    given = pod(initContainers=[{"name": "i", "image": "i"}])
+    given = team_pod(initContainers=[{"name": "i", "image": "i"}])
     spec = (await cluster.admit(BY_NAME["ServiceAccount"], "v1 pods", given))["spec"]
     assert spec["serviceAccountName"] == spec["serviceAccount"] == "default"
     assert spec["imagePullSecrets"] == [{"name": "s"}]
@@ -92,7 +93,7 @@ async def test_equal_pods_of_a_service_account_stay_equal():
     plugin = BY_NAME["ServiceAccount"]
 
     async def spec_of(uid, **spec):
-        given = pod(**spec)
+        given = team_pod(**spec)
         given["metadata"]["uid"] = uid
         return (await cluster.admit(plugin, "v1 pods", given))["spec"]
 
@@ -104,9 +105,12 @@ async def test_equal_pods_of_a_service_account_stay_equal():
 async def test_tokens_are_mounted_only_if_needed():
     plugin = BY_NAME["ServiceAccount"]
     without_tokens = Cluster(serviceaccounts=[{**named("default", "team"), "automountServiceAccountToken": False}])
-    assert "volumes" not in (await without_tokens.admit(plugin, "v1 pods", pod()))["spec"]
-    assert "volumes" in (await without_tokens.admit(plugin, "v1 pods", pod(automountServiceAccountToken=True)))["spec"]
-    mounted = pod()
+    assert "volumes" not in (await without_tokens.admit(plugin, "v1 pods", team_pod()))["spec"]
+    assert (
+        "volumes"
+        in (await without_tokens.admit(plugin, "v1 pods", team_pod(automountServiceAccountToken=True)))["spec"]
+    )
+    mounted = team_pod()
     mounted["spec"]["containers"][0]["volumeMounts"] = [
         {"name": "v", "mountPath": "/var/run/secrets/kubernetes.io/serviceaccount"}
     ]
@@ -123,7 +127,7 @@ async def test_pods_wait_until_the_default_service_account_exists():
         if len(waits) == 3:
             cluster.objects["serviceaccounts"].append(named("default", "team"))
 
-    await cluster.admit(service_account(sleep), "v1 pods", pod())
+    await cluster.admit(service_account(sleep), "v1 pods", team_pod())
     assert len(waits) == 3
 
 
@@ -134,17 +138,17 @@ async def test_pods_wait_at_most_a_second_and_never_for_other_service_accounts()
         waits.append(seconds)
 
     plugin = service_account(sleep)
-    error = await Cluster().reject(plugin, "v1 pods", pod(serviceAccountName="bot"))
+    error = await Cluster().reject(plugin, "v1 pods", team_pod(serviceAccountName="bot"))
     assert error.message == (
         'pods "p" is forbidden: error looking up service account team/bot: serviceaccount "bot" not found'
     )
     assert (error.code, waits) == (403, [])
-    assert (await Cluster().reject(plugin, "v1 pods", pod())).code == 403
+    assert (await Cluster().reject(plugin, "v1 pods", team_pod())).code == 403
     assert sum(waits) == pytest.approx(0.9)
 
 
 async def test_mirror_pods_cannot_have_a_service_account():
-    mirror = pod()
+    mirror = team_pod()
     mirror["metadata"]["annotations"] = {"kubernetes.io/config.mirror": "x"}
     assert "serviceAccountName" not in (await Cluster().admit(BY_NAME["ServiceAccount"], "v1 pods", mirror))["spec"]
     mirror["spec"]["serviceAccountName"] = "a"
@@ -155,16 +159,16 @@ async def test_priorities_come_from_priority_classes():
     high = {**named("high"), "value": 100, "preemptionPolicy": "Never"}
     low = {**named("low"), "value": 5, "globalDefault": True}
     cluster = Cluster(priorityclasses__scheduling__k8s__io=[high])
-    spec = (await cluster.admit(BY_NAME["Priority"], "v1 pods", pod()))["spec"]
+    spec = (await cluster.admit(BY_NAME["Priority"], "v1 pods", team_pod()))["spec"]
     assert (spec["priority"], spec["preemptionPolicy"]) == (0, "PreemptLowerPriority")
-    spec = (await cluster.admit(BY_NAME["Priority"], "v1 pods", pod(priorityClassName="high")))["spec"]
+    spec = (await cluster.admit(BY_NAME["Priority"], "v1 pods", team_pod(priorityClassName="high")))["spec"]
     assert (spec["priority"], spec["preemptionPolicy"]) == (100, "Never")
-    error = await cluster.reject(BY_NAME["Priority"], "v1 pods", pod(priorityClassName="none"))
+    error = await cluster.reject(BY_NAME["Priority"], "v1 pods", team_pod(priorityClassName="none"))
     assert error.message == 'pods "p" is forbidden: no PriorityClass with name none was found'
-    error = await cluster.reject(BY_NAME["Priority"], "v1 pods", pod(priority=3))
+    error = await cluster.reject(BY_NAME["Priority"], "v1 pods", team_pod(priority=3))
     assert "the integer value of priority (3) must not be provided in pod spec" in error.message
     cluster = Cluster(priorityclasses__scheduling__k8s__io=[high, low])
-    spec = (await cluster.admit(BY_NAME["Priority"], "v1 pods", pod()))["spec"]
+    spec = (await cluster.admit(BY_NAME["Priority"], "v1 pods", team_pod()))["spec"]
     assert (spec["priorityClassName"], spec["priority"]) == ("low", 5)
     second = {**named("second"), "value": 1, "globalDefault": True}
     error = await cluster.reject(BY_NAME["Priority"], "scheduling.k8s.io/v1 priorityclasses", second)
@@ -173,12 +177,12 @@ async def test_priorities_come_from_priority_classes():
 
 
 async def test_pods_tolerate_failing_nodes_for_five_minutes():
-    spec = (await Cluster().admit(BY_NAME["DefaultTolerationSeconds"], "v1 pods", pod()))["spec"]
+    spec = (await Cluster().admit(BY_NAME["DefaultTolerationSeconds"], "v1 pods", team_pod()))["spec"]
     assert [(t["key"], t["tolerationSeconds"]) for t in spec["tolerations"]] == [
         ("node.kubernetes.io/not-ready", 300),
         ("node.kubernetes.io/unreachable", 300),
     ]
-    tolerant = pod(tolerations=[{"operator": "Exists"}])
+    tolerant = team_pod(tolerations=[{"operator": "Exists"}])
     spec = (await Cluster().admit(BY_NAME["DefaultTolerationSeconds"], "v1 pods", tolerant))["spec"]
     assert spec["tolerations"] == [{"operator": "Exists"}]
 
@@ -191,7 +195,7 @@ async def test_runtime_classes_set_overhead_and_scheduling():
         "scheduling": {"nodeSelector": {"vm": "yes"}, "tolerations": [{"key": "vm", "operator": "Exists"}]},
     }
     cluster = Cluster(runtimeclasses__node__k8s__io=[heavy])
-    spec = (await cluster.admit(BY_NAME["RuntimeClass"], "v1 pods", pod(runtimeClassName="heavy")))["spec"]
+    spec = (await cluster.admit(BY_NAME["RuntimeClass"], "v1 pods", team_pod(runtimeClassName="heavy")))["spec"]
     assert (spec["overhead"], spec["nodeSelector"]) == ({"cpu": "250m"}, {"vm": "yes"})
     assert spec["tolerations"] == [{"key": "vm", "operator": "Exists"}]
     for changed, message in (
@@ -200,17 +204,17 @@ async def test_runtime_classes_set_overhead_and_scheduling():
         ({"overhead": {"cpu": "1"}}, "Pod Overhead set without corresponding RuntimeClass defined Overhead"),
         ({"runtimeClassName": "heavy", "nodeSelector": {"vm": "no"}}, "runtimeClass.scheduling.nodeSelector[vm] = yes"),
     ):
-        assert message in (await cluster.reject(BY_NAME["RuntimeClass"], "v1 pods", pod(**changed))).message
+        assert message in (await cluster.reject(BY_NAME["RuntimeClass"], "v1 pods", team_pod(**changed))).message
 
 
 async def test_bound_pods_get_the_zone_of_their_node_as_a_label():
     node = named("n", labels={"topology.kubernetes.io/zone": "a", "other": "b"})
     cluster = Cluster(nodes=[node])
-    bound = pod(nodeName="n")
-    await cluster.admit(BY_NAME["PodTopologyLabels"], "v1 pods", bound, UPDATE, pod(), "binding")
+    bound = team_pod(nodeName="n")
+    await cluster.admit(BY_NAME["PodTopologyLabels"], "v1 pods", bound, UPDATE, team_pod(), "binding")
     assert bound["metadata"]["labels"] == {"topology.kubernetes.io/zone": "a"}
-    changed = pod(nodeName="n")
-    await cluster.admit(BY_NAME["PodTopologyLabels"], "v1 pods", changed, UPDATE, pod())
+    changed = team_pod(nodeName="n")
+    await cluster.admit(BY_NAME["PodTopologyLabels"], "v1 pods", changed, UPDATE, team_pod())
     assert "labels" not in changed["metadata"]
 
 
@@ -220,7 +224,7 @@ async def test_a_pod_cannot_become_larger_than_its_node():
     cluster, plugin = Cluster(nodes=[node, windows]), BY_NAME["PodResizeValidator"]
 
     def sized(cpu: str, node_name: str = "n") -> Object:
-        return pod(nodeName=node_name, containers=[{"name": "c", "resources": {"requests": {"cpu": cpu}}}])
+        return team_pod(nodeName=node_name, containers=[{"name": "c", "resources": {"requests": {"cpu": cpu}}}])
 
     await cluster.admit(plugin, "v1 pods", sized("4"), UPDATE, sized("1"), "resize")
     error = await cluster.reject(plugin, "v1 pods", sized("20"), UPDATE, sized("1"), "resize")
@@ -246,7 +250,7 @@ async def test_a_pod_is_resized_only_if_its_kubelet_can_do_it():
     cluster, plugin = Cluster(nodes=nodes), BY_NAME["NodeDeclaredFeatureValidator"]
 
     def sized(cpu: str, node_name: str) -> Object:
-        return pod(nodeName=node_name, resources={"requests": {"cpu": cpu}})
+        return team_pod(nodeName=node_name, resources={"requests": {"cpu": cpu}})
 
     await cluster.admit(plugin, "v1 pods", sized("2", "new"), UPDATE, sized("1", "new"), "resize")
     error = await cluster.reject(plugin, "v1 pods", sized("2", "old"), UPDATE, sized("1", "old"), "resize")
@@ -292,18 +296,17 @@ async def test_pvs_and_pvcs_get_a_finalizer():
 
 
 async def test_pvcs_can_only_grow_if_their_class_allows_it():
-    def claim(size: str, phase: str = "Bound", name: str = "grows") -> Object:
-        spec = {"storageClassName": name, "resources": {"requests": {"storage": size}}}
-        return {**named("c", "team"), "spec": spec, "status": {"phase": phase}}
+    def team_pvc(size: str, phase: str = "Bound", name: str = "grows") -> Object:
+        return builders.pvc("c", size, namespace="team", status={"phase": phase}, storageClassName=name)
 
     classes = [{**named("grows"), "allowVolumeExpansion": True}, named("fixed")]
     cluster, plugin = Cluster(storageclasses__storage__k8s__io=classes), BY_NAME["PersistentVolumeClaimResize"]
     kind = "v1 persistentvolumeclaims"
-    await cluster.admit(plugin, kind, claim("2Gi"), UPDATE, claim("1Gi"))
-    await cluster.admit(plugin, kind, claim("1Gi", name="fixed"), UPDATE, claim("1024Mi", name="fixed"))
-    error = await cluster.reject(plugin, kind, claim("2Gi", "Pending"), UPDATE, claim("1Gi", "Pending"))
+    await cluster.admit(plugin, kind, team_pvc("2Gi"), UPDATE, team_pvc("1Gi"))
+    await cluster.admit(plugin, kind, team_pvc("1Gi", name="fixed"), UPDATE, team_pvc("1024Mi", name="fixed"))
+    error = await cluster.reject(plugin, kind, team_pvc("2Gi", "Pending"), UPDATE, team_pvc("1Gi", "Pending"))
     assert "Only bound persistent volume claims can be expanded" in error.message
-    error = await cluster.reject(plugin, kind, claim("2Gi", name="fixed"), UPDATE, claim("1Gi", name="fixed"))
+    error = await cluster.reject(plugin, kind, team_pvc("2Gi", name="fixed"), UPDATE, team_pvc("1Gi", name="fixed"))
     assert "only dynamically provisioned pvc can be resized" in error.message
 
 

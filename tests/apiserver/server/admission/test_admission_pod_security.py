@@ -6,7 +6,8 @@ import pytest
 
 from apiserver.server.admission import UPDATE
 from apiserver.server.admission.pod_standards import LATEST, Pod, violations
-from tests.apiserver.server.admission.conftest import BY_NAME, Cluster, named, pod
+from tests import builders
+from tests.apiserver.server.admission.conftest import BY_NAME, Cluster, named, team_pod
 
 PLUGIN = BY_NAME["PodSecurity"]
 LABEL = "pod-security.kubernetes.io/"
@@ -24,8 +25,8 @@ UNSAFE = (
 )
 
 
-def container(**context) -> dict:
-    return {"name": "c", "image": "i", "securityContext": context}
+def secured_container(**context) -> dict:
+    return builders.container(securityContext=context)
 
 
 def cluster(**labels: str) -> Cluster:
@@ -35,19 +36,19 @@ def cluster(**labels: str) -> Cluster:
 
 def violations_of(level: str, version: int = LATEST, context: dict | None = None, **spec) -> str:
     """The violations of a standard by a pod with this spec, or with a container that has this security context."""
-    given = pod(**{"containers": [container(**(context or {}))], **spec})
+    given = team_pod(**{"containers": [secured_container(**(context or {}))], **spec})
     return "; ".join(f"{reason} ({detail})" for reason, detail in violations(level, Pod({}, given["spec"], version)))
 
 
 async def test_pods_that_violate_the_enforced_standard_are_rejected():
-    error = await cluster(enforce="restricted").reject(PLUGIN, "v1 pods", pod())
+    error = await cluster(enforce="restricted").reject(PLUGIN, "v1 pods", team_pod())
     assert (error.code, error.message) == (
         403,
         f'pods "p" is forbidden: violates PodSecurity "restricted:latest": {UNSAFE}',
     )
-    await cluster(enforce="baseline").admit(PLUGIN, "v1 pods", pod())
-    await cluster(enforce="restricted").admit(PLUGIN, "v1 pods", pod(containers=[container(**SAFE)]))
-    await cluster().admit(PLUGIN, "v1 pods", pod(hostPID=True))
+    await cluster(enforce="baseline").admit(PLUGIN, "v1 pods", team_pod())
+    await cluster(enforce="restricted").admit(PLUGIN, "v1 pods", team_pod(containers=[secured_container(**SAFE)]))
+    await cluster().admit(PLUGIN, "v1 pods", team_pod(hostPID=True))
 
 
 @pytest.mark.parametrize(

@@ -19,6 +19,7 @@ from kvcluster import AsyncCluster
 from kvcluster.errors import RequestTimeoutError
 from kvcluster.timing.clock import SystemClock
 from tests.apiserver.servers import running
+from tests.builders import service
 from tests.waiting import WAIT_S
 
 Object = dict[str, Any]
@@ -45,15 +46,6 @@ async def servers() -> AsyncIterator[tuple[Client, Client]]:
         running(ApiServer(config, store.client())) as second,
     ):
         yield Client(first.in_process_transport()), Client(second.in_process_transport())
-
-
-def service(name: str, *ports: Object, **spec: Any) -> Object:
-    return {
-        "apiVersion": "v1",
-        "kind": "Service",
-        "metadata": {"name": name, "namespace": "default"},
-        "spec": {"ports": list(ports) or [{"port": 80}], **spec},
-    }
 
 
 async def rejected(awaitable: Any) -> StatusError:

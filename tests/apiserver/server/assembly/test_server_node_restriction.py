@@ -39,7 +39,7 @@ EVERYTHING = {"apiGroups": ["*"], "resources": ["*"], "verbs": ["*"]}
 SIGNER = "example.com/pods"
 
 
-def pod(name, *volumes, **spec):
+def robot_pod(name, *volumes, **spec):
     spec = {"nodeName": "n1", "serviceAccountName": "robot", "automountServiceAccountToken": False, **spec}
     volumes = [{"name": f"v{index}", **volume} for index, volume in enumerate(volumes)]
     return named(name, containers=CONTAINERS, volumes=volumes, **spec)
@@ -54,10 +54,10 @@ MORE_OBJECTS = [
     (SLICES, named("theirs", **{**SLICE, "nodeName": "n2"})),
     ("/apis/storage.k8s.io/v1/csidrivers", named(DRIVER, tokenRequests=[{"audience": "storage"}])),
     ("/apis/storage.k8s.io/v1/csidrivers", named("ebs.csi.aws.com", tokenRequests=[{"audience": "cloud"}])),
-    (PODS, pod("bare")),
-    (PODS, pod("vault", projected(serviceAccountToken={"audience": "vault", "path": "t"}))),
-    (PODS, pod("inline", {"csi": {"driver": DRIVER}}, {"awsElasticBlockStore": {"volumeID": "vol-1"}})),
-    (PODS, pod("lost", {"persistentVolumeClaim": {"claimName": "none"}}, {"csi": {"driver": "none"}})),
+    (PODS, robot_pod("bare")),
+    (PODS, robot_pod("vault", projected(serviceAccountToken={"audience": "vault", "path": "t"}))),
+    (PODS, robot_pod("inline", {"csi": {"driver": DRIVER}}, {"awsElasticBlockStore": {"volumeID": "vol-1"}})),
+    (PODS, robot_pod("lost", {"persistentVolumeClaim": {"claimName": "none"}}, {"csi": {"driver": "none"}})),
 ]  # fmt: skip
 
 
@@ -142,7 +142,7 @@ async def test_a_node_changes_only_harmless_fields_of_its_own_node(cluster):
 
 def mirror(*volumes, owners=({},), annotations=("kubernetes.io/config.mirror",), **spec):
     node = {"apiVersion": "v1", "kind": "Node", "name": "n1", "controller": True, "uid": "<uid of n1>"}
-    obj = pod("m", *volumes, **{"serviceAccountName": "", **spec})
+    obj = robot_pod("m", *volumes, **{"serviceAccountName": "", **spec})
     obj["metadata"]["annotations"] = dict.fromkeys(annotations, "x")
     obj["metadata"]["ownerReferences"] = [node | owner for owner in owners]
     return "POST", PODS, obj
@@ -327,7 +327,7 @@ async def test_a_node_requests_certificates_only_for_its_own_pods(cluster):
         return "POST", POD_CERTIFICATES, named("r", **(spec | changes))
 
     volume = projected(podCertificate={"signerName": SIGNER, "keyType": "ED25519", "credentialBundlePath": "c"})
-    await cluster.create(PODS, pod("tls", volume))
+    await cluster.create(PODS, robot_pod("tls", volume))
     stranger = 'contains serviceAccountName ("stranger") that differs from running pod ("robot")'
     await cluster.check(
         (*request("tls"), ALLOWED),

@@ -13,6 +13,7 @@ from apiserver.server import ApiServer
 from apiserver.server.storage import Stored
 from apiserver.server.storage.stored import MAX_DECODED
 from kvcluster import AsyncCluster
+from tests.builders import config_map
 from tests.waiting import WAIT_S
 
 
@@ -23,10 +24,6 @@ async def server() -> AsyncIterator[ApiServer]:
         await server.start()
         yield server
         await server.stop()
-
-
-def config_map(name: str, **data: str) -> dict:
-    return {"metadata": {"name": name, "namespace": "default"}, "data": data}
 
 
 async def object_of_informer(informers: InformerFactory, name: str, **selection: str) -> dict:

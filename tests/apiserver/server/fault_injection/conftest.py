@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack
-from typing import Any
 
 import pytest
 
@@ -15,10 +14,6 @@ from apiserver.server.fault_injection import ApiFaultInjector, ApiFaults, Reques
 from kvcluster import AsyncCluster
 from tests.apiserver.servers import running
 from tests.clocks import ManualTimerClock
-
-
-def config_map(name: str, **data: str) -> dict[str, Any]:
-    return {"metadata": {"name": name, "namespace": "default"}, "data": data}
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ from apiserver.client import Client
 from apiserver.errors import StatusError
 from apiserver.server import ApiServer
 from apiserver.server.fault_injection import ApiFaultInjector, ApiFaults
-from tests.apiserver.server.fault_injection.conftest import config_map
+from tests.builders import config_map
 
 
 async def status_of(call: Any) -> int:

@@ -13,7 +13,7 @@ from apiserver.client import Client, Informer, ServerUnreachableError, WatchStre
 from apiserver.errors import StatusError
 from apiserver.server import ApiServer
 from apiserver.server.fault_injection import ApiFaultInjector, ApiFaults, RequestLog
-from tests.apiserver.server.fault_injection.conftest import config_map
+from tests.builders import config_map
 from tests.clocks import ManualTimerClock
 
 CONFIG_MAPS = "configmaps"

@@ -11,7 +11,7 @@ from apiserver.client import Client
 from apiserver.errors import StatusError
 from apiserver.server import ApiServer
 from apiserver.server.fault_injection import ApiFaults, RequestLog
-from tests.apiserver.server.fault_injection.conftest import config_map
+from tests.builders import config_map
 from tests.clocks import ManualClock, ManualTimerClock
 
 

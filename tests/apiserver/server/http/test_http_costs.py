@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from tests import builders
 from tests.apiserver.server.http.conftest import HEADERS, open_wire, until
 from tests.call_counter import CountedCalls
 
@@ -26,9 +27,10 @@ DELIVERY_CALLS = 2
 """For each event and watcher."""
 
 
-def pod(number: int) -> dict[str, Any]:
-    container = {"name": "c", "image": "i", "resources": {"requests": {"cpu": "100m"}}}
-    return {"metadata": {"name": f"p{number}", "labels": {"n": "1"}}, "spec": {"containers": [container]}}
+def numbered_pod(number: int) -> dict[str, Any]:
+    return builders.pod(
+        f"p{number}", namespace=None, metadata={"labels": {"n": "1"}}, containers=builders.requesting(cpu="100m")
+    )
 
 
 async def count(http, raw: Callable[[int], str]) -> int:
@@ -55,17 +57,17 @@ def request(method: str, path: str, body: Any = None, content_type: str = "appli
 
 
 async def test_the_cost_of_a_get(http):
-    await http.call("POST", PODS, pod(0))
+    await http.call("POST", PODS, numbered_pod(0))
     assert await count(http, lambda number: request("GET", f"{PODS}/p0")) <= GET_CALLS
 
 
 async def test_the_cost_of_a_create(http):
-    assert await count(http, lambda number: request("POST", PODS, pod(number))) <= WRITE_CALLS
+    assert await count(http, lambda number: request("POST", PODS, numbered_pod(number))) <= WRITE_CALLS
 
 
 async def test_the_cost_of_a_binding(http):
     for number in range(REQUESTS):
-        await http.call("POST", PODS, pod(number))
+        await http.call("POST", PODS, numbered_pod(number))
 
     def bind(number: int) -> str:
         body = {"metadata": {"name": f"p{number}"}, "target": {"kind": "Node", "name": "n"}}
@@ -75,7 +77,7 @@ async def test_the_cost_of_a_binding(http):
 
 
 async def test_the_cost_of_a_patch(http):
-    await http.call("POST", PODS, pod(0))
+    await http.call("POST", PODS, numbered_pod(0))
 
     def patch(number: int) -> str:
         body = {"metadata": {"labels": {"n": f"v{number}"}}}
@@ -85,7 +87,7 @@ async def test_the_cost_of_a_patch(http):
 
 
 async def test_the_cost_of_a_status_from_a_node(http):
-    await http.call("POST", PODS, pod(0))
+    await http.call("POST", PODS, numbered_pod(0))
 
     def patch(number: int) -> str:
         types = ("PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady", "PodScheduled")
@@ -102,7 +104,9 @@ async def test_lists_reuse_the_bytes_of_earlier_responses(http):
     """A list of 500 pods uses the bytes that were built when the pods were created."""
     pods = 500
     for begin in range(0, pods, 100):
-        created = await asyncio.gather(*(http.call("POST", PODS, pod(number)) for number in range(begin, begin + 100)))
+        created = await asyncio.gather(
+            *(http.call("POST", PODS, numbered_pod(number)) for number in range(begin, begin + 100))
+        )
         assert {status for status, _, _ in created} == {201}
     with CountedCalls("apiserver.server.storage", "apiserver.server.http") as calls:
         for _ in range(3):

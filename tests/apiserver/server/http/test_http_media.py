@@ -15,6 +15,7 @@ from apiserver.objects.protobuf.wire import delimited
 from apiserver.server.http.media import JSON, PROTOBUF, YAML, negotiate
 from apiserver.server.http.responses import MAX_WARNINGS_CHARS, encode_messages, warning_values
 from apiserver.server.storage import Stored, encode_value
+from tests import builders
 from tests.apiserver.server.http.conftest import CONFIGMAPS
 
 FORMS = ("", "Table", "PartialObjectMetadataList", "PartialObjectMetadata")
@@ -27,10 +28,8 @@ async def raw(http, method: str, path: str, body: bytes | None = None, **headers
     return status, content, received.get("Content-Type", "")
 
 
-def config_map(name: str, **data: str) -> bytes:
-    """A ConfigMap in protobuf."""
-    obj = {"kind": "ConfigMap", "apiVersion": "v1", "metadata": {"name": name}, "data": data}
-    return encode_object("core.v1.ConfigMap", obj)
+def config_map_protobuf(name: str, **data: str) -> bytes:
+    return encode_object("core.v1.ConfigMap", builders.config_map(name, namespace=None, **data))
 
 
 @pytest.mark.parametrize(
@@ -77,7 +76,7 @@ def test_errors_for_unsupported_formats_equal_those_of_kube_apiserver():
 
 async def test_creating_and_updating_in_protobuf(http):
     status, body, content_type = await raw(
-        http, "POST", CONFIGMAPS, config_map("a", k="v"), Content_Type=PROTOBUF, Accept=PROTOBUF
+        http, "POST", CONFIGMAPS, config_map_protobuf("a", k="v"), Content_Type=PROTOBUF, Accept=PROTOBUF
     )
     assert (status, content_type) == (201, PROTOBUF)
     created = decode_object("core.v1.ConfigMap", body)

@@ -23,15 +23,6 @@ PODS = "/api/v1/namespaces/default/pods"
 DEPLOYMENTS = "/apis/apps/v1/namespaces/default/deployments"
 
 
-def configmap(name: str = "c", **metadata: Any) -> dict[str, Any]:
-    return {"metadata": {"name": name, "namespace": "default", **metadata}, "data": {}}
-
-
-def pod(name: str = "p", **spec: Any) -> dict[str, Any]:
-    spec = {"containers": [{"name": "c", "image": "i"}], **spec}
-    return {"metadata": {"name": name, "namespace": "default"}, "spec": spec}
-
-
 class Api:
     """Requests to one server. `headers` are those of the last response, with names in lower case."""
 

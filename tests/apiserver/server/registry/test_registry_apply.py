@@ -7,28 +7,27 @@ import copy
 
 import pytest
 
+from tests import builders
 from tests.apiserver.server.registry.conftest import APPLY, CONFIGMAPS, DEPLOYMENTS, JSON_PATCH, MERGE, PODS, owners
 
 
-def configmap(name="c", **data):
-    return {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": data}
+def applied_config_map(name="c", **data):
+    return builders.config_map(name, namespace=None, **data)
 
 
-def deployment(name="d", **spec):
-    template = {"metadata": {"labels": {"a": "b"}}, "spec": {"containers": [{"name": "c", "image": "i"}]}}
-    spec = {"selector": {"matchLabels": {"a": "b"}}, "template": template, **spec}
-    return {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name}, "spec": spec}
+def applied_deployment(name="d", **spec):
+    return builders.deployment(name, namespace=None, labels={"a": "b"}, template_spec=builders.pod_spec(), **spec)
 
 
 async def test_every_write_records_its_manager(api):
-    made = await api.ok("POST", CONFIGMAPS, configmap(a="1"), agent="kubectl/v1.37 (linux)")
+    made = await api.ok("POST", CONFIGMAPS, applied_config_map(a="1"), agent="kubectl/v1.37 (linux)")
     assert owners(made) == {("kubectl", "Update", ""): {"f:data": {".": {}, "f:a": {}}}}
     patched = await api.ok("PATCH", f"{CONFIGMAPS}/c?fieldManager=me", {"data": {"b": "2"}}, type=MERGE)
     assert owners(patched) == {
         ("kubectl", "Update", ""): {"f:data": {".": {}, "f:a": {}}},
         ("me", "Update", ""): {"f:data": {"f:b": {}}},
     }
-    put = await api.ok("PUT", f"{CONFIGMAPS}/c", configmap(b="3"), agent="")
+    put = await api.ok("PUT", f"{CONFIGMAPS}/c", applied_config_map(b="3"), agent="")
     assert owners(put) == {
         ("kubectl", "Update", ""): {"f:data": {}},
         ("unknown", "Update", ""): {"f:data": {"f:b": {}}},
@@ -81,11 +80,11 @@ async def test_creators_own_the_fields_that_they_sent_and_the_defaults(api):
 
 
 async def test_apply_creates_changes_and_removes_fields(api):
-    status, made = await api.apply(f"{CONFIGMAPS}/c", configmap(a="1", b="2"))
+    status, made = await api.apply(f"{CONFIGMAPS}/c", applied_config_map(a="1", b="2"))
     assert status == 201
-    status, changed = await api.apply(f"{CONFIGMAPS}/c", configmap(a="1", c="3"))
+    status, changed = await api.apply(f"{CONFIGMAPS}/c", applied_config_map(a="1", c="3"))
     assert (status, changed["data"]) == (200, {"a": "1", "c": "3"})
-    status, same = await api.apply(f"{CONFIGMAPS}/c", configmap(a="1", c="3"))
+    status, same = await api.apply(f"{CONFIGMAPS}/c", applied_config_map(a="1", c="3"))
     assert same == changed
     assert changed["metadata"]["resourceVersion"] != made["metadata"]["resourceVersion"]
 
@@ -114,7 +113,7 @@ async def test_apply_accepts_yaml(api):
     ],
 )  # fmt: skip
 async def test_invalid_configurations_are_rejected(api, path, change, status, message):
-    response = await api.call("PATCH", f"{CONFIGMAPS}/{path}", {**configmap(), **change}, type=APPLY)
+    response = await api.call("PATCH", f"{CONFIGMAPS}/{path}", {**applied_config_map(), **change}, type=APPLY)
     assert (response[0], response[1]["message"]) == (status, message)
 
 
@@ -138,14 +137,14 @@ async def test_cluster_scoped_objects_lose_their_namespace(api):
 
 
 async def test_name_and_namespace_must_match_the_url(api):
-    await api.ok("POST", CONFIGMAPS, configmap(a="1"))
+    await api.ok("POST", CONFIGMAPS, applied_config_map(a="1"))
     for metadata in ({"name": "other"}, {"name": "c", "namespace": "other"}):
-        status, error = await api.apply(f"{CONFIGMAPS}/c", {**configmap(), "metadata": metadata})
+        status, error = await api.apply(f"{CONFIGMAPS}/c", {**applied_config_map(), "metadata": metadata})
         assert status == 400 and "does not match" in error["message"]
 
 
 async def test_force_is_only_allowed_for_apply(api):
-    await api.ok("POST", CONFIGMAPS, configmap())
+    await api.ok("POST", CONFIGMAPS, applied_config_map())
     status, error = await api.call("PATCH", f"{CONFIGMAPS}/c?force=true", {"data": {}}, type=MERGE)
     assert status == 422
     assert error["details"]["causes"] == [
@@ -158,28 +157,28 @@ async def test_force_is_only_allowed_for_apply(api):
 
 
 async def test_apply_with_a_resource_version_or_as_a_dry_run(api):
-    made = await api.ok("POST", CONFIGMAPS, configmap(a="1"))
-    stale = configmap(b="1")
+    made = await api.ok("POST", CONFIGMAPS, applied_config_map(a="1"))
+    stale = applied_config_map(b="1")
     stale["metadata"]["resourceVersion"] = "1"
     status, error = await api.apply(f"{CONFIGMAPS}/c", stale)
     assert (status, error["reason"]) == (409, "Conflict")
-    status, seen = await api.apply(f"{CONFIGMAPS}/c", configmap(b="1"), more="&dryRun=All")
+    status, seen = await api.apply(f"{CONFIGMAPS}/c", applied_config_map(b="1"), more="&dryRun=All")
     assert (status, seen["data"]) == (200, {"a": "1", "b": "1"})
     assert await api.ok("GET", f"{CONFIGMAPS}/c") == made
-    status, seen = await api.apply(f"{CONFIGMAPS}/new", configmap("new"), more="&dryRun=All")
+    status, seen = await api.apply(f"{CONFIGMAPS}/new", applied_config_map("new"), more="&dryRun=All")
     assert status == 201 and (await api.call("GET", f"{CONFIGMAPS}/new"))[0] == 404
 
 
 async def test_applied_objects_are_validated(api):
-    config = deployment(replicas=-1)
+    config = applied_deployment(replicas=-1)
     status, error = await api.apply(f"{DEPLOYMENTS}/d", config)
     assert (status, error["reason"]) == (422, "Invalid")
-    status, error = await api.apply("/api/v1/namespaces/none/configmaps/c", configmap())
+    status, error = await api.apply("/api/v1/namespaces/none/configmaps/c", applied_config_map())
     assert (status, error["message"]) == (404, 'namespaces "none" not found')
 
 
 async def test_items_of_lists_are_owned_by_key(api):
-    config = deployment()
+    config = applied_deployment()
     await api.apply(f"{DEPLOYMENTS}/d", config)
     other = copy.deepcopy(config)
     other["spec"] = {"template": {"spec": {"containers": [{"name": "side", "image": "s"}]}}}
@@ -198,8 +197,8 @@ async def test_items_of_lists_are_owned_by_key(api):
 
 
 async def test_spec_and_status_have_separate_owners(api):
-    await api.ok("POST", DEPLOYMENTS, {**deployment(), "status": {"replicas": 9}})
-    status = {**deployment(), "status": {"observedGeneration": 1, "replicas": 1}}
+    await api.ok("POST", DEPLOYMENTS, {**applied_deployment(), "status": {"replicas": 9}})
+    status = {**applied_deployment(), "status": {"observedGeneration": 1, "replicas": 1}}
     code, obj = await api.apply(f"{DEPLOYMENTS}/d/status", {**status, "spec": {"replicas": 5}}, "controller")
     assert (code, obj["status"]["replicas"], obj["spec"]["replicas"]) == (200, 1, 1)
     assert owners(obj)[("controller", "Apply", "status")] == {
@@ -207,7 +206,7 @@ async def test_spec_and_status_have_separate_owners(api):
     }
     assert "f:status" not in owners(obj)[("tester", "Update", "")]
     # Only a request to /status can change the status.
-    code, obj = await api.apply(f"{DEPLOYMENTS}/d", {**deployment(), "status": {"replicas": 7}}, "two")
+    code, obj = await api.apply(f"{DEPLOYMENTS}/d", {**applied_deployment(), "status": {"replicas": 7}}, "two")
     assert (code, obj["status"]["replicas"]) == (200, 1)
     patched = await api.ok("PATCH", f"{DEPLOYMENTS}/d/status", {"status": {"replicas": 2}}, type=MERGE)
     assert owners(patched)[("tester", "Update", "status")] == {"f:status": {"f:replicas": {}}}
@@ -215,7 +214,7 @@ async def test_spec_and_status_have_separate_owners(api):
 
 
 async def test_scale_changes_the_owner_of_the_replicas(api):
-    await api.apply(f"{DEPLOYMENTS}/d", deployment(replicas=1))
+    await api.apply(f"{DEPLOYMENTS}/d", applied_deployment(replicas=1))
     scale = {"apiVersion": "autoscaling/v1", "kind": "Scale", "metadata": {"name": "d"}, "spec": {"replicas": 3}}
     status, error = await api.apply(f"{DEPLOYMENTS}/d/scale", scale, "scaler")
     assert (status, error["message"]) == (
@@ -232,15 +231,15 @@ async def test_scale_changes_the_owner_of_the_replicas(api):
     assert obj["spec"]["replicas"] == 4
     assert owners(obj)[("hpa", "Update", "scale")] == {"f:spec": {"f:replicas": {}}}
     assert ("scaler", "Apply", "scale") not in owners(obj)
-    status, error = await api.apply(f"{DEPLOYMENTS}/d", deployment(replicas=9))
+    status, error = await api.apply(f"{DEPLOYMENTS}/d", applied_deployment(replicas=9))
     assert 'conflict with "hpa" with subresource "scale" using apps/v1: .spec.replicas' in error["message"]
     # A configuration without replicas leaves them unchanged.
-    status, obj = await api.apply(f"{DEPLOYMENTS}/d", deployment())
+    status, obj = await api.apply(f"{DEPLOYMENTS}/d", applied_deployment())
     assert obj["spec"]["replicas"] == 4
 
 
 async def test_invalid_writes_to_scale_are_rejected(api):
-    made = await api.ok("POST", DEPLOYMENTS, deployment())
+    made = await api.ok("POST", DEPLOYMENTS, applied_deployment())
     scale = {"metadata": {"name": "d", "resourceVersion": "1"}, "spec": {"replicas": 3}}
     status, error = await api.call("PUT", f"{DEPLOYMENTS}/d/scale", scale)
     assert (status, error["reason"]) == (409, "Conflict")
@@ -256,13 +255,13 @@ async def test_invalid_writes_to_scale_are_rejected(api):
 
 
 async def test_clients_can_remove_all_managed_fields(api):
-    await api.apply(f"{CONFIGMAPS}/c", configmap(a="1"))
+    await api.apply(f"{CONFIGMAPS}/c", applied_config_map(a="1"))
     patch = {"metadata": {"managedFields": [{}]}}
     cleared = await api.ok("PATCH", f"{CONFIGMAPS}/c", patch, type=MERGE)
     assert "managedFields" not in cleared["metadata"]
     changed = await api.ok("PATCH", f"{CONFIGMAPS}/c", {"data": {"a": "2"}}, type=MERGE)
     assert "managedFields" not in changed["metadata"]
-    status, applied = await api.apply(f"{CONFIGMAPS}/c", configmap(b="1"))
+    status, applied = await api.apply(f"{CONFIGMAPS}/c", applied_config_map(b="1"))
     assert sorted(owners(applied)) == [("before-first-apply", "Update", ""), ("one", "Apply", "")]
     patch = [{"op": "replace", "path": "/metadata/managedFields", "value": []}]
     cleared = await api.ok("PATCH", f"{CONFIGMAPS}/c", patch, type=JSON_PATCH)
@@ -270,7 +269,7 @@ async def test_clients_can_remove_all_managed_fields(api):
 
 
 async def test_kubectl_can_turn_its_update_entry_into_an_apply_entry(api):
-    made = await api.ok("POST", f"{CONFIGMAPS}?fieldManager=kubectl-client-side-apply", configmap(a="1"))
+    made = await api.ok("POST", f"{CONFIGMAPS}?fieldManager=kubectl-client-side-apply", applied_config_map(a="1"))
     entries = copy.deepcopy(made["metadata"]["managedFields"])
     entries[0] |= {"manager": "kubectl", "operation": "Apply"}
     patch = [
@@ -279,13 +278,13 @@ async def test_kubectl_can_turn_its_update_entry_into_an_apply_entry(api):
     ]
     moved = await api.ok("PATCH", f"{CONFIGMAPS}/c", patch, type=JSON_PATCH)
     assert list(owners(moved)) == [("kubectl", "Apply", "")]
-    status, applied = await api.apply(f"{CONFIGMAPS}/c", configmap(b="1"), "kubectl")
+    status, applied = await api.apply(f"{CONFIGMAPS}/c", applied_config_map(b="1"), "kubectl")
     assert (status, applied["data"]) == (200, {"b": "1"})
 
 
 async def test_writes_without_changes_keep_all_entries(api):
-    made = await api.ok("POST", CONFIGMAPS, configmap(a="1"))
-    again = await api.ok("PUT", f"{CONFIGMAPS}/c?fieldManager=other", configmap(a="1"))
+    made = await api.ok("POST", CONFIGMAPS, applied_config_map(a="1"))
+    again = await api.ok("PUT", f"{CONFIGMAPS}/c?fieldManager=other", applied_config_map(a="1"))
     assert again == made
     again = await api.ok("PATCH", f"{CONFIGMAPS}/c?fieldManager=other", {"data": {"a": "1"}}, type=MERGE)
     assert again == made
@@ -293,20 +292,22 @@ async def test_writes_without_changes_keep_all_entries(api):
 
 async def test_the_entry_of_a_second_manager_of_equal_fields_has_no_time(api):
     """As in Kubernetes. It gets a time as soon as one of the managers changes something."""
-    first = await api.ok("PATCH", f"{CONFIGMAPS}/c?fieldManager=one", configmap(a="1"), type=APPLY)
-    second = await api.ok("PATCH", f"{CONFIGMAPS}/c?fieldManager=two", configmap(a="1"), type=APPLY)
+    first = await api.ok("PATCH", f"{CONFIGMAPS}/c?fieldManager=one", applied_config_map(a="1"), type=APPLY)
+    second = await api.ok("PATCH", f"{CONFIGMAPS}/c?fieldManager=two", applied_config_map(a="1"), type=APPLY)
     assert second["metadata"]["resourceVersion"] != first["metadata"]["resourceVersion"]
     two, one = second["metadata"]["managedFields"]
     assert (two["manager"], one["manager"]) == ("two", "one") and "time" not in two
     assert one == first["metadata"]["managedFields"][0]
-    again = await api.ok("PATCH", f"{CONFIGMAPS}/c?fieldManager=two", configmap(a="1"), type=APPLY)
+    again = await api.ok("PATCH", f"{CONFIGMAPS}/c?fieldManager=two", applied_config_map(a="1"), type=APPLY)
     assert again == second
-    changed = await api.ok("PATCH", f"{CONFIGMAPS}/c?fieldManager=two&force=true", configmap(a="2"), type=APPLY)
+    changed = await api.ok(
+        "PATCH", f"{CONFIGMAPS}/c?fieldManager=two&force=true", applied_config_map(a="2"), type=APPLY
+    )
     assert all(entry["time"] for entry in changed["metadata"]["managedFields"])
 
 
 async def test_the_oldest_entries_are_merged(api):
-    await api.ok("POST", CONFIGMAPS, configmap(a="1"))
+    await api.ok("POST", CONFIGMAPS, applied_config_map(a="1"))
     for number in range(14):
         patched = await api.ok(
             "PATCH", f"{CONFIGMAPS}/c?fieldManager=m{number}", {"data": {f"k{number}": "x"}}, type=MERGE
@@ -331,7 +332,7 @@ async def test_entries_have_the_version_of_the_request(api):
 
 
 async def test_concurrent_applies_are_all_stored(api):
-    configs = [configmap(**{f"k{number}": "v"}) for number in range(20)]
+    configs = [applied_config_map(**{f"k{number}": "v"}) for number in range(20)]
     responses = await asyncio.gather(
         *(api.apply(f"{CONFIGMAPS}/c", config, f"m{number}") for number, config in enumerate(configs))
     )
@@ -345,7 +346,9 @@ async def test_concurrent_applies_are_all_stored(api):
 
 
 async def test_deletes_keep_the_managed_fields_of_an_object_with_finalizers(api):
-    await api.apply(f"{CONFIGMAPS}/c", {**configmap(a="1"), "metadata": {"name": "c", "finalizers": ["ex.io/f"]}})
+    await api.apply(
+        f"{CONFIGMAPS}/c", {**applied_config_map(a="1"), "metadata": {"name": "c", "finalizers": ["ex.io/f"]}}
+    )
     before = await api.ok("GET", f"{CONFIGMAPS}/c")
     marked = await api.ok("DELETE", f"{CONFIGMAPS}/c", agent="deleter/1")
     assert marked["metadata"]["managedFields"] == before["metadata"]["managedFields"]

@@ -4,18 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from tests.apiserver.server.registry.conftest import CONFIGMAPS, MERGE, PODS, configmap, pod
-
-
-def job(name="j"):
-    return {
-        "metadata": {"name": name},
-        "spec": {"template": {"spec": {"restartPolicy": "Never", "containers": [{"name": "c", "image": "i"}]}}},
-    }
+from tests.apiserver.server.registry.conftest import CONFIGMAPS, MERGE, PODS
+from tests.builders import config_map, job, pod
 
 
 async def test_deletes_return_a_status_or_for_some_kinds_the_object(api):
-    made = await api.ok("POST", CONFIGMAPS, configmap())
+    made = await api.ok("POST", CONFIGMAPS, config_map())
     deleted = await api.ok("DELETE", f"{CONFIGMAPS}/c")
     assert deleted["details"] == {"name": "c", "kind": "configmaps", "uid": made["metadata"]["uid"]}
     accounts = "/api/v1/namespaces/default/serviceaccounts"
@@ -45,7 +39,7 @@ async def test_later_deletes_can_only_shorten_the_grace_period(api):
 
 
 async def test_finalizers_delay_the_deletion(api):
-    await api.ok("POST", CONFIGMAPS, configmap(finalizers=["ex.io/hold"]))
+    await api.ok("POST", CONFIGMAPS, config_map(metadata={"finalizers": ["ex.io/hold"]}))
     marked = await api.ok("DELETE", f"{CONFIGMAPS}/c")
     assert marked["metadata"]["deletionTimestamp"]
     assert marked["metadata"]["deletionGracePeriodSeconds"] == 0
@@ -65,13 +59,13 @@ async def test_finalizers_delay_the_deletion(api):
     ],
 )
 async def test_propagation_policies_become_finalizers(api, query, finalizers):
-    await api.ok("POST", CONFIGMAPS, configmap())
+    await api.ok("POST", CONFIGMAPS, config_map())
     response = await api.ok("DELETE", f"{CONFIGMAPS}/c?{query}")
     assert response.get("metadata", {}).get("finalizers") == finalizers
 
 
 async def test_a_later_propagation_policy_replaces_the_first(api):
-    await api.ok("POST", CONFIGMAPS, configmap(finalizers=["ex.io/hold"]))
+    await api.ok("POST", CONFIGMAPS, config_map(metadata={"finalizers": ["ex.io/hold"]}))
     await api.ok("DELETE", f"{CONFIGMAPS}/c?propagationPolicy=Foreground")
     marked = await api.ok("DELETE", f"{CONFIGMAPS}/c?propagationPolicy=Orphan")
     assert marked["metadata"]["finalizers"] == ["ex.io/hold", "orphan"]
@@ -79,18 +73,18 @@ async def test_a_later_propagation_policy_replaces_the_first(api):
 
 async def test_jobs_orphan_their_pods_by_default(api):
     jobs = "/apis/batch/v1/namespaces/default/jobs"
-    await api.ok("POST", jobs, job())
+    await api.ok("POST", jobs, job("j", namespace=None))
     marked = await api.ok("DELETE", f"{jobs}/j")
     assert marked["metadata"]["finalizers"] == ["orphan"]
     assert "child pods are preserved by default when jobs are deleted" in api.headers["warning"]
-    await api.ok("POST", jobs, job("k"))
+    await api.ok("POST", jobs, job("k", namespace=None))
     assert (await api.ok("DELETE", f"{jobs}/k?propagationPolicy=Background"))["kind"] == "Status"
     assert "warning" not in api.headers
 
 
 async def test_orphan_dependents_false_returns_202_while_finalizers_wait(api):
     """orphanDependents is the deprecated form of propagationPolicy."""
-    await api.ok("POST", CONFIGMAPS, configmap(finalizers=["ex.io/hold"]))
+    await api.ok("POST", CONFIGMAPS, config_map(metadata={"finalizers": ["ex.io/hold"]}))
     status, _ = await api.call("DELETE", f"{CONFIGMAPS}/c?orphanDependents=false")
     assert status == 202
 
@@ -110,7 +104,7 @@ async def test_orphan_dependents_false_returns_202_while_finalizers_wait(api):
     ],
 )
 async def test_invalid_options_are_rejected(api, options, message):
-    await api.ok("POST", CONFIGMAPS, configmap())
+    await api.ok("POST", CONFIGMAPS, config_map())
     status, error = await api.call("DELETE", f"{CONFIGMAPS}/c", options)
     assert (status, error["message"]) == (422, f'DeleteOptions.meta.k8s.io "" is invalid: {message}')
     for number in ("x", "1_0", "1" * 30):
@@ -118,7 +112,7 @@ async def test_invalid_options_are_rejected(api, options, message):
 
 
 async def test_preconditions(api):
-    made = await api.ok("POST", CONFIGMAPS, configmap())
+    made = await api.ok("POST", CONFIGMAPS, config_map())
     status, error = await api.call("DELETE", f"{CONFIGMAPS}/c", {"preconditions": {"resourceVersion": "1"}})
     version = made["metadata"]["resourceVersion"]
     assert (status, error["message"]) == (
@@ -131,7 +125,7 @@ async def test_preconditions(api):
 
 
 async def test_dry_runs_delete_nothing(api):
-    made = await api.ok("POST", CONFIGMAPS, configmap())
+    made = await api.ok("POST", CONFIGMAPS, config_map())
     assert (await api.ok("DELETE", f"{CONFIGMAPS}/c?dryRun=All"))["status"] == "Success"
     assert (await api.ok("DELETE", f"{CONFIGMAPS}/c", {"dryRun": ["All"], "propagationPolicy": "Orphan"}))["metadata"][
         "finalizers"
@@ -152,7 +146,7 @@ async def test_namespaces_wait_for_their_finalizer(api):
 
 async def test_collections_can_be_deleted_in_pages(api):
     for name in "abcde":
-        await api.ok("POST", CONFIGMAPS, configmap(name, labels={"x": "y"}))
+        await api.ok("POST", CONFIGMAPS, config_map(name, metadata={"labels": {"x": "y"}}))
     page = await api.ok("DELETE", f"{CONFIGMAPS}?labelSelector=x=y&limit=2")
     assert [item["metadata"]["name"] for item in page["items"]] == ["a", "b"]
     assert page["metadata"]["continue"]

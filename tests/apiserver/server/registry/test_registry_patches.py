@@ -10,7 +10,7 @@ SERVICES = "/api/v1/namespaces/default/services"
 GO = "json: cannot unmarshal"
 
 
-def deployment():
+def deployment_with_lists():
     container = {
         "name": "c",
         "image": "i",
@@ -36,7 +36,7 @@ def deployment():
 @pytest.fixture
 async def created(api):
     """Creates the deployment."""
-    await api.ok("POST", DEPLOYMENTS, deployment())
+    await api.ok("POST", DEPLOYMENTS, deployment_with_lists())
 
 
 def of_pod(**spec):

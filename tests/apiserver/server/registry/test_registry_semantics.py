@@ -16,8 +16,9 @@ from apiserver.objects.protobuf import encode_object
 from apiserver.server import ApiServer
 from apiserver.server.registry.registry import NAME_ATTEMPTS
 from kvcluster import AsyncCluster
-from tests.apiserver.server.registry.conftest import CONFIGMAPS, DEPLOYMENTS, MERGE, PODS, Api, configmap, pod
+from tests.apiserver.server.registry.conftest import CONFIGMAPS, DEPLOYMENTS, MERGE, PODS, Api
 from tests.apiserver.servers import running
+from tests.builders import config_map, pod
 from tests.call_counter import CountedCalls
 
 
@@ -34,7 +35,7 @@ async def error_of(awaitable: Any) -> StatusError:
 
 
 async def test_generated_names(client):
-    obj = configmap("")
+    obj = config_map("")
     obj["metadata"] = {"generateName": "web-", "namespace": "default"}
     names = {(await client.create("configmaps", obj))["metadata"]["name"] for _ in range(20)}
     assert len(names) == 20
@@ -58,7 +59,7 @@ async def test_creating_fails_if_all_generated_names_are_taken(api):
 )
 async def test_new_objects_cannot_have_the_revision_of_another(api, sent, status):
     """Clients that copy objects clear the resourceVersion in several ways. kube-apiserver rejects only numbers."""
-    obj = configmap("c")
+    obj = config_map("c")
     obj["metadata"]["resourceVersion"] = sent
     code, response = await api.call("POST", CONFIGMAPS, obj)
     assert code == status, response
@@ -69,7 +70,7 @@ async def test_new_objects_cannot_have_the_revision_of_another(api, sent, status
 async def test_updates_may_leave_out_the_revision(api):
     """In the same ways. Some kinds, such as Leases, reject an update without it, also one by a patch."""
     leases = "/apis/coordination.k8s.io/v1/namespaces/default/leases"
-    await api.ok("POST", CONFIGMAPS, configmap("c"))
+    await api.ok("POST", CONFIGMAPS, config_map("c"))
     await api.ok("POST", leases, {"metadata": {"name": "c"}})
     for sent in ("0", "", "00"):
         body = {"metadata": {"name": "c", "resourceVersion": sent}}
@@ -82,14 +83,14 @@ async def test_updates_may_leave_out_the_revision(api):
 
 
 async def test_concurrent_patches_are_all_stored(client):
-    await client.create("configmaps", configmap("c"))
+    await client.create("configmaps", config_map("c"))
     patches = [client.patch("configmaps", "c", {"data": {f"k{n}": "v"}}, "default") for n in range(150)]
     await asyncio.gather(*patches)
     assert len((await client.get("configmaps", "c", "default"))["data"]) == 150
 
 
 async def test_updates_with_an_old_or_missing_resource_version_are_rejected(client):
-    old = await client.create("configmaps", configmap("c"))
+    old = await client.create("configmaps", config_map("c"))
     await client.patch("configmaps", "c", {"data": {"k": "1"}}, "default")
     assert (await error_of(client.update("configmaps", {**old, "data": {"k": "2"}}))).reason == "Conflict"
     lease = {"metadata": {"name": "l", "namespace": "default"}, "spec": {"holderIdentity": "me"}}
@@ -101,7 +102,7 @@ async def test_updates_with_an_old_or_missing_resource_version_are_rejected(clie
 
 
 async def test_updates_cannot_change_metadata_that_the_server_sets(client):
-    made = await client.create("configmaps", configmap("c"))
+    made = await client.create("configmaps", config_map("c"))
     changed = {**made, "metadata": {**made["metadata"], "creationTimestamp": "2001-01-01T00:00:00Z", "generation": 7}}
     now = await client.update("configmaps", changed)
     assert now == made
@@ -157,7 +158,7 @@ async def test_quantities_and_precise_times_are_read_as_by_kubernetes(api):
 
 
 async def test_preconditions(client):
-    made = await client.create("configmaps", configmap("c"))
+    made = await client.create("configmaps", config_map("c"))
     assert (await error_of(client.delete("configmaps", "c", "default", uid="another"))).reason == "Conflict"
     assert (await error_of(client.delete("configmaps", "c", "default", resource_version="1"))).reason == "Conflict"
     await client.delete("configmaps", "c", "default", uid=made["metadata"]["uid"])
@@ -165,7 +166,7 @@ async def test_preconditions(client):
 
 async def test_collections_can_be_deleted_by_selector(client):
     for name, label in (("a", "x"), ("b", "y"), ("c", "x")):
-        await client.create("configmaps", configmap(name, labels={"l": label}))
+        await client.create("configmaps", config_map(name, metadata={"labels": {"l": label}}))
     await client.delete_collection("configmaps", "default", label_selector="l=x")
     items, _ = await client.list_all("configmaps", "default")
     assert [item["metadata"]["name"] for item in items] == ["b"]
@@ -228,13 +229,13 @@ async def test_services_get_unique_addresses_and_node_ports(client):
 
 
 async def test_dry_runs_store_nothing(client):
-    made = await client.create("configmaps", configmap("c"), dry_run=True)
+    made = await client.create("configmaps", config_map("c"), dry_run=True)
     assert made["metadata"]["uid"]
     assert (await error_of(client.get("configmaps", "c", "default"))).reason == "NotFound"
-    real = await client.create("configmaps", configmap("c"))
+    real = await client.create("configmaps", config_map("c"))
     await client.patch("configmaps", "c", {"data": {"k": "v"}}, "default", dry_run=True)
     assert await client.get("configmaps", "c", "default") == real
-    assert (await error_of(client.create("configmaps", configmap("c"), dry_run=True))).reason == "AlreadyExists"
+    assert (await error_of(client.create("configmaps", config_map("c"), dry_run=True))).reason == "AlreadyExists"
 
 
 async def test_servers_with_the_same_store_see_each_others_writes():
@@ -245,7 +246,7 @@ async def test_servers_with_the_same_store_see_each_others_writes():
         one, other = (Client(server.in_process_transport()) for server in servers)
         version = (await other.list("configmaps"))["metadata"]["resourceVersion"]
         watch = await other.watch("configmaps", resource_version=version)
-        await one.create("configmaps", configmap("c"))
+        await one.create("configmaps", config_map("c"))
         async for event in watch:
             if event.type == "ADDED":
                 assert event.object["metadata"]["name"] == "c"
@@ -258,8 +259,8 @@ async def test_servers_with_the_same_store_see_each_others_writes():
 @pytest.mark.pure
 async def test_long_computations_run_in_a_thread(client):
     """`CountedCalls` counts those of this thread."""
-    await client.create("configmaps", {**configmap("long"), "data": {"a": "x" * LARGE_BYTES}})
-    await client.create("configmaps", configmap("short"))
+    await client.create("configmaps", {**config_map("long"), "data": {"a": "x" * LARGE_BYTES}})
+    await client.create("configmaps", config_map("short"))
     for name, is_here in (("short", True), ("long", False)):
         with CountedCalls("apiserver.objects.meta") as calls:
             await client.patch("configmaps", name, {"data": {"b": "y"}}, "default")
@@ -267,7 +268,7 @@ async def test_long_computations_run_in_a_thread(client):
     for name, count, is_here in (("few", 10, True), ("many", 2000, False)):
         labels = {f"k{number}": "" for number in range(count)}
         with CountedCalls("apiserver.objects.kinds") as calls:
-            await client.create("configmaps", configmap(name, labels=labels))
+            await client.create("configmaps", config_map(name, metadata={"labels": labels}))
         assert ("validate_labels" in calls.names) is is_here
 
 

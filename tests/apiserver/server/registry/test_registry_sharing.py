@@ -10,7 +10,8 @@ import orjson
 import pytest
 
 from apiserver.server.storage import Stored
-from tests.apiserver.server.registry.conftest import JSON_PATCH, MERGE, PODS, STRATEGIC, pod
+from tests.apiserver.server.registry.conftest import JSON_PATCH, MERGE, PODS, STRATEGIC
+from tests.builders import pod
 
 KINDS = Path(__file__).parents[2] / "objects/kinds" / "testdata" / "golden_defaults.json"
 POD = f"{PODS}/p"

@@ -54,12 +54,12 @@ def client(server: ApiServer) -> Client:
     return Client(server.in_process_transport())
 
 
-def config_map(**data: str) -> dict[str, Any]:
+def unversioned_config_map(**data: str) -> dict[str, Any]:
     return {"metadata": {"name": "c", "namespace": "default"}, "data": data}
 
 
 async def test_objects_written_in_one_version_can_be_read_in_the_other(client):
-    made = await client.create(NAME, config_map(k="SHOUT"))
+    made = await client.create(NAME, unversioned_config_map(k="SHOUT"))
     assert (made["apiVersion"], made["data"]) == ("loud/v1", {"k": "SHOUT"})
     hub = await client.get("configmaps", "c", "default")
     assert (hub["apiVersion"], hub["data"]) == ("v1", {"k": "shout"})
@@ -67,14 +67,14 @@ async def test_objects_written_in_one_version_can_be_read_in_the_other(client):
 
 
 async def test_patches_change_the_object_in_the_requested_version(client):
-    await client.create("configmaps", config_map(a="x"))
+    await client.create("configmaps", unversioned_config_map(a="x"))
     patched = await client.patch(NAME, "c", {"data": {"b": "Y"}}, "default")
     assert patched["data"] == {"a": "X", "b": "Y"}
     assert (await client.get("configmaps", "c", "default"))["data"] == {"a": "x", "b": "y"}
 
 
 async def test_lists_and_watches_have_the_requested_version(client):
-    made = await client.create("configmaps", config_map(k="v"))
+    made = await client.create("configmaps", unversioned_config_map(k="v"))
     listed = await client.list(NAME, "default")
     assert [item["data"] for item in listed["items"] if item["metadata"]["name"] == "c"] == [{"k": "V"}]
     watch = await client.watch(NAME, "default", resource_version=made["metadata"]["resourceVersion"])
@@ -86,7 +86,7 @@ async def test_lists_and_watches_have_the_requested_version(client):
 
 
 async def test_resources_that_are_removed_from_the_catalog_are_not_served(client, server):
-    await client.create("configmaps", config_map(k="v"))
+    await client.create("configmaps", unversioned_config_map(k="v"))
     assert (await client.raw("/apis/loud/v1/namespaces/default/configmaps"))["items"]
     unused_caches = server.registry.serve(Catalog(BUILTIN))
     assert unused_caches == [], "the watch cache of the hub is still needed"

@@ -8,6 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from apiserver.server.storage.interning import interned_copy
+from tests import builders
 
 VALUES = st.recursive(
     st.none() | st.booleans() | st.integers(-5, 5) | st.floats(0, 2) | st.sampled_from(["", "a", "b" * 300]),
@@ -15,15 +16,15 @@ VALUES = st.recursive(
 )
 
 
-def pod(name: str) -> dict:
+def tolerant_pod(name: str) -> dict:
     tolerations = [{"key": "node.kubernetes.io/not-ready", "operator": "Exists", "tolerationSeconds": 300}]
-    return {"metadata": {"name": name}, "spec": {"tolerations": tolerations, "nodeName": f"node of {name}"}}
+    return builders.pod(name, namespace=None, tolerations=tolerations, nodeName=f"node of {name}")
 
 
 def test_equal_subtrees_become_the_same_object():
-    one, other = interned_copy(pod("one")), interned_copy(pod("other"))
+    one, other = interned_copy(tolerant_pod("one")), interned_copy(tolerant_pod("other"))
     assert one["spec"]["tolerations"] is other["spec"]["tolerations"]
-    assert (one, other) == (pod("one"), pod("other"))
+    assert (one, other) == (tolerant_pod("one"), tolerant_pod("other"))
 
 
 @given(st.lists(st.dictionaries(st.sampled_from("abc"), VALUES, max_size=3), max_size=3))
@@ -46,7 +47,7 @@ def _subtrees(value: object) -> set[int]:
 
 
 def test_unchanged_subtrees_are_those_of_the_previous_version():
-    old = pod("one")
+    old = tolerant_pod("one")
     former = interned_copy(old)
     copy = interned_copy({**old, "status": {"phase": "Running"}}, former, old)
     assert copy["spec"] is former["spec"] and copy["status"] == {"phase": "Running"}

@@ -12,6 +12,8 @@ import re
 from collections.abc import Callable
 from ipaddress import IPv4Address, IPv4Interface, IPv6Address, IPv6Interface, ip_address, ip_interface
 
+from apiserver.objects.meta.codec import go_quote
+
 INVALID_IP = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)"
 INVALID_CIDR = "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)"
 STRICT_ERRORS = (
@@ -24,6 +26,9 @@ STRICT_ERRORS = (
 """Errors that older Kubernetes versions do not report. An update may keep such a value."""
 
 _ZEROS = re.compile(r"(?<![0-9A-Fa-f])0+(?=[0-9A-Fa-f])")
+_DECIMAL = re.compile("[0-9]*")
+_HEX = re.compile("[0-9a-fA-F]*")
+_SEPARATOR = re.compile("[.:%]")
 
 
 def parse_ip(text: str) -> IPv4Address | IPv6Address:
@@ -76,3 +81,81 @@ def _has_zeros(text: str, parse: Callable[[str], object]) -> bool:
     except ValueError:
         return False
     return True
+
+
+def parse_address(text: str) -> IPv4Address | IPv6Address:
+    """Parses an address, and ignores its zone. Raises ValueError with the message of Go's netip.ParseAddr."""
+    address, has_zone, zone = text.partition("%")
+    separator = _SEPARATOR.search(text)
+    if separator is None or separator[0] == "%":
+        why = "unable to parse IP" if separator is None else "missing IPv6 address"
+    elif separator[0] == ".":
+        why = _ipv4_problem(text)
+    else:
+        why = "zone must be a non-empty string" if has_zone and not zone else _ipv6_problem(address)
+    if why:
+        raise ValueError(f"ParseAddr({go_quote(text)}): {why}")
+    return ip_address(address)
+
+
+def _at(problem: str, rest: str) -> str:
+    return f"{problem} (at {go_quote(rest)})" if rest else problem
+
+
+def _ipv4_problem(text: str) -> str:
+    """Returns the first syntax error of an IPv4 address, or ""."""
+    rest = text
+    for count in range(1, 5):
+        digits = _DECIMAL.match(rest)[0]  # type: ignore[index]
+        rest = rest[len(digits) :]
+        if len(digits) > 1 and digits.startswith("0"):
+            return "IPv4 field has octet with leading zero"
+        if int(digits[:4] or 0) > 255:
+            return "IPv4 field has value >255"
+        if not rest:
+            return "" if count == 4 else "IPv4 address too short"
+        if not rest.startswith("."):
+            return _at("unexpected character", rest)
+        if not digits or rest == ".":
+            return _at("IPv4 field must have at least one digit", rest)
+        rest = rest[1:]
+    return "IPv4 address too long"
+
+
+def _ipv6_problem(text: str) -> str:
+    """Returns the first syntax error of an IPv6 address without a zone, or ""."""
+    is_shortened, rest, groups = text.startswith("::"), text.removeprefix("::"), 0
+    while rest and groups < 8:
+        digits = _HEX.match(rest)[0]  # type: ignore[index]
+        after = rest[len(digits) :]
+        if len(digits) > 4:
+            return _at("each group must have 4 or less digits", rest)
+        if not digits:
+            return _at("each colon-separated field must have at least one digit", rest)
+        if after.startswith("."):
+            return _embedded_problem(rest, groups, is_shortened) or _length_problem(groups + 2, is_shortened)
+        if after == ":" or after[:1] not in ("", ":"):
+            return _at(
+                "colon must be followed by more characters" if after == ":" else "unexpected character, want colon",
+                after,
+            )
+        groups, rest = groups + 1, after[1:]
+        if rest.startswith(":"):
+            if is_shortened:
+                return _at("multiple :: in address", rest)
+            is_shortened, rest = True, rest[1:]
+    return _at("trailing garbage after address", rest) if rest else _length_problem(groups, is_shortened)
+
+
+def _embedded_problem(rest: str, groups: int, is_shortened: bool) -> str:
+    if not is_shortened and groups != 6:
+        return _at("embedded IPv4 address must replace the final 2 fields of the address", rest)
+    if groups > 6:
+        return _at("too many hex fields to fit an embedded IPv4 at the end of the address", rest)
+    return _ipv4_problem(rest)
+
+
+def _length_problem(groups: int, is_shortened: bool) -> str:
+    if is_shortened:
+        return "the :: must expand to at least one field of zeros" if groups == 8 else ""
+    return "address string too short" if groups < 8 else ""

@@ -15,6 +15,7 @@ from __future__ import annotations
 import re
 from decimal import ROUND_CEILING, ROUND_UP, Context, Decimal
 from functools import lru_cache
+from typing import NamedTuple
 
 FORMAT_ERROR = "quantities must match the regular expression '^([+-]?[0-9.]+)([eEinumkKMGTP]*[-+]?[0-9]*)$'"
 SUFFIX_ERROR = "unable to parse quantity's suffix"
@@ -24,7 +25,7 @@ DECIMAL_SI = "DecimalSI"
 BINARY_SI = "BinarySI"
 DECIMAL_EXPONENT = "DecimalExponent"
 
-_SHAPE = re.compile(r"([+-]?[0-9.]+)([eEinumkKMGTP]*[-+]?[0-9]*)")
+_SHAPE = re.compile(r"([+-]?+)([0-9]*+)(?:\.([0-9]*+))?+([eEinumkKMGTP]*+[-+]?+[0-9]*+)")
 _COMPONENTS = re.compile(r"[+-]?0*([0-9]*)(?:\.([0-9]*))?(.*)")
 _EXPONENT = re.compile(r"[eE]([-+]?[0-9]+)")
 _DECIMAL_SUFFIXES = {"n": -9, "u": -6, "m": -3, "": 0, "k": 3, "M": 6, "G": 9, "T": 12, "P": 15, "E": 18}
@@ -35,9 +36,18 @@ _MAX = Decimal(2**63 - 1)
 _NANO = Decimal("1e-9")
 _EXACT = Context(prec=200)
 _MAX_CHARS = 128  # limits the time for parsing
-_MAX_EXPONENT = 64
+_MAX_EXPONENT = 400  # beyond the range of doubles
 
 Quantity = str | int | float
+
+
+class Amount(NamedTuple):
+    """A quantity as Kubernetes represents it: `value` * 10 ** `scale`. `is_big` is true for an inf.Dec, not an int64."""
+
+    value: int
+    scale: int
+    is_big: bool
+    family: str
 
 
 @lru_cache(maxsize=4096, typed=True)
@@ -114,22 +124,40 @@ def _format_number(number: int | float) -> str:
 
 @lru_cache(maxsize=4096)
 def _parse(text: str) -> tuple[Decimal, str]:
-    match = _SHAPE.fullmatch(text) if len(text) <= _MAX_CHARS else None
+    amount = parse_amount(text)
+    return _bounded(Decimal(amount.value).scaleb(amount.scale, context=_EXACT)), amount.family
+
+
+def parse_amount(text: str) -> Amount:
+    """Parses a quantity, and caps only binary ones. Raises ValueError with Kubernetes' message. Upstream: ParseQuantity."""
+    match = _SHAPE.fullmatch(text) if 0 < len(text) <= _MAX_CHARS else None
     if match is None:
         raise ValueError(FORMAT_ERROR)
-    number, suffix = match.groups()
-    if number.count(".") > 1 or not any(char.isdigit() for char in number):
+    sign, whole, fraction, suffix = match.groups("")
+    family, power, bits = _parse_suffix(suffix)
+    digits = whole.lstrip("0") or "0"
+    value, scale = int(digits + fraction) << bits, power - len(fraction)
+    fits = not fraction and len(digits) + bits * 3 // 10 <= 14 if bits else len(digits + fraction) <= 18
+    is_big = not fits or scale < -9
+    if is_big and not whole and not fraction:
         raise ValueError(NUMERIC_ERROR)
-    value = Decimal(number)
+    if is_big and value:
+        value, scale = -(-value * 10 ** max(scale + 9, 0) // 10 ** max(-scale - 9, 0)), -9
+        if bits and value > _MAX * 10**9:
+            value, scale = int(_MAX), 0
+    return Amount(-value if sign == "-" else value, scale, is_big, family)
+
+
+def _parse_suffix(suffix: str) -> tuple[str, int, int]:
+    """Returns the family of a suffix, its power of 10 and its power of 2."""
     if suffix in _DECIMAL_SUFFIXES:
-        return _bounded(value.scaleb(_DECIMAL_SUFFIXES[suffix], context=_EXACT)), DECIMAL_SI
+        return DECIMAL_SI, _DECIMAL_SUFFIXES[suffix], 0
     if suffix in _BINARY_SUFFIXES:
-        return _bounded(_EXACT.multiply(value, Decimal(1 << _BINARY_SUFFIXES[suffix]))), BINARY_SI
+        return BINARY_SI, 0, _BINARY_SUFFIXES[suffix]
     exponent = _EXPONENT.fullmatch(suffix)
-    if exponent is None:
+    if exponent is None or abs(int(exponent[1])) >= 2**63:
         raise ValueError(SUFFIX_ERROR)
-    power = max(-_MAX_EXPONENT, min(_MAX_EXPONENT, int(exponent[1])))
-    return _bounded(value.scaleb(power, context=_EXACT)), DECIMAL_EXPONENT
+    return DECIMAL_EXPONENT, max(-_MAX_EXPONENT, min(_MAX_EXPONENT, int(exponent[1]))), 0
 
 
 def _bounded(value: Decimal) -> Decimal:

@@ -19,10 +19,11 @@ _MICROS = re.compile(r"[.,]\d{6}", re.ASCII)
 _CANONICAL_MICROS = re.compile(r"\.\d{6}Z", re.ASCII)
 _MICRO_LAYOUT = "2006-01-02T15:04:05.000000Z07:00"
 
-_UNITS_S = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "μs": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0}
+UNITS_NS = {
+    "ns": 1, "us": 10**3, "µs": 10**3, "μs": 10**3, "ms": 10**6, "s": 10**9, "m": 60 * 10**9, "h": 3600 * 10**9,
+}  # fmt: skip
 _COMPONENT = re.compile(r"(\d++(?:\.\d*+)?|\.\d++)(ns|us|µs|μs|ms|s|m|h)", re.ASCII)
 _DURATION = re.compile(f"(?:{_COMPONENT.pattern})++", re.ASCII)
-_MAX_DURATION_S = 2**63 / 1e9  # Go counts nanoseconds
 
 _MINUTE = 60
 _HOUR = 60 * _MINUTE
@@ -141,18 +142,23 @@ def _two_units(large: int, large_unit: str, small: int, small_unit: str) -> str:
     return f"{large}{large_unit}{small}{small_unit}" if small else f"{large}{large_unit}"
 
 
-def duration_components(text: str) -> list[tuple[str, str]]:
-    """Splits an unsigned duration into (number, unit) components. Returns [] for an invalid duration."""
-    return _COMPONENT.findall(text) if _DURATION.fullmatch(text) else []
-
-
 def parse_duration(text: str) -> float | None:
     """Parses a Go duration into seconds. Returns None if it is invalid."""
-    if text.lstrip("+-") == "0":
-        return 0.0
-    sign, rest = (-1.0, text[1:]) if text.startswith("-") else (1.0, text.removeprefix("+"))
-    components = duration_components(rest)
-    if not components:
+    nanoseconds = parse_duration_ns(text)
+    return None if nanoseconds is None else nanoseconds / 10**9
+
+
+def parse_duration_ns(text: str) -> int | None:
+    """Parses a Go duration into nanoseconds. Returns None if it is invalid. Upstream: time.ParseDuration."""
+    sign, rest = (-1, text[1:]) if text.startswith("-") else (1, text.removeprefix("+"))
+    if rest != "0" and not _DURATION.fullmatch(rest):
         return None
-    seconds = sum(float(number) * _UNITS_S[unit] for number, unit in components)
-    return sign * seconds if seconds < _MAX_DURATION_S else None
+    total = sign * sum(_nanoseconds(number, UNITS_NS[unit]) for number, unit in _COMPONENT.findall(rest))
+    return total if -(2**63) <= total < 2**63 else None
+
+
+def _nanoseconds(number: str, unit_ns: int) -> int:
+    """Converts one component of a duration. Like Go, it computes the fraction with doubles."""
+    whole, _, fraction = number.partition(".")
+    fraction = fraction[: 19 if int(fraction[:19] or 0) <= 2**63 else 18]
+    return int(whole.lstrip("0")[:20] or 0) * unit_ns + int(int(fraction or 0) * (unit_ns / 10.0 ** len(fraction)))

@@ -1,78 +1,148 @@
 """Parses URLs as Go does. Python's `urlsplit` accepts almost any string.
 
-Upstream: Go's net/url.ParseRequestURI.
+Upstream: Go's package net/url.
 """
 
 from __future__ import annotations
 
 import re
 from typing import NamedTuple
-from urllib.parse import unquote
+from urllib.parse import quote as percent_encode
+from urllib.parse import unquote, unquote_plus, unquote_to_bytes
 
-from apiserver.objects.meta.addresses import parse_ip
+from apiserver.objects.meta.addresses import parse_address
+from apiserver.objects.meta.codec import go_quote
 
 _CONTROL = re.compile(r"[\x00-\x1f\x7f]")
-_SCHEME = re.compile(r"([A-Za-z][A-Za-z0-9+.-]*+):")
-_BAD_ESCAPE = re.compile(r"%(?![0-9A-Fa-f]{2})")
-_USER = re.compile(r"[\w.:~!$&'()*+,;=%@-]*+", re.ASCII)
-_HOST_CHAR = r"[\w.~!$&'()*+,;=:\[\]<>\"-]|[^\x00-\x7f]"
-_HOST = re.compile(rf"(?:{_HOST_CHAR}|%25|%[89A-Fa-f][0-9A-Fa-f])*+", re.ASCII)  # only other than ASCII may be escaped
-_PORT = re.compile(r"(?::[0-9]*+)?")
+_SCHEME = re.compile(r"([A-Za-z][-+.A-Za-z0-9]*+):")
+_PORT = re.compile(r"(?::[0-9]*)?")
+_USER = re.compile(r"[-._:~!$&'()*+,;=%@A-Za-z0-9]*")
+_ENCODED = re.compile(r"[-._:~!$&'()*+,;=%@\[\]/?A-Za-z0-9]*")
+_BAD_ESCAPE = re.compile(r"%(?![0-9A-Fa-f]{2}).{0,2}")
+_NOT_IN_HOST = r"[\x00-\x20#/?@\\^`{|}\x7f]"
+_BAD_IN_HOST = re.compile(rf"%(?!25|[89A-Fa-f][0-9A-Fa-f]).{{0,2}}|{_NOT_IN_HOST}")
+_BAD_IN_ZONE = re.compile(rf"{_BAD_ESCAPE.pattern}|{_NOT_IN_HOST}")
 
 
 class Url(NamedTuple):
-    """The parts of a URL, with their escapes. `host` includes the port. An opaque URL, such as mailto:a, has no path."""
+    """A parsed URL. Two URLs are equal if Go prints them alike.
 
-    scheme: str
-    host: str
-    path: str
-    query: str
+    Attributes:
+        authority: The user information with its "@", after "//" if the URL has that.
+        path: The escaped path.
+        query: The query with its "?".
+        fragment: The escaped fragment.
+    """
+
+    scheme: str = ""
+    opaque: str = ""
+    authority: str = ""
+    host: str = ""
+    path: str = ""
+    query: str = ""
+    fragment: str = ""
 
 
 def parse_request_uri(text: str) -> Url:
-    """Parses an absolute URL or an absolute path, in which "#" has no special meaning. Raises ValueError."""
+    """Parses an absolute URL or path, in which "#" has no meaning. Raises ValueError. Upstream: ParseRequestURI."""
+    return _parse(text, is_request=True)
+
+
+def parse_url(text: str) -> Url:
+    """Parses an absolute URL or path with an optional fragment. Raises ValueError. Upstream: Parse."""
+    start, _, fragment = text.partition("#")
+    url = _parse(start, is_request=False)
+    if found := _BAD_ESCAPE.search(fragment):
+        raise ValueError(f"parse {go_quote(text)}: invalid URL escape {go_quote(found[0])}")
+    return url._replace(fragment=_escape(fragment, "?!()*"))
+
+
+def _escape(text: str, extra: str = "") -> str:
+    """Returns a valid encoding as it is, and otherwise encodes anew. `extra` are further characters that need no escape."""
+    is_encoded = _ENCODED.fullmatch(text)
+    return text if is_encoded else percent_encode(unquote_to_bytes(text), safe=f"$&+,/:;=@{extra}")
+
+
+def _parse(text: str, *, is_request: bool) -> Url:
+    try:
+        return _split(text, is_request)
+    except ValueError as error:
+        raise ValueError(f"parse {go_quote(text)}: {error}") from None
+
+
+def _split(text: str, is_request: bool) -> Url:
     if _CONTROL.search(text):
         raise ValueError("net/url: invalid control character in URL")
     if not text or text.startswith(":"):
         raise ValueError("missing protocol scheme" if text else "empty url")
+    if text == "*":
+        return Url(path=text)
     found = _SCHEME.match(text)
     scheme = found[1].lower() if found else ""
-    path, _, query = text[found.end() if found else 0 :].partition("?")
-    if not path.startswith("/") and text != "*":
+    rest, mark, query = text[found.end() if found else 0 :].partition("?")
+    if not rest.startswith("/"):
         if not scheme:
             raise ValueError("invalid URI for request")
-        return Url(scheme, "", "", query)
-    host = ""
-    if scheme and path.startswith("//"):
-        authority, slash, rest = path[2:].partition("/")
-        user, _, host = authority.rpartition("@")
-        path = slash + rest
-        _check_host(host)
+        return Url(scheme, opaque=rest, query=mark + query)
+    authority = host = ""
+    if rest.startswith("//") and (scheme or not (is_request or rest.startswith("///"))):
+        authority, slash, rest = rest[2:].partition("/")
+        user, at, host = authority.rpartition("@")
+        host = _parse_host(host)
         if not _USER.fullmatch(user):
             raise ValueError("net/url: invalid userinfo")
-        _check_escapes(user)
-    _check_escapes(path)
-    return Url(scheme, host, path, query)
+        _check(user, _BAD_ESCAPE)
+        authority, rest = f"//{unquote(user)}{at}" if authority or slash else "", slash + rest
+    _check(rest, _BAD_ESCAPE)
+    return Url(scheme, "", authority, host, _escape(rest), mark + query)
 
 
-def _check_escapes(text: str) -> None:
-    if found := _BAD_ESCAPE.search(text):
-        raise ValueError(f'invalid URL escape "{text[found.start() :][:3]}"')
+def _check(text: str, forbidden: re.Pattern[str]) -> None:
+    found = forbidden.search(text)
+    if found is not None:
+        shown = go_quote(found[0])
+        raise ValueError(
+            f"invalid URL escape {shown}" if found[0][0] == "%" else f"invalid character {shown} in host name"
+        )
 
 
-def _check_host(host: str) -> None:
-    if "[" in host:
-        literal, bracket, port = host.rpartition("[")[2].rpartition("]")
-        if not bracket:
-            raise ValueError("missing ']' in host")
-        address, has_zone, zone = literal.partition("%25")
-        _check_escapes(zone)
-        if parse_ip(address).version != 6 or (has_zone and not zone) or " " in zone:
-            raise ValueError("invalid IP-literal")
-        host = unquote(zone).replace(" ", "")
-    else:
-        port = host[host.rfind(":") :] if ":" in host else ""
+def _parse_host(text: str) -> str:
+    """Validates and decodes a host with an optional port."""
+    is_literal = "[" in text
+    if is_literal and "]" not in text:
+        raise ValueError("missing ']' in host")
+    port = text.rpartition("]")[2] if is_literal else text[text.rfind(":") :] if ":" in text else ""
     if not _PORT.fullmatch(port):
-        raise ValueError(f'invalid port "{port}" after host')
-    if not _HOST.fullmatch(host):
-        raise ValueError("invalid character in host name")
+        raise ValueError(f"invalid port {go_quote(port)} after host")
+    if not is_literal:
+        _check(text, _BAD_IN_HOST)
+        return unquote(text)
+    address, mark, zone = text[text.rfind("[") + 1 : text.rfind("]")].partition("%25")
+    _check(address, _BAD_IN_HOST)
+    _check(zone, _BAD_IN_ZONE)
+    literal = unquote(address + mark + zone)
+    try:
+        version = parse_address(literal).version
+    except ValueError as error:
+        raise ValueError(f"invalid host: {error}") from None
+    if version == 4:
+        raise ValueError("invalid IP-literal")
+    return f"[{literal}]{port}"
+
+
+def split_host(url: Url) -> tuple[str, str]:
+    """Returns the host name without brackets, and the port."""
+    name, colon, port = url.host.rpartition(":")
+    if not colon or not _PORT.fullmatch(colon + port):
+        name, port = url.host, ""
+    return name[1:-1] if name.startswith("[") and name.endswith("]") else name, port
+
+
+def parse_query(url: Url) -> dict[str, list[str]]:
+    """Parses the query. Like Go, it drops parameters with a semicolon or an invalid escape."""
+    found: dict[str, list[str]] = {}
+    for parameter in url.query[1:].split("&"):
+        if parameter and ";" not in parameter and not _BAD_ESCAPE.search(parameter):
+            name, _, value = parameter.partition("=")
+            found.setdefault(unquote_plus(name), []).append(unquote_plus(value))
+    return found

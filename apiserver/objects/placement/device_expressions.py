@@ -16,7 +16,7 @@ from collections.abc import Callable
 from functools import lru_cache
 from typing import Any
 
-from apiserver.objects.meta import Object, parse_quantity
+from apiserver.objects.meta import Object
 from apiserver.objects.meta.cel import (
     ANY,
     BIND,
@@ -75,7 +75,7 @@ def _version(text: str) -> Semver:
 
 @lru_cache(MAX_VALUES)
 def _quantity(value: Any) -> Quantity:
-    return Quantity(parse_quantity(value))
+    return Quantity.parse(str(value))
 
 
 def _by_domain(driver: str, values: Object, convert: Callable[[Object], Any]) -> _Domains:

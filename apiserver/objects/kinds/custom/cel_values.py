@@ -1,6 +1,7 @@
 """Converts values of custom resources to CEL values, for validation rules.
 
-Rules can use only the properties that the schema has; of metadata, only name and generateName. Names of properties that are not
+Rules can read only the properties that the schema has; of metadata, only name and generateName. `==` also compares all other
+fields. Names of properties that are not
 valid in CEL are escaped: `a-b` is `a__dash__b`. Keywords such as `namespace` can be used as they are or escaped, as
 `__namespace__`. Keys of maps are not escaped.
 
@@ -10,28 +11,48 @@ Upstream: apiextensions-apiserver/pkg/apiserver/schema/cel.
 from __future__ import annotations
 
 import re
-from base64 import b64decode
-from collections.abc import Callable
-from functools import partial
+from base64 import urlsafe_b64decode
+from collections.abc import Callable, Hashable, Iterable, Iterator
 from typing import Any
 
+from apiserver.objects.meta import Object, encode
 from apiserver.objects.meta.cel import (
+    CelType,
     Duration,
+    EvaluationError,
+    Timestamp,
     escape_keyword,
-    parse_cel_duration,
     parse_timestamp,
 )
-from apiserver.objects.meta.structural import Schema
+from apiserver.objects.meta.cel.types import KEYWORDS
+from apiserver.objects.meta.cel.values import Evaluation, Invalid, equal, no_overload
+from apiserver.objects.meta.structural import Schema, same
+from apiserver.objects.meta.structural.formats import parse_schema_duration
 
-_DURATION_TERM = re.compile(r"(\d+)\s*([A-Za-zµ]+)", re.ASCII)
-_MAX_DURATION_CHARS = 64
-_UNITS = (
-    (("ns", "nano"), 1), (("us", "µs", "micro"), 10**3), (("ms", "milli"), 10**6), (("s", "sec"), 10**9),
-    (("m", "min"), 60 * 10**9), (("h", "hr", "hour"), 3600 * 10**9), (("d", "day"), 24 * 3600 * 10**9),
-    (("w", "wk", "week"), 7 * 24 * 3600 * 10**9),
-)  # fmt: skip
+_BASE64 = re.compile("(?:[-_A-Za-z0-9]{4})*+(?:[-_A-Za-z0-9]{2}==|[-_A-Za-z0-9]{3}=)?")
+_NOT_BASE64 = re.compile("[^-_A-Za-z0-9\r\n]")
 _ACCESSIBLE = re.compile(r"[A-Za-z_.\-/][A-Za-z0-9_.\-/]*")
 _ESCAPES = (("__", "__underscores__"), (".", "__dot__"), ("-", "__dash__"), ("/", "__slash__"))
+_ESCAPE = re.compile("__[^_]+__")
+_UNESCAPES = {escaped: plain for plain, escaped in _ESCAPES}
+_ABSENT = object()
+_STRING = {"type": "string"}
+_METADATA = {"type": "object", "properties": {"name": _STRING, "generateName": _STRING}}
+_WHOLE = Schema({"properties": {"apiVersion": _STRING, "kind": _STRING, "metadata": _METADATA}})
+"""The properties that rules can read in every resource. Upstream: WithTypeAndObjectMeta."""
+_JSON_TYPES = {str: "string", int: "integer", float: "number", bool: "boolean", list: "array", dict: "object"}
+_GO_TYPES = {
+    str: "string", int: "int64", float: "float64", bool: "bool", list: "[]interface {}", dict: "map[string]interface {}",
+}  # fmt: skip
+_EXPECTED = {
+    "int-or-string": "XIntOrString value to be either a string or integer",
+    "object": "a map for the provided schema with type=object",
+    "array": "an array for the provided schema with type=array",
+    "string": "string, got {}",
+    "number": "float, got {}",
+    "integer": "int, got {}",
+    "boolean": "bool, got {}",
+}
 
 
 def escape(name: str) -> str | None:
@@ -45,70 +66,250 @@ def escape(name: str) -> str | None:
     return name
 
 
+def _unescape(name: str) -> str | None:
+    """Returns the property that a name in CEL refers to, or None if the name has an invalid escape sequence."""
+    if name[2:-2] in KEYWORDS and name == escape_keyword(name[2:-2]):
+        return name[2:-2]
+    try:
+        return _ESCAPE.sub(lambda found: _UNESCAPES[found[0]], name)
+    except KeyError:
+        return None
+
+
 def to_cel(value: Any, schema: Schema, *, is_whole: bool = False) -> Any:
-    """Converts a value to CEL. `is_whole` is true for a resource root, which has apiVersion, kind and metadata."""
-    if isinstance(value, dict):
-        return _map(value, schema, is_whole or schema.embedded)
-    if isinstance(value, list):
-        items = schema.items
-        return [each if items is None else to_cel(each, items) for each in value]
-    if schema.type == "number" and isinstance(value, int) and not isinstance(value, bool):
+    """Converts a value to CEL. `is_whole` is true for a resource root, which has apiVersion, kind and metadata.
+
+    Raises EvaluationError if the value does not match the schema. Upstream: UnstructuredToVal.
+    """
+    kind, type_ = value.__class__, schema.type
+    if kind is str and type_ == "string":
+        return _parse(value, schema.format) if schema.format in _FORMATS else value
+    if kind is dict and type_ == "object":
+        return _Fields(value, schema, is_whole or schema.embedded)
+    if kind is list and type_ == "array" and schema.items is not None:
+        return _convert_list(value, schema, schema.items)
+    if value is None and not schema.nullable:
+        raise EvaluationError("invalid data, got null for schema with nullable=false")
+    if value is None or _JSON_TYPES[kind] in schema.types:
+        return value
+    if kind is int and type_ == "number":
         return float(value)
-    if schema.type == "integer" and isinstance(value, float):
-        return int(value)
-    if schema.type == "string" and schema.format in _FORMATS and isinstance(value, str):
+    if not schema.types:
+        return _Untyped(value)
+    expected = _EXPECTED["int-or-string" if schema.int_or_string else type_].format(_GO_TYPES[kind])
+    raise EvaluationError(f"invalid data, expected {expected}")
+
+
+def _parse(text: str, format_: str) -> Any:
+    parse, name = _FORMATS[format_]
+    try:
+        return parse(text)
+    except ValueError as error:
+        raise EvaluationError(f"Invalid {name} {text}: {error}") from None
+
+
+def _convert_list(values: list[Any], schema: Schema, items: Schema) -> _List:
+    converted: _List = _Set() if schema.list_type == "set" else _List()
+    if schema.list_type == "map":
+        converted = _MapList(tuple(escape(key) or key for key in schema.list_keys))
+    for value in values:
         try:
-            return _FORMATS[schema.format][1](value)
-        except ValueError:  # such as a duration of more than 292 years
-            return value
-    return value
-
-
-def _map(value: dict[str, Any], schema: Schema, is_whole: bool) -> dict[str, Any]:
-    if not schema.properties and not is_whole:
-        additional = schema.additional
-        return {key: inner if additional is None else to_cel(inner, additional) for key, inner in value.items()}
-    converted = {}
-    for key, inner in value.items():
-        found = schema.properties.get(key)
-        if is_whole and key in ("apiVersion", "kind"):
-            converted[key] = inner
-        elif is_whole and key == "metadata":
-            converted[key] = {name: inner[name] for name in ("name", "generateName") if name in inner}
-        elif found is not None:
-            escaped = escape(key)
-            if escaped is not None:
-                converted[escaped] = to_cel(inner, found)
+            converted.append(to_cel(value, items))
+        except EvaluationError as error:
+            converted.append(Invalid(str(error)))
     return converted
 
 
-def _to_timestamp(value: str) -> Any:
-    return parse_timestamp(f"{value}T00:00:00Z" if len(value) == 10 else value)
+def _is_identical(left: Any, right: Any, run: Evaluation) -> bool:
+    """Compares two JSON values that have no schema."""
+    run.work(len(encode(left)) / 10)
+    return same(left, right)
 
 
-def _to_duration(value: str) -> Duration:
-    """Parses a duration in Go's format, or whole numbers with longer units, such as "1d" and "2 weeks"."""
+class _Untyped:
+    """A value whose schema has no type. It can only be compared. Upstream: unknownPreserved."""
+
+    __slots__ = ("raw",)
+    cel_type = CelType("unknown")
+
+    def __init__(self, raw: Any) -> None:
+        self.raw = raw
+
+    def equals(self, other: Any, run: Evaluation) -> bool:
+        return _is_identical(self.raw, other.raw if isinstance(other, _Untyped) else other, run)
+
+
+class _Fields(dict[str, Any]):
+    """An object or a map, whose values are converted when they are first read. Upstream: unstructuredMap.
+
+    Its size includes null properties and unknown fields, although rules cannot read them.
+    """
+
+    __slots__ = ("_additional", "_properties", "raw")
+
+    def __init__(self, raw: Object, schema: Schema, is_whole: bool) -> None:
+        self.raw = raw
+        self._properties = {**schema.properties, **_WHOLE.properties} if is_whole else schema.properties
+        self._additional = None if self._properties else schema.additional
+
+    def __missing__(self, name: Any) -> Any:
+        if name.__class__ is not str:
+            raise no_overload()
+        if self._additional is not None:
+            value = self[name] = to_cel(self.raw[name], self._additional)
+            return value
+        key = _unescape(name) if "__" in name else name
+        if key is None or (value := self.raw.get(key)) is None:
+            raise KeyError(name)
+        value = self[name] = to_cel(value, self._properties[key])
+        return value
+
+    def __contains__(self, name: object) -> bool:
+        return self._find(name) is not _ABSENT
+
+    def __len__(self) -> int:
+        return len(self.raw)
+
+    def __iter__(self) -> Iterator[str]:
+        if self._additional is not None:
+            return iter(self.raw)
+        return (escape(key) or key for key in self.raw if key in self._properties)
+
+    def items(self) -> Iterator[tuple[str, Any]]:  # type: ignore[override]
+        return ((name, self[name]) for name in self if name in self)
+
+    def _find(self, name: Any) -> Any:
+        try:
+            return self[name]
+        except KeyError:
+            return _ABSENT
+
+    def equals(self, other: Any, run: Evaluation) -> bool:
+        """Compares all fields. An unknown field counts only if both objects have it."""
+        if not isinstance(other, dict):
+            raise no_overload()
+        if len(self) != len(other):
+            return False
+        run.work(len(self))
+        for key, value in self.raw.items():
+            if self._additional is not None or key in self._properties:
+                mine, theirs = self._find(key), other[key] if key in other else _ABSENT  # noqa: SIM401 - `get` is not lazy
+                if mine is not theirs if _ABSENT is mine or _ABSENT is theirs else not equal(mine, theirs, run):
+                    return False
+            elif not isinstance(other, _Fields):
+                raise no_overload()
+            elif key in other.raw and not _is_identical(value, other.raw[key], run):
+                return False
+        return True
+
+
+class _List(list[Any]):
+    """A list of a custom resource. Upstream: unstructuredList."""
+
+    __slots__ = ()
+
+    def equals(self, other: Any, run: Evaluation) -> bool:
+        if not isinstance(other, list):
+            raise no_overload()
+        run.work(len(self))
+        return len(self) == len(other) and self._has_items_of(other, run)
+
+    def _has_items_of(self, other: list[Any], run: Evaluation) -> bool:
+        return all(equal(one, two, run) for one, two in zip(self, other, strict=True))
+
+    def concatenate(self, other: list[Any]) -> list[Any]:
+        return [*self, *other]
+
+
+class _Set(_List):
+    """A list of type `set`. Comparisons ignore its order, and `+` appends only new items. Upstream: unstructuredSetList."""
+
+    __slots__ = ()
+
+    def _has_items_of(self, other: list[Any], run: Evaluation) -> bool:
+        return set(map(_set_key, self)) == set(map(_set_key, other))
+
+    def concatenate(self, other: list[Any]) -> list[Any]:
+        known = set(map(_set_key, self))
+        return _Set(
+            [*self, *(item for key, item in {_set_key(item): item for item in other}.items() if key not in known)]
+        )
+
+
+def _set_key(item: Any) -> Hashable:
+    """Returns the identity of an item of a set. The same time in two offsets is two items, and so are 1 and 1.0."""
+    if isinstance(item, Invalid):
+        raise EvaluationError(item.message)
+    if isinstance(item, list | dict):
+        raise EvaluationError("listSet operations are only supported on lists of scalar values")
+    return encode(item.raw) if isinstance(item, _Untyped) else (item.__class__, item, getattr(item, "offset_s", 0))
+
+
+class _MapList(_List):
+    """A list of type `map`. Comparisons ignore its order, and `+` replaces items by key. Upstream: unstructuredMapList.
+
+    Attributes:
+        keys: The escaped names of the key fields.
+        is_merged: Whether `+` returned this list.
+    """
+
+    __slots__ = ("is_merged", "keys")
+
+    def __init__(self, keys: tuple[str, ...], items: Iterable[Any] = (), *, is_merged: bool = False) -> None:
+        super().__init__(items)
+        self.keys = keys
+        self.is_merged = is_merged
+
+    def _key(self, item: Any) -> Hashable:
+        return tuple(_set_key(item[key]) if isinstance(item, dict) and key in item else None for key in self.keys)
+
+    def _raw_key(self, item: Any) -> Hashable:
+        """Looks up the escaped names in the JSON, like toMapKey. That ignores a key field such as `namespace`."""
+        return tuple(encode(item.raw.get(key)) for key in self.keys) if isinstance(item, _Fields) else object()
+
+    def _has_items_of(self, other: list[Any], run: Evaluation) -> bool:
+        key_of = self._key if self.is_merged else self._raw_key
+        mine, keys = {key_of(item): item for item in self}, list(map(key_of, other))
+        pairs = zip(keys, other, strict=True)
+        return all(key in mine and equal(mine[key], item, run) for key, item in pairs) and len(set(keys)) == len(mine)
+
+    def concatenate(self, other: list[Any]) -> list[Any]:
+        merged = _MapList(self.keys, self, is_merged=True)
+        indexes = {self._key(item): index for index, item in enumerate(self)}
+        for item in other:
+            index = indexes.get(self._key(item))
+            if index is None:
+                merged.append(item)
+            else:
+                merged[index] = item
+        return merged
+
+
+def _to_date(text: str) -> Timestamp:
+    return parse_timestamp(f"{text}T00:00:00Z")
+
+
+def _to_time(text: str) -> Timestamp:
+    """Parses a time, which is in UTC if it has no offset. Upstream: strfmt.ParseDateTime."""
     try:
-        return parse_cel_duration(value)
+        return parse_timestamp(text) if text else Timestamp(0)
     except ValueError:
-        if len(value) > _MAX_DURATION_CHARS:
-            raise
-        total = sum(int(number) * _unit_ns(unit.lower()) for number, unit in _DURATION_TERM.findall(value))
-        if not 0 < total < 2**63:
-            raise
-        return Duration(total)
+        return parse_timestamp(f"{text}Z")
 
 
-def _unit_ns(unit: str) -> int:
-    """Returns the length of a time unit in nanoseconds, or 0 for an unknown unit."""
-    return next((ns for names, ns in _UNITS if unit in names or unit.startswith(names[-1])), 0)
+def _to_bytes(text: str) -> bytes:
+    """Decodes base64 with the alphabet for URLs, although validation requires the standard one. Upstream: strfmt.Base64."""
+    joined = text.replace("\r", "").replace("\n", "")
+    if not _BASE64.fullmatch(joined):
+        wrong = _NOT_BASE64.search(text)
+        raise ValueError(f"illegal base64 data at input byte {wrong.start() if wrong else len(text) // 4 * 4}")
+    return urlsafe_b64decode(joined)
 
 
-_FORMATS: dict[str, tuple[str, Callable[[str], Any]]] = {
-    "date-time": ("timestamp", _to_timestamp),
-    "datetime": ("timestamp", _to_timestamp),
-    "date": ("timestamp", _to_timestamp),
-    "duration": ("duration", _to_duration),
-    "byte": ("bytes", partial(b64decode, validate=True)),
+_FORMATS: dict[str, tuple[Callable[[str], Any], str]] = {
+    "date-time": (_to_time, "date-time formatted string"),
+    "date": (_to_date, "date formatted string"),
+    "duration": (lambda text: Duration(parse_schema_duration(text)), "duration"),
+    "byte": (_to_bytes, "byte formatted string"),
 }
-"""For each string format, its CEL type and a parser that raises ValueError."""
+"""For each string format, a parser that raises ValueError, and its name in errors."""

@@ -56,6 +56,29 @@ class ValidationRule:
         return all(program is None or program.is_quick for program in (self.program, self.message_program))
 
 
+class _Variables(dict[str, Any]):
+    """The variables `self` and `oldSelf`, which are converted when they are first read."""
+
+    __slots__ = ("_is_optional", "_is_whole", "_old", "_schema", "_value")
+
+    def __init__(self, value: Any, old: Any, schema: Schema, is_whole: bool, *, is_optional: bool = False) -> None:
+        self._value = value
+        self._old = old
+        self._schema = schema
+        self._is_whole = is_whole
+        self._is_optional = is_optional
+
+    def __missing__(self, name: str) -> Any:
+        raw, is_optional = (self._value, False) if name == "self" else (self._old, self._is_optional)
+        if raw is None:
+            if is_optional:
+                return NONE
+            raise KeyError(name)
+        value = to_cel(raw, self._schema, is_whole=self._is_whole)
+        value = self[name] = Optional(value) if is_optional else value
+        return value
+
+
 class Expressions:
     """The compiled rules of a schema and of its nested schemas."""
 
@@ -103,11 +126,8 @@ class Expressions:
             if is_same and not rule.uses_old:
                 continue
             if data is None:
-                former = None if old is None else to_cel(old, self._schema, is_whole=is_whole)
-                data = {"self": to_cel(value, self._schema, is_whole=is_whole), "oldSelf": former}
-            variables = data
-            if rule.is_optional:
-                variables = {**data, "oldSelf": NONE if old is None else Optional(data["oldSelf"])}
+                data = _Variables(value, old, self._schema, is_whole)
+            variables = _Variables(value, old, self._schema, is_whole, is_optional=True) if rule.is_optional else data
             cause = _evaluate_rule(rule, variables, self._schema.type, value, path, budget)
             if cause is not None:
                 causes.append(cause)
@@ -173,7 +193,7 @@ def _evaluate_rule(
         return invalid(where, type_name, why)
     except EvaluationError as error:
         why = f"{error} evaluating rule: {message}"
-        if str(error) == "no such overload":
+        if str(error).startswith("no such overload"):
             why = f"'{error}': call arguments did not match a supported operator, function or macro signature for rule: {message}"
         return invalid(where, type_name, why)
     message = _message(rule, data, budget) or rule.message or f"failed rule: {message}"

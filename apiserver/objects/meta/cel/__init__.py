@@ -23,7 +23,6 @@ from apiserver.objects.meta.cel.functions.quantities import Quantity, Semver
 from apiserver.objects.meta.cel.functions.times import (
     format_cel_duration,
     format_timestamp,
-    parse_cel_duration,
     parse_timestamp,
 )
 from apiserver.objects.meta.cel.nodes import find_names

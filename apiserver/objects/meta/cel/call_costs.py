@@ -14,14 +14,12 @@ from typing import NamedTuple
 from apiserver.objects.meta.cel import nodes
 from apiserver.objects.meta.cel.evaluator import LIST_COST, STRUCT_COST
 from apiserver.objects.meta.cel.functions.authorization import CHECK_COST
-from apiserver.objects.meta.cel.functions.declaring import CHARACTER, Overload
+from apiserver.objects.meta.cel.functions.declaring import PATTERN, Overload
 from apiserver.objects.meta.cel.types import ANY, BYTES, DYN, LIST, STRING, CelType
+from apiserver.objects.meta.cel.values import CHARACTER
 
 UNBOUNDED = 2**64 - 1
 """The largest cost and size. Upstream's arithmetic saturates at this value."""
-
-PATTERN = 0.25
-"""The factor for each character of a regular expression. It is multiplied by the cost of reading the string."""
 
 MAX_FORMAT_PATTERN = 128
 """The length of the longest regular expression of a named format."""

@@ -9,22 +9,58 @@ Upstream: cel-go's package interpreter.
 from __future__ import annotations
 
 from collections.abc import Callable
+from math import ceil
 from typing import Any
 
 from apiserver.objects.meta.cel import nodes
 from apiserver.objects.meta.cel.errors import EvaluationError
-from apiserver.objects.meta.cel.functions.declaring import Overload
-from apiserver.objects.meta.cel.values import NONE, Evaluation, Optional, Uint, class_type, equal, no_overload
+from apiserver.objects.meta.cel.functions import functions
+from apiserver.objects.meta.cel.functions.declaring import Overload, search
+from apiserver.objects.meta.cel.functions.formatting import show
+from apiserver.objects.meta.cel.values import (
+    CHARACTER,
+    KEY_TYPES,
+    NONE,
+    Duration,
+    Evaluation,
+    Invalid,
+    Optional,
+    Timestamp,
+    check_valid,
+    class_type,
+    comparison_cost,
+    contains,
+    equal,
+    go_name,
+    has_key,
+    is_equal,
+    no_overload,
+    type_name,
+)
+from apiserver.objects.meta.structural.patterns import compile_pattern
 
 Step = Callable[[Evaluation], Any]
 """A compiled node: a closure that returns the node's value."""
+
+_COST_BY_OVERLOAD = frozenset(("_+_", "_<_", "_<=_", "_>_", "_>=_", "string", "bytes", "sort"))
+"""Functions that cost 1 if the checker leaves several overloads, because cel-go looks their cost up by the overload."""
+_CHECK_FIRST_ARGUMENT = frozenset(
+    ("_+_", "_-_", "_*_", "_/_", "_%_", "_<_", "_<=_", "_>_", "_>=_", "-_", "size", "matches", "sort")
+)
+_CHECK_OWN_ARGUMENTS = frozenset(("!_", "contains", "startsWith", "endsWith", "find", "findAll"))
+"""Functions whose "no such overload" does not show the types of the arguments."""
 
 
 def build_call(node: nodes.Call, operands: list[Step]) -> Step:
     """Compiles a call. `operands` are the target, if there is one, and the arguments."""
     if node.name in _OPERATORS:
         return _OPERATORS[node.name](*operands)
-    return _operation(operands, node.overloads) if len(operands) == 2 else _function(operands, node.overloads)
+    if node.name == "@in":
+        return _membership(*operands, is_typed=len(node.overloads) == 1)
+    overloads = node.overloads
+    if len(overloads) > 1 and node.name in _COST_BY_OVERLOAD:
+        overloads = [each._replace(cost=None, work=each.cost or each.work) for each in overloads]
+    return _operation(operands, overloads) if len(operands) == 2 else _function(operands, overloads)
 
 
 def _function(operands: list[Step], overloads: list[Overload]) -> Step:
@@ -46,8 +82,6 @@ def _operation(operands: list[Step], overloads: list[Overload]) -> Step:
         run.left -= 1
         try:
             return function(left, right)
-        except TypeError:
-            raise no_overload() from None
         except (ValueError, ArithmeticError) as error:
             raise EvaluationError(str(error)) from None
 
@@ -70,115 +104,168 @@ class _Invocation:
 
     def __call__(self, run: Evaluation, values: list[Any]) -> Any:
         classes = tuple([value.__class__ for value in values])
-        overload = self._cache.get(classes) or self._find(classes)
-        run.left -= 1
+        overload = self._cache.get(classes) or self._find(classes, values)
+        run.spend(1 if overload.cost is None else overload.cost(*values))
+        if overload.work is not None:
+            run.work(overload.work(*values))
         try:
-            if overload.cost is not None:
-                run.spend(overload.cost(*values))
             return overload.call(run, *values) if overload.needs_evaluation else overload.call(*values)
         except EvaluationError:
             raise
         except TypeError:
-            raise no_overload() from None
+            raise _mismatch(overload.name, values) from None
         except (ValueError, ArithmeticError) as error:
             raise EvaluationError(str(error)) from None
 
-    def _find(self, classes: tuple[type, ...]) -> Overload:
+    def _find(self, classes: tuple[type, ...], values: list[Any]) -> Overload:
+        check_valid(*values)
         for overload in self._overloads:
             if overload.takes(classes):
                 self._cache[classes] = overload
-                if overload.cost is None and not overload.needs_evaluation:
+                if overload.cost is None and overload.work is None and not overload.needs_evaluation:
                     self.plain[classes] = overload.call
                 return overload
-        raise no_overload()
+        raise _mismatch(self._overloads[0].name, values)
+
+
+def _mismatch(name: str, values: list[Any]) -> EvaluationError:
+    """Returns the error for arguments that no overload accepts. Upstream: evalBinary and MaybeNoSuchOverload."""
+    if name in _CHECK_OWN_ARGUMENTS:
+        return no_overload()
+    if name not in _CHECK_FIRST_ARGUMENT:
+        return no_overload(f"{name}({', '.join(map(type_name, values))})")
+    first = values[0].__class__
+    is_accepted = any(each.parameters[0].name == class_type(first).name for each in functions()[name])
+    is_unnamed = is_accepted or first in (str, Duration, Timestamp) or (name == "-_" and first is bool)
+    return no_overload("" if is_unnamed else name)
 
 
 def check_key(value: Any) -> Any:
     """Returns the value. Raises EvaluationError if it cannot be the key of a map."""
-    if not isinstance(value, str | int | float):
+    if value.__class__ not in KEY_TYPES:
         raise EvaluationError(f"unsupported key type: {class_type(value.__class__)}")
     return value
 
 
-def no_item(value: Any, key: Any) -> EvaluationError:
-    """Returns the error for a failed lookup. Values without fields, such as null and strings, count as empty maps."""
-    if value.__class__ is list:
-        return EvaluationError(f"unsupported index type '{class_type(key.__class__)}' in list")
-    return EvaluationError(f"no such key: {key}")
+def get_item(values: Any, key: Any) -> Any:
+    """Returns a field or item. Values without fields, such as null and strings, count as empty maps."""
+    found = find_item(values, key)
+    if found is NONE:
+        raise EvaluationError(f"{'index out of bounds' if isinstance(values, list) else 'no such key'}: {show(key)}")
+    return found.value
 
 
-def find_item(value: Any, key: Any) -> Optional:
-    """Returns the field or item as an optional."""
-    if value.__class__ is Optional:
-        if value is NONE:
-            return NONE
-        value = value.value
-    if isinstance(value, dict):
+def find_item(values: Any, key: Any) -> Optional:
+    """Returns a field or item as an optional. Upstream: refQualify."""
+    if key.__class__ not in KEY_TYPES:
+        raise EvaluationError(f"invalid qualifier type: {go_name(key.__class__)}")
+    if values.__class__ is Optional:
+        values = values.value
+    if isinstance(values, dict):
         try:
-            return Optional(value[key])
+            return Optional(values[key]) if key.__class__ is str or has_key(values, key) else NONE
         except KeyError:
             return NONE
-    if value.__class__ is not list:
+    if not isinstance(values, list):
         return NONE
-    if key.__class__ is not int:
-        raise no_item(value, key)
-    return Optional(value[key]) if 0 <= key < len(value) else NONE
+    if key.__class__ in (str, bool):
+        raise EvaluationError(f"unsupported index type '{type_name(key)}' in list")
+    if key % 1 or not -(2**63) <= key < 2**63:
+        raise EvaluationError(f"unsupported index value {show(key)} in list")
+    if not 0 <= key < len(values):
+        return NONE
+    if key.__class__ is not int and values.__class__ is not list:  # the list of a custom resource
+        raise EvaluationError(f"unsupported index: {show(key)}")
+    item = values[int(key)]
+    if item.__class__ is Invalid:
+        raise EvaluationError(item.message)
+    return Optional(item)
 
 
 # Operators ----------------------------------------------------------------------------------------------------------------
 
 
-def _equality(left: Step, right: Step) -> Step:
-    return lambda run: equal(left(run), right(run), run)
+def _comparison(is_negated: bool) -> Callable[[Step, Step], Step]:
+    """Returns the builder of `==` or `!=`. Values that cannot be compared are an error for `==`, and differ for `!=`."""
+    compare = is_equal if is_negated else equal
+
+    def build(left: Step, right: Step) -> Step:
+        def step(run: Evaluation) -> bool:
+            one, other = left(run), right(run)
+            if one.__class__ is str and other.__class__ is str:
+                run.left -= ceil(min(len(one), len(other)) * CHARACTER)
+                return (one == other) is not is_negated
+            run.spend(comparison_cost(one, other))
+            return compare(one, other, run) is not is_negated
+
+        return step
+
+    return build
 
 
-def _inequality(left: Step, right: Step) -> Step:
-    return lambda run: not equal(left(run), right(run), run)
-
-
-def _membership(left: Step, right: Step) -> Step:
+def _membership(left: Step, right: Step, *, is_typed: bool) -> Step:
     def is_in(run: Evaluation) -> bool:
         value, values = left(run), right(run)
-        if isinstance(values, dict):
-            run.left -= 1
-            return check_key(value) in values
-        if values.__class__ is not list:
+        if isinstance(values, list):
+            run.spend(len(values) if is_typed else 1)
+            return contains(values, value, run)
+        run.left -= 1
+        if not isinstance(values, dict):
             raise no_overload()
-        return any(equal(value, each, run) for each in values)
+        return has_key(values, value)
 
     return is_in
 
 
-def _index(target: Step, key: Step) -> Step:
-    def index(run: Evaluation) -> Any:
-        values, wanted = target(run), key(run)
-        run.left -= 1
-        if values.__class__ is Optional:
-            return find_item(values, wanted)
-        if isinstance(values, dict):
-            try:
-                return values[check_key(wanted)]
-            except KeyError:
-                raise EvaluationError(f"no such key: {wanted}") from None
-        if values.__class__ is not list or wanted.__class__ not in (int, Uint, float):
-            raise no_item(values, wanted)
-        if wanted % 1:
+def build_constant_membership(left: Step, values: list[Any]) -> Step | None:
+    """Compiles `in` for a constant list of scalars, which costs nothing. Upstream: maybeOptimizeSetMembership."""
+    if not values:
+        return lambda run: False
+    if any(each.__class__ not in KEY_TYPES for each in values):
+        return None
+    members = {(each.__class__ is bool, each) for each in values}
+
+    def is_member(run: Evaluation) -> bool:
+        value = left(run)
+        return value.__class__ in KEY_TYPES and (value.__class__ is bool, value) in members
+
+    return is_member
+
+
+def build_constant_match(target: Step, pattern: str, *, is_method: bool) -> Step:
+    """Compiles `matches` for a constant pattern. Raises PatternError. Upstream: MatchesRegexOptimization."""
+    compiled, size = compile_pattern(pattern), len(pattern)
+
+    def matches(run: Evaluation) -> bool:
+        text = target(run)
+        if text.__class__ is not str:
             raise no_overload()
-        if not 0 <= wanted < len(values):
-            raise EvaluationError(f"index out of bounds: {int(wanted)}")
-        return values[int(wanted)]
+        cost = search(text, size)
+        run.spend(cost if is_method else 1)
+        run.work(cost)
+        return compiled.search(text.encode()) is not None
 
-    return index
+    return matches
 
 
-def _optional_index(target: Step, key: Step) -> Step:
-    def index(run: Evaluation) -> Optional:
-        run.left -= 1
-        return find_item(target(run), key(run))
+def _alternative(unwraps: bool) -> Callable[[Step, Step], Step]:
+    """Returns the builder of `orValue` or `or`. They cost nothing, and evaluate their argument only if it is needed."""
 
-    return index
+    def build(left: Step, right: Step) -> Step:
+        def step(run: Evaluation) -> Any:
+            found = left(run)
+            if found.__class__ is not Optional:
+                raise no_overload()
+            return right(run) if found is NONE else found.value if unwraps else found
+
+        return step
+
+    return build
 
 
 _OPERATORS: dict[str, Callable[[Step, Step], Step]] = {
-    "_==_": _equality, "_!=_": _inequality, "@in": _membership, "_[_]": _index, "_[?_]": _optional_index,
-}  # fmt: skip
+    "_==_": _comparison(is_negated=False),
+    "_!=_": _comparison(is_negated=True),
+    "orValue": _alternative(unwraps=True),
+    "or": _alternative(unwraps=False),
+}

@@ -1,7 +1,7 @@
 """The CEL evaluator: compiles a checked syntax tree to closures, each of which returns the value of its node.
 
-Costs are approximately those of cel-go: 1 for a name, a field or a call, 10 for a list, 30 for a map, more for long strings and
-lists. Loops and calls check the limit.
+Costs are those of cel-go: 1 for a name, a field or a call, 10 for a list, 30 for a map, more for long strings and lists.
+Constants cost nothing, and neither do lists, maps and conversions of constants. Loops and calls check the limit.
 
 Upstream: cel-go's package interpreter.
 """
@@ -12,18 +12,41 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 from apiserver.objects.meta.cel import nodes
-from apiserver.objects.meta.cel.calls import Step, build_call, check_key, find_item, no_item
+from apiserver.objects.meta.cel.calls import (
+    Step,
+    build_call,
+    build_constant_match,
+    build_constant_membership,
+    check_key,
+    find_item,
+    get_item,
+)
 from apiserver.objects.meta.cel.checker import TYPE_NAMES, dotted_name
 from apiserver.objects.meta.cel.errors import CostError, EvaluationError
+from apiserver.objects.meta.cel.functions.formatting import show
+from apiserver.objects.meta.cel.functions.lists import pairwise_cost, sort_by
 from apiserver.objects.meta.cel.nodes import Expr
-from apiserver.objects.meta.cel.types import StructType, escape_keyword
-from apiserver.objects.meta.cel.values import NONE, Evaluation, Optional, go_name, no_overload
+from apiserver.objects.meta.cel.types import StructType
+from apiserver.objects.meta.cel.values import (
+    NONE,
+    Evaluation,
+    Invalid,
+    Optional,
+    decide,
+    go_name,
+    no_overload,
+    type_name,
+)
+from apiserver.objects.meta.structural.patterns import compile_pattern
 
 LIST_COST = 10
 MAP_COST = 30
 STRUCT_COST = 40
-ITERATION_COST = 3
-"""The cost of each iteration of a macro, without that of its expressions."""
+
+_CONVERSIONS = frozenset(("bool", "bytes", "double", "duration", "dyn", "int", "string", "timestamp", "type", "uint"))
+_SEARCHES = ("matches", "find", "findAll")
+_INDEXING = ("_[_]", "_[?_]")
+_CONSTANT_BUDGET = 10**9
 
 
 class Builder:
@@ -39,27 +62,70 @@ class Builder:
     def __init__(self, variables: Iterable[str]) -> None:
         self._variables = frozenset(variables)
         self._scope: dict[str, int] = {}
+        self._constants: dict[Step, Any] = {}
         self.slots = 0
 
     def build(self, node: Expr) -> Step:
-        """Calls the method for the class of the node, such as `_literal`."""
+        """Calls the method for the class of the node, such as `_literal`.
+
+        Raises EvaluationError or PatternError for an invalid constant.
+        """
         step: Step = getattr(self, f"_{node.__class__.__name__.lower()}")(node)
         return step
 
     def _literal(self, node: nodes.Literal) -> Step:
-        value = node.value
-        return lambda run: value
+        return self._constant(node.value)
 
-    def _name(self, node: nodes.Name) -> Step:
+    def _constant(self, value: Any) -> Step:
+        def constant(run: Evaluation) -> Any:
+            return value
+
+        self._constants[constant] = value
+        return constant
+
+    def _fold_constants(self, step: Step, operands: Iterable[Step]) -> Step:
+        """Evaluates a step now if all its operands are constants. Raises EvaluationError. Upstream: decOptimize."""
+        if any(operand not in self._constants for operand in operands):
+            return step
+        return self._constant(step(Evaluation({}, 0, _CONSTANT_BUDGET, _CONSTANT_BUDGET)))
+
+    # ---- names, fields and items ----
+
+    def _path(self, node: Expr, cost: int) -> Step:
+        """Compiles the start of a path such as `a.b[c]`, which cel-go calls an attribute.
+
+        The start costs 1, and each field or index 1 more. `cost` is 0 where cel-go does not charge for the start: in
+        `has`, in an index, and in the branches of a conditional.
+        """
+        if isinstance(node, nodes.Name):
+            return self._name(node, cost)
+        if isinstance(node, nodes.Select):
+            return self._select(node, cost)
+        if isinstance(node, nodes.Call) and node.name in _INDEXING:
+            return self._index(node, cost)
+        step = self.build(node)
+        if not cost or isinstance(node, nodes.Choice):
+            return step
+
+        def start(run: Evaluation) -> Any:
+            run.left -= cost
+            return step(run)
+
+        return start
+
+    def _name(self, node: nodes.Name, cost: int = 1) -> Step:
         name = node.name
         slot = self._scope.get(name)
 
         def from_macro(run: Evaluation) -> Any:
-            run.left -= 1
-            return run.slots[slot]  # type: ignore[index]
+            run.left -= cost
+            value = run.slots[slot]  # type: ignore[index]
+            if value.__class__ is Invalid:
+                raise EvaluationError(value.message)
+            return value
 
         def from_data(run: Evaluation) -> Any:
-            run.left -= 1
+            run.left -= cost
             try:
                 return run.data[name]
             except KeyError:
@@ -67,60 +133,68 @@ class Builder:
 
         if slot is not None:
             return from_macro
-        if name in self._variables:
-            return from_data
-        named = TYPE_NAMES[name]
-        return lambda run: named
+        return from_data if name in self._variables else self._constant(TYPE_NAMES[name])
 
-    def _select(self, node: nodes.Select) -> Step:
+    def _select(self, node: nodes.Select, cost: int = 1) -> Step:
         path = dotted_name(node)
         if path in self._variables or path in TYPE_NAMES:
-            return self._name(nodes.Name(node.at, path))
-        target, name = self.build(node.target), node.name
-        escaped = escape_keyword(name)
+            return self._name(nodes.Name(node.at, path), cost)
+        target, name = self._path(node.target, 0 if node.is_test else cost), node.name
 
         def select(run: Evaluation) -> Any:
             value = target(run)
+            if not isinstance(value, dict):
+                return _qualify(run, value, name)
             run.left -= 1
-            if isinstance(value, dict):
-                try:
-                    return value[name]
-                except KeyError:
-                    if escaped in value:
-                        return value[escaped]
-                    raise EvaluationError(f"no such key: {name}") from None
-            if value.__class__ is Optional:
-                return find_field(value)
-            raise no_item(value, name)
-
-        def find_field(value: Any) -> Optional:
-            found = find_item(value, name)
-            return find_item(value, escaped) if found is NONE else found
+            try:
+                return value[name]
+            except KeyError:
+                raise EvaluationError(f"no such key: {name}") from None
 
         def test(run: Evaluation) -> bool:
-            return find_field(target(run)) is not NONE
-
-        def find(run: Evaluation) -> Optional:
             value = target(run)
+            if value.__class__ is Optional:
+                return _find(run, value, name) is not NONE
             run.left -= 1
-            return find_field(value)
+            return find_item(value, name) is not NONE
 
-        return test if node.is_test else find if node.is_optional else select
+        return test if node.is_test else (lambda run: _find(run, target(run), name)) if node.is_optional else select
+
+    def _index(self, node: nodes.Call, cost: int = 1) -> Step:
+        target, key = self._path(node.arguments[0], cost), self._path(node.arguments[1], 0)
+        qualify = _qualify if node.name == "_[_]" else _find
+
+        def index(run: Evaluation) -> Any:
+            values = target(run)
+            return NONE if values is NONE else qualify(run, values, key(run))
+
+        return index
 
     # ---- calls ----
 
     def _call(self, node: nodes.Call) -> Step:
+        if node.name in _INDEXING:
+            return self._index(node)
         operands = [self.build(operand) for operand in ([] if node.target is None else [node.target]) + node.arguments]
-        return build_call(node, operands)
+        if node.name == "@in" and len(node.overloads) == 1 and isinstance(self._constants.get(operands[1]), list):
+            membership = build_constant_membership(operands[0], self._constants[operands[1]])
+            if membership is not None:
+                return membership
+        if node.name in _SEARCHES and isinstance(pattern := self._constants.get(operands[1]), str):
+            if node.name == "matches":
+                return build_constant_match(operands[0], pattern, is_method=node.target is not None)
+            compile_pattern(pattern)  # cel-go rejects an invalid constant pattern when it creates the program
+        call = build_call(node, operands)
+        return self._fold_constants(call, operands) if node.name in _CONVERSIONS else call
 
     def _logic(self, node: nodes.Logic) -> Step:
         terms, is_or = [self.build(term) for term in node.terms], node.is_or
-        return lambda run: _decide(run, terms, is_or)
+        return lambda run: decide(run, terms, is_or)
 
     def _choice(self, node: nodes.Choice) -> Step:
         condition = self.build(node.condition)
-        yes = self.build(node.yes)
-        no = self.build(node.no)
+        yes = self._path(node.yes, 0)
+        no = self._path(node.no, 0)
 
         def choose(run: Evaluation) -> Any:
             chosen = condition(run)
@@ -139,7 +213,7 @@ class Builder:
             run.left -= LIST_COST
             return [value for item, is_optional in items for value in _given(item(run), is_optional)]
 
-        return make
+        return self._fold_constants(make, (item for item, _ in items))
 
     def _entries(self, node: nodes.Entries) -> Step:
         entries = [(self.build(key), self.build(value), is_optional) for key, value, is_optional in node.entries]
@@ -149,13 +223,14 @@ class Builder:
             made: dict[Any, Any] = {}
             for key, value, is_optional in entries:
                 name = check_key(key(run))
-                for given in _given(value(run), is_optional):
-                    if name in made:
-                        raise EvaluationError(f"Failed with repeated key: {name}")
-                    made[name] = given
+                given = _given(value(run), is_optional, name)
+                if given:
+                    made[name] = given[0]
+                else:
+                    made.pop(name, None)
             return made
 
-        return make
+        return self._fold_constants(make, (step for key, value, _ in entries for step in (key, value)))
 
     def _struct(self, node: nodes.Struct) -> Step:
         fields = [(name, self.build(value), is_optional) for name, value, is_optional in node.fields]
@@ -164,7 +239,9 @@ class Builder:
 
         def make(run: Evaluation) -> Any:
             run.left -= STRUCT_COST
-            made = {name: given for name, value, is_optional in fields for given in _given(value(run), is_optional)}
+            made = {
+                name: given for name, value, is_optional in fields for given in _given(value(run), is_optional, name)
+            }
             return struct.build(made)
 
         return make
@@ -177,12 +254,15 @@ class Builder:
         assert body is not None
 
         def bind(run: Evaluation) -> Any:
+            before = run.left
             found = value(run)
             if kind:
                 if found.__class__ is not Optional:
-                    raise no_overload()
+                    raise no_overload(f"hasValue({type_name(found)})")
                 if found is NONE:
+                    run.left -= 2
                     return NONE
+                run.spend(before - run.left + (3 if kind == "optMap" else 2))  # cel-go evaluates the optional twice
                 found = found.value
             run.slots[slot] = found
             result = body(run)
@@ -209,95 +289,129 @@ class Builder:
         if node.kind in ("all", "exists"):
             assert condition is not None
             return _quantifier(iterations, condition, decisive=node.kind == "exists")
+        # These are the costs of the operations that cel-go's macros expand to, for each item that is chosen.
+        is_constant = result in self._constants
+        item_cost = {"one": 2, "map": 3, "entries": 2}.get(node.kind, 2 if is_constant else 2 + LIST_COST)
 
-        def chosen(run: Evaluation) -> Iterator[Any]:
-            """Yields the keys or indexes of the items for which the condition is true."""
-            for key in iterations(run):
+        def chosen(run: Evaluation) -> Iterator[tuple[Any, Any]]:
+            """Yields the key or index and the value of the items for which the condition is true."""
+            for entry in iterations(run):
                 holds = True if condition is None else condition(run)
                 if holds.__class__ is not bool:
                     raise no_overload()
                 if holds:
-                    yield key
+                    run.left -= item_cost
+                    yield entry
+            run.left -= 2 if node.kind == "one" else 1
 
         if node.kind == "one":
             return lambda run: sum(1 for _ in chosen(run)) == 1
         assert result is not None
-
-        def make_list(run: Evaluation) -> list[Any]:
-            run.left -= LIST_COST
-            return [result(run) for _ in chosen(run)]
-
-        def make_map(run: Evaluation) -> dict[Any, Any]:
-            run.left -= MAP_COST
-            return {key: result(run) for key in chosen(run)}
 
         def merge(run: Evaluation) -> dict[Any, Any]:
             made: dict[Any, Any] = {}
             for _ in chosen(run):
                 more = result(run)
                 if not isinstance(more, dict):
-                    raise no_overload()
-                run.spend(len(more))
+                    raise no_overload(f"cel.@mapInsert(map, {type_name(more)})")
+                run.work(len(more))
                 for key, value in more.items():
                     if key in made:
-                        raise EvaluationError(f"insert failed: key '{key}' already exists")
+                        raise EvaluationError(f"insert failed: key {show(key)} already exists")
                     made[key] = value
             return made
 
-        return {"list": make_list, "map": make_map, "entries": merge}[node.kind]
+        def sort(run: Evaluation) -> list[Any]:
+            pairs = [(value, result(run)) for _, value in chosen(run)]
+            keys = [key for _, key in pairs]
+            run.spend(2 + pairwise_cost(keys))
+            try:
+                return sort_by([value for value, _ in pairs], keys)
+            except ValueError as error:
+                raise EvaluationError(str(error)) from None
+
+        steps: dict[str, Step] = {
+            "list": lambda run: [result(run) for _ in chosen(run)],
+            "map": lambda run: {key: result(run) for key, _ in chosen(run)},
+            "entries": merge,
+            "sort": sort,
+        }
+        return steps[node.kind]
 
 
-def _iterations(source: Step, slots: list[int]) -> Callable[[Evaluation], Iterator[Any]]:
-    """Returns a generator that sets the variables of a macro for each item of its source, and yields the key or index."""
+def _find(run: Evaluation, values: Any, key: Any) -> Optional:
+    """Returns a field or item as an optional. A missing one costs nothing."""
+    found = find_item(values, key)
+    if found is not NONE:
+        run.left -= 1
+    return found
+
+
+def _qualify(run: Evaluation, values: Any, key: Any) -> Any:
+    """Returns a field or item. That of an optional is an optional."""
+    if values.__class__ is Optional:
+        return _find(run, values, key)
+    run.left -= 1
+    return get_item(values, key)
+
+
+_Iterations = Callable[[Evaluation], Iterator[tuple[Any, Any]]]
+
+
+def _iterations(source: Step, slots: list[int]) -> _Iterations:
+    """Returns a generator that sets the variables of a macro for each item, and yields the key or index and the value."""
     is_pair = len(slots) == 2
     first = slots[0]
     last = slots[-1]
 
-    def iterations(run: Evaluation) -> Iterator[Any]:
+    def iterations(run: Evaluation) -> Iterator[tuple[Any, Any]]:
         values = source(run)
-        is_map = isinstance(values, dict)
-        if not is_map and values.__class__ is not list:
-            raise EvaluationError(f"got '{go_name(values.__class__)}', expected iterable type")
+        entries: Iterable[tuple[Any, Any]]
+        if isinstance(values, list):
+            entries = enumerate(values)
+        elif isinstance(values, dict):
+            entries = values.items() if is_pair else ((key, key) for key in values)
+        else:
+            kind = go_name(values.__class__)
+            why = (
+                f"unsupported comprehension range type: {kind}" if is_pair else f"got '{kind}', expected iterable type"
+            )
+            raise EvaluationError(why)
         variables = run.slots
-        for key, value in values.items() if is_map else enumerate(values):
-            run.left -= ITERATION_COST
-            if run.left < 0:
+        for entry in entries:
+            run.work_left -= 1  # an iteration can be free
+            if run.left < 0 or run.work_left < 0:
                 raise CostError
-            variables[last] = value
-            if is_pair or is_map:
-                variables[first] = key
-            yield key
+            variables[first], variables[last] = entry
+            yield entry
 
     return iterations
 
 
-def _quantifier(iterations: Callable[[Evaluation], Iterator[Any]], condition: Step, *, decisive: bool) -> Step:
+def _quantifier(iterations: _Iterations, condition: Step, *, decisive: bool) -> Step:
     """Compiles the macro `exists` (`decisive` is True) or `all` (False)."""
-    return lambda run: _decide(run, (condition for _ in iterations(run)), decisive)
+    loop_cost = 3 if decisive else 2  # of cel-go's loop condition
+
+    def quantify(run: Evaluation) -> bool:
+        entries = iterations(run)
+
+        def steps() -> Iterator[Step]:
+            for _ in entries:
+                run.left -= loop_cost + 1
+                yield condition
+
+        result = decide(run, steps(), decisive)
+        run.left -= 1 if next(entries, None) is None else 1 + loop_cost
+        return result
+
+    return quantify
 
 
-def _decide(run: Evaluation, steps: Iterable[Step], decisive: bool) -> bool:
-    """Returns `decisive` if any step does, otherwise the opposite. Errors only count if no step returns `decisive`."""
-    first_error: EvaluationError | None = None
-    for step in steps:
-        try:
-            value = step(run)
-        except EvaluationError as error:
-            first_error = first_error or error
-            continue
-        if value is decisive:
-            return decisive
-        if value.__class__ is not bool:
-            first_error = first_error or no_overload()
-    if first_error is not None:
-        raise first_error
-    return not decisive
-
-
-def _given(value: Any, is_optional: bool) -> tuple[Any, ...]:
-    """Returns a tuple with the value, or an empty tuple for an optional without a value."""
+def _given(value: Any, is_optional: bool, key: Any = None) -> tuple[Any, ...]:
+    """Returns a tuple with the value, or an empty tuple for an optional without a value. `key` is that of an entry."""
     if not is_optional:
         return (value,)
     if value.__class__ is not Optional:
-        raise no_overload()
+        what = "list element" if key is None else f"entry '{show(key)}'"
+        raise EvaluationError(f"cannot initialize optional {what} from non-optional value {show(value)}")
     return () if value is NONE else (value.value,)

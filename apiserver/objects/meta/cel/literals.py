@@ -1,4 +1,4 @@
-"""Validates the literals and constants of a well-typed CEL expression.
+"""Validates the literals of a well-typed CEL expression.
 
 Upstream: cel-go's cel/validator.go, ext/formatting.go and interpreter/decorators.go.
 """
@@ -7,21 +7,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from typing import Any
 
 from apiserver.objects.meta.cel import nodes
-from apiserver.objects.meta.cel.errors import CostError, EvaluationError, InstantiationError, Problem
+from apiserver.objects.meta.cel.errors import EvaluationError, Problem
 from apiserver.objects.meta.cel.evaluator import Builder
 from apiserver.objects.meta.cel.nodes import Expr
 from apiserver.objects.meta.cel.types import DURATION, DYN, NULL, OPTIONAL, TIMESTAMP, CelType, describe
-from apiserver.objects.meta.cel.values import Evaluation
 from apiserver.objects.meta.structural.patterns import PatternError, compile_pattern
-
-MAX_CONSTANT_COST = 1_000_000
-"""The cost limit for evaluating a constant. The errors of a more expensive one appear only at run time."""
-
-_CONVERSIONS = ("bool", "bytes", "double", "duration", "dyn", "int", "string", "timestamp", "type", "uint")
-_SEARCHES = ("matches", "find", "findAll")
 
 _CLAUSE = re.compile(r"%(?:%|(?P<precision>\.[0-9]*)?(?P<verb>.?))", re.DOTALL)
 _HEX = ("int", "uint", "string", "bytes"), "only integers, byte buffers, and strings can be formatted as hex"
@@ -82,7 +74,7 @@ def _check_call(node: nodes.Call) -> Iterator[Problem]:
             if node.name == "matches":
                 compile_pattern(first.value)  # of `matches(text, pattern)`, cel-go compiles the text
             else:
-                _evaluate(node)
+                Builder(()).build(node)  # evaluates the constant
         except (PatternError, EvaluationError):
             yield first.at, f"invalid {node.name} argument"
 
@@ -124,29 +116,3 @@ def _find_wrong_type(node: Expr, allowed: tuple[str, ...]) -> Expr | None:
         return node
     elements = node.children if isinstance(node, nodes.Items | nodes.Entries) else []
     return next(filter(None, (_find_wrong_type(each, allowed) for each in elements)), None)
-
-
-def check_constants(node: Expr) -> bool:
-    """Evaluates conversions of constants and compiles constant patterns, as cel-go does when it creates a program.
-
-    Returns whether the node is a constant. Raises InstantiationError.
-    """
-    constants = list(map(check_constants, node.children))
-    if not isinstance(node, nodes.Call):
-        return isinstance(node, nodes.Literal | nodes.Items | nodes.Entries) and all(constants)
-    try:
-        if node.name in _CONVERSIONS and constants == [True]:
-            _evaluate(node)
-            return True
-        if node.name in _SEARCHES and constants[1] and isinstance(pattern := _evaluate(node.children[1]), str):
-            compile_pattern(pattern)
-    except (PatternError, EvaluationError) as error:
-        raise InstantiationError(str(error)) from None
-    return False
-
-
-def _evaluate(constant: Expr) -> Any:
-    try:
-        return Builder(()).build(constant)(Evaluation({}, 0, MAX_CONSTANT_COST))
-    except CostError:
-        return None

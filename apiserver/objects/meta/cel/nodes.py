@@ -126,7 +126,7 @@ class Fold(Expr):
     """A comprehension: a macro that loops over a list or map.
 
     Attributes:
-        kind: all, exists, one, list, map or entries (merges the maps that `result` returns).
+        kind: all, exists, one, list, sort, map or entries (merges the maps that `result` returns).
         names: One variable (for the item or key), or two (index and item, key and value).
     """
 

@@ -60,6 +60,7 @@ _FOLDS: dict[tuple[str, int], tuple[str, int, str]] = {
     ("existsOne", 3): ("one", 2, "c"), ("transformList", 3): ("list", 2, "r"), ("transformList", 4): ("list", 2, "cr"),
     ("transformMap", 3): ("map", 2, "r"), ("transformMap", 4): ("map", 2, "cr"),
     ("transformMapEntry", 3): ("entries", 2, "r"), ("transformMapEntry", 4): ("entries", 2, "cr"),
+    ("sortBy", 2): ("sort", 1, "r"),
 }  # fmt: skip
 
 

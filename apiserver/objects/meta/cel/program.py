@@ -10,19 +10,26 @@ from collections.abc import Mapping
 from typing import Any
 
 from apiserver.objects.meta.cel.checker import Checker, Structs
-from apiserver.objects.meta.cel.errors import CompileError, CostError, EvaluationError, join_errors
+from apiserver.objects.meta.cel.errors import CompileError, CostError, EvaluationError, InstantiationError, join_errors
 from apiserver.objects.meta.cel.evaluator import Builder
 from apiserver.objects.meta.cel.functions import functions
-from apiserver.objects.meta.cel.literals import check_constants, check_literals
+from apiserver.objects.meta.cel.literals import check_literals
 from apiserver.objects.meta.cel.nodes import Expr, find_names
 from apiserver.objects.meta.cel.parser import BIND, MAX_DEPTH, parse
 from apiserver.objects.meta.cel.types import CelType
 from apiserver.objects.meta.cel.values import Evaluation
+from apiserver.objects.meta.structural.patterns import PatternError
 
 MAX_CALL_COST = 1_000_000
 """The limit for one evaluation; Kubernetes' PerCallLimit."""
 MAX_TOTAL_COST = 10_000_000
 """The limit for all expressions on one object; Kubernetes' RuntimeCELCostBudget."""
+WORK_FACTOR = 10
+MAX_WORK = 30_000_000
+"""Work that Kubernetes does not count is limited to WORK_FACTOR times the cost budget, and to MAX_WORK.
+
+An expression that exceeds this limit is cancelled like one that exceeds its cost limit.
+"""
 MAX_QUICK = 1_000
 """Maximum length of an expression that `is_quick`, in characters."""
 
@@ -33,10 +40,11 @@ _SLOW = re.compile(r"\b(distinct|sets|findAll)\b")
 class Budget:
     """The cost budget for all expressions on one object. `left` is negative once the budget is exceeded."""
 
-    __slots__ = ("left",)
+    __slots__ = ("left", "work_left")
 
     def __init__(self, left: int = MAX_TOTAL_COST) -> None:
         self.left = left
+        self.work_left: float = min(left * WORK_FACTOR, MAX_WORK)
 
 
 class Program:
@@ -61,14 +69,17 @@ class Program:
         """Evaluates the program with the variables in `data`. Raises EvaluationError, or CostError above a cost limit."""
         if budget.left < 0:
             raise CostError
-        allowed = min(MAX_CALL_COST, budget.left)
-        run = Evaluation(data, self._slots, allowed)
+        allowed, work = min(MAX_CALL_COST, budget.left), budget.work_left
+        run = Evaluation(data, self._slots, allowed, work)
         try:
             return self._run(run)
         except RecursionError:
             raise EvaluationError("expression recursion limit exceeded") from None
         finally:
             budget.left -= allowed - run.left
+            budget.work_left -= work - run.work_left
+            if run.left < 0:
+                raise CostError
 
 
 def _no_structs(name: str) -> None:
@@ -99,7 +110,8 @@ def compile_expression(source: str, variables: Mapping[str, CelType], structs: S
 def build_program(source: str, node: Expr, variables: Mapping[str, CelType]) -> Program:
     """Builds the program for a tree from `check_types`. Raises CompileError."""
     try:
-        check_constants(node)
         return Program(source, node, variables)
+    except (EvaluationError, PatternError) as error:
+        raise InstantiationError(str(error)) from None
     except RecursionError:
         raise _too_deep(source) from None

@@ -1,12 +1,16 @@
 """CEL runtime values that JSON does not have, and CEL equality.
 
-Lists are Python lists, maps and objects are dicts, null is None. Values of other types have classes with a `cel_type`.
+Lists are Python lists, maps and objects are dicts, null is None. Values of other types have classes with a `cel_type`. A
+class with its own equality has a method `equals(other, run)`, and a list with its own `+` has `concatenate(other)`.
 
 Upstream: cel-go's package common/types.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable
+from functools import partial
+from math import ceil
 from typing import Any
 
 from apiserver.objects.meta.cel.errors import CostError, EvaluationError
@@ -36,9 +40,17 @@ class Uint(int):
 
 
 class Timestamp(int):
-    """A timestamp, in nanoseconds since 1970."""
+    """A timestamp, in nanoseconds since 1970. `offset_s` is its offset from UTC, which only formatting uses."""
 
     cel_type = TIMESTAMP
+    offset_s = 0
+
+    @classmethod
+    def with_offset(cls, nanoseconds: int, offset_s: int) -> Timestamp:
+        made = cls(nanoseconds)
+        if offset_s:
+            made.offset_s = offset_s
+        return made
 
 
 class Duration(int):
@@ -59,11 +71,33 @@ class Optional:
 
 NONE = Optional(None)
 
+
+class Invalid:
+    """An item of a list that could not be converted to CEL. Using the item raises its error, and the list stays usable."""
+
+    __slots__ = ("message",)
+    cel_type = CelType("error")
+
+    def __init__(self, message: str) -> None:
+        self.message = message
+
+
+def check_valid(*values: Any) -> None:
+    """Raises the EvaluationError of the first value that is Invalid."""
+    for value in values:
+        if value.__class__ is Invalid:
+            raise EvaluationError(value.message)
+
+
 _TYPES: dict[type, CelType] = {
     bool: BOOL, int: INT, float: DOUBLE, str: STRING, bytes: BYTES, type(None): NULL, list: CelType(LIST, DYN),
     dict: CelType(MAP, DYN, DYN), CelType: TYPE,
 }  # fmt: skip
 _NUMBERS = (int, float, Uint)
+KEY_TYPES = frozenset((*_NUMBERS, bool, str))
+_SCALARS = frozenset((*_NUMBERS, bool, str, bytes, type(None), Timestamp, Duration))
+CHARACTER = 0.1
+"""The cost of reading one character. Most other operations cost 1."""
 
 
 def class_type(kind: type) -> CelType:
@@ -74,8 +108,24 @@ def class_type(kind: type) -> CelType:
 
 def go_name(kind: type) -> str:
     """Returns the name of a class in cel-go's messages, such as "types.Int" or "cel.Quantity"."""
-    package, _, name = class_type(kind).name.rpartition(".")
+    package, _, name = class_type(kind).name.removeprefix("google.protobuf.").rpartition(".")
     return f"cel.{name}" if package else f"types.{name.capitalize()}"
+
+
+def type_name(value: Any) -> str:
+    """Returns the name of a value's type without its parameters, as cel-go's runtime errors show it."""
+    return "null_type" if value is None else class_type(value.__class__).name
+
+
+def size_of(value: Any) -> int:
+    """Returns the size of a value for costs. Upstream: actualSize."""
+    if isinstance(value, (str, list, dict, bytes)):
+        return len(value)
+    return size_of(value.value) if value.__class__ is Optional and value is not NONE else 1
+
+
+def comparison_cost(left: Any, right: Any) -> int:
+    return ceil(min(size_of(left), size_of(right)) * CHARACTER)
 
 
 class Evaluation:
@@ -84,49 +134,119 @@ class Evaluation:
     Attributes:
         data: The variables by name.
         slots: The variables of macros.
-        left: The remaining cost budget, which calls and loops check.
+        left: The remaining cost budget, counted as Kubernetes counts it. Calls and loops check it.
+        work_left: The remaining budget for work that Kubernetes does not count, such as comparing nested lists.
         patterns: The first regular expressions that were used.
     """
 
-    __slots__ = ("data", "left", "patterns", "slots")
+    __slots__ = ("data", "left", "patterns", "slots", "work_left")
 
-    def __init__(self, data: dict[str, Any], slots: int, left: int) -> None:
+    def __init__(self, data: dict[str, Any], slots: int, left: int, work_left: float) -> None:
         self.data = data
         self.slots: list[Any] = [None] * slots
         self.left = left
+        self.work_left = work_left
         self.patterns: set[str] = set()
 
-    def spend(self, cost: float) -> None:
+    def spend(self, cost: int) -> None:
         """Charges a cost to the budget. Raises CostError if the budget is exceeded."""
-        self.left -= int(cost) + 1
+        self.left -= cost
         if self.left < 0:
+            raise CostError
+
+    def work(self, amount: float) -> None:
+        """Charges work, in units of cost. Raises CostError if its budget is exceeded."""
+        self.work_left -= amount
+        if self.work_left < 0:
             raise CostError
 
 
 def equal(left: Any, right: Any, run: Evaluation) -> bool:
-    """Compares two values with CEL's rules: 1 == 1.0, but 1 != true. Costs 0.1 for each character, 1 for each value in lists."""
+    """Compares two values with CEL's rules: 1 == 1.0, but 1 != true. Raises EvaluationError if they cannot be compared."""
     kind, other = left.__class__, right.__class__
-    if kind is not other and not (kind in _NUMBERS and other in _NUMBERS):
-        is_map = isinstance(left, dict) and isinstance(right, dict)  # some maps are subclasses of dict
-        if not is_map:
-            run.spend(0)
-            return False
-    if kind is str or kind is bytes:
-        run.spend(min(len(left), len(right)) / 10)
+    if kind is other and kind in _SCALARS:
+        if kind is str or kind is bytes:
+            run.work_left -= len(left) / 1000
         return bool(left == right)
-    if kind is list:
-        run.spend(len(left))
-        return len(left) == len(right) and all(equal(one, two, run) for one, two in zip(left, right, strict=True))
+    if kind in _NUMBERS and other in _NUMBERS:
+        return bool(float(left) == float(right) if float in (kind, other) else left == right)
+    check_valid(left, right)
+    if kind in _SCALARS or right is None:
+        return False
+    own = getattr(left, "equals", None)
+    if own is not None:
+        return bool(own(right, run))
+    if isinstance(left, list):
+        if not isinstance(right, list) or len(left) != len(right):
+            return False
+        run.work(len(left))
+        return all(_may_equal(one, two, run) for one, two in zip(left, right, strict=True))
     if isinstance(left, dict):
-        run.spend(len(left))
-        return len(left) == len(right) and all(
-            key in right and equal(value, right[key], run) for key, value in left.items()
-        )
+        if not isinstance(right, dict) or len(left) != len(right):
+            return False
+        run.work(len(left))
+        return all(has_key(right, key) and _may_equal(value, right[key], run) for key, value in left.items())
+    if kind is not other:
+        return False
     if kind is Optional:
         return left is right or (left is not NONE and right is not NONE and equal(left.value, right.value, run))
-    run.spend(0)
-    return bool(left == right)
+    return bool(left.name == right.name if kind is CelType else left == right)
 
 
-def no_overload() -> EvaluationError:
-    return EvaluationError("no such overload")
+def _may_equal(left: Any, right: Any, run: Evaluation) -> bool:
+    """Compares items of lists and maps. An error counts as equal. Upstream: baseList.Equal and baseMap.Equal."""
+    try:
+        return equal(left, right, run)
+    except EvaluationError:
+        return True
+
+
+def is_equal(left: Any, right: Any, run: Evaluation) -> bool:
+    """Compares two values for `!=` and for searches in lists, where an error counts as unequal."""
+    try:
+        return equal(left, right, run)
+    except EvaluationError:
+        return False
+
+
+def contains(values: list[Any], wanted: Any, run: Evaluation) -> bool:
+    """Searches a list. In that of a custom resource, the items decide equality, and an error counts if none is equal."""
+    run.work(len(values))
+    if wanted.__class__ is str and wanted in values:
+        return True
+    if values.__class__ is list:
+        return any(is_equal(wanted, value, run) for value in values)
+    return decide(run, (partial(equal, value, wanted) for value in values), True)
+
+
+def has_key(values: dict[Any, Any], key: Any) -> bool:
+    """Whether a map has a key. Unlike in Python, 1 is not true."""
+    if key.__class__ is str:
+        return key in values
+    return (
+        key.__class__ in KEY_TYPES
+        and key in values
+        and (next(iter(values)).__class__ is bool) == (key.__class__ is bool)
+    )
+
+
+def decide(run: Evaluation, steps: Iterable[Callable[[Evaluation], Any]], decisive: bool) -> bool:
+    """Returns `decisive` if any step does, otherwise the opposite. Errors only count if no step returns `decisive`."""
+    first_error: EvaluationError | None = None
+    for step in steps:
+        try:
+            value = step(run)
+        except EvaluationError as error:
+            first_error = first_error or error
+            continue
+        if value is decisive:
+            return decisive
+        if value.__class__ is not bool:
+            first_error = first_error or no_overload()
+    if first_error is not None:
+        raise first_error
+    return not decisive
+
+
+def no_overload(details: str = "") -> EvaluationError:
+    return EvaluationError(f"no such overload: {details}" if details else "no such overload")

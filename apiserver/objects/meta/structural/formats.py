@@ -15,7 +15,7 @@ from collections.abc import Callable
 from apiserver.objects.meta.addresses import parse_cidr, parse_ip, without_zeros
 from apiserver.objects.meta.names import check_dns1123_label, check_dns1123_subdomain
 from apiserver.objects.meta.structural.mail import is_mail_address
-from apiserver.objects.meta.times import parse_duration
+from apiserver.objects.meta.times import parse_duration_ns
 from apiserver.objects.meta.urls import parse_request_uri
 
 _SPACE = r"[\t\n\f\r ]"  # \s in Go
@@ -44,7 +44,13 @@ def _parses(parse: Callable[[str], object], substring: str = "") -> Callable[[st
 _DATE = re.compile(r"(\d{4})-(0[1-9]|1[0-2])-(\d\d)", re.ASCII)
 _is_time_of_day = _matches(r"([01]\d|2[0-3]):[0-5]\d:[0-5]\d(.\d+)?(z|[+-]\d\d:\d\d)")
 _DURATION_TERM = re.compile(rf"(?<!\d)(\d++){_SPACE}*+([A-Za-zµ]++)", re.ASCII)
-_is_duration_unit = _matches(r"ns|us|µs|ms|s|m|h|hr|d|w|wk|(nano|micro|milli|sec|min|hour|day|week).*")
+_DURATION_UNITS = {
+    re.compile(names): nanoseconds
+    for names, nanoseconds in (
+        ("ns|nano.*", 1), ("us|µs|micro.*", 10**3), ("ms|milli.*", 10**6), ("s|sec.*", 10**9), ("m|min.*", 60 * 10**9),
+        ("h|hr|hour.*", 3600 * 10**9), ("d|day.*", 24 * 3600 * 10**9), ("w|wk|week.*", 7 * 24 * 3600 * 10**9),
+    )
+}  # fmt: skip
 
 
 def _is_date(text: str) -> bool:
@@ -61,12 +67,20 @@ def _is_date_time(text: str) -> bool:
     return _is_date(date) and _is_time_of_day(rest.partition("t")[0])
 
 
-def _is_duration(text: str) -> bool:
-    """Accepts Go's durations. Like ParseDuration, it also accepts any text that contains a number with a unit: PT1H."""
-    if parse_duration(text) is not None:
-        return True
+def parse_schema_duration(text: str) -> int:
+    """Parses the format `duration` into nanoseconds. Raises ValueError. Upstream: strfmt.ParseDuration.
+
+    Besides Go's durations, it accepts any text that contains a number with a unit, such as PT1H. Signs are then ignored.
+    """
+    exact = parse_duration_ns(text)
+    if exact is not None:
+        return exact
     terms = _DURATION_TERM.findall(text)
-    return all(_is_int64(number) for number, _ in terms) and any(_is_duration_unit(unit.lower()) for _, unit in terms)
+    units = {unit: ns for _, unit in terms for names, ns in _DURATION_UNITS.items() if names.fullmatch(unit.lower())}
+    if not units or not all(_is_int64(number) for number, _ in terms):
+        raise ValueError(f"unable to parse {text} as duration")
+    total = sum(int(number.lstrip("0") or 0) * units.get(unit, 0) for number, unit in terms)
+    return (total + 2**63) % 2**64 - 2**63  # it overflows in Go
 
 
 def _is_int64(digits: str) -> bool:
@@ -158,7 +172,7 @@ FORMATS: dict[str, Callable[[str], bool]] = {
     "byte": lambda text: len(text) % 4 == 0 and _has_base64_alphabet(text),  # not the empty string
     "password": lambda text: True,
     "date": _is_date,
-    "duration": _is_duration,
+    "duration": _parses(parse_schema_duration),
     "datetime": _is_date_time,
     "k8s-short-name": lambda text: not check_dns1123_label(text),
     "k8s-long-name": lambda text: not check_dns1123_subdomain(text),

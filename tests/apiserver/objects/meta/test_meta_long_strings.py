@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from apiserver.objects.kinds.custom.cel_values import to_cel
-from apiserver.objects.kinds.custom.expressions import uses_old_self
 from apiserver.objects.kinds.pod_template.environment import field_ref
 from apiserver.objects.meta import parse_duration, parse_label_selector, parse_quantity
 from apiserver.objects.meta.cron import CronError, parse_schedule
@@ -17,7 +16,8 @@ SIZE = 500_000
 def test_long_durations():
     assert parse_duration("1" * SIZE) is None
     assert parse_duration("1h" * SIZE + "!") is None
-    assert to_cel("1" * SIZE, Schema({"type": "string", "format": "duration"})) == "1" * SIZE
+    with pytest.raises(ValueError, match="Invalid duration"):
+        to_cel("1" * SIZE, Schema({"type": "string", "format": "duration"}))
     with pytest.raises(CronError):
         parse_schedule("@every " + "1" * SIZE)
 
@@ -25,10 +25,6 @@ def test_long_durations():
 def test_long_quantities():
     with pytest.raises(ValueError, match="quantities must match"):
         parse_quantity("1" * SIZE + "!")
-
-
-def test_long_cel_rules():
-    assert not uses_old_self('\\"' * SIZE)
 
 
 def test_long_field_paths():

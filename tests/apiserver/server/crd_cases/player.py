@@ -46,13 +46,13 @@ class Player:
         path = f"{CRDS}/{crd['metadata']['name']}"
 
         async def is_established() -> bool:
-            conditions = part_of((await self._send({"method": "GET", "path": path})).body, "conditions")
+            conditions = part_of((await self.send({"method": "GET", "path": path})).body, "conditions")
             return "True" in conditions.get("Established", ())
 
         async def is_gone() -> bool:
-            return (await self._send({"method": "GET", "path": path})).code == HTTPStatus.NOT_FOUND
+            return (await self.send({"method": "GET", "path": path})).code == HTTPStatus.NOT_FOUND
 
-        created = await self._send({"method": "POST", "path": CRDS, "body": crd})
+        created = await self.send({"method": "POST", "path": CRDS, "body": crd})
         if created.code != HTTPStatus.CREATED:
             yield created
             return
@@ -60,7 +60,7 @@ class Player:
             assert await self._until(is_established, WAIT_S), f"{path} is not established"
             yield created
         finally:
-            await self._send({"method": "DELETE", "path": path})
+            await self.send({"method": "DELETE", "path": path})
             await self._until(is_gone, WAIT_S)
 
     async def compare(self, case: Case, created: Result, patience_s: float = WAIT_S) -> str | None:
@@ -78,7 +78,7 @@ class Player:
             case["steps"] = []
         for step in case["steps"]:
             await asyncio.sleep(SETTLE_S if step.get("wait") else 0)
-            step["status"], body = await self._send(step)
+            step["status"], body = await self.send(step)
             if "part" in step and (step["part"] in ERROR_PARTS) == (step["status"] >= HTTPStatus.BAD_REQUEST):
                 step["expect"] = part_of(body, step["part"])
             else:
@@ -90,7 +90,7 @@ class Player:
 
         async def passes() -> bool:
             nonlocal difference
-            difference = _difference(step, await self._send(step))
+            difference = _difference(step, await self.send(step))
             return difference is None
 
         await self._until(passes, patience_s)
@@ -104,7 +104,7 @@ class Player:
             await asyncio.sleep(self._pause_s)
         return True
 
-    async def _send(self, step: Step) -> Result:
+    async def send(self, step: Step) -> Result:
         headers = [
             ("Content-Type", step.get("content_type") or "application/json"),
             ("Accept", step.get("accept") or "application/json"),

@@ -7,7 +7,16 @@ from __future__ import annotations
 
 from functools import lru_cache
 
-from apiserver.objects.meta.cel.functions import addresses, authorization, lists, operators, quantities, strings, times
+from apiserver.objects.meta.cel.functions import (
+    addresses,
+    authorization,
+    lists,
+    operators,
+    quantities,
+    strings,
+    times,
+    urls,
+)
 from apiserver.objects.meta.cel.functions.declaring import Functions
 
 
@@ -15,7 +24,7 @@ from apiserver.objects.meta.cel.functions.declaring import Functions
 def functions() -> Functions:
     """Returns all overloads by name."""
     found: Functions = {}
-    for module in (operators, times, strings, lists, addresses, quantities, authorization):
+    for module in (operators, times, strings, lists, addresses, urls, quantities, authorization):
         for overload in module.FUNCTIONS:
             found.setdefault(overload.name, []).append(overload)
     return found

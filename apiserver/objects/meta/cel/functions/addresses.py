@@ -1,26 +1,31 @@
-"""CEL functions for IP addresses, CIDRs and URLs. Upstream: Kubernetes' CEL libraries `ip`, `cidr` and `url`."""
+"""CEL functions for IP addresses and CIDRs.
+
+Upstream: Kubernetes' CEL libraries `ip` and `cidr`, and Go's package net/netip.
+"""
 
 from __future__ import annotations
 
-import ipaddress
 import re
-from collections.abc import Callable
 from dataclasses import dataclass
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_network
+from math import ceil
 from typing import Any
-from urllib.parse import SplitResult, parse_qs, urlsplit
 
-from apiserver.objects.meta.addresses import parse_cidr, parse_ip
-from apiserver.objects.meta.cel.functions.declaring import CHARACTER, declare, parsing
+from apiserver.objects.meta.addresses import parse_address
+from apiserver.objects.meta.cel.functions.declaring import declare, double_traversal, parsing, succeeds, traversal
 from apiserver.objects.meta.cel.types import CelType
+from apiserver.objects.meta.cel.values import CHARACTER, no_overload
+from apiserver.objects.meta.codec import go_quote
 
-_NOT_IN_URLS = re.compile(r"[\x00-\x1f\x7f]")
+_PREFIX_LENGTH = re.compile("0|[1-9][0-9]{0,17}")
+_IPV4_LINK_MULTICAST = IPv4Network("224.0.0.0/24")
 
 
 @dataclass(frozen=True, slots=True)
 class Ip:
     """An IP address."""
 
-    address: ipaddress.IPv4Address | ipaddress.IPv6Address
+    address: IPv4Address | IPv6Address
     cel_type = CelType("net.IP")
 
 
@@ -28,66 +33,76 @@ class Ip:
 class Cidr:
     """An address with the prefix length of its network."""
 
-    interface: ipaddress.IPv4Interface | ipaddress.IPv6Interface
+    address: IPv4Address | IPv6Address
+    length: int
     cel_type = CelType("net.CIDR")
 
     @property
-    def network(self) -> ipaddress.IPv4Network | ipaddress.IPv6Network:
-        return self.interface.network
+    def network(self) -> IPv4Network | IPv6Network:
+        return ip_network((self.address, self.length), strict=False)
 
 
-@dataclass(frozen=True, slots=True)
-class CelUrl:
-    text: str
-    parts: SplitResult
-    cel_type = CelType("kubernetes.URL")
-
-
-def succeeds(parse: Callable[[str], Any]) -> Callable[[str], bool]:
-    """Returns a predicate that is true if a string can be parsed."""
-
-    def is_valid(text: str) -> bool:
-        try:
-            parse(text)
-        except ValueError:
-            return False
-        return True
-
-    return is_valid
+def _check_not_mapped(address: IPv4Address | IPv6Address, text: str) -> None:
+    if isinstance(address, IPv6Address) and address.ipv4_mapped is not None:
+        raise ValueError(f"IPv4-mapped IPv6 address {go_quote(text)} is not allowed")
 
 
 def _ip(text: str) -> Ip:
-    if "%" in text:
-        raise ValueError(f'IP address "{text}" with zone value is not allowed')
     try:
-        found = parse_ip(text)
-    except ValueError:
-        raise ValueError(f'IP Address "{text}" parse error during conversion from string: unable to parse IP') from None
-    if isinstance(found, ipaddress.IPv6Address) and found.ipv4_mapped:
-        raise ValueError(f'IPv4-mapped IPv6 address "{text}" is not allowed')
-    return Ip(found)
+        address = parse_address(text)
+    except ValueError as error:
+        raise ValueError(f"IP Address {go_quote(text)} parse error during conversion from string: {error}") from None
+    if "%" in text:
+        raise ValueError(f"IP address {go_quote(text)} with zone value is not allowed")
+    _check_not_mapped(address, text)
+    return Ip(address)
+
+
+def _parse_prefix(text: str) -> Cidr:
+    start, slash, length = text.rpartition("/")
+    if not slash:
+        raise ValueError("no '/'")
+    address = parse_address(start)
+    if "%" in start:
+        raise ValueError("IPv6 zones cannot be present in a prefix")
+    if not _PREFIX_LENGTH.fullmatch(length):
+        raise ValueError(f"bad bits after slash: {go_quote(length)}")
+    if int(length) > address.max_prefixlen:
+        raise ValueError("prefix length out of range")
+    return Cidr(address, int(length))
 
 
 def _cidr(text: str) -> Cidr:
+    failed = "network address parse error during conversion from string"
     try:
-        _ip(text.partition("/")[0])
-        return Cidr(parse_cidr(text))
+        cidr = _parse_prefix(text)
+    except ValueError as error:
+        raise ValueError(f"{failed}: {failed}: netip.ParsePrefix({go_quote(text)}): {error}") from None
+    try:
+        _check_not_mapped(cidr.address, text)
+    except ValueError as error:
+        raise ValueError(f"{failed}: {error}") from None
+    return cidr
+
+
+def _contains_ip(cidr: Cidr, ip: Ip | str) -> bool:
+    try:
+        return (_ip(ip) if isinstance(ip, str) else ip).address in cidr.network
     except ValueError:
-        why = f'network address parse error during conversion from string: netip.ParsePrefix("{text}")'
-        raise ValueError(why) from None
+        raise no_overload() from None  # cidrContainsIP drops the parser's error
 
 
-def _url(text: str) -> CelUrl:
-    made = CelUrl(text, urlsplit(text))
-    is_invalid = _NOT_IN_URLS.search(text) or " " in made.parts.netloc or _port(made).strip("0123456789")
-    if is_invalid or (not text.startswith("/") and not made.parts.scheme):
-        raise ValueError(f'URL parse error during conversion from string: parse "{text}": invalid URI for request')
-    return made
+def _contains_cidr(outer: Cidr, inner: Cidr | str) -> bool:
+    inner = _cidr(inner) if isinstance(inner, str) else inner
+    return outer.length <= inner.length and inner.address in outer.network
 
 
-def _contains_network(outer: Cidr, inner: Cidr) -> bool:
-    one, other = outer.network, inner.network
-    return one.version == other.version and other.subnet_of(one)  # type: ignore[arg-type]
+def _contains_ip_cost(cidr: Cidr, other: Any) -> int:
+    return ceil(2 * ceil(cidr.length / 8) * CHARACTER) + (traversal(other) if isinstance(other, str) else 0)
+
+
+def _contains_cidr_cost(cidr: Cidr, other: Any) -> int:
+    return _contains_ip_cost(cidr, other) + ceil(ceil(cidr.length / 8) * CHARACTER) + 1
 
 
 def _is_global_unicast(ip: Ip) -> bool:
@@ -97,32 +112,15 @@ def _is_global_unicast(ip: Ip) -> bool:
 
 
 def _is_link_local_multicast(ip: Ip) -> bool:
-    network = ipaddress.ip_network("224.0.0.0/24" if ip.address.version == 4 else "ff02::/16")
-    return ip.address in network
-
-
-def _host(url: CelUrl) -> str:
-    return url.parts.netloc.rpartition("@")[2]
-
-
-def _port(url: CelUrl) -> str:
-    _, colon, port = _host(url).rpartition("]")[2].rpartition(":")
-    return port if colon else ""
-
-
-def _host_cost(url: CelUrl) -> float:
-    return len(url.parts.netloc) * CHARACTER
-
-
-def _hostname(url: CelUrl) -> str:
-    host = _host(url)
-    return host[1:].partition("]")[0] if host.startswith("[") else host.partition(":")[0]
+    if ip.address.version == 4:
+        return ip.address in _IPV4_LINK_MULTICAST
+    return int(ip.address) >> 112 & 0xFF0F == 0xFF02
 
 
 FUNCTIONS = (
-    declare("isIP(string) bool", succeeds(_ip), parsing),
-    declare("ip(string) net.IP", _ip, parsing),
-    declare("ip.isCanonical(string) bool", lambda text: str(_ip(text).address) == text, parsing),
+    declare("isIP(string) bool", succeeds(_ip), traversal, work=parsing),
+    declare("ip(string) net.IP", _ip, traversal, work=parsing),
+    declare("ip.isCanonical(string) bool", lambda text: str(_ip(text).address) == text, double_traversal, work=parsing),
     declare("string(net.IP) string", lambda ip: str(ip.address)),
     declare("<net.IP>.family() int", lambda ip: ip.address.version),
     declare("<net.IP>.isUnspecified() bool", lambda ip: ip.address.is_unspecified),
@@ -130,25 +128,14 @@ FUNCTIONS = (
     declare("<net.IP>.isLinkLocalMulticast() bool", _is_link_local_multicast),
     declare("<net.IP>.isLinkLocalUnicast() bool", lambda ip: ip.address.is_link_local),
     declare("<net.IP>.isGlobalUnicast() bool", _is_global_unicast),
-    declare("isCIDR(string) bool", succeeds(_cidr), parsing),
-    declare("cidr(string) net.CIDR", _cidr, parsing),
-    declare("string(net.CIDR) string", lambda cidr: str(cidr.interface)),
-    declare("<net.CIDR>.containsIP(net.IP) bool", lambda cidr, ip: ip.address in cidr.network),
-    declare("<net.CIDR>.containsIP(string) bool", lambda cidr, text: _ip(text).address in cidr.network,
-            lambda cidr, text: parsing(text)),
-    declare("<net.CIDR>.containsCIDR(net.CIDR) bool", _contains_network),
-    declare("<net.CIDR>.containsCIDR(string) bool", lambda cidr, text: _contains_network(cidr, _cidr(text)),
-            lambda cidr, text: parsing(text)),
-    declare("<net.CIDR>.ip() net.IP", lambda cidr: Ip(cidr.interface.ip)),
-    declare("<net.CIDR>.masked() net.CIDR", lambda cidr: Cidr(ipaddress.ip_interface(str(cidr.network)))),
-    declare("<net.CIDR>.prefixLength() int", lambda cidr: cidr.network.prefixlen),
-    declare("isURL(string) bool", succeeds(_url), parsing),
-    declare("url(string) kubernetes.URL", _url, parsing),
-    declare("<kubernetes.URL>.getScheme() string", lambda url: url.parts.scheme),
-    declare("<kubernetes.URL>.getHost() string", _host, _host_cost),
-    declare("<kubernetes.URL>.getHostname() string", _hostname, _host_cost),
-    declare("<kubernetes.URL>.getPort() string", _port, _host_cost),
-    declare("<kubernetes.URL>.getEscapedPath() string", lambda url: url.parts.path),
-    declare("<kubernetes.URL>.getQuery() map(string, list(string))",
-            lambda url: parse_qs(url.parts.query, keep_blank_values=True), lambda url: len(url.text)),
-)  # fmt: skip
+    declare("isCIDR(string) bool", succeeds(_cidr), traversal, work=parsing),
+    declare("cidr(string) net.CIDR", _cidr, traversal, work=parsing),
+    declare("string(net.CIDR) string", lambda cidr: f"{cidr.address}/{cidr.length}"),
+    declare("<net.CIDR>.containsIP(net.IP) bool", _contains_ip, _contains_ip_cost),
+    declare("<net.CIDR>.containsIP(string) bool", _contains_ip, _contains_ip_cost),
+    declare("<net.CIDR>.containsCIDR(net.CIDR) bool", _contains_cidr, _contains_cidr_cost),
+    declare("<net.CIDR>.containsCIDR(string) bool", _contains_cidr, _contains_cidr_cost),
+    declare("<net.CIDR>.ip() net.IP", lambda cidr: Ip(cidr.address)),
+    declare("<net.CIDR>.masked() net.CIDR", lambda cidr: Cidr(cidr.network.network_address, cidr.length)),
+    declare("<net.CIDR>.prefixLength() int", lambda cidr: cidr.length),
+)

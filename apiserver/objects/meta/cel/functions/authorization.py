@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from apiserver.objects.meta.cel.functions.declaring import declare
+from apiserver.objects.meta.cel.functions.declaring import declare, traversal
 from apiserver.objects.meta.cel.types import CelType
 from apiserver.objects.meta.names import check_dns1123_label, check_dns1123_subdomain
 
@@ -68,6 +68,11 @@ def _for_account(authorizer: CelAuthorizer, namespace: str, name: str) -> CelAut
     return CelAuthorizer(authorizer.authorize, **{**authorizer.attributes, "account": (namespace, name)})
 
 
+def _selector_cost(check: CelAuthorizer, selector: str) -> int:
+    """Returns the cost of parsing a selector, which has at most one requirement in two characters."""
+    return 10 + traversal(selector) + (len(selector) + 1) // 2 * 50
+
+
 def _check(check: CelAuthorizer, verb: str) -> CelDecision:
     return CelDecision(*check.authorize(verb=verb, **check.attributes))
 
@@ -88,7 +93,7 @@ FUNCTIONS = (
     ),
     *(
         # RBAC has no selectors, so these do not change the decision.
-        declare(f"<{_R}>.{field}(string) {_R}", lambda check, selector: check)
+        declare(f"<{_R}>.{field}(string) {_R}", lambda check, selector: check, _selector_cost)
         for field in ("fieldSelector", "labelSelector")
     ),
     *(declare(f"<{check}>.check(string) {_D}", _check, lambda *_: CHECK_COST) for check in (_P, _R)),

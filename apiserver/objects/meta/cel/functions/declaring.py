@@ -13,15 +13,16 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable
+from math import ceil
 from typing import Any, NamedTuple
 
 from apiserver.objects.meta.cel.types import DYN, CelType, parse_type, split_types
-from apiserver.objects.meta.cel.values import class_type
+from apiserver.objects.meta.cel.values import CHARACTER, class_type
 
 _SIGNATURE = re.compile(r"(?:<(?P<target>.+?)>\.)?(?P<name>[^ (]+)\((?P<parameters>.*)\) (?P<result>[^ ].*)")
 
-CHARACTER = 0.1
-"""The cost of reading one character. Most other operations cost 1."""
+PATTERN = 0.25
+"""The cost of each character of a regular expression. It is multiplied by the cost of reading the string."""
 
 
 class Overload(NamedTuple):
@@ -29,7 +30,9 @@ class Overload(NamedTuple):
 
     Attributes:
         parameters: The parameter types. The first one of a method is its target.
-        cost: A function that returns the additional cost of a call with these arguments. None means 0.
+        call: The implementation. It raises ValueError or ArithmeticError, or TypeError if items have the wrong type.
+        cost: A function that returns Kubernetes' runtime cost of a call with these arguments. None means 1.
+        work: A function that returns the work of a call that `cost` does not cover. See `Evaluation.work`.
         needs_evaluation: Whether the first argument of `call` is the Evaluation, which `equal` needs.
     """
 
@@ -38,7 +41,8 @@ class Overload(NamedTuple):
     parameters: tuple[CelType, ...]
     result: CelType
     call: Callable[..., Any]
-    cost: Callable[..., float] | None
+    cost: Callable[..., int] | None
+    work: Callable[..., float] | None = None
     needs_evaluation: bool = False
 
     def takes(self, classes: Iterable[type]) -> bool:
@@ -55,39 +59,60 @@ Functions = dict[str, list[Overload]]
 def declare(
     signature: str,
     call: Callable[..., Any],
-    cost: Callable[..., float] | None = None,
+    cost: Callable[..., int] | None = None,
     *,
+    work: Callable[..., float] | None = None,
     needs_evaluation: bool = False,
 ) -> Overload:
     found = _SIGNATURE.fullmatch(signature)
     assert found is not None, signature
     target, name, parameters, result = found.groups()
     types = [*([target] if target else []), *split_types(parameters)]
-    return Overload(name, bool(target), tuple(map(parse_type, types)), parse_type(result), call, cost, needs_evaluation)
+    return Overload(
+        name, bool(target), tuple(map(parse_type, types)), parse_type(result), call, cost, work, needs_evaluation
+    )
 
 
-def traversal(text: Any, *_: Any) -> float:
-    """Returns the cost of a function that reads its first argument, and may return a string of the same length."""
-    return len(text) * 2 * CHARACTER
+def succeeds(parse: Callable[..., Any]) -> Callable[..., bool]:
+    """Returns a predicate that is true if a string can be parsed."""
+
+    def is_valid(*arguments: Any) -> bool:
+        try:
+            parse(*arguments)
+        except ValueError:
+            return False
+        return True
+
+    return is_valid
+
+
+def charged_by_call(*_: Any) -> int:
+    """Returns 0, as the cost of a function that charges its cost to the Evaluation itself."""
+    return 0
+
+
+def traversal(text: Any, *_: Any) -> int:
+    """Returns the cost of a function that reads its first argument."""
+    return ceil(len(text) * CHARACTER)
+
+
+def double_traversal(text: Any, *_: Any) -> int:
+    """Returns the cost of a function that reads its first argument, and writes a result of the same length."""
+    return ceil(len(text) * 2 * CHARACTER)
+
+
+def search(text: str, pattern_size: int) -> int:
+    """Returns the cost of matching a regular expression of this many characters."""
+    return ceil((1 + len(text)) * CHARACTER) * ceil(pattern_size * PATTERN)
+
+
+def scalar_traversal(value: Any, *_: Any) -> int:
+    """Returns the cost of reading a scalar in Kubernetes' list library. Upstream: traversalCost."""
+    if isinstance(value, str):
+        return int((len(value) if value.isascii() else len(value.encode())) * CHARACTER)
+    return int(len(value) * CHARACTER) if isinstance(value, bytes) else 1
 
 
 def parsing(text: str, *_: Any) -> float:
-    """Returns the cost of parsing a string, such as a time. It is higher than upstream, because Python is slower."""
-    return 20 + len(text) * CHARACTER
-
-
-def items(values: Any, *_: Any) -> float:
-    """Returns the cost of a function that reads each item of its first argument."""
-    return sum(1 + len(each) * CHARACTER if isinstance(each, str) else 1 for each in values)
-
-
-def ordered(values: Any) -> float:
-    """Returns the cost of comparing the items of a list. Raises TypeError for nested lists, which CEL cannot order."""
-    if any(each.__class__ is list for each in values):
-        raise TypeError
-    return items(values)
-
-
-def search(text: Any, pattern: str, *_: Any) -> float:
-    """Returns the cost of matching a regular expression."""
-    return (1 + len(text)) * CHARACTER * (1 + len(pattern) / 4)
+    """Returns the work of parsing a string, such as a time."""
+    return 20 + len(text)

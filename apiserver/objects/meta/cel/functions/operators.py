@@ -12,16 +12,22 @@ from collections.abc import Callable
 from decimal import Decimal
 from typing import Any
 
-from apiserver.objects.meta.cel.functions.declaring import CHARACTER, Overload, declare, parsing
+from apiserver.objects.meta.cel.functions.declaring import Overload, declare, parsing, traversal
 from apiserver.objects.meta.cel.functions.times import (
     format_cel_duration,
     format_timestamp,
-    parse_cel_duration,
     parse_timestamp,
 )
-from apiserver.objects.meta.cel.values import Duration, Timestamp, Uint, class_type
+from apiserver.objects.meta.cel.values import CHARACTER, Duration, Timestamp, Uint, class_type, comparison_cost
+from apiserver.objects.meta.times import parse_duration_ns
 
-_INTEGER = re.compile(r"[+-]?[0-9]+")
+_INTEGER = re.compile(r"([+-]?)(?=[0-9])0*+([0-9]{0,20})")
+_DOUBLE = re.compile(
+    r"""[+-]?(?:(?:\d++(?:_\d++)*+(?:\.(?:\d++(?:_\d++)*+)?)?|\.\d++(?:_\d++)*+)(?:e[+-]?\d++(?:_\d++)*+)?
+    |(?P<hex>0x_?(?:[\da-f]++(?:_[\da-f]++)*+\.?[\da-f]*+|\.[\da-f]++)p[+-]?\d++)|(?P<infinite>inf|infinity))|nan""",
+    re.ASCII | re.IGNORECASE | re.VERBOSE,
+)
+"""The syntax of Go's strconv.ParseFloat."""
 _MIN = -(2**63)
 _MAX = 2**63 - 1
 _MAX_UNSIGNED = 2**64 - 1
@@ -40,10 +46,14 @@ def _uint(value: int) -> Uint:
     raise OverflowError("unsigned integer overflow")
 
 
-def _timestamp(value: int) -> Timestamp:
+def _timestamp(value: int, offset_s: int = 0) -> Timestamp:
     if _FIRST_S <= value // 10**9 <= _LAST_S:
-        return Timestamp(value)
+        return Timestamp.with_offset(value, offset_s)
     raise OverflowError("timestamp overflow")
+
+
+def _later(time: Timestamp, nanoseconds: int) -> Timestamp:
+    return _timestamp(time + nanoseconds, time.offset_s)
 
 
 def _quotient(left: int, right: int) -> int:
@@ -56,6 +66,8 @@ def _quotient(left: int, right: int) -> int:
 def _remainder(left: int, right: int) -> int:
     if not right:
         raise ZeroDivisionError("modulus by zero")
+    if right == -1:
+        _int(-left)  # overflows where the division would
     return int(math.copysign(1, left)) * (abs(left) % abs(right))
 
 
@@ -78,21 +90,68 @@ def format_double(value: float) -> str:
 
 
 def _double_to_int(value: float) -> int:
-    if not math.isfinite(value):
+    if not _MIN < value < 2**63:
         raise OverflowError("integer overflow")
     return int(value)
 
 
-def _string_to_int(text: str, type_: str = "int") -> int:
-    if not _INTEGER.fullmatch(text):
-        raise ValueError(f"type conversion error from 'string' to '{type_}': \"{text}\"")
-    return _int(int(text)) if type_ == "int" else _uint(int(text))
+def _double_to_uint(value: float) -> Uint:
+    if not 0 <= value < 2**64:
+        raise OverflowError("unsigned integer overflow")
+    return Uint(value)
+
+
+def _not_convertible(type_: str) -> ValueError:
+    return ValueError(f"type conversion error from 'string' to '{type_}'")
+
+
+def _string_to_int(text: str) -> int:
+    found = _INTEGER.fullmatch(text)
+    if found is None or not _MIN <= (value := int(f"{found[1]}0{found[2]}")) <= _MAX:
+        raise _not_convertible("int")
+    return value
+
+
+def _string_to_uint(text: str) -> Uint:
+    found = _INTEGER.fullmatch(text)
+    if found is None or found[1] or (value := Uint(f"0{found[2]}")) > _MAX_UNSIGNED:
+        raise _not_convertible("uint")
+    return value
 
 
 def _string_to_double(text: str) -> float:
-    if not text.isascii() or text != text.strip():
-        raise ValueError(f"type conversion error from 'string' to 'double': \"{text}\"")
-    return float(text)
+    found = _DOUBLE.fullmatch(text)
+    if found is None:
+        raise _not_convertible("double")
+    try:
+        value = float.fromhex(text.replace("_", "")) if found["hex"] else float(text)
+    except OverflowError:
+        value = math.inf
+    if math.isinf(value) and not found["infinite"]:
+        raise _not_convertible("double")
+    return value
+
+
+def _string_to_timestamp(text: str) -> Timestamp:
+    try:
+        time = parse_timestamp(text)
+    except ValueError:
+        raise _not_convertible("google.protobuf.Timestamp") from None
+    return _later(time, 0)
+
+
+def _string_to_duration(text: str) -> Duration:
+    nanoseconds = parse_duration_ns(text)
+    if nanoseconds is None:
+        raise _not_convertible("google.protobuf.Duration")
+    return Duration(nanoseconds)
+
+
+def _bytes_to_string(value: bytes) -> str:
+    try:
+        return value.decode()
+    except UnicodeDecodeError:
+        raise ValueError("invalid UTF-8 in bytes, cannot convert to string") from None
 
 
 def _string_to_bool(text: str) -> bool:
@@ -100,19 +159,22 @@ def _string_to_bool(text: str) -> bool:
         return True
     if text in ("0", "f", "F", "false", "FALSE", "False"):
         return False
-    raise ValueError("type conversion error from 'string' to 'bool'")
+    raise _not_convertible("bool")
 
 
-def _joined_cost(left: Any, right: Any) -> float:
-    return (len(left) + len(right)) * CHARACTER
+def _joined_cost(left: Any, right: Any) -> int:
+    return math.ceil((len(left) + len(right)) * CHARACTER)
 
 
-def _length(text: Any) -> float:
-    return len(text) * CHARACTER
+def _concatenate(left: list[Any], right: list[Any]) -> list[Any]:
+    own: Callable[[list[Any]], list[Any]] | None = getattr(left, "concatenate", None)
+    if own is not None:
+        return own(right)
+    return left + right if left else right  # `[] + set` is still a set
 
 
-def _shorter(left: Any, right: Any) -> float:
-    return min(len(left), len(right)) * CHARACTER
+def _concatenation_work(left: list[Any], right: list[Any]) -> float:
+    return (len(left) + len(right)) * (CHARACTER if left.__class__ is list else 1)
 
 
 def _arithmetic() -> list[Overload]:
@@ -139,13 +201,24 @@ def _bounded(function: Callable[[int, int], int], bound: Callable[[int], int]) -
 def _times() -> list[Overload]:
     timestamp, duration = "timestamp", "duration"
     return [
-        declare(f"_+_({timestamp}, {duration}) {timestamp}", lambda one, other: _timestamp(int(one) + int(other))),
-        declare(f"_+_({duration}, {timestamp}) {timestamp}", lambda one, other: _timestamp(int(one) + int(other))),
+        declare(f"_+_({timestamp}, {duration}) {timestamp}", _later),
+        declare(f"_+_({duration}, {timestamp}) {timestamp}", lambda one, other: _later(other, one)),
         declare(f"_+_({duration}, {duration}) {duration}", lambda one, other: Duration(_int(int(one) + int(other)))),
-        declare(f"_-_({timestamp}, {duration}) {timestamp}", lambda one, other: _timestamp(int(one) - int(other))),
+        declare(f"_-_({timestamp}, {duration}) {timestamp}", lambda one, other: _later(one, _int(-other))),
         declare(f"_-_({timestamp}, {timestamp}) {duration}", lambda one, other: Duration(_int(int(one) - int(other)))),
         declare(f"_-_({duration}, {duration}) {duration}", lambda one, other: Duration(_int(int(one) - int(other)))),
     ]
+
+
+def _on_doubles(compare: Callable[[float, float], bool]) -> Callable[[float, float], bool]:
+    """Adapts a comparison to doubles. An integer is rounded to a double first. Upstream: compareDoubleInt."""
+
+    def compare_doubles(left: float, right: float) -> bool:
+        if left != left or right != right:
+            raise ValueError("NaN values cannot be ordered")
+        return compare(float(left), float(right))
+
+    return compare_doubles
 
 
 def _comparisons() -> list[Overload]:
@@ -155,8 +228,12 @@ def _comparisons() -> list[Overload]:
     pairs = [(one, other) for one in numbers for other in numbers]
     pairs += [(type_, type_) for type_ in ("bool", "timestamp", "duration")]
     for symbol, function in (("<", operator.lt), ("<=", operator.le), (">", operator.gt), (">=", operator.ge)):
-        found += [declare(f"_{symbol}_({one}, {other}) bool", function) for one, other in pairs]
-        found += [declare(f"_{symbol}_({type_}, {type_}) bool", function, _shorter) for type_ in ("string", "bytes")]
+        for one, other in pairs:
+            compare = _on_doubles(function) if "double" in (one, other) else function
+            found.append(declare(f"_{symbol}_({one}, {other}) bool", compare))
+        found += [
+            declare(f"_{symbol}_({type_}, {type_}) bool", function, comparison_cost) for type_ in ("string", "bytes")
+        ]
     return found
 
 
@@ -179,11 +256,10 @@ FUNCTIONS = (
     *_comparisons(),
     declare("_+_(string, string) string", operator.add, _joined_cost),
     declare("_+_(bytes, bytes) bytes", operator.add, _joined_cost),
-    declare("_+_(list(A), list(A)) list(A)", operator.add, _joined_cost),
+    declare("_+_(list(A), list(A)) list(A)", _concatenate, work=_concatenation_work),
     declare("!_(bool) bool", operator.not_),
     declare("-_(int) int", lambda value: _int(-value)),
     declare("-_(double) double", operator.neg),
-    declare("-_(duration) duration", lambda value: Duration(_int(-value))),
     *(declare(f"size({type_}) int", len) for type_ in ("string", "bytes", "list(A)", "map(A, B)")),
     *(declare(f"<{type_}>.size() int", len) for type_ in ("string", "bytes", "list(A)", "map(A, B)")),
     declare("dyn(A) dyn", lambda value: value),
@@ -192,29 +268,29 @@ FUNCTIONS = (
     declare("bool(string) bool", _string_to_bool),
     declare("int(int) int", int),
     declare("int(uint) int", lambda value: _int(int(value))),
-    declare("int(double) int", lambda value: _int(_double_to_int(value))),
-    declare("int(string) int", _string_to_int, _length),
+    declare("int(double) int", _double_to_int),
+    declare("int(string) int", _string_to_int, work=traversal),
     declare("int(timestamp) int", lambda value: int(value) // 10**9),
     declare("int(duration) int", int),
     declare("uint(uint) uint", _uint),
     declare("uint(int) uint", _uint),
-    declare("uint(double) uint", lambda value: _uint(_double_to_int(value))),
-    declare("uint(string) uint", lambda text: _string_to_int(text, "uint"), _length),
+    declare("uint(double) uint", _double_to_uint),
+    declare("uint(string) uint", _string_to_uint, work=traversal),
     *(declare(f"double({type_}) double", float) for type_ in ("double", "int", "uint")),
-    declare("double(string) double", _string_to_double, _length),
+    declare("double(string) double", _string_to_double, work=traversal),
     declare("string(string) string", str),
     declare("string(int) string", str),
     declare("string(uint) string", lambda value: str(int(value))),
     declare("string(double) string", format_double),
     declare("string(bool) string", lambda value: "true" if value else "false"),
-    declare("string(bytes) string", lambda value: value.decode(), _length),
+    declare("string(bytes) string", _bytes_to_string, traversal),
     declare("string(timestamp) string", format_timestamp),
     declare("string(duration) string", format_cel_duration),
     declare("bytes(bytes) bytes", bytes),
-    declare("bytes(string) bytes", lambda value: value.encode(), _length),
-    declare("timestamp(timestamp) timestamp", Timestamp),
-    declare("timestamp(string) timestamp", parse_timestamp, parsing),
+    declare("bytes(string) bytes", lambda value: value.encode(), traversal),
+    declare("timestamp(timestamp) timestamp", lambda value: value),
+    declare("timestamp(string) timestamp", _string_to_timestamp, work=parsing),
     declare("timestamp(int) timestamp", lambda seconds: _timestamp(seconds * 10**9)),
     declare("duration(duration) duration", Duration),
-    declare("duration(string) duration", parse_cel_duration, lambda text: 20 + len(text)),
+    declare("duration(string) duration", _string_to_duration, work=parsing),
 )

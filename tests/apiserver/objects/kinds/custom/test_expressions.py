@@ -137,7 +137,7 @@ def test_rules_are_cancelled_at_the_cost_limit():
     [
         ({"type": "string", "format": "duration"}, "self > duration('1s')", "9" * 30 + "h"),
         ({"type": "string", "format": "date-time"}, "self > timestamp('2024-01-01T00:00:00Z')", "0000-01-01T00:00:00Z"),
-        (STRING, "quantity(self).sign() > 0", "no quantity"),
+        (STRING, "sign(quantity(self)) > 0", "no quantity"),
         ({**STRING, "maxLength": 9}, "self.find(self) == ''", "("),
         ({"type": "array", "items": INTEGER}, "self.min() == 1", []),
     ],

@@ -48,10 +48,10 @@ def cost(text: str, limit: int = MAX_TOTAL_COST, **data: Any) -> int:
         "l.map(x, l.map(y, timestamp('2026-01-01T00:00:00Z'))).size() > 0",
         "lists.range(-9000000000000000000).size() > 0 || l.all(x, l.all(y, l.all(z, true)))",
         "lists.range(1000).distinct().size() > 0",
-        "l.all(x, !('a' in l))",
+        "l.all(x, l.all(y, x > 20 || !('a' in l)))",
         "s.lastIndexOf(s.substring(25000) + 'y', 0) > 0",
         "s.findAll('x.*b|x').size() > 0",
-        "cel.bind(u, url('http://x/?' + s), l.all(x, u.getQuery().size() == 0))",
+        "cel.bind(u, url('http://x/?' + s), l.all(x, u.getQuery().size() == 1))",
         "cel.bind(u, url('http://' + s), l.all(x, u.getPort() == ''))",
         "l.all(x, cidr('10.0.0.0/8').containsIP(s))",
         "l.all(x, int(s) == 1)",
@@ -76,14 +76,14 @@ def test_only_the_needed_items_of_a_map_are_read():
     class Counted(dict[str, int]):
         read = 0
 
-        def items(self) -> Any:
-            for item in super().items():
+        def __iter__(self) -> Any:
+            for item in super().__iter__():
                 self.read += 1
                 yield item
 
     counted = Counted({"a": 1, "b": 2, "c": 3})
     assert compile_expression("m.exists(key, key == 'a')", {"m": DYN}).evaluate({"m": counted}, Budget()) is True
-    assert counted.read == 1
+    assert counted.read == 2  # the cost depends on whether there is another item
 
 
 def test_cost_grows_with_the_data():

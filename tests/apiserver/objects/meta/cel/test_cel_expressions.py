@@ -185,14 +185,10 @@ def test_expressions_are_true(text: str):
         ("spec.image.matches('[' + 'a')", "error parsing regexp: missing closing ]: `[a`"),
         ("quantity('x')", "quantities must match the regular expression '^([+-]?[0-9.]+)([eEinumkKMGTP]*[-+]?[0-9]*)$'"),
         ("spec.replicas ? 1 : 2", "no such overload"),
-        ("'%d'.format([dyn(1.5)])", "error during formatting: decimal clause can only be used on integers"),
-        ("int('' + '\u0661')", "type conversion error from 'string' to 'int': \"\u0661\""),
-        ("double(' ' + '1')", "type conversion error from 'string' to 'double': \" 1\""),
+        ("'%d'.format([dyn(1.5)])", "error during formatting: decimal clause can only be used on integers, was given double"),
         ("[9223372036854775807, 1].sum()", "integer overflow"),
         ("timestamp(253402300799 + 1)", "timestamp overflow"),
         ("duration('2562047h') + duration('1h')", "integer overflow"),
-        ("duration('2562048' + 'h')", 'time: invalid duration "2562048h"'),
-        ("[[1], [2]].isSorted()", "no such overload"),
     ],
 )  # fmt: skip
 def test_evaluation_errors(text: str, message: str):

@@ -1,0 +1,87 @@
+"""CEL expressions have the values, errors and costs that were recorded from kube-apiserver 1.34.3. See cases.py."""
+
+from __future__ import annotations
+
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from apiserver.objects.kinds.custom.cel_types import type_of
+from apiserver.objects.kinds.custom.cel_values import to_cel
+from apiserver.objects.meta.cel import (
+    DYN,
+    MAX_TOTAL_COST,
+    Budget,
+    CompileError,
+    EvaluationError,
+    build_program,
+    check_types,
+    compile_expression,
+    nodes,
+)
+from apiserver.objects.meta.cel.functions import functions
+from apiserver.objects.meta.structural import Schema
+from tests.apiserver.server.cel_cases import cases
+
+FILES = sorted(set(cases.TESTDATA.glob("*.txt")) - {cases.COSTS})
+SCHEMA = Schema(cases.SCHEMA)
+VARIABLES = {"self": type_of(SCHEMA) or DYN}
+SHOW = compile_expression("'%s'.format([values])", {"values": DYN})
+
+
+@cache
+def checked(expression: str) -> nodes.Expr:
+    return check_types(expression, VARIABLES)
+
+
+def evaluate(expression: str, budget: Budget) -> Any:
+    program = build_program(expression, checked(expression), VARIABLES)
+    return program.evaluate({"self": to_cel(cases.VALUE, SCHEMA)}, budget)
+
+
+def result_of(expression: str) -> str:
+    try:
+        return SHOW.evaluate({"values": [evaluate(expression, Budget())]}, Budget())[1:-1]
+    except CompileError:
+        return cases.REJECTED
+    except EvaluationError as error:
+        return f"error: {error}"
+
+
+def cost_of(expression: str) -> str:
+    budget = Budget()
+    evaluate(expression, budget)
+    return str(MAX_TOTAL_COST - budget.left)
+
+
+@pytest.mark.parametrize("file", [*FILES, cases.COSTS], ids=lambda file: file.stem)
+def test_results_are_those_of_kubernetes(file: Path):
+    find = cost_of if file == cases.COSTS else result_of
+    differences = [
+        f"{expression}\n    ours {found}\n    real {recorded}"
+        for expression, recorded in cases.load(file).items()
+        if (found := find(expression)) != recorded
+    ]
+    assert not differences, "\n".join(differences)
+
+
+def test_each_overload_has_a_recorded_case():
+    """Only calls that the checker resolves to one overload count. Functions that only admission policies have are left out."""
+    results = {expression: result for file in FILES for expression, result in cases.load(file).items()}
+    pending = [checked(each) for each, result in results.items() if not result.startswith((cases.REJECTED, "error"))]
+    used = set()
+    while pending:
+        node = pending.pop()
+        pending += node.children
+        if isinstance(node, nodes.Call) and len(node.overloads) == 1:
+            used.add(node.overloads[0])
+    unused = [
+        f"{each.name}({', '.join(map(str, each.parameters))})"
+        for name, overloads in functions().items()
+        if not name.startswith("jsonpatch.")
+        for each in overloads
+        if each not in used and not any("authorization" in parameter.name for parameter in each.parameters)
+    ]
+    assert not unused

@@ -234,4 +234,7 @@ class Resource:
 
     def bind_field_selector(self, selector: FieldSelector) -> Callable[[Object], bool]:
         """Returns a predicate on objects of this kind. Raises BadRequest `field label not supported: …`."""
-        return selector.bind({**METADATA_LABELS, **self.field_labels})
+        labels = {**METADATA_LABELS, **self.field_labels}
+        if self.versions and not self.namespaced:  # upstream: crConverter.ConvertFieldLabel
+            del labels["metadata.namespace"]
+        return selector.bind(labels)

@@ -11,7 +11,7 @@ structural/                                                  structural schemas 
 cel/                                                         the Common Expression Language
 lines, offloading, result_cache                              split streams into lines, run long work in threads, cache results
 
-Only `decode_typed`, `decode_changed` and `set_field` change their arguments.
+Only `add_zeros`, `decode_typed`, `decode_changed` and `set_field` change their arguments.
 """
 
 from __future__ import annotations
@@ -152,4 +152,4 @@ from apiserver.objects.meta.times import (
     parse_duration,
     parse_time,
 )
-from apiserver.objects.meta.typed import DecodeError, decode_changed, decode_typed
+from apiserver.objects.meta.typed import DecodeError, add_zeros, decode_changed, decode_typed

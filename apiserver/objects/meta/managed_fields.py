@@ -374,12 +374,13 @@ def apply_configuration(
     if problems:
         raise _untyped(config, problems)
     bare = _without_entries(live)
-    known, others = _find_others(shape, bare, decode_known((live.get("metadata") or {}).get("managedFields")), writer)
+    stored = decode_known((live.get("metadata") or {}).get("managedFields"))
+    known, others = _find_others(shape, bare, stored, writer)
     managed = {}
     for manager, owned in known.items():
         own_shape = others[owned.api_version][0].shape if owned.api_version in others else shape
         managed[manager] = owned._replace(fields=by_current_schema(own_shape, owned.fields))
-    if not managed and live:
+    if not stored and live:
         fields = in_order(_strip(writer.reached(fields_of_new(shape, live))))
         before = writer._replace(name=BEFORE_FIRST_APPLY).manager(UPDATE)
         managed = {before: Owned(fields, writer.now, writer.api_version)} if fields else {}

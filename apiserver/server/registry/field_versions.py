@@ -14,7 +14,7 @@ from typing import ParamSpec, TypeVar
 
 from apiserver.errors import StatusError
 from apiserver.objects.kinds import Resource, decode_object
-from apiserver.objects.meta import FieldVersion, Object, check_typed, deep_copy, offload, sorted_json
+from apiserver.objects.meta import FieldVersion, Object, add_zeros, check_typed, deep_copy, offload, sorted_json
 from apiserver.server.registry.resources import ServedResources
 
 P = ParamSpec("P")
@@ -57,9 +57,9 @@ class VersionConverter:
         return FieldVersion(api_version, target.shape, partial(self._convert_custom, target), is_reset)
 
     def _find_builtin(self, api_version: str) -> Resource | None:
-        return next(
-            (each for each in self._registry.versions_of(self._resource) if each.api_version == api_version), None
-        )
+        """Returns a served version. Kubernetes finds none in another group, so an event drops such managers."""
+        versions, group = self._registry.versions_of(self._resource), self._resource.group
+        return next((each for each in versions if each.api_version == api_version and each.group == group), None)
 
     def _convert_builtin(self, target: Resource, obj: Object) -> Object:
         source = self._find_builtin(obj["apiVersion"])
@@ -104,7 +104,7 @@ async def run_converting(size_bytes: int, function: Callable[P, T], *arguments: 
 
 
 def _decoded(resource: Resource, obj: Object) -> Object:
-    obj.setdefault("metadata", {})
+    """Returns an incomplete object as Kubernetes' Go type has it. Pruning keeps a field that has a zero value here."""
     decode_object(obj, resource.schema, resource.version, resource.kind, field_validation="Ignore")
-    obj.setdefault("metadata", {})
+    add_zeros(obj, resource.schema)
     return obj

@@ -69,7 +69,7 @@ from apiserver.server.registry.metadata import (
     writer_of,
 )
 from apiserver.server.registry.resources import ServedResources, as_served
-from apiserver.server.registry.writes import Write, own
+from apiserver.server.registry.writes import Write, changed_to_hub, own
 from apiserver.server.storage import NEWEST, Page, PageRequest, Replacement, Stored, WatchCache, encode_value
 from kvcluster.client import Client
 from kvcluster.errors import RequestTooLargeError
@@ -286,7 +286,7 @@ class Registry(ServedResources):
         else:
             obj = _change(write, seen, shares_fields)
         if served is not resource:
-            obj = served.to_hub(obj)
+            obj = changed_to_hub(write, obj, seen, old)
         check_identity(resource, obj, old, is_replaced=write.is_replaced)
         restore(obj, old)
         has_new_spec = not shares_fields or (not write.is_internal and obj.get("spec") is not old["spec"])

@@ -8,9 +8,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
-from apiserver.objects.kinds import Resource
+from apiserver.objects.kinds import Resource, restore
 from apiserver.objects.meta import Object, deep_copy
 from apiserver.server.admission import WriteOptions
+from apiserver.server.registry.metadata import has_same_content, has_same_metadata
 
 Change = Callable[[Object], Object]
 """A function that returns the changed object, or raises StatusError.
@@ -61,6 +62,19 @@ def own(subtree: Object, old: Object, levels: int = 2) -> None:
                 subtree[name] = deep_copy(value)
         elif levels > 1 and type(value) is dict and type(before) is dict:
             own(value, before, levels - 1)
+
+
+def changed_to_hub(write: Write, obj: Object, seen: Object, old: Object) -> Object:
+    """Converts a changed object to the version of its hub. `seen` is the old object in the requested version.
+
+    An apply that changes only managedFields keeps the old object, because a round trip may change it: the CPU metric of
+    an HPA moves to the end (upstream: managedFieldsUpdater.Apply).
+    """
+    if write.options.tracks_fields or not has_same_content(obj, seen) or not has_same_metadata(obj, seen):
+        return write.resource.to_hub(obj)
+    kept: Object = deep_copy(old)
+    restore(kept["metadata"], obj["metadata"], "managedFields")
+    return kept
 
 
 def edited(edit: Callable[[Object], object]) -> Change:

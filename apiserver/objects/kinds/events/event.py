@@ -11,8 +11,9 @@ from apiserver.errors import Causes
 from apiserver.objects.kinds.core.event import RESOURCE as CORE_EVENTS
 from apiserver.objects.kinds.core.event import validate_any_event
 from apiserver.objects.kinds.declare import declare
+from apiserver.objects.kinds.metadata import check_path_segment, validate_metadata, validate_metadata_update
 from apiserver.objects.kinds.resource import HubConversion
-from apiserver.objects.meta import Object, invalid, missing
+from apiserver.objects.meta import Object, immutable, invalid, missing
 
 # The field names that differ: (in this group, in the core group).
 _NAMES = (
@@ -24,6 +25,11 @@ _NAMES = (
     ("deprecatedLastTimestamp", "lastTimestamp"),
     ("deprecatedCount", "count"),
 )
+# The fields that an update may not change, with their names in the core group and their zero values.
+_IMMUTABLE: Object = {
+    "involvedObject": {}, "reason": "", "message": "", "source": {}, "firstTimestamp": None, "lastTimestamp": None, "count": 0,
+    "type": "", "eventTime": None, "action": "", "related": None, "reportingComponent": "", "reportingInstance": "",
+}  # fmt: skip
 
 
 def _to_core(event: Object) -> Object:
@@ -45,13 +51,9 @@ def _default(event: Object) -> None:
 def _validate(event: Object) -> Causes:
     """Validates an event, which must have the new form. As in Kubernetes, errors name the core group's fields."""
     event = _to_core(dict(event))
-    series, event_type = event.get("series"), event.get("type", "")
+    event_type = event.get("type", "")
     yield from validate_any_event(event, "reportingController")
-    if series is not None:
-        if series.get("count", 0) < 2:
-            yield invalid("series.count", "", "should be at least 2")
-        if not series.get("lastObservedTime"):
-            yield missing("series.lastObservedTime")
+    yield from _validate_series(event.get("series"))
     if event.get("eventTime") is None:
         yield missing("eventTime")
     if event_type not in ("Normal", "Warning"):
@@ -61,6 +63,31 @@ def _validate(event: Object) -> Causes:
     yield from (invalid(field, "", "needs to be unset") for field in deprecated)
 
 
+def _validate_series(series: Object | None) -> Causes:
+    if series is not None:
+        if series.get("count", 0) < 2:
+            yield invalid("series.count", "", "should be at least 2")
+        if not series.get("lastObservedTime"):
+            yield missing("series.lastObservedTime")
+
+
+def _validate_change(event: Object, old: Object) -> Causes:
+    """Validates an update, which may change only metadata and series (upstream: ValidateEventUpdate).
+
+    The event need not have the new form, because it may have been created in the core group.
+    """
+    event, old = _to_core(dict(event)), _to_core(dict(old))
+    yield from validate_metadata(event["metadata"], check_path_segment, namespaced=True)
+    yield from validate_any_event(event, "reportingController")
+    yield from validate_metadata_update(event["metadata"], old["metadata"])
+    if event.get("series") != old.get("series"):
+        yield from _validate_series(event.get("series"))
+    for field, zero in _IMMUTABLE.items():
+        value = event.get(field) or zero
+        if value != (old.get(field) or zero):
+            yield immutable(field.replace("reportingComponent", "reportingController"), value)
+
+
 RESOURCE = declare(
     "events.k8s.io/v1 events",
     create_on_update=True,
@@ -68,6 +95,7 @@ RESOURCE = declare(
     hub=HubConversion(CORE_EVENTS, _to_core, _from_core, has_own_rules=True),
     defaults=_default,
     validate=_validate,
+    validate_change=_validate_change,
     field_labels={
         label.replace("involvedObject.", "regarding.").replace("reportingComponent", "reportingController"): read
         for label, read in CORE_EVENTS.field_labels.items()

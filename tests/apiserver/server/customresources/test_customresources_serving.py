@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+from copy import deepcopy
 from random import Random
 
 import aiohttp
@@ -288,6 +289,55 @@ async def test_each_version_has_its_own_schema(api: Api):
     assert (status, response["details"]["causes"][0]["field"]) == (422, "spec.color")
     assert (await api.get(f"{newer}/a"))["spec"] == {}
     assert (await api.get(f"{WIDGETS}/a"))["spec"] == {}  # the storage version has no size
+
+
+def crd_with_defaults():
+    """Returns a CRD whose storage version v1 has a default for `color`, and whose v2 has one for its own field `shape`."""
+    stored, newer = deepcopy(version("v1")), deepcopy(version("v2", storage=False))
+    fields = [each["schema"]["openAPIV3Schema"]["properties"]["spec"]["properties"] for each in (stored, newer)]
+    fields[0]["color"] = {"type": "string", "default": "white"}
+    fields[1]["shape"] = {"type": "string", "default": "round"}
+    newer["selectableFields"] = [{"jsonPath": ".spec.color"}, {"jsonPath": ".spec.shape"}]
+    return make_crd(stored, newer)
+
+
+async def test_watches_select_the_fields_of_objects_as_they_are_read(api: Api):
+    await api.declare(crd_with_defaults())
+    newer = WIDGETS.replace("v1/", "v2/", 1)
+    async with api.session.get(f"{api.server.url}{newer}?watch=1&fieldSelector=spec.color=white,spec.shape=") as watch:
+        await api.create(newer, widget("a", "v2"))
+        for color in ("red", None):
+            await api.call("PATCH", f"{newer}/a", {"spec": {"color": color}}, Content_Type=MERGE)
+        events = [json.loads(await watch.content.readline()) for _ in range(3)]
+    seen = [(event["type"], event["object"]["spec"]["color"]) for event in events]
+    assert seen == [("ADDED", "white"), ("DELETED", "white"), ("ADDED", "white")]
+
+
+async def test_a_policy_for_another_version_sees_the_object_without_its_pruning_and_defaults(api: Api):
+    await api.declare(crd_with_defaults())
+    rule = {"apiGroups": ["ex.io"], "apiVersions": ["v1"], "resources": ["widgets"], "operations": ["CREATE"]}
+    message = "object.apiVersion + ' ' + ['color', 'shape'].filter(name, name in object.spec).join(',')"
+    policy = {
+        "matchConstraints": {"resourceRules": [rule]},
+        "validations": [{"expression": "false", "messageExpression": message}],
+    }
+    policies = "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolic"
+    await api.create(f"{policies}ies", {"metadata": {"name": "p"}, "spec": policy})
+    await api.create(
+        f"{policies}ybindings", {"metadata": {"name": "p"}, "spec": {"policyName": "p", "validationActions": ["Deny"]}}
+    )
+    path = WIDGETS.replace("v1/", "v2/", 1) + "?dryRun=All"
+    while (response := await api.call("POST", path, widget("a", "v2")))[0] == 201:
+        pass
+    assert response[1]["message"].endswith("ex.io/v1 shape")
+
+
+async def test_cluster_scoped_resources_cannot_be_selected_by_namespace(api: Api):
+    crd = make_crd()
+    crd["spec"]["scope"] = "Cluster"
+    await api.declare(crd)
+    status, error = await api.call("GET", "/apis/ex.io/v1/widgets?fieldSelector=metadata.namespace=x")
+    assert (status, error["message"]) == (400, "field label not supported: metadata.namespace")
 
 
 async def test_unserved_versions_are_not_found(api: Api):

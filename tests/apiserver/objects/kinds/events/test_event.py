@@ -68,6 +68,19 @@ def test_conversion_to_core_events_keeps_all_fields():
     assert EVENTS.from_hub(core) == EVENT
 
 
+@pytest.mark.parametrize(
+    ("change", "fields"),
+    [
+        ({"series": {**EVENT["series"], "count": 3}}, []),
+        ({"series": {**EVENT["series"], "count": 1}}, ["series.count"]),
+        ({"note": "other", "deprecatedCount": 3}, ["message", "count"]),
+        ({"reportingController": "c/y"}, ["reportingController"]),
+    ],
+)
+def test_an_update_may_change_only_the_series(change, fields):
+    assert [cause.field for cause in EVENTS.validate_change({**EVENT, **change}, EVENT)] == fields
+
+
 @pytest.mark.parametrize("selector", ["regarding.name=p", "reportingController=c/x", "reason=R", "type=Normal"])
 def test_field_selectors_use_the_field_names_of_this_version(selector: str):
     stored = EVENTS.to_hub(deep_copy(EVENT))

@@ -97,8 +97,12 @@ def validate_metadata(metadata: Object, check_name: CheckName, namespaced: bool,
         causes += validate_annotations(metadata["annotations"], child(path, "annotations"))
     if metadata.get("ownerReferences"):
         causes += _validate_owners(metadata["ownerReferences"], child(path, "ownerReferences"))
-    for finalizer in metadata.get("finalizers") or ():
+    finalizers = metadata.get("finalizers") or ()
+    for finalizer in finalizers:
         causes += [invalid(child(path, "finalizers"), finalizer, why) for why in check_qualified_name(finalizer)]
+    if "orphan" in finalizers and "foregroundDeletion" in finalizers:
+        why = "finalizer orphan and foregroundDeletion cannot be both set"
+        causes.append(invalid(child(path, "finalizers"), finalizers, why))
     return causes
 
 

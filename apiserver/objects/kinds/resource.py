@@ -22,6 +22,7 @@ The following hooks are read-only. The validating hooks return or yield the erro
     validate_change(obj, old)         (optional) replaces validate and validate_update on updates, for ratcheting
     generation_changed(obj, old)      returns whether metadata.generation increases (if tracks_generation)
     row(obj, now)                     returns the cells of a row in `kubectl get`, one for each column
+    canonicalize(obj)                 (optional) changes a valid object into the form in which it is stored
     warn(obj, old)                    returns warnings for valid but discouraged values; `old` is None on create
     grace_s(obj, requested_s)         (optional) returns the deletion grace period, given the requested one
 
@@ -164,6 +165,7 @@ class Resource:
     row: Callable[[Object, float], list[Any]] = ONLY_NAME.row
     field_labels: Mapping[str, Callable[[Object], str]] = field(default_factory=dict)
     validate_change: Callable[[Object, Object], Causes] | None = None
+    canonicalize: Callable[[Object], None] | None = None
     stamp: Callable[[Object, Object | None, str], None] | None = None
     warn: Callable[[Object, Object | None], list[str]] | None = None
     prepare_delete: Callable[[Object, str], None] = strategy.nothing_on_delete

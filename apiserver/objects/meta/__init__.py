@@ -19,6 +19,7 @@ from __future__ import annotations
 from apiserver.objects.meta.addresses import INVALID_IP, STRICT_ERRORS, cidr_problem, ip_problem, parse_cidr, parse_ip
 from apiserver.objects.meta.apply_merge import check_typed
 from apiserver.objects.meta.causes import (
+    RATCHETED,
     at,
     child,
     duplicate,

@@ -42,6 +42,7 @@ from apiserver.objects.meta import (
     not_supported,
     offload,
     parse_json,
+    shorten_floats,
     split_api_version,
     strategic_merge,
     summarize_body,
@@ -351,6 +352,7 @@ def _read_configuration(body: bytes, field_validation: str) -> tuple[Object, lis
             decoded = decode_yaml(body)  # YAML may begin with a brace, too
         except StatusError as other:
             raise bad_request(f"error decoding YAML: {other.message}") from None
+    shorten_floats(decoded.obj)  # because Kubernetes reads even JSON as YAML here
     if not decoded.lines or field_validation == "Ignore":
         return decoded.obj, []
     if field_validation == "Strict":

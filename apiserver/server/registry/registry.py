@@ -36,7 +36,7 @@ from apiserver.errors import (
     too_large,
 )
 from apiserver.objects.kinds import Catalog, Resource, Validator
-from apiserver.objects.meta import LARGE_BYTES, STRICT_ERRORS, Object, deep_copy, format_time, offload
+from apiserver.objects.meta import LARGE_BYTES, RATCHETED, STRICT_ERRORS, Object, deep_copy, format_time, offload
 from apiserver.server.admission import (
     CREATE,
     DELETE,
@@ -340,8 +340,10 @@ class Registry(ServedResources):
             causes = await offload(LARGE_BYTES + 1, find_causes, obj)
         else:
             causes = find_causes(obj)
-        if causes:
-            raise invalid(resource.stored.group, resource.kind, attributes.name, causes)
+        if causes and (errors := _warn_of_ratcheted(causes, attributes.options.warn)):
+            raise invalid(resource.stored.group, resource.kind, attributes.name, errors)
+        if resource.canonicalize is not None:
+            resource.canonicalize(obj)
         if resource.warn is not None and not attributes.subresource:
             for warning in resource.warn(obj, attributes.old):
                 attributes.options.warn(warning)
@@ -555,6 +557,14 @@ def _prepare_update(resource: Resource, subresource: str, obj: Object, old: Obje
         resource.prepare_update(obj, old)
 
 
+def _warn_of_ratcheted(causes: list[Cause], warn: Callable[[str], object]) -> list[Cause]:
+    """Reports the ratcheted causes as warnings, and returns the others."""
+    for cause in causes:
+        if cause.reason == RATCHETED:
+            warn(f"{cause.field}: {cause.message}")
+    return [cause for cause in causes if cause.reason != RATCHETED]
+
+
 def _causes_of_update(write: Write, old: Object, is_checked: bool, obj: Object) -> list[Cause]:
     """Returns the field errors of an updated object. `is_checked` is as in Stored."""
     resource = write.resource.rules
@@ -583,6 +593,8 @@ def _validate_update(write: Write, old: Object, is_checked: bool, obj: Object) -
     strategy = resource.subresource_strategies.get(subresource)
     if strategy is not None:
         return resource.validate(obj) + strategy.validate_update(obj, old)
+    if resource.is_custom and subresource == "status":
+        return [*resource.validate_status(obj, old)]
     if resource.validate_change is not None:
         return [*resource.validate_change(obj, old)]
     validate = resource.validate

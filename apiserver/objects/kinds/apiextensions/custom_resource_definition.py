@@ -60,7 +60,6 @@ def _decode(obj: Object) -> list[str]:
     unknown = decode_typed(obj, find_type(_TYPE_NAME))
     for schema in _schemas(obj):
         _decode_raw(schema)
-    shorten_floats(obj)  # in defaults, enums and examples
     return unknown
 
 
@@ -258,6 +257,7 @@ _declared = declare(
     prepare_status_update=_prepare_status_update,
     prepare_delete=_prepare_delete,
     validate_change=_validate_change,
+    canonicalize=shorten_floats,  # in defaults, enums and examples
     warn=_warn,
 )
 # Replaces the rules that `declare` adds for metadata, because the name depends on the spec.

@@ -25,6 +25,7 @@ from apiserver.objects.meta import (
     decode_typed,
     invalid,
     missing,
+    shorten_floats,
     sort_keys,
 )
 from apiserver.objects.meta.structural import Schema, describe, drop_nulls, prune
@@ -85,6 +86,21 @@ def repair_custom(obj: Object, schema: Schema) -> None:
                     inner["metadata"] |= field
 
 
+def canonicalize_custom(obj: Object) -> None:
+    """Changes an object in place as Go's JSON encoder would: it sorts the keys of maps, and 1.0 becomes 1.
+
+    The fields of metadata keep their order, except for those of labels and annotations.
+    """
+    metadata = obj["metadata"]
+    content = {key: value for key, value in obj.items() if key != "metadata"}
+    shorten_floats(content)
+    obj.clear()
+    obj.update(sort_keys(content), metadata=metadata)
+    for name in ("labels", "annotations"):
+        if name in metadata:
+            metadata[name] = dict(sorted(metadata[name].items()))
+
+
 def _decode_metadata(obj: Object, path: str, unknown: list[str]) -> None:
     if obj["metadata"] is None:
         obj["metadata"] = {}
@@ -135,3 +151,9 @@ def _validate_resource(obj: Object, path: str) -> Causes:
     if "metadata" in obj:
         metadata = {"name": "unnamed", **obj["metadata"]}
         yield from validate_metadata(metadata, check_path_segment, "namespace" in metadata, child(path, "metadata"))
+        for index, entry in enumerate(metadata.get("managedFields", ())):
+            where = at(child(path, "metadata.managedFields"), index)
+            if entry.get("operation") not in ("Apply", "Update"):
+                yield invalid(child(where, "operation"), entry.get("operation", ""), "must be `Apply` or `Update`")
+            if entry.get("fieldsType", "FieldsV1") != "FieldsV1":
+                yield invalid(child(where, "fieldsType"), entry["fieldsType"], "must be `FieldsV1`")

@@ -21,8 +21,8 @@ from apiserver.errors import Cause, StatusError, internal_error
 from apiserver.objects.kinds.catalogs import version_order
 from apiserver.objects.kinds.custom.columns import custom_table
 from apiserver.objects.kinds.custom.decoding import (
+    canonicalize_custom,
     decode_custom,
-    has_embedded,
     object_meta,
     repair_custom,
     validate_embedded,
@@ -42,8 +42,6 @@ from apiserver.objects.meta import (
     go_type,
     invalid,
     join_api_version,
-    parse_path,
-    shorten_floats,
 )
 from apiserver.objects.meta.structural import (
     Schema,
@@ -140,6 +138,8 @@ def _declare_version(spec: Object, version: Object, hub: Resource, common: dict[
         prepare_status_update=rules.prepare_status_update,
         validate=rules.validate,
         validate_change=rules.validate,
+        validate_status=rules.validate_status,
+        canonicalize=canonicalize_custom,
         warn=warnings_for_finalizers,
         effort=rules.effort,
         generation_changed=rules.generation_changed,
@@ -168,6 +168,7 @@ def _from_storage(versions: Mapping[str, Resource], api_version: str, obj: Objec
         raise internal_error(f"{version.kind} was not converted to {api_version}")
     version.prune(obj)
     version.defaults(obj)
+    canonicalize_custom(obj)
     return _convert(versions, api_version, obj)
 
 
@@ -205,7 +206,6 @@ class VersionRules:
         repair_custom(obj, self.schema)
 
     def defaults(self, obj: Object) -> None:
-        shorten_floats(obj)
         set_defaults(obj, self.schema)
 
     def prepare_create(self, obj: Object) -> None:
@@ -241,44 +241,76 @@ class VersionRules:
         return size if self.expressions is None or self.expressions.is_quick else max(size, LARGE_BYTES + 1)
 
     def validate(self, obj: Object, old: Object | None = None) -> list[Cause]:
-        """Validates a custom resource. On an update, invalid values that are unchanged from `old` pass (ratcheting)."""
-        causes = validate_metadata(obj["metadata"], check_dns1123_subdomain, self._namespaced)
-        if old is not None:
-            causes += validate_metadata_update(obj["metadata"], old["metadata"])
-        if has_embedded(self.schema):
-            previous = [] if old is None else validate_embedded(old, self.schema)
-            causes += [cause for cause in validate_embedded(obj, self.schema) if cause not in previous]
+        """Validates a custom resource. On an update, most invalid values that are unchanged pass (ratcheting)."""
+        causes = self._validate_metadata(obj, old)
         causes += find_causes(obj, self.schema) if old is None else find_causes_of_change(obj, old, self.schema)
-        if old is None or not any(find_duplicates(old, self.schema)):
-            causes += find_duplicates(obj, self.schema)
-        causes += self._validate_scale(obj)
+        if self.scale is not None:
+            causes += _validate_replicas(obj, self.scale.spec_replicas) + _validate_scale_status(obj, self.scale)
+        causes += validate_embedded(obj, self.schema)
+        return self._validate_lists_and_rules(obj, old, causes)
+
+    def validate_status(self, obj: Object, old: Object) -> list[Cause]:
+        """Validates a write to /status. The status has a validator of its own, so the paths in its messages begin there."""
+        causes = self._validate_metadata(obj, old)
+        schema = self.schema.properties.get("status")
+        if schema is not None and "status" in obj:
+            causes += find_causes_of_change(obj["status"], old.get("status"), schema, "status")
+        if self.scale is not None:
+            causes += _validate_scale_status(obj, self.scale)
+        return self._validate_lists_and_rules(obj, old, causes)
+
+    def _validate_metadata(self, obj: Object, old: Object | None) -> list[Cause]:
+        causes = validate_metadata(obj["metadata"], check_dns1123_subdomain, self._namespaced)
+        return causes if old is None else causes + validate_metadata_update(obj["metadata"], old["metadata"])
+
+    def _validate_lists_and_rules(self, obj: Object, old: Object | None, causes: list[Cause]) -> list[Cause]:
+        """Returns `causes`, followed by the errors of duplicate items and of CEL rules."""
+        duplicates = [*find_duplicates(obj, self.schema)]
+        if duplicates and (old is None or not any(find_duplicates(old, self.schema))):
+            causes += duplicates
         if self.expressions is None:
             return causes
         if any(cause.reason in _BLOCKING for cause in causes):
             return [*causes, invalid("<nil>", None, _UNCHECKED)]
         return causes + self.expressions.validate(obj, old)
 
-    def _validate_scale(self, obj: Object) -> list[Cause]:
-        if self.scale is None:
-            return []
-        paths = self.scale.spec_replicas, self.scale.status_replicas
-        return [cause for path in paths for cause in self._validate_replicas(obj, f".{path}")]
 
-    @staticmethod
-    def _validate_replicas(obj: Object, where: str) -> list[Cause]:
-        *parents, name = parse_path(where)
-        parent = find_field(obj, tuple(parents))
-        if not isinstance(parent, dict) or name not in parent:
-            return []
-        replicas = parent[name]
-        if type(replicas) is not int:
-            found = f"{go_format(replicas)} is of the type {go_type(replicas)}"
-            return [invalid(where, 0, f"{where} accessor error: {found}, expected int64")]
-        if replicas < 0:
-            return [invalid(where, replicas, "should be a non-negative integer")]
-        if replicas > _INT32_MAX:
-            return [invalid(where, replicas, f"should be less than or equal to {_INT32_MAX}")]
-        return []
+def _validate_scale_status(obj: Object, scale: ScalePaths) -> list[Cause]:
+    causes = _validate_replicas(obj, scale.status_replicas)
+    if scale.selector and (problem := _access_error(obj, scale.selector, "")):
+        causes.append(invalid(f".{scale.selector}", "", problem))
+    return causes
+
+
+def _validate_replicas(obj: Object, path: str) -> list[Cause]:
+    if problem := _access_error(obj, path, 0):
+        return [invalid(f".{path}", 0, problem)]
+    replicas = find_field(obj, tuple(path.split(".")), 0)
+    if replicas < 0:
+        return [invalid(f".{path}", replicas, "should be a non-negative integer")]
+    if replicas > _INT32_MAX:
+        return [invalid(f".{path}", replicas, f"should be less than or equal to {_INT32_MAX}")]
+    return []
+
+
+def _access_error(obj: Object, path: str, zero: int | str) -> str:
+    """Returns the error of NestedInt64 or NestedString if a field does not have the type of `zero`, or ""."""
+    value: Any = obj
+    where = ""
+
+    def mismatch(expected: Any) -> str:
+        return (
+            f"{where} accessor error: {go_format(value)} is of the type {go_type(value)}, expected {go_type(expected)}"
+        )
+
+    for name in path.split("."):
+        where += f".{name}"
+        if value is not None and not isinstance(value, dict):
+            return mismatch({})
+        if value is None or name not in value:
+            return ""
+        value = value[name]
+    return "" if type(value) is type(zero) else mismatch(zero)
 
 
 def _scale_paths(scale: Object | None) -> ScalePaths | None:

@@ -139,7 +139,7 @@ def _converted(value: Any, wanted: type) -> Any:
     if type(value) is int and wanted is float:
         return float(value)
     if type(value) is int and wanted is str:
-        return chr(value) if 0 <= value <= 0x10FFFF else "\ufffd"
+        return chr(value) if 0 <= value < 0xD800 or 0xE000 <= value <= 0x10FFFF else "\ufffd"
     return value
 
 

@@ -42,7 +42,7 @@ if TYPE_CHECKING:
     from apiserver.objects.kinds.metadata import Validator, validate_annotations, validate_labels
     from apiserver.objects.kinds.metrics import METRICS
     from apiserver.objects.kinds.resource import Resource, Subresource
-    from apiserver.objects.kinds.scaling import apply_scale, scale_of, validate_scale
+    from apiserver.objects.kinds.scaling import apply_scale, scale_of, scale_table, validate_scale
     from apiserver.objects.kinds.schemas import find_type, types
     from apiserver.objects.kinds.strategy import restore
 else:

@@ -9,9 +9,27 @@ from apiserver.errors import Cause
 from apiserver.objects.kinds.fields import not_negative
 from apiserver.objects.kinds.metadata import validate_metadata
 from apiserver.objects.kinds.resource import Resource
+from apiserver.objects.kinds.tables import AGE, NAME, Table, column, table_of
 from apiserver.objects.meta import Object, check_dns1123_subdomain, find_field, label_selector_of, set_field
 
 _METADATA = ("name", "namespace", "uid", "resourceVersion", "creationTimestamp")
+_TABLE = table_of(
+    NAME._replace(column=NAME.column._replace(format="")),
+    column("Desired", "spec.replicas", 0, "integer", description="The desired number of replicas."),
+    column("Available", "status.replicas", 0, "integer", description="The observed number of replicas."),
+    AGE,
+)
+_CUSTOM_TABLE = table_of(
+    NAME,
+    column("Desired", "spec.replicas", None, "integer", description="Number of desired replicas"),
+    column("Available", "status.replicas", None, "integer", description="Number of actual replicas"),
+    AGE._replace(column=AGE.column._replace(type="date")),
+)
+
+
+def scale_table(resource: Resource) -> Table:
+    """Returns the columns that `kubectl get --subresource scale` shows for a resource."""
+    return _CUSTOM_TABLE if resource.is_custom else _TABLE
 
 
 def scale_of(resource: Resource, obj: Object) -> Object:
@@ -44,6 +62,7 @@ def apply_scale(resource: Resource, obj: Object, scale: Object) -> None:
 
 def validate_scale(resource: Resource, scale: Object) -> list[Cause]:
     """Validates a Scale. Its metadata is not stored, but must be valid for built-in kinds."""
-    metadata = {**scale["metadata"], "namespace": ""}
-    causes = [] if resource.is_custom else validate_metadata(metadata, check_dns1123_subdomain, namespaced=False)
+    if resource.is_custom:
+        return []  # the replicas are validated in the custom resource
+    causes = validate_metadata({**scale["metadata"], "namespace": ""}, check_dns1123_subdomain, namespaced=False)
     return causes + not_negative(find_field(scale, "spec.replicas", 0), "spec.replicas")

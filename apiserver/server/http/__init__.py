@@ -57,6 +57,7 @@ from apiserver.server.http.responses import (
     Tunnel,
     decode_content,
     error_response,
+    object_or_table_response,
     object_response,
     text_response,
     warning_values,

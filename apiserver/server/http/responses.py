@@ -16,6 +16,7 @@ import orjson
 
 from apiserver.errors import StatusError, bad_request, internal_error, invalid, service_unavailable, timeout
 from apiserver.objects.kinds import Resource
+from apiserver.objects.kinds.tables import Table
 from apiserver.objects.meta import (
     INCLUDE_METADATA,
     INCLUDE_NONE,
@@ -194,10 +195,7 @@ class Responder:
         )
         self._request = request
         self._resource = resource
-        self._include = request.query.get("includeObject") or INCLUDE_METADATA
-        if self.format.form == TABLE and self._include not in (INCLUDE_METADATA, INCLUDE_NONE, INCLUDE_OBJECT):
-            detail = "must be 'Metadata', 'Object', 'None', or empty"
-            raise invalid("meta.k8s.io", "TableOptions", "", [invalid_value("includeObject", self._include, detail)])
+        self._include = _include_object(request) if self.format.form == TABLE else INCLUDE_METADATA
         self._clock = registry.clock
         self._headers = {"Content-Type": self.format.media}
 
@@ -405,6 +403,26 @@ def object_response(request: Request, obj: Object, status: int = 200) -> Respons
     """Responds with an unstored object that has its own apiVersion and kind, such as a Scale. Raises NotAcceptable."""
     media = negotiate(request.headers.get("accept", "")).media
     return Response(status, {"Content-Type": media}, encode_as(media, obj))
+
+
+def object_or_table_response(request: Request, obj: Object, table: Table, now_s: float) -> Response:
+    """Responds with an unstored object, or with its Table or its metadata if the client asks for that."""
+    form, media = negotiate(request.headers.get("accept", ""), (OBJECT, TABLE, PARTIAL))
+    if form == TABLE:
+        metadata, include = {"resourceVersion": obj["metadata"].get("resourceVersion", "")}, _include_object(request)
+        obj = build_table([obj], table.columns, table.row, now_s, metadata=metadata, include_object=include)
+    elif form == PARTIAL:
+        obj = partial_object(obj)
+    return Response(200, {"Content-Type": media}, encode_as(media, obj))
+
+
+def _include_object(request: Request) -> str:
+    """Returns what the rows of a Table contain of their objects. Raises Invalid."""
+    include = request.query.get("includeObject") or INCLUDE_METADATA
+    if include not in (INCLUDE_METADATA, INCLUDE_NONE, INCLUDE_OBJECT):
+        detail = "must be 'Metadata', 'Object', 'None', or empty"
+        raise invalid("meta.k8s.io", "TableOptions", "", [invalid_value("includeObject", include, detail)])
+    return include
 
 
 def encode_as(media: str, obj: Object) -> bytes:

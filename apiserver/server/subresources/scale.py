@@ -11,7 +11,15 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from apiserver.errors import StatusError, bad_request, internal_error, invalid
-from apiserver.objects.kinds import Resource, apply_scale, decode_object, find_type, scale_of, validate_scale
+from apiserver.objects.kinds import (
+    Resource,
+    apply_scale,
+    decode_object,
+    find_type,
+    scale_of,
+    scale_table,
+    validate_scale,
+)
 from apiserver.objects.meta import (
     FieldNode,
     Managed,
@@ -37,7 +45,7 @@ from apiserver.server.http import (
     Request,
     RequestTarget,
     Response,
-    object_response,
+    object_or_table_response,
     parse_bool,
     patch_options,
     patch_type,
@@ -52,6 +60,8 @@ SCALE_VERSION = "autoscaling/v1"
 _SCHEMA = "autoscaling.v1.Scale"
 _IN_SCALE: FieldNode = {"f:spec": {"f:replicas": {}}}
 _STATUS: FieldNode = {"f:status": {}}
+_UNSET = -(2**31)
+"""The replicas of the Scale that a patch is applied to, if the custom resource has none."""
 
 Edit = Callable[[Object, WriteContext], tuple[Object, list[Object] | None]]
 """A function from a Scale and its writer to the desired Scale and its managedFields (None: the caller tracks them)."""
@@ -62,7 +72,7 @@ async def get_scale(registry: Registry, request: Request, target: RequestTarget)
     replicas = target.resource.scale.spec_replicas if target.resource.scale is not None else ""
     if target.resource.is_custom and find_field(stored.obj, replicas) is None:
         raise internal_error(f'the spec replicas field ".{replicas}" does not exist')
-    return object_response(request, scale_of(target.resource, stored.obj))
+    return _respond(registry, request, target, scale_of(target.resource, stored.obj))
 
 
 async def put_scale(registry: Registry, request: Request, target: RequestTarget) -> Response:
@@ -73,7 +83,7 @@ async def put_scale(registry: Registry, request: Request, target: RequestTarget)
     scale = await _write_scale(
         registry, target, lambda live, writer: (deep_copy(sent), None), options.write, is_replaced=True
     )
-    return object_response(request, scale)
+    return _respond(registry, request, target, scale)
 
 
 async def patch_scale(registry: Registry, request: Request, target: RequestTarget) -> Response:
@@ -102,15 +112,19 @@ async def patch_scale(registry: Registry, request: Request, target: RequestTarge
             return scale, None
 
     scale = await _write_scale(registry, target, edit, options.write)
-    return object_response(request, scale)
+    return _respond(registry, request, target, scale)
+
+
+def _respond(registry: Registry, request: Request, target: RequestTarget, scale: Object) -> Response:
+    return object_or_table_response(request, scale, scale_table(target.resource), registry.clock.now_s())
 
 
 async def _write_scale(
     registry: Registry, target: RequestTarget, edit: Edit, options: WriteOptions, *, is_replaced: bool = False
 ) -> Object:
     """Writes and returns the Scale. `is_replaced` is as in Write. Raises Conflict, Invalid or the errors of `edit`."""
-    resource = target.resource
-    assert resource.scale is not None
+    resource, paths = target.resource, target.resource.scale
+    assert paths is not None
     shape = _shape()
 
     def change(obj: Object) -> None:
@@ -118,10 +132,14 @@ async def _write_scale(
         parents = decode_known(obj["metadata"].get("managedFields"))
         entries = encode_managed(_as_scales(resource, parents))
         live = scale_of(resource, obj)
+        if resource.is_custom and find_field(obj, paths.spec_replicas) is None:
+            live["spec"]["replicas"] = _UNSET
         tracked = {**live, "metadata": {**live["metadata"], "managedFields": entries}} if entries else live
         scale, written = edit(deep_copy(tracked), writer)
         metadata = scale.setdefault("metadata", {})
         metadata.pop("managedFields", None)
+        if resource.is_custom and find_field(scale, "spec.replicas") == _UNSET:
+            raise bad_request(f'the spec replicas field ".{paths.spec_replicas}" cannot be empty')
         causes = validate_scale(resource, scale)
         if causes:
             raise invalid("autoscaling", "Scale", target.name, causes)

@@ -104,7 +104,7 @@ def validate_client(client: Object, path: str) -> list[Cause]:
 
 def _validate_service(service: Object, path: str) -> Causes:
     needed = [field for field in ("name", "namespace") if not service.get(field)]
-    yield from (missing(f"{path}.{field}", f"service {field} is required") for field in needed)
+    yield from (missing(f"{path}.{field}") for field in needed)
     yield from _validate_url_path(service.get("path") or "/", f"{path}.path")
     if service.get("port") is not None:
         yield from service_port(service["port"], f"{path}.port")

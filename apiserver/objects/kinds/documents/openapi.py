@@ -20,7 +20,7 @@ import orjson
 
 from apiserver.objects.kinds.catalogs import Catalog
 from apiserver.objects.kinds.documents import descriptions
-from apiserver.objects.kinds.documents.openapi_custom import published_schema
+from apiserver.objects.kinds.documents.openapi_custom import complete_list_schema, published_schema
 from apiserver.objects.kinds.documents.openapi_paths import definition_name, resource_paths, subresource_schema
 from apiserver.objects.kinds.documents.openapi_schemas import (
     GVK,
@@ -171,5 +171,6 @@ def _schemas(resources: Sequence[Resource], dialect: str) -> Object:
             schemas[name] = published_schema(resource, dialect)
         if "list" in resource.verbs:
             kind = gvk(resource.group, resource.version, resource.list_kind)
-            schemas[f"{name}List"] = list_schema(name, kind, dialect)
+            listed = list_schema(name, kind, dialect)
+            schemas[f"{name}List"] = complete_list_schema(listed, resource) if resource.is_custom else listed
     return schemas

@@ -63,9 +63,7 @@ def published_name(resource: Resource) -> str:
 def published_schema(resource: Resource, dialect: str = V3) -> Schema:
     """Returns the published schema of a custom resource. `dialect` is V2 or V3."""
     schema = resource.openapi_schema
-    extensions: Schema = {GVK: [gvk(resource.group, resource.version, resource.kind)]}
-    if resource.field_labels:
-        extensions["x-kubernetes-selectable-fields"] = [{"fieldPath": path} for path in resource.field_labels]
+    extensions = {GVK: [gvk(resource.group, resource.version, resource.kind)], **_selectable_fields(resource)}
     if schema is None or (dialect == V2 and schema.get(_UNKNOWN)):
         # If there were properties, even these three, kubectl would report all others as unknown.
         return {"type": "object", **({_UNKNOWN: True} if dialect == V3 else {}), **extensions}
@@ -73,6 +71,23 @@ def published_schema(resource: Resource, dialect: str = V3) -> Schema:
     if not published.get(_EMBEDDED):
         _add_standard_properties(published, dialect, _DESCRIPTIONS)
     return {**published, **extensions}
+
+
+def complete_list_schema(schema: Schema, resource: Resource) -> Schema:
+    """Returns the schema of a list of custom resources with its descriptions and selectable fields."""
+    descriptions = {
+        **_DESCRIPTIONS,
+        "metadata": f"Standard list metadata. {_CONVENTIONS}#types-kinds",
+        "items": f"List of {resource.plural}. {_CONVENTIONS}",
+    }
+    properties = {name: {"description": descriptions[name], **field} for name, field in schema["properties"].items()}
+    description = f"{resource.list_kind} is a list of {resource.kind}"
+    return {**schema, "description": description, "properties": properties, **_selectable_fields(resource)}
+
+
+def _selectable_fields(resource: Resource) -> Schema:
+    fields = [{"fieldPath": path} for path in resource.field_labels]
+    return {"x-kubernetes-selectable-fields": fields} if fields else {}
 
 
 def _convert(schema: Mapping[str, Any], dialect: str) -> Schema:

@@ -104,7 +104,11 @@ _NUMBER_SHAPES = bytes.maketrans(b"123456789]}", b"000000000,,")
 
 def shorten_floats(obj: dict[str, Any]) -> None:
     """Applies `go_float` to all floats in an object, in place, as for objects without a Go type: 1e+06 becomes 1000000."""
-    shapes = orjson.dumps(obj).translate(_NUMBER_SHAPES, b"+")
+    _shorten_floats(obj, orjson.dumps(obj))
+
+
+def _shorten_floats(obj: Any, encoded: bytes) -> None:
+    shapes = encoded.translate(_NUMBER_SHAPES, b"+")
     if b".0," not in shapes and b"0e00," not in shapes and b"0000000000000000000," not in shapes:
         return
     stack: list[Any] = [obj]
@@ -157,9 +161,14 @@ def _escape(char: str) -> str:
     )
 
 
-def sort_keys(value: Any) -> Any:
-    """Returns a copy of decoded JSON whose keys are sorted at every depth, as Go encodes maps."""
-    return orjson.loads(orjson.dumps(value, option=orjson.OPT_SORT_KEYS))
+def reencode(value: Any) -> Any:
+    """Returns a copy of a map or list as Go would encode it: with sorted keys, and 1 for 1.0. Scalars stay as they are."""
+    if not isinstance(value, dict | list):
+        return value
+    encoded = orjson.dumps(value, option=orjson.OPT_SORT_KEYS)
+    value = orjson.loads(encoded)
+    _shorten_floats(value, encoded)
+    return value
 
 
 _GO_TYPES = {

@@ -16,8 +16,8 @@ from apiserver.objects.meta import (
     go_format,
     human_duration,
     parse_time,
+    reencode,
     shown_as_json,
-    sort_keys,
 )
 from apiserver.objects.meta.structural import PathError, compile_path, to_int64
 
@@ -73,7 +73,7 @@ def _convert(found: list[Any], column_type: str, now: float) -> Any:
         return _age(value, now) if isinstance(value, str) else None
     if value is None:
         return "<no value>"
-    return shown_as_json(sort_keys(value)) if isinstance(value, dict | list) else go_format(value)
+    return shown_as_json(reencode(value)) if isinstance(value, dict | list) else go_format(value)
 
 
 def _age(text: str, now: float) -> str:

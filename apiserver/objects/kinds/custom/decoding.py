@@ -25,8 +25,7 @@ from apiserver.objects.meta import (
     decode_typed,
     invalid,
     missing,
-    shorten_floats,
-    sort_keys,
+    reencode,
 )
 from apiserver.objects.meta.structural import Schema, describe, drop_nulls, prune
 
@@ -60,7 +59,7 @@ def decode_embedded(value: Any, schema: Schema, unknown: list[str], path: str = 
             if not isinstance(inner.get(key, ""), str):
                 return [invalid(child(where, key), inner[key], "must be a string")]
         if "metadata" in inner:
-            sent = sort_keys(inner["metadata"])
+            sent = reencode(inner["metadata"])
             try:
                 _decode_metadata(inner, where, unknown)
             except DecodeError as problem:
@@ -92,10 +91,9 @@ def canonicalize_custom(obj: Object) -> None:
     The fields of metadata keep their order, except for those of labels and annotations.
     """
     metadata = obj["metadata"]
-    content = {key: value for key, value in obj.items() if key != "metadata"}
-    shorten_floats(content)
+    content = reencode({**obj, "metadata": None})
     obj.clear()
-    obj.update(sort_keys(content), metadata=metadata)
+    obj.update(content, metadata=metadata)
     for name in ("labels", "annotations"):
         if name in metadata:
             metadata[name] = dict(sorted(metadata[name].items()))

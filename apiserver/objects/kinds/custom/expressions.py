@@ -1,19 +1,31 @@
 """Evaluates the CEL validation rules of custom resources (x-kubernetes-validations).
 
 `self` is the value that the rule belongs to. Rules that use `oldSelf` (transition rules) are evaluated only on updates,
-or, with optionalOldSelf, always. Other rules are skipped if the value did not change (ratcheting).
+or, with optionalOldSelf, always. If another rule is violated by a value that did not change, that is only a warning
+(ratcheting).
 
 Upstream: apiextensions-apiserver/pkg/apiserver/schema/cel.
 """
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, NamedTuple
 
 from apiserver.errors import Cause
 from apiserver.objects.kinds.custom.cel_types import type_of
 from apiserver.objects.kinds.custom.cel_values import to_cel
-from apiserver.objects.meta import Object, at, child, duplicate, forbidden, invalid, invalid_without_value, missing
+from apiserver.objects.meta import (
+    RATCHETED,
+    Object,
+    at,
+    child,
+    duplicate,
+    forbidden,
+    invalid,
+    invalid_without_value,
+    missing,
+    sorted_json,
+)
 from apiserver.objects.meta.cel import (
     DYN,
     NONE,
@@ -27,10 +39,12 @@ from apiserver.objects.meta.cel import (
     Program,
     compile_expression,
 )
-from apiserver.objects.meta.structural import Schema, field_path, has_rules, key_of, same
+from apiserver.objects.meta.structural import Schema, field_path, has_rules, is_unchanged, old_items, same
 
 _NO_BUDGET = "validation failed due to running out of cost budget, no further validation rules will be run"
 MAX_MESSAGE = 5_120
+MAX_KNOWN_VALID = 10_000
+"""How many valid resources a schema remembers. Then it forgets all, and their next updates evaluate every rule."""
 
 
 class ValidationRule:
@@ -79,6 +93,23 @@ class _Variables(dict[str, Any]):
         return value
 
 
+class _Change(NamedTuple):
+    """The nearest value that has an old value, by which errors are ratcheted.
+
+    `is_old_valid` means that the old resource is known to pass all rules, so that unchanged values can be skipped.
+    """
+
+    value: Any
+    old: Any
+    schema: Schema
+    is_old_valid: bool
+
+
+def _fingerprint(obj: Object) -> int:
+    """Returns a hash of all that rules can read of a resource."""
+    return hash(sorted_json({**obj, "metadata": obj.get("metadata", {}).get("name")}))
+
+
 class Expressions:
     """The compiled rules of a schema and of its nested schemas."""
 
@@ -87,48 +118,57 @@ class Expressions:
         self._schema = schema
         self._rules = rules
         self._nested = nested  # by property; "{}" for every value of a map, "[]" for every item of a list
+        self._valid: set[int] = set()  # the fingerprints of resources that passed all rules
 
     def validate(self, obj: Object, old: Object | None) -> list[Cause]:
         """Evaluates the rules for a resource. `old` is the stored object, or None on create."""
-        return self._validate(obj, old, "", Budget(), is_whole=True)
+        is_old_valid = old is not None and _fingerprint(old) in self._valid
+        causes = self._validate(obj, old, "", Budget(), _Change(obj, old, self._schema, is_old_valid), is_whole=True)
+        if not causes:
+            if len(self._valid) >= MAX_KNOWN_VALID:
+                self._valid.clear()
+            self._valid.add(_fingerprint(obj))
+        return causes
 
-    def _validate(self, value: Any, old: Any, path: str, budget: Budget, *, is_whole: bool = False) -> list[Cause]:
+    def _validate(
+        self, value: Any, old: Any, path: str, budget: Budget, change: _Change, *, is_whole: bool = False
+    ) -> list[Cause]:
         """Evaluates the rules for a value. `old` is its previous value, or None. Missing values are skipped."""
         if value is None or (not self._rules and not self._nested) or budget.left < 0:
             return []
-        is_same = old is not None and same(value, old)
-        causes = self._evaluate(value, old, path, budget, is_whole, is_same)
         nested, schema = self._nested, self._schema
+        if old is not None:
+            change = _Change(value, old, schema, change.is_old_valid)
+        is_valid = change.is_old_valid and old is not None and same(value, old)
+        causes = self._evaluate(value, old, path, budget, change, is_whole, is_valid)
         if isinstance(value, dict):
             former = old if isinstance(old, dict) else {}
             for key, inner in value.items():
                 found = nested.get(key) if key in schema.properties else nested.get("{}")
                 if found is not None:
                     where = child(path, key) if key in schema.properties else at(path, key)
-                    causes += found._validate(inner, former.get(key), where, budget)
+                    causes += found._validate(inner, former.get(key), where, budget, change)
         elif isinstance(value, list) and "[]" in nested:
-            old_by_key = {}
-            if isinstance(old, list) and schema.list_type == "map":
-                old_by_key = {key_of(item, schema.list_keys): item for item in old}
-            for index, item in enumerate(value):
-                before = old_by_key.get(key_of(item, schema.list_keys)) if old_by_key else None
-                if before is None and is_same:
-                    continue  # the whole list is unchanged
-                causes += nested["[]"]._validate(item, before, at(path, index), budget)
+            for index, (item, before) in enumerate(zip(value, old_items(value, old, schema), strict=True)):
+                if before is not None or not is_valid:
+                    causes += nested["[]"]._validate(item, before, at(path, index), budget, change)
         return causes
 
-    def _evaluate(self, value: Any, old: Any, path: str, budget: Budget, is_whole: bool, is_same: bool) -> list[Cause]:
+    def _evaluate(
+        self, value: Any, old: Any, path: str, budget: Budget, change: _Change, is_whole: bool, is_valid: bool
+    ) -> list[Cause]:
+        """Evaluates the rules of this schema. `is_valid` means that the value has passed them before."""
         causes = []
         data: Object | None = None
         for rule in self._rules:
             if rule.uses_old and old is None and not rule.is_optional:
                 continue
-            if is_same and not rule.uses_old:
+            if is_valid and not rule.uses_old:
                 continue
             if data is None:
                 data = _Variables(value, old, self._schema, is_whole)
             variables = _Variables(value, old, self._schema, is_whole, is_optional=True) if rule.is_optional else data
-            cause = _evaluate_rule(rule, variables, self._schema.type, value, path, budget)
+            cause = _evaluate_rule(rule, variables, self._schema.type, value, path, budget, change)
             if cause is not None:
                 causes.append(cause)
             if budget.left < 0:
@@ -172,7 +212,7 @@ def _try_compile(expression: str, self_type: CelType, *, is_optional: bool) -> P
 
 
 def _evaluate_rule(
-    rule: ValidationRule, data: Object, type_name: str, value: Any, path: str, budget: Budget
+    rule: ValidationRule, data: Object, type_name: str, value: Any, path: str, budget: Budget, change: _Change
 ) -> Cause | None:
     """Evaluates a rule. Returns None if it holds, and otherwise the cause.
 
@@ -197,6 +237,13 @@ def _evaluate_rule(
             why = f"'{error}': call arguments did not match a supported operator, function or macro signature for rule: {message}"
         return invalid(where, type_name, why)
     message = _message(rule, data, budget) or rule.message or f"failed rule: {message}"
+    cause = _violation(rule, message, type_name, value, path)
+    is_ratcheted = not rule.uses_old and is_unchanged(change.value, change.old, change.schema)
+    return cause._replace(reason=RATCHETED) if is_ratcheted else cause
+
+
+def _violation(rule: ValidationRule, message: str, type_name: str, value: Any, path: str) -> Cause:
+    where = path or "<nil>"
     for name in rule.fields:
         path = where = child(path, name)
     if rule.reason == "FieldValueForbidden":

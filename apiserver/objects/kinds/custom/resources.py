@@ -298,19 +298,17 @@ def _access_error(obj: Object, path: str, zero: int | str) -> str:
     value: Any = obj
     where = ""
 
-    def mismatch(expected: Any) -> str:
-        return (
-            f"{where} accessor error: {go_format(value)} is of the type {go_type(value)}, expected {go_type(expected)}"
-        )
+    def mismatch(expected: str) -> str:
+        return f"{where} accessor error: {go_format(value)} is of the type {go_type(value)}, expected {expected}"
 
     for name in path.split("."):
         where += f".{name}"
         if value is not None and not isinstance(value, dict):
-            return mismatch({})
+            return mismatch("map[string]interface{}")
         if value is None or name not in value:
             return ""
         value = value[name]
-    return "" if type(value) is type(zero) else mismatch(zero)
+    return "" if type(value) is type(zero) else mismatch(go_type(zero))
 
 
 def _scale_paths(scale: Object | None) -> ScalePaths | None:

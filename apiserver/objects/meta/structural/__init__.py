@@ -15,7 +15,7 @@ Upstream: apiextensions-apiserver/pkg/apiserver/schema.
 
 from __future__ import annotations
 
-from apiserver.objects.meta.structural.correlation import is_unchanged, key_of, old_items, same
+from apiserver.objects.meta.structural.correlation import is_unchanged, old_items, same
 from apiserver.objects.meta.structural.defaulting import drop_nulls, set_defaults
 from apiserver.objects.meta.structural.formats import is_known_format
 from apiserver.objects.meta.structural.jsonpath import PathError, compile_path, field_path

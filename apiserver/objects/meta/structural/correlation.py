@@ -23,7 +23,7 @@ def same(left: Any, right: Any) -> bool:
     return True
 
 
-def key_of(item: Any, keys: tuple[str, ...]) -> bytes | None:
+def _key_of(item: Any, keys: tuple[str, ...]) -> bytes | None:
     """Returns the encoded values of an item's list map keys, or None unless all of them are scalars."""
     if not isinstance(item, dict):
         return None
@@ -35,9 +35,9 @@ def old_items(items: list[Any], old: Any, schema: Schema) -> list[Any]:
     """Returns the old item for each item of a list, or None where there is none."""
     if schema.list_type != MAP or not isinstance(old, list):
         return [None] * len(items)
-    by_key = {key_of(item, schema.list_keys): item for item in reversed(old)}  # the first of duplicates wins
+    by_key = {_key_of(item, schema.list_keys): item for item in reversed(old)}  # the first of duplicates wins
     by_key.pop(None, None)
-    return [by_key.get(key_of(item, schema.list_keys)) for item in items]
+    return [by_key.get(_key_of(item, schema.list_keys)) for item in items]
 
 
 def is_unchanged(value: Any, old: Any, schema: Schema) -> bool:

@@ -11,7 +11,7 @@ from typing import Any
 
 from apiserver.errors import Causes
 from apiserver.objects.meta.causes import at, child, duplicate, invalid
-from apiserver.objects.meta.codec import encode, shorten_floats, sort_keys
+from apiserver.objects.meta.codec import encode, reencode
 from apiserver.objects.meta.structural.schema import MAP, SET, Schema
 
 _NO_KEY = object()
@@ -61,13 +61,9 @@ def _duplicates(items: list[Any], compared: list[Any], path: str) -> Causes:
     for index, identity in enumerate(map(_identity, compared)):
         seen[identity] += 1
         if seen[identity] == 2:
-            yield duplicate(at(path, index), sort_keys(items[index]))
+            yield duplicate(at(path, index), reencode(items[index]))
 
 
 def _identity(value: Any) -> Hashable:
     """Returns what validateListSet compares: 1 differs from 1.0, except inside an object or a list."""
-    if not isinstance(value, dict | list):
-        return type(value), value
-    holder = {"": sort_keys(value)}
-    shorten_floats(holder)
-    return encode(holder)
+    return encode(reencode(value)) if isinstance(value, dict | list) else (type(value), value)

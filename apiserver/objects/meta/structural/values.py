@@ -26,7 +26,7 @@ from apiserver.objects.meta.causes import (
     shown_as_json,
     too_long,
 )
-from apiserver.objects.meta.codec import sort_keys
+from apiserver.objects.meta.codec import reencode
 from apiserver.objects.meta.structural.correlation import is_unchanged, old_items, same
 from apiserver.objects.meta.structural.numbers import MAX_INT64, check_number, is_whole, to_int64
 from apiserver.objects.meta.structural.schema import Schema
@@ -95,8 +95,8 @@ def _check(value: Any, schema: Schema, path: str, causes: list[Cause], old: Any)
             causes += check_number(value, schema, path)
             matches += 2
     if schema.enum and not _is_in_enum(value, schema.enum):
-        supported = [each if isinstance(each, str) else shown_as_json(sort_keys(each)) for each in schema.enum]
-        causes.append(not_supported(path, sort_keys(value), supported))
+        supported = [each if isinstance(each, str) else shown_as_json(reencode(each)) for each in schema.enum]
+        causes.append(not_supported(path, reencode(value), supported))
     if len(causes) > begin and old is not _ABSENT and is_unchanged(value, old, schema):
         del causes[begin:]
     return matches

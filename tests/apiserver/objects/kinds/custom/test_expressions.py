@@ -9,6 +9,7 @@ import pytest
 
 from apiserver.objects.kinds.custom.expressions import compile_rules
 from apiserver.objects.kinds.custom.rule_checks import check_expressions
+from apiserver.objects.meta import RATCHETED
 from apiserver.objects.meta.structural import Schema
 from tests.apiserver.objects.kinds.cases import error_messages
 
@@ -119,11 +120,14 @@ def test_items_of_list_maps_are_compared_with_old_items_by_key():
     assert len(_errors(schema, {"l": [{"k": "b", "v": 4}]}, old)) == 1
 
 
-def test_unchanged_values_are_not_validated_again():
+def test_errors_in_unchanged_values_are_ratcheted():
     schema = _field(PAIR, "self.low < 5")
     schema["properties"]["y"] = INTEGER
-    assert _errors(schema, {"x": {"low": 9}, "y": 2}, {"x": {"low": 9}, "y": 1}) == []
-    assert len(_errors(schema, {"x": {"low": 8}}, {"x": {"low": 9}})) == 1
+    rules, old = compile_rules(Schema(schema)), {"x": {"low": 9}, "y": 1}
+    for _ in range(2):  # the object is not remembered as valid
+        assert [cause.reason for cause in rules.validate(old, old)] == [RATCHETED]
+    assert [cause.reason for cause in rules.validate({"x": {"low": 9}, "y": 2}, old)] == [RATCHETED]
+    assert [cause.reason for cause in rules.validate({"x": {"low": 8}}, old)] == ["FieldValueInvalid"]
 
 
 def test_rules_are_cancelled_at_the_cost_limit():

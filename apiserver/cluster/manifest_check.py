@@ -246,5 +246,9 @@ async def _provide_volumes(cluster: AsyncLocalCluster) -> None:
             "volumeMode": spec.get("volumeMode", "Filesystem"), "storageClassName": spec.get("storageClassName", ""),
             "claimRef": reference, "hostPath": {"path": "/volumes"},
         }  # fmt: skip
+        if attributes := spec.get("volumeAttributesClassName"):  # only CSI volumes have attributes
+            del volume["hostPath"]
+            csi = {"driver": "volumes.kvcluster", "volumeHandle": metadata["uid"]}
+            volume |= {"volumeAttributesClassName": attributes, "csi": csi}
         name = {"name": f"pvc-{metadata['uid']}"}
         await cluster.objects.apply({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": name, "spec": volume})

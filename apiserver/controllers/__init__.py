@@ -25,8 +25,9 @@ node_lifecycle            node heartbeats and condition taints (node_zones)
 taint_eviction            evicts pods from nodes with NoExecute taints
 device_taint_eviction     evicts pods whose devices have NoExecute taints
 pod_garbage_collector     deletes orphaned pods, and finished pods beyond a threshold
-volume_protection         the protection finalizers of PersistentVolumes (PV) and PersistentVolumeClaims (PVC)
-volume_binder             binds PVCs to PVs
+volume_protection         the protection finalizers of PersistentVolumes (PV), their claims (PVC) and VolumeAttributesClasses
+volume_binder             binds PVCs to PVs, and reclaims PVs; volume_plugins has the in-tree plugins
+volume_expander           reports PVCs that wait for a resizer
 ephemeral_volumes         the PVCs of generic ephemeral volumes
 resource_claims           creates ResourceClaims from templates, and deallocates them
 local_volumes             a dynamic provisioner of local PVs; not in kube-controller-manager

@@ -18,12 +18,20 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 from apiserver.client import Object, is_deleting, split_key
-from apiserver.controllers.controller import Controller, ControllerContext, delete_object
-from apiserver.controllers.volume_binder import CLASSES, IS_DEFAULT, PROVISIONED_BY, STORAGE_PROVISIONERS
+from apiserver.controllers.controller import Controller, ControllerContext, delete_object, patch_status
+from apiserver.controllers.volume_binder import CLASSES, IS_DEFAULT, STORAGE_PROVISIONERS
+from apiserver.controllers.volume_expander import needs_expansion
+from apiserver.controllers.volume_plugins import PROVISIONED_BY
 from apiserver.controllers.volume_protection import CLAIMS, VOLUMES
 from apiserver.errors import ignoring
-from apiserver.objects.meta import parse_quantity
-from apiserver.objects.placement import SELECTED_NODE, is_external_node, is_prebound_to
+from apiserver.objects.placement import (
+    SELECTED_NODE,
+    is_external_node,
+    is_prebound_to,
+    requested_size,
+    size_of_volume,
+    storage_class_of,
+)
 from kvcluster.process.private_dir import remove_dir
 
 CLASS_NAME = "standard"
@@ -99,8 +107,12 @@ class LocalVolumeController(Controller):
         if claim["spec"].get("volumeName"):
             await self._expand(claim)
             return
-        storage_class = self._classes.get(claim["spec"]["storageClassName"])
+        storage_class = self._classes.get(storage_class_of(claim))
         if storage_class is None or _name_for(claim) in self._volumes.store:
+            return
+        if claim["spec"].get("volumeAttributesClassName"):
+            message = "volumeAttributesClassName needs a CSI driver, but this provisioner creates hostPath volumes"
+            self._recorder.event(claim, "Warning", "ProvisioningFailed", message)
             return
         volume = _build_volume(claim, storage_class, self._directory or _SIMULATED_DIR)
         node = self._nodes.get((claim["metadata"].get("annotations") or {}).get(SELECTED_NODE) or "")
@@ -120,16 +132,16 @@ class LocalVolumeController(Controller):
             self._recorder.event(claim, "Normal", "ProvisioningSucceeded", message)
 
     async def _expand(self, claim: Object) -> None:
-        """Expands a PV to the size that its PVC requests. The binder then updates the PVC's status."""
-        spec = claim["spec"]
-        volume, wanted = self._volumes.get(spec["volumeName"]), spec["resources"]["requests"]["storage"]
-        if volume is None or not is_prebound_to(volume, claim):
+        """Expands a PV to the size that its PVC requests, and updates the PVC's status, as a CSI resizer does."""
+        volume = self._volumes.get(claim["spec"]["volumeName"])
+        if volume is None or not is_prebound_to(volume, claim) or not needs_expansion(claim):
             return
-        if parse_quantity(volume["spec"]["capacity"]["storage"]) >= parse_quantity(wanted):
-            return
+        capacity = volume["spec"]["capacity"]
         with ignoring("NotFound"):
-            patch = {"spec": {"capacity": {"storage": wanted}}}
-            await self._client.patch(VOLUMES, volume["metadata"]["name"], patch)
+            if size_of_volume(volume) < requested_size(claim):
+                capacity = {"storage": claim["spec"]["resources"]["requests"]["storage"]}
+                await self._client.patch(VOLUMES, volume["metadata"]["name"], {"spec": {"capacity": capacity}})
+            await patch_status(self._client, CLAIMS, claim, {"capacity": capacity})
             self._recorder.event(claim, "Normal", "VolumeResizeSuccessful", "Resize volume succeeded")
 
     async def _reclaim(self, name: str) -> None:

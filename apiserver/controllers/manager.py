@@ -60,7 +60,12 @@ from apiserver.controllers.taint_eviction import TaintEvictionController
 from apiserver.controllers.token_secrets import TokenSecretController
 from apiserver.controllers.ttl_after_finished import TtlAfterFinishedController
 from apiserver.controllers.volume_binder import VolumeBinder
-from apiserver.controllers.volume_protection import PvcProtectionController, PvProtectionController
+from apiserver.controllers.volume_expander import VolumeExpander
+from apiserver.controllers.volume_protection import (
+    PvcProtectionController,
+    PvProtectionController,
+    VacProtectionController,
+)
 from apiserver.errors import StatusError
 
 log = logging.getLogger(__name__)
@@ -97,10 +102,12 @@ CONTROLLERS: dict[str, Callable[[ControllerContext], Controller]] = {
     "device-taint-eviction-controller": DeviceTaintEvictionController,
     "pod-garbage-collector-controller": PodGarbageCollector,
     "persistentvolume-binder-controller": VolumeBinder,
+    "persistentvolume-expander-controller": VolumeExpander,
     "ephemeral-volume-controller": EphemeralVolumeController,
     "resourceclaim-controller": ResourceClaimController,
     "persistentvolumeclaim-protection-controller": PvcProtectionController,
     "persistentvolume-protection-controller": PvProtectionController,
+    "volumeattributesclass-protection-controller": VacProtectionController,
 }
 
 EXTERNAL_NODE_CONTROLLERS: dict[str, Callable[[ControllerContext], Controller]] = {
@@ -204,9 +211,9 @@ NOT_IMPLEMENTED = frozenset((
     "cloud-node-lifecycle-controller",
     "kube-apiserver-serving-clustertrustbundle-publisher-controller", "legacy-serviceaccount-token-cleaner-controller",
     "node-route-controller",
-    "persistentvolume-expander-controller", "selinux-warning-controller",
+    "selinux-warning-controller",
     "service-lb-controller", "storageversion-garbage-collector-controller", "storage-version-migrator-controller",
-    "ttl-controller", "volumeattributesclass-protection-controller",
+    "ttl-controller",
 ))  # fmt: skip
 """The controllers of kube-controller-manager that are not implemented. "-name" is accepted for them."""
 

@@ -1,31 +1,50 @@
 """The PersistentVolume controller: binds PersistentVolumeClaims (PVC) to PersistentVolumes (PV), and sets their phase.
 
-    PVC ─┬─ an available PV matches ─────────────────────────────────▶ bound to the smallest one
-         ├─ WaitForFirstConsumer, and no node is selected yet ───────▶ Pending; the scheduler selects a node
+    PVC ─┬─ an available or reserved PV matches ──────────────────────▶ bound to the best one
+         ├─ WaitForFirstConsumer, and no node is selected yet ────────▶ Pending; the scheduler selects a node
          └─ its class has a provisioner: an annotation requests a PV ─▶ bound when the PV exists
-    a bound PVC whose PV is gone: Lost                    a PV whose PVC is gone: Released
+    a bound PVC whose PV is gone: Lost                    a PV whose PVC is gone: Released, and then reclaimed
 
 A PVC and its PV reference each other. The PV is written first, so that two PVCs never get the same one.
-The matching rules are in apiserver/objects/placement/volumes.py.
+The matching rules are in apiserver/objects/placement/volumes.py. Upstream resyncs all objects every 15 s; here each
+change enqueues the objects that it concerns.
 
 Upstream: pkg/controller/volume/persistentvolume.
 """
 
 from __future__ import annotations
 
-from apiserver.client import Object, is_deleting, split_key
+from contextlib import suppress
+
+from apiserver.client import Object, is_deleting, is_finished, key_of, split_key
 from apiserver.controllers.controller import Controller, ControllerContext, delete_object, find_object
-from apiserver.controllers.volume_protection import CLAIMS, VOLUMES
+from apiserver.controllers.pods import node_name_of
+from apiserver.controllers.volume_plugins import (
+    CSI_DRIVERS,
+    HOST_PATH,
+    MIGRATED_TO,
+    PROVISIONED_BY,
+    deletion_failure,
+    has_external_deleter,
+    is_recyclable,
+    migration_changes,
+    provisioning_failure,
+    without_deletion_finalizer,
+)
+from apiserver.controllers.volume_protection import CLAIMS, PODS, VOLUMES, claims_of, index_by_claim, pods_with
+from apiserver.objects.meta import canonical_quantity
 from apiserver.objects.placement import (
+    BETA_CLASS,
     BIND_COMPLETED,
     BOUND_BY_CONTROLLER,
-    NO_PROVISIONER,
     SELECTED_NODE,
     find_mismatch,
-    is_bound_claim,
+    has_access_modes,
+    has_volume_mode,
     is_free_volume,
     is_prebound_to,
-    smallest_volume,
+    size_of_volume,
+    storage_class_of,
     volume_matches_claim,
     waits_for_first_consumer,
 )
@@ -34,10 +53,14 @@ CLASSES = "storage.k8s.io/v1/storageclasses"
 IS_DEFAULT = "storageclass.kubernetes.io/is-default-class"
 STORAGE_PROVISIONERS = ("volume.kubernetes.io/storage-provisioner", "volume.beta.kubernetes.io/storage-provisioner")
 """The PVC annotations that name its provisioner. Provisioners read either."""
-PROVISIONED_BY = "pv.kubernetes.io/provisioned-by"
+RESYNC_S = 15.0
+"""Seconds after which a PVC reports a pod that is still not scheduled."""
+_IS_BETA_DEFAULT = "storageclass.beta.kubernetes.io/is-default-class"
+_PRE_RESIZE_CAPACITY = "volume.alpha.kubernetes.io/pre-resize-capacity"
 _LOST = "Data on the volume is lost!"
 _UNBOUND_INDEX = "class of claims without a volume"
-_NAMED_INDEX = "volume that an unbound claim names"
+_NAMED_INDEX = "volume that a claim names"
+_REFERENCE_INDEX = "claim that a volume names"
 _WAITS = "waiting for first consumer to be created before binding"
 _REQUESTED = (
     "Waiting for a volume to be created either by the external provisioner '{}' or manually by the system administrator. "
@@ -45,13 +68,58 @@ _REQUESTED = (
 )
 
 
+def _annotations(obj: Object) -> Object:
+    return obj["metadata"].get("annotations") or {}
+
+
+def _phase(obj: Object) -> str:
+    return str((obj.get("status") or {}).get("phase", ""))
+
+
 def _class_of_unbound(claim: Object) -> list[str]:
-    return [] if claim["spec"].get("volumeName") else [claim["spec"].get("storageClassName") or ""]
+    return [] if claim["spec"].get("volumeName") else [storage_class_of(claim)]
 
 
 def _volume_named_by(claim: Object) -> list[str]:
-    name = claim["spec"].get("volumeName")
-    return [name] if name and not is_bound_claim(claim) else []
+    return [claim["spec"]["volumeName"]] if claim["spec"].get("volumeName") else []
+
+
+def _claim_named_by(volume: Object) -> list[str]:
+    reference = volume["spec"].get("claimRef") or {}
+    return (
+        [f"{reference['namespace']}/{reference['name']}"]
+        if reference.get("namespace") and reference.get("name")
+        else []
+    )
+
+
+def _best_volume(volumes: list[Object], claim: Object, *, only_reserved: bool) -> Object | None:
+    """Returns the best PV for a PVC, or None. Upstream: findByClaim.
+
+    The PVs with the fewest access modes come first, even before one that is reserved for the PVC. Among them, the reserved
+    one is taken, or else the smallest.
+    """
+
+    def rank(volume: Object) -> tuple[object, ...]:
+        modes = len(set(volume["spec"]["accessModes"]))
+        return modes, not is_prebound_to(volume, claim), size_of_volume(volume), volume["metadata"]["name"]
+
+    allowed = [each for each in volumes if is_prebound_to(each, claim)] if only_reserved else volumes
+    matching = (each for each in allowed if volume_matches_claim(each, claim) and has_access_modes(each, claim))
+    return min(matching, key=rank, default=None)
+
+
+def _bound_status(claim: Object, volume: Object) -> Object:
+    """Returns the status fields of a bound PVC. After the binding, only resizers change its capacity and attributes."""
+    spec = volume["spec"]
+    status = {"phase": "Bound", "accessModes": spec["accessModes"]}
+    if _phase(claim) != "Bound":
+        status["capacity"] = spec["capacity"]
+        with suppress(KeyError, ValueError):
+            status["capacity"] = {"storage": canonical_quantity(_annotations(volume)[_PRE_RESIZE_CAPACITY])}
+    if _phase(claim) == "Pending":
+        status["currentVolumeAttributesClassName"] = spec.get("volumeAttributesClassName")
+    return status
 
 
 class VolumeBinder(Controller):
@@ -65,11 +133,15 @@ class VolumeBinder(Controller):
         self._classes = context.informers.informer(CLASSES)
         self._claims = context.informers.informer(CLAIMS)
         self._volumes = context.informers.informer(VOLUMES)
+        self._pods = context.informers.informer(PODS)
         self._claims.store.add_index(_UNBOUND_INDEX, _class_of_unbound)
         self._claims.store.add_index(_NAMED_INDEX, _volume_named_by)
+        self._volumes.store.add_index(_REFERENCE_INDEX, _claim_named_by)
+        index_by_claim(self._pods)
         self._classes.add_handler(on_change=self._class_changed)
-        self._claims.add_handler(on_change=self.enqueue, on_delete=self._claim_deleted)
-        self._volumes.add_handler(on_change=self._volume_changed, on_delete=self._volume_deleted)
+        self._claims.add_handler(on_change=self._claim_changed, on_delete=self._claim_changed)
+        self._volumes.add_handler(on_change=self._volume_changed, on_delete=self._enqueue_claims_of)
+        self._pods.add_handler(on_add=self._pod_added)
 
     def _class_changed(self, storage_class: Object) -> None:
         for name in (storage_class["metadata"]["name"], ""):
@@ -79,191 +151,238 @@ class VolumeBinder(Controller):
         for claim in self._claims.store.by_index(_UNBOUND_INDEX, class_name):
             self.enqueue(claim)
 
-    def _claim_deleted(self, claim: Object) -> None:
-        self.queue.add(claim["spec"].get("volumeName") or "")
+    def _claim_changed(self, claim: Object) -> None:
+        for obj in (claim, *self._volumes.store.by_index(_REFERENCE_INDEX, key_of(claim))):
+            self.enqueue(obj)
 
     def _volume_changed(self, volume: Object) -> None:
         self.enqueue(volume)
+        self._enqueue_claims_of(volume)
         if is_free_volume(volume):
-            self._enqueue_unbound(volume["spec"].get("storageClassName") or "")
-            for claim in self._claims.store.by_index(_NAMED_INDEX, volume["metadata"]["name"]):
-                self.enqueue(claim)
+            self._enqueue_unbound(storage_class_of(volume))
 
-    def _volume_deleted(self, volume: Object) -> None:
-        reference = volume["spec"].get("claimRef")
-        if reference:
-            self.queue.add(f"{reference.get('namespace')}/{reference.get('name')}")
+    def _enqueue_claims_of(self, volume: Object) -> None:
+        naming = self._claims.store.by_index(_NAMED_INDEX, volume["metadata"]["name"])
+        for key in (*_claim_named_by(volume), *map(key_of, naming)):
+            self.queue.add(key)
+
+    def _pod_added(self, pod: Object) -> None:
+        for key in () if node_name_of(pod) else claims_of(pod):
+            claim = self._claims.store.find(key)
+            if claim is not None and self._is_delayed(claim) and not claim["spec"].get("volumeName"):
+                self.reconcile_after(key, RESYNC_S)
 
     async def reconcile(self, key: str) -> None:
         if split_key(key)[0]:
-            claim = self._claims.store.find(key)
-            if claim is not None:
+            if (claim := self._claims.store.find(key)) is not None:
                 await self._reconcile_claim(claim)
         elif (volume := self._volumes.get(key)) is not None:
             await self._reconcile_volume(volume)
+
+    async def _patch(self, resource: str, obj: Object, patch: Object) -> Object:
+        """Patches an object or its status, and returns it. Raises StatusError Conflict if the object is stale."""
+        metadata = obj["metadata"]
+        preconditions = {name: metadata[name] for name in ("uid", "resourceVersion")}
+        patch = {**patch, "metadata": {**patch.get("metadata", {}), **preconditions}}
+        write = self._client.patch_status if "status" in patch else self._client.patch
+        return await write(resource, metadata["name"], patch, metadata.get("namespace"))
 
     # Claims -----------------------------------------------------------------------------------------------------------
 
     async def _reconcile_claim(self, claim: Object) -> None:
         name = claim["spec"].get("volumeName")
-        if name:
-            await self._check_volume(claim, name)
-        elif BIND_COMPLETED in (claim["metadata"].get("annotations") or {}):
-            await self._mark_lost(claim, "ClaimLost", f"Bound claim has lost reference to PersistentVolume. {_LOST}")
-        elif not is_deleting(claim):
+        if BIND_COMPLETED in _annotations(claim):
+            await self._check_binding(claim, name)
+        elif name:
+            await self._bind_by_name(claim, name)
+        else:
             await self._find_volume(claim)
 
-    async def _check_volume(self, claim: Object, name: str) -> None:
-        """Binds the PVC to the PV that it names, or marks the PVC as Lost."""
+    async def _check_binding(self, claim: Object, name: str | None) -> None:
+        """Repairs the binding of a PVC that was bound before, or marks the PVC as Lost. Upstream: syncBoundClaim."""
+        if not name:
+            await self._mark_lost(claim, "ClaimLost", f"Bound claim has lost reference to PersistentVolume. {_LOST}")
+            return
+
+        def is_usable(volume: Object | None) -> bool:
+            reference = None if volume is None else volume["spec"].get("claimRef", claim["metadata"])
+            return reference is not None and reference.get("uid") == claim["metadata"]["uid"]
+
         volume = self._volumes.get(name)
+        if not is_usable(volume) and _phase(claim) != "Lost":
+            volume = await find_object(self._client, VOLUMES, name)  # the informer may be stale
         if volume is None:
-            volume = await find_object(self._client, VOLUMES, name)
-        is_free = volume is not None and not volume["spec"].get("claimRef") and not is_bound_claim(claim)
-        if volume is not None and is_free and (mismatch := find_mismatch(volume, claim)):
-            message = f'Cannot bind to requested volume "{name}": {mismatch}'
-            self._recorder.event(claim, "Warning", "VolumeMismatch", message)
-        elif volume is not None and (is_prebound_to(volume, claim) or not volume["spec"].get("claimRef")):
+            await self._mark_lost(claim, "ClaimLost", f"Bound claim has lost its PersistentVolume. {_LOST}")
+        elif is_usable(volume):
             await self._bind(claim, volume)
-        elif volume is not None and not is_bound_claim(claim):
-            message = f'volume "{name}" already bound to a different claim.'
-            self._recorder.event(claim, "Warning", "FailedBinding", message)
-        elif volume is not None:
+        else:
             message = "Two claims are bound to the same volume, this one is bound incorrectly"
             await self._mark_lost(claim, "ClaimMisbound", message)
-        elif is_bound_claim(claim):
-            await self._mark_lost(claim, "ClaimLost", f"Bound claim has lost its PersistentVolume. {_LOST}")
+
+    async def _bind_by_name(self, claim: Object, name: str) -> None:
+        """Binds the PVC to the PV that it names. If the PV names the PVC too, they need not match."""
+        volume = self._volumes.get(name)
+        if volume is None:
+            return
+        if "claimRef" in volume["spec"] and not is_prebound_to(volume, claim):
+            message = f'volume "{name}" already bound to a different claim.'
+            self._recorder.event(claim, "Warning", "FailedBinding", message)
+        elif "claimRef" not in volume["spec"] and (mismatch := find_mismatch(volume, claim)):
+            message = f'Cannot bind to requested volume "{name}": {mismatch}'
+            self._recorder.event(claim, "Warning", "VolumeMismatch", message)
+        else:
+            await self._bind(claim, volume)
+
+    def _is_delayed(self, claim: Object) -> bool:
+        return waits_for_first_consumer(self._classes.get(storage_class_of(claim)))
 
     async def _find_volume(self, claim: Object) -> None:
         """Binds the PVC to a PV, or records an Event that says what it waits for."""
-        class_name = claim["spec"].get("storageClassName")
-        if class_name is None and (default := self._default_class()) is not None:
+        is_delayed = self._is_delayed(claim)
+        has_class = "storageClassName" in claim["spec"] or BETA_CLASS in _annotations(claim)
+        if (volume := _best_volume(self._volumes.list(), claim, only_reserved=is_delayed)) is not None:
+            await self._bind(claim, volume)
+        elif not has_class and (default := self._default_class()) is not None:
             await self._patch(CLAIMS, claim, {"spec": {"storageClassName": default}})
-            return  # the change causes another reconcile
-        storage_class = self._classes.get(class_name) if class_name else None
-        annotations = claim["metadata"].get("annotations") or {}
-        waits = waits_for_first_consumer(storage_class) and SELECTED_NODE not in annotations
-        volumes = self._volumes.list()
-        found = smallest_volume(each for each in volumes if is_prebound_to(each, claim))
-        if found is None and not waits:
-            found = smallest_volume(
-                each for each in volumes if is_free_volume(each) and volume_matches_claim(each, claim)
-            )
-        if found is not None:
-            await self._bind(claim, found)
-        elif waits:
-            self._recorder.event(claim, "Normal", "WaitForFirstConsumer", _WAITS)
-        elif not class_name:
+        elif is_delayed and SELECTED_NODE not in _annotations(claim):
+            self._report_delay(claim)
+        elif storage_class_of(claim):
+            await self._request_volume(claim, storage_class_of(claim))
+        else:
             message = "no persistent volumes available for this claim and no storage class is set"
             self._recorder.event(claim, "Normal", "FailedBinding", message)
-        elif storage_class is None:
-            message = f'storageclass.storage.k8s.io "{class_name}" not found'
-            self._recorder.event(claim, "Warning", "ProvisioningFailed", message)
-        elif storage_class["provisioner"] == NO_PROVISIONER:
-            message = f"no volume plugin matched name: {NO_PROVISIONER}"
-            self._recorder.event(claim, "Warning", "ProvisioningFailed", message)
+
+    def _report_delay(self, claim: Object) -> None:
+        pods = pods_with(key_of(claim), self._pods)
+        names = sorted(pod["metadata"]["name"] for pod in pods if not node_name_of(pod) and not is_finished(pod))
+        if names:
+            message = f"waiting for pod{'s' if names[1:] else ''} {','.join(names)} to be scheduled"
+            self._recorder.event(claim, "Normal", "WaitForPodScheduled", message)
         else:
-            await self._request_volume(claim, storage_class["provisioner"])
+            self._recorder.event(claim, "Normal", "WaitForFirstConsumer", _WAITS)
 
     def _default_class(self) -> str | None:
-        """Returns the name of the newest default StorageClass, or None."""
+        """Returns the name of the newest default StorageClass, or None. Of equally old ones, the first name wins."""
         defaults = [
-            (each["metadata"].get("creationTimestamp", ""), each["metadata"]["name"])
+            each["metadata"]
             for each in self._classes.list()
-            if (each["metadata"].get("annotations") or {}).get(IS_DEFAULT) == "true"
+            if "true" in (_annotations(each).get(IS_DEFAULT), _annotations(each).get(_IS_BETA_DEFAULT))
         ]
-        return max(defaults)[1] if defaults else None
+        defaults.sort(key=lambda metadata: metadata["name"])
+        newest = max(defaults, key=lambda metadata: metadata.get("creationTimestamp", ""), default=None)
+        return None if newest is None else str(newest["name"])
 
-    async def _request_volume(self, claim: Object, provisioner: str) -> None:
-        annotations = claim["metadata"].get("annotations") or {}
-        if any(annotations.get(name) != provisioner for name in STORAGE_PROVISIONERS):
-            wanted = dict.fromkeys(STORAGE_PROVISIONERS, provisioner)
+    async def _request_volume(self, claim: Object, class_name: str) -> None:
+        """Asks the provisioner of the class for a PV, by an annotation of the PVC."""
+        storage_class = self._classes.get(class_name)
+        if storage_class is None:
+            message = f'storageclass.storage.k8s.io "{class_name}" not found'
+            self._recorder.event(claim, "Warning", "ProvisioningFailed", message)
+            return
+        provisioner = CSI_DRIVERS.get(storage_class["provisioner"], storage_class["provisioner"])
+        failure = provisioning_failure(provisioner)
+        wanted = dict.fromkeys(STORAGE_PROVISIONERS, provisioner)
+        if (not failure or provisioner == HOST_PATH) and not wanted.items() <= _annotations(claim).items():
             await self._patch(CLAIMS, claim, {"metadata": {"annotations": wanted}})
-            self._recorder.event(claim, "Normal", "ExternalProvisioning", _REQUESTED.format(provisioner))
+            if not failure:
+                self._recorder.event(claim, "Normal", "ExternalProvisioning", _REQUESTED.format(provisioner))
+        if failure:
+            self._recorder.event(claim, "Warning", "ProvisioningFailed", failure)
 
     async def _bind(self, claim: Object, volume: Object) -> None:
         """Binds a PVC and a PV. It writes the PV first, and skips the steps that are already done."""
-        spec = volume["spec"]
-        name = volume["metadata"]["name"]
-        metadata = claim["metadata"]
-        reference = spec.get("claimRef") or {}
-        if reference.get("uid") != metadata["uid"]:
+        metadata, name = claim["metadata"], volume["metadata"]["name"]
+        if volume["spec"].get("claimRef", {}).get("uid") != metadata["uid"]:
             identity = {name: metadata[name] for name in ("namespace", "name", "uid", "resourceVersion")}
             reference = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", **identity}
-            changes: Object = {} if spec.get("claimRef") else {"annotations": {BOUND_BY_CONTROLLER: "yes"}}
-            await self._patch(VOLUMES, volume, {"metadata": changes, "spec": {"claimRef": reference}})
-        if (volume.get("status") or {}).get("phase") != "Bound":
-            await self._client.patch_status(VOLUMES, name, {"status": {"phase": "Bound"}})
-        if not is_bound_claim(claim):
+            changes: Object = {} if "claimRef" in volume["spec"] else {"annotations": {BOUND_BY_CONTROLLER: "yes"}}
+            volume = await self._patch(VOLUMES, volume, {"metadata": changes, "spec": {"claimRef": reference}})
+        await self._set_phase(volume, "Bound")
+        if BIND_COMPLETED not in _annotations(claim):
             changes = {BIND_COMPLETED: "yes"} | (
                 {} if claim["spec"].get("volumeName") else {BOUND_BY_CONTROLLER: "yes"}
             )
-            await self._patch(CLAIMS, claim, {"metadata": {"annotations": changes}, "spec": {"volumeName": name}})
-        status = {"phase": "Bound", "accessModes": spec["accessModes"], "capacity": spec["capacity"]}
-        if {**claim["status"], **status} != claim["status"]:
-            await self._set_status(claim, status)
+            patch = {"metadata": {"annotations": changes}, "spec": {"volumeName": name}}
+            claim = await self._patch(CLAIMS, claim, patch)
+        status = _bound_status(claim, volume)
+        if any(claim["status"].get(field) != value for field, value in status.items()):
+            await self._patch(CLAIMS, claim, {"status": status})
 
     async def _mark_lost(self, claim: Object, reason: str, message: str) -> None:
-        if claim["status"].get("phase") != "Lost":
-            await self._set_status(claim, {"phase": "Lost", "accessModes": None, "capacity": None})
+        if _phase(claim) != "Lost":
+            cleared = dict.fromkeys(("accessModes", "capacity", "currentVolumeAttributesClassName"))
+            await self._patch(CLAIMS, claim, {"status": {"phase": "Lost", **cleared}})
             self._recorder.event(claim, "Warning", reason, message)
-
-    async def _set_status(self, claim: Object, status: Object) -> None:
-        metadata = claim["metadata"]
-        patch = {"metadata": {"uid": metadata["uid"]}, "status": status}
-        await self._client.patch_status(CLAIMS, metadata["name"], patch, metadata["namespace"])
-
-    async def _patch(self, resource: str, obj: Object, patch: Object) -> None:
-        """Patches an object with optimistic concurrency. Raises StatusError Conflict if the object is stale."""
-        metadata = obj["metadata"]
-        preconditions = {name: metadata[name] for name in ("uid", "resourceVersion")}
-        patch = {**patch, "metadata": {**patch.get("metadata", {}), **preconditions}}
-        await self._client.patch(resource, metadata["name"], patch, metadata.get("namespace"))
 
     # Volumes ----------------------------------------------------------------------------------------------------------
 
     async def _reconcile_volume(self, volume: Object) -> None:
-        reference, phase = volume["spec"].get("claimRef"), "Available"
-        if reference:
-            claim = await self._find_claim(volume)
-            if claim is not None and claim["spec"].get("volumeName") != volume["metadata"]["name"]:
-                self.enqueue(claim)
-                return
-            if claim is not None and claim["status"].get("capacity") != volume["spec"]["capacity"]:
-                self.enqueue(claim)  # the volume has grown
-            if claim is not None or reference.get("uid"):
-                phase = "Released" if claim is None else "Bound"
-        before = (volume.get("status") or {}).get("phase")
-        if phase == "Released" and before in ("Released", "Failed"):
-            await self._reclaim(volume)
-        elif before != phase:
-            await self._client.patch_status(VOLUMES, volume["metadata"]["name"], {"status": {"phase": phase}})
-
-    async def _reclaim(self, volume: Object) -> None:
-        """Deletes a released hostPath PV with reclaim policy Delete, but not its files.
-
-        Provisioned PVs are deleted by their provisioners. As in upstream's pkg/volume/hostpath, only paths below /tmp
-        qualify.
-        """
-        spec, metadata = volume["spec"], volume["metadata"]
-        if spec.get("persistentVolumeReclaimPolicy") != "Delete" or PROVISIONED_BY in (
-            metadata.get("annotations") or {}
-        ):
-            return
-        path = (spec.get("hostPath") or {}).get("path")
-        if path is None or is_deleting(volume) or volume["status"]["phase"] == "Failed":
-            return
-        if "/tmp/" in path:
-            await delete_object(self._client, VOLUMES, volume)
-            return
-        message = f"host_path deleter only supports /tmp/.+ but received provided {path}"
-        await self._client.patch_status(VOLUMES, metadata["name"], {"status": {"phase": "Failed", "message": message}})
-        self._recorder.event(volume, "Warning", "VolumeFailedDelete", message)
+        """Sets the PV's phase, and releases or unbinds it if its PVC does not need it. Upstream: syncVolume."""
+        if changes := migration_changes(volume):
+            volume = await self._patch(VOLUMES, volume, {"metadata": changes})
+        name, spec = volume["metadata"]["name"], volume["spec"]
+        if not spec.get("claimRef", {}).get("uid"):
+            await self._set_phase(volume, "Available")
+        elif (claim := await self._find_claim(volume)) is None:
+            await self._release(volume)
+        elif not claim["spec"].get("volumeName"):
+            if not has_volume_mode(volume, claim):
+                self._report_volume_mode(volume, claim)
+        elif claim["spec"]["volumeName"] == name:
+            await self._set_phase(volume, "Bound")
+        elif PROVISIONED_BY in _annotations(volume) and spec["persistentVolumeReclaimPolicy"] == "Delete":
+            await self._release(volume)
+        else:
+            await self._unbind(volume)
 
     async def _find_claim(self, volume: Object) -> Object | None:
-        """Returns the PVC that the PV's claimRef names, or None if the server confirms that it is gone."""
-        reference = volume["spec"]["claimRef"]
-        name, namespace = reference.get("name", ""), reference.get("namespace", "")
-        claim = self._claims.get(name, namespace)
-        if (claim is None or not is_prebound_to(volume, claim)) and reference.get("uid"):
-            claim = await find_object(self._client, CLAIMS, name, namespace) if name and namespace else None
-        return claim if claim is not None and is_prebound_to(volume, claim) else None
+        """Returns the PVC that has the UID in the PV's claimRef, or None if the server confirms that it is gone."""
+        for key in _claim_named_by(volume):
+            claim = self._claims.store.find(key)
+            if claim is None or not is_prebound_to(volume, claim):
+                namespace, name = split_key(key)
+                claim = await find_object(self._client, CLAIMS, name, namespace)
+            if claim is not None and is_prebound_to(volume, claim):
+                return claim
+        return None
+
+    def _report_volume_mode(self, volume: Object, claim: Object) -> None:
+        message = "Cannot bind PersistentVolume{} to requested PersistentVolumeClaim{} due to incompatible volumeMode."
+        volume_name, claim_name = (f' "{each["metadata"]["name"]}"' for each in (volume, claim))
+        self._recorder.event(volume, "Warning", "VolumeMismatch", message.format("", claim_name))
+        self._recorder.event(claim, "Warning", "VolumeMismatch", message.format(volume_name, ""))
+
+    async def _set_phase(self, volume: Object, phase: str, message: str | None = None) -> Object:
+        if _phase(volume) == phase:
+            return volume
+        return await self._patch(VOLUMES, volume, {"status": {"phase": phase, "message": message}})
+
+    async def _unbind(self, volume: Object) -> None:
+        """Frees a PV whose PVC is bound to another PV. If a user has reserved it, it stays reserved."""
+        patch: Object = {"spec": {"claimRef": {"uid": None}}}
+        if BOUND_BY_CONTROLLER in _annotations(volume):
+            patch = {"metadata": {"annotations": {BOUND_BY_CONTROLLER: None}}, "spec": {"claimRef": None}}
+        await self._set_phase(await self._patch(VOLUMES, volume, patch), "Available")
+
+    async def _release(self, volume: Object) -> None:
+        """Marks a PV as Released, and applies its reclaim policy. No files are deleted, and no recycler pod runs."""
+        if _phase(volume) != "Failed":
+            volume = await self._set_phase(volume, "Released")
+        policy = "Retain" if _annotations(volume).get(MIGRATED_TO) else volume["spec"]["persistentVolumeReclaimPolicy"]
+        if policy == "Recycle" and not is_recyclable(volume):
+            await self._fail(volume, "VolumeFailedRecycle", "No recycler plugin found for the volume!")
+        elif policy == "Delete" and not has_external_deleter(volume):
+            await self._delete(volume)
+
+    async def _delete(self, volume: Object) -> None:
+        if failure := deletion_failure(volume):
+            await self._fail(volume, "VolumeFailedDelete", failure)
+        elif not is_deleting(volume):
+            await delete_object(self._client, VOLUMES, volume)  # causes another reconcile if the PV has finalizers
+        elif (finalizers := without_deletion_finalizer(volume)) != volume["metadata"].get("finalizers", []):
+            await self._patch(VOLUMES, volume, {"metadata": {"finalizers": finalizers}})
+
+    async def _fail(self, volume: Object, reason: str, message: str) -> None:
+        if _phase(volume) != "Failed":
+            await self._set_phase(volume, "Failed", message)
+            self._recorder.event(volume, "Warning", reason, message)

@@ -1,11 +1,11 @@
-"""The PVC and PV protection controllers: finalizers keep a PVC while a pod uses it, and a PV while it is bound.
+"""The protection controllers of PVCs, PVs and VolumeAttributesClasses: finalizers keep them while they are in use.
 
 The condition Unused of a bound PVC records whether it is in use, and since when.
 
 A missing finalizer is added (admission adds it on creation). It is removed once the object is terminating and unused.
 For a PVC, the pods are first listed from the server, because an informer may be stale.
 
-Upstream: pkg/controller/volume/pvcprotection and pvprotection.
+Upstream: pkg/controller/volume/pvcprotection, pvprotection and vacprotection.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from apiserver.client import (
 )
 from apiserver.controllers.controller import ControllerContext, ObjectController, patch_status, set_finalizer
 from apiserver.controllers.pods import node_name_of
-from apiserver.objects.meta import format_time
+from apiserver.objects.meta import find_field, format_time
 from apiserver.objects.placement import pvc_name_of
 
 CLAIMS = "persistentvolumeclaims"
@@ -30,7 +30,14 @@ VOLUMES = "persistentvolumes"
 PODS = "pods"
 CLAIM_FINALIZER = "kubernetes.io/pvc-protection"
 VOLUME_FINALIZER = "kubernetes.io/pv-protection"
+ATTRIBUTES_FINALIZER = "kubernetes.io/vac-protection"
 _CLAIM_INDEX = "claim"
+_ATTRIBUTES_INDEX = "volume attributes class"
+_ATTRIBUTES_FIELDS = (
+    "spec.volumeAttributesClassName",
+    "status.currentVolumeAttributesClassName",
+    "status.modifyVolumeStatus.targetVolumeAttributesClassName",
+)
 _UNUSED = {
     "type": "Unused",
     "status": "True",
@@ -108,6 +115,34 @@ class PvProtectionController(ObjectController):
         if deleting and (volume.get("status") or {}).get("phase") == "Bound":
             return
         await set_finalizer(self._client, VOLUMES, volume, VOLUME_FINALIZER, present=not deleting)
+
+
+def _attributes_classes_of(obj: Object) -> list[str]:
+    """Returns the VolumeAttributesClasses that a PVC or PV has, or is changing to."""
+    return list(dict.fromkeys(filter(None, (find_field(obj, path) for path in _ATTRIBUTES_FIELDS))))
+
+
+class VacProtectionController(ObjectController):
+    """Keeps a VolumeAttributesClass while a PVC or PV names it. As upstream, it trusts its informers."""
+
+    resource = "storage.k8s.io/v1/volumeattributesclasses"
+    workers = 1
+
+    def __init__(self, context: ControllerContext) -> None:
+        super().__init__(context)
+        self._users = [context.informers.informer(resource) for resource in (CLAIMS, VOLUMES)]
+        for informer in self._users:
+            informer.store.add_index(_ATTRIBUTES_INDEX, _attributes_classes_of)
+            informer.add_handler(on_update=lambda old, new: self._enqueue_classes(old), on_delete=self._enqueue_classes)
+
+    def _enqueue_classes(self, obj: Object) -> None:
+        for name in _attributes_classes_of(obj):
+            self.queue.add(name)
+
+    async def reconcile_object(self, key: str, obj: Object) -> None:
+        deleting = is_deleting(obj)
+        if not deleting or not any(informer.store.by_index(_ATTRIBUTES_INDEX, key) for informer in self._users):
+            await set_finalizer(self._client, self.resource, obj, ATTRIBUTES_FINALIZER, present=not deleting)
 
 
 def index_by_claim(pods: Informer) -> None:

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from apiserver.client import Indexer, InformerFactory, Object
 from apiserver.objects.meta import LabelSelector, int_value, label_selector_of
-from apiserver.objects.placement import is_bound_claim, is_free_volume, is_prebound_to, volume_matches_claim
+from apiserver.objects.placement import is_bound_claim, is_prebound_to, storage_class_of, volume_matches_claim
 from apiserver.scheduler.pod_info import PodInfo
 
 CLAIMS = "persistentvolumeclaims"
@@ -24,7 +24,7 @@ _FREE_INDEX = "class of unbound volumes"
 
 def _class_of_unbound(volume: Object) -> list[str]:
     is_bound = (volume.get("status") or {}).get("phase") == "Bound"
-    return [] if is_bound else [volume["spec"].get("storageClassName") or ""]
+    return [] if is_bound else [storage_class_of(volume)]
 
 
 class Storage(NamedTuple):
@@ -46,7 +46,7 @@ class Storage(NamedTuple):
         return self.claims.find(f"{pod.key.namespace}/{name}")
 
     def class_of(self, claim: Object) -> Object | None:
-        return self.classes.find(claim["spec"].get("storageClassName") or "")
+        return self.classes.find(storage_class_of(claim))
 
     def volume_of(self, claim: Object) -> Object | None:
         """Returns the PVC's PersistentVolume, or None if the PVC is unbound or its volume is gone."""
@@ -61,11 +61,9 @@ class Storage(NamedTuple):
 
     def volumes_for(self, claim: Object) -> list[Object]:
         """Returns the PVs that are pre-bound to the PVC, or else the available ones that match it."""
-        volumes = self.volumes.by_index(_FREE_INDEX, claim["spec"].get("storageClassName") or "")
-        prebound = [volume for volume in volumes if is_prebound_to(volume, claim)]
-        return prebound or [
-            volume for volume in volumes if is_free_volume(volume) and volume_matches_claim(volume, claim)
-        ]
+        unbound = self.volumes.by_index(_FREE_INDEX, storage_class_of(claim))
+        volumes = [volume for volume in unbound if volume_matches_claim(volume, claim)]
+        return [volume for volume in volumes if is_prebound_to(volume, claim)] or volumes
 
     def nodes_with_capacity(self, claim: Object) -> list[LabelSelector] | None:
         """Returns selectors of the nodes with capacity for the PVC, or None if the driver reports no capacity."""

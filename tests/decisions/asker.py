@@ -22,6 +22,8 @@ import yaml
 
 from apiserver.client import Object, Objects, ServedResource, discover
 from apiserver.errors import StatusError
+from apiserver.objects.kinds.pod_template.volume_sources import PERSISTENT_SOURCES
+from apiserver.objects.meta import merge_patch
 from tests.decisions.player import LIMIT_S, STEP_S, Player, event_lines
 from tests.decisions.questions import Question
 
@@ -178,6 +180,22 @@ class Asker:
         ready = {"type": "Ready", "status": "True", "reason": "x", "message": "x", "lastHeartbeatTime": now}
         status = {"allocatable": ALLOCATABLE, "capacity": ALLOCATABLE, "conditions": [ready]}
         await self._client.patch_status("nodes", name, {"status": status})
+
+    async def volume(self, name: str, content: Object | None = None) -> None:
+        """Creates a PersistentVolume that fits the PVCs of `claim`. It is a CSI volume unless it has another source."""
+        spec = (content or {}).get("spec", {})
+        source = {} if spec.keys() & PERSISTENT_SOURCES else {"csi": {"driver": "disk.example", "volumeHandle": name}}
+        await self._create_storage("persistentvolumes", name, content, {"capacity": {"storage": "1Gi"}, **source})
+
+    async def claim(self, name: str, content: Object | None = None) -> None:
+        """Creates a PVC. Its default class has the name of the namespace."""
+        await self._create_storage(
+            "persistentvolumeclaims", name, content, {"resources": {"requests": {"storage": "1Gi"}}}
+        )
+
+    async def _create_storage(self, resource: str, name: str, content: Object | None, defaults: Object) -> None:
+        spec = {"accessModes": ["ReadWriteOnce"], "storageClassName": self._namespace, **defaults}
+        await self.create(resource, name, merge_patch({"spec": spec}, content or {}))
 
     async def define(self, plural: str, versions: Object) -> None:
         """Creates or updates a CRD.

@@ -84,7 +84,7 @@ def _node_field(field: Object, path: str) -> Causes:
 
 
 # Maps each deprecated node label to (the version that deprecated it, its replacement).
-_DEPRECATED_LABELS = {
+DEPRECATED_LABELS = {
     "beta.kubernetes.io/arch": ("v1.14", "kubernetes.io/arch"),
     "beta.kubernetes.io/os": ("v1.14", "kubernetes.io/os"),
     "failure-domain.beta.kubernetes.io/region": ("v1.17", "topology.kubernetes.io/region"),
@@ -95,9 +95,9 @@ _DEPRECATED_LABELS = {
 
 def deprecated_label_warning(label: str) -> str:
     """Returns the warning for a deprecated node label, or "" for other labels."""
-    if label not in _DEPRECATED_LABELS:
+    if label not in DEPRECATED_LABELS:
         return ""
-    since, instead = _DEPRECATED_LABELS[label]
+    since, instead = DEPRECATED_LABELS[label]
     return f'deprecated since {since}; use "{instead}" instead'
 
 

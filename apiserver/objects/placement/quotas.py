@@ -40,13 +40,13 @@ from apiserver.objects.placement.resources import (
     pod_amounts,
     qos_class,
 )
+from apiserver.objects.placement.volumes import storage_class_of
 
 COUNT = "count/"
 QUOTAS_IGNORE = frozenset(("events", "events.events.k8s.io"))
 _LEGACY_COUNTS = ("configmaps", "replicationcontrollers", "resourcequotas", "secrets")
 _PVC_RESOURCES = ("persistentvolumeclaims", "requests.storage")
 _OF_CLASS = ".storageclass.storage.k8s.io/"
-_BETA_CLASS = "volume.beta.kubernetes.io/storage-class"
 RESOURCE_CLAIMS = "resourceclaims.resource.k8s.io"
 _DEVICES = ".deviceclass.resource.k8s.io/devices"
 _ALL_DEVICES = 32
@@ -144,7 +144,7 @@ def _pvc_usage(claim: Object) -> Object:
         allocated = find_field(claim, "status.allocatedResources.storage", "0")
         size = max(requested, allocated, key=parse_quantity)
         used["requests.storage"] = size if parse_quantity(size) % 1 == 0 else format_quantity(int_value(size))
-    name = (claim["metadata"].get("annotations") or {}).get(_BETA_CLASS) or spec.get("storageClassName")
+    name = storage_class_of(claim)
     return used | ({f"{name}{_OF_CLASS}{what}": amount for what, amount in used.items()} if name else {})
 
 

@@ -10,8 +10,10 @@ Upstream: component-helpers/storage/volume.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from decimal import Decimal
+from math import ceil
 
-from apiserver.objects.meta import Object, int_value, label_selector_of
+from apiserver.objects.meta import Object, find_field, label_selector_of, parse_quantity
 from apiserver.objects.placement.nodes import selector_matches
 
 BIND_COMPLETED = "pv.kubernetes.io/bind-completed"
@@ -19,6 +21,14 @@ BOUND_BY_CONTROLLER = "pv.kubernetes.io/bound-by-controller"
 SELECTED_NODE = "volume.kubernetes.io/selected-node"
 """Annotation of a PVC: the node of its first consumer. The provisioner creates the PV for this node."""
 NO_PROVISIONER = "kubernetes.io/no-provisioner"
+BETA_CLASS = "volume.beta.kubernetes.io/storage-class"
+"""Deprecated annotation of a PVC or PV. It takes precedence over `spec.storageClassName`."""
+
+
+def storage_class_of(obj: Object) -> str:
+    """Returns the name of the StorageClass of a PVC or PV, or "" if it has none."""
+    annotations = obj["metadata"].get("annotations") or {}
+    return str(annotations.get(BETA_CLASS, (obj.get("spec") or {}).get("storageClassName")) or "")
 
 
 def pvc_name_of(volume: Object, pod_name: str) -> str:
@@ -51,32 +61,61 @@ def is_free_volume(volume: Object) -> bool:
     )
 
 
-def size_of_volume(volume: Object) -> int:
+def size_of_volume(volume: Object) -> Decimal:
     """Returns the capacity of a PV in bytes."""
-    return int_value((volume["spec"].get("capacity") or {}).get("storage", 0))
+    return parse_quantity(find_field(volume, "spec.capacity.storage", "0"))
+
+
+def requested_size(claim: Object) -> Decimal:
+    """Returns the request of a PVC in bytes."""
+    return parse_quantity(find_field(claim, "spec.resources.requests.storage", "0"))
+
+
+def has_volume_mode(volume: Object, claim: Object) -> bool:
+    return (volume["spec"].get("volumeMode") or "Filesystem") == (claim["spec"].get("volumeMode") or "Filesystem")
+
+
+def has_access_modes(volume: Object, claim: Object) -> bool:
+    return all(mode in (volume["spec"].get("accessModes") or ()) for mode in claim["spec"].get("accessModes") or ())
+
+
+def _has_attributes_class(volume: Object, claim: Object) -> bool:
+    offered, wanted = (each["spec"].get("volumeAttributesClassName") or "" for each in (volume, claim))
+    return offered == wanted
 
 
 def find_mismatch(volume: Object, claim: Object) -> str:
-    """Returns why a PVC cannot bind to a PV even by name (size, class, volume mode, access modes), or "" if it can."""
-    offered, wanted = volume["spec"], claim["spec"]
-    requested = ((wanted.get("resources") or {}).get("requests") or {}).get("storage", 0)
-    if size_of_volume(volume) < int_value(requested):
+    """Returns why a PVC cannot bind to the free PV that it names, or "" if it can. Upstream: checkVolumeSatisfyClaim."""
+    if volume["metadata"].get("deletionTimestamp"):
+        return f'the volume is marked for deletion "{volume["metadata"]["name"]}"'
+    if ceil(size_of_volume(volume)) < ceil(requested_size(claim)):
         return "requested PV is too small"
-    if (offered.get("storageClassName") or "") != (wanted.get("storageClassName") or ""):
+    if storage_class_of(volume) != storage_class_of(claim):
         return "storageClassName does not match"
-    if (offered.get("volumeMode") or "Filesystem") != (wanted.get("volumeMode") or "Filesystem"):
+    if not _has_attributes_class(volume, claim):
+        return "volumeAttributesClassName does not match"
+    if not has_volume_mode(volume, claim):
         return "incompatible volumeMode"
-    if any(mode not in (offered.get("accessModes") or ()) for mode in wanted.get("accessModes") or ()):
-        return "incompatible accessMode"
-    return ""
+    return "" if has_access_modes(volume, claim) else "incompatible accessMode"
 
 
 def volume_matches_claim(volume: Object, claim: Object) -> bool:
-    """Whether a PV meets all requirements of the PVC, including its label selector."""
-    selector = claim["spec"].get("selector")
-    if find_mismatch(volume, claim):
-        return False
-    return not selector or label_selector_of(selector).matches(volume["metadata"].get("labels") or {})
+    """Whether a PV is a candidate for a PVC that names none. Upstream: FindMatchingVolume.
+
+    A PV that is reserved for the PVC need not have its class, labels or access modes. Any other must be available.
+    """
+    if not is_prebound_to(volume, claim):
+        if not is_free_volume(volume) or storage_class_of(volume) != storage_class_of(claim):
+            return False
+        selector = label_selector_of(claim["spec"].get("selector") or {})
+        if not has_access_modes(volume, claim) or not selector.matches(volume["metadata"].get("labels") or {}):
+            return False
+    return (
+        not volume["metadata"].get("deletionTimestamp")
+        and has_volume_mode(volume, claim)
+        and _has_attributes_class(volume, claim)
+        and size_of_volume(volume) >= requested_size(claim)
+    )
 
 
 def smallest_volume(volumes: Iterable[Object]) -> Object | None:

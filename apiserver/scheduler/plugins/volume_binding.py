@@ -30,6 +30,7 @@ from apiserver.objects.placement import (
     SELECTED_NODE,
     is_bound_claim,
     pvc_name_of,
+    requested_size,
     smallest_volume,
     volume_fits_node,
     waits_for_first_consumer,
@@ -147,6 +148,7 @@ class VolumeBinding:
                 waiting.append(claim)
             else:
                 return UNBOUND
+        waiting.sort(key=requested_size)  # as in upstream's findMatchingVolumes, the smallest PVC chooses first
         state[self.name] = PodVolumes(bound, [self._unbound_claim(self._storage, claim) for claim in waiting], {})
         return SUCCESS
 

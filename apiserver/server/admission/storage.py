@@ -1,6 +1,6 @@
 """Admission plugins for PersistentVolumes (PVs) and PersistentVolumeClaims (PVCs).
 
-StorageObjectInUseProtection  PVs and PVCs get a finalizer, so that none is removed while it is in use
+StorageObjectInUseProtection  PVs, PVCs and VolumeAttributesClasses get a finalizer, which keeps them while they are in use
 PersistentVolumeClaimResize   a PVC can be expanded only if it is bound and its StorageClass allows it
 
 Upstream: plugin/pkg/admission/storage.
@@ -9,18 +9,19 @@ Upstream: plugin/pkg/admission/storage.
 from __future__ import annotations
 
 from apiserver.objects.meta import find_field, parse_quantity
+from apiserver.objects.placement import storage_class_of
 from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, reject
 
-BETA_CLASS = "volume.beta.kubernetes.io/storage-class"
 FINALIZERS = {
     "persistentvolumes": "kubernetes.io/pv-protection",
     "persistentvolumeclaims": "kubernetes.io/pvc-protection",
+    "volumeattributesclasses.storage.k8s.io": "kubernetes.io/vac-protection",
 }
 _SIZE = ("spec", "resources", "requests", "storage")
 
 
 async def _add_finalizer(attributes: Attributes) -> None:
-    finalizer = FINALIZERS[attributes.resource.plural]
+    finalizer = FINALIZERS[attributes.resource.full_name]
     finalizers = attributes.obj["metadata"].setdefault("finalizers", [])
     if finalizer not in finalizers:
         finalizers.append(finalizer)
@@ -33,8 +34,7 @@ async def _check_resize(attributes: Attributes) -> None:
         return
     if find_field(old, "status.phase") != "Bound":
         raise reject(attributes, "Only bound persistent volume claims can be expanded")
-    annotations = pvc["metadata"].get("annotations") or {}
-    name = annotations.get(BETA_CLASS) or find_field(pvc, "spec.storageClassName")
+    name = storage_class_of(pvc)
     found = await attributes.objects.find_cached("storageclasses.storage.k8s.io", "", name) if name else None
     if found is None or not found.get("allowVolumeExpansion"):
         message = (

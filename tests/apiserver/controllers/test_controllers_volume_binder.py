@@ -140,6 +140,19 @@ async def test_a_claim_gets_a_default_class_that_is_created_later(binder):
     assert (await binder.one("persistentvolumeclaims", "data"))["spec"]["storageClassName"] == "disks"
 
 
+async def test_a_volume_without_a_class_is_bound_before_a_default_class_is_assigned(world):
+    without = claim("data")
+    del without["spec"]["storageClassName"]
+    await world.client.create("persistentvolumeclaims", without)
+    await world.client.create("persistentvolumes", volume("v"))
+    await world.client.patch_status("persistentvolumes", "v", {"status": {"phase": "Available"}})
+    metadata = {"name": "disks", "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}}
+    await world.client.create(CLASSES, {"metadata": metadata, "provisioner": "x/y"})
+    await world.run("persistentvolume-binder-controller")
+    await world.settle()
+    assert await bindings(world) == {"data": "v"}
+
+
 async def test_an_ephemeral_volume_gets_a_claim_owned_by_its_pod(binder):
     template = {"metadata": {"labels": {"for": "cache"}}, "spec": claim("")["spec"]}
     volumes = [{"name": "cache", "ephemeral": {"volumeClaimTemplate": template}}]

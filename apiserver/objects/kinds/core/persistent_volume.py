@@ -11,7 +11,6 @@ from apiserver.objects.kinds.core.persistent_volume_claim import (
     access_modes,
     format_access_modes,
     format_phase,
-    storage_class_of,
     warnings_for_old_class,
 )
 from apiserver.objects.kinds.declare import declare
@@ -20,12 +19,24 @@ from apiserver.objects.kinds.fields import choice, optional, positive_quantity, 
 from apiserver.objects.kinds.pod_template.volume_sources import PERSISTENT_SOURCES, validate_volume_source
 from apiserver.objects.kinds.pod_template.volumes import default_volume_source
 from apiserver.objects.kinds.resource_lists import round_quantities
-from apiserver.objects.kinds.selectors import node_selector, warnings_for_node_term
+from apiserver.objects.kinds.selectors import DEPRECATED_LABELS, node_selector, warnings_for_node_term
 from apiserver.objects.kinds.strategy import initial_status, set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, UNSET, column, slashed, table_of, wide
-from apiserver.objects.meta import Object, check_dns1123_subdomain, forbidden, missing, not_supported, shown
+from apiserver.objects.meta import (
+    Object,
+    check_dns1123_subdomain,
+    deep_copy,
+    find_field,
+    forbidden,
+    missing,
+    not_supported,
+    shown,
+)
+from apiserver.objects.placement import storage_class_of
 
 _RECLAIM_POLICIES = enum("v1.PersistentVolumeReclaimPolicy")
+_EXPAND_SECRET = "controllerExpandSecretRef"  # noqa: S105 - a field name
+"""The only field of a volume source that may be added later."""
 
 
 def _default(volume: Object) -> None:
@@ -111,22 +122,32 @@ def validate_inline_volume(spec: Object, path: str) -> list[Cause]:
 def _validate_update(volume: Object, old: Object) -> Causes:
     spec, before = volume.get("spec") or {}, old.get("spec") or {}
     source, was = _source(spec), _source(before)
+    if "csi" in source and _EXPAND_SECRET not in was.get("csi", {}):
+        source["csi"] = {key: value for key, value in source["csi"].items() if key != _EXPAND_SECRET}
     if source != was:
         why = "spec.persistentvolumesource is immutable after creation"
         yield forbidden("spec.persistentvolumesource", f"{why}\n- {shown(was)}\n+ {shown(source)}\n")
     yield from unchanged(spec.get("volumeMode"), "volumeMode", before.get("volumeMode"))
-    if before.get("nodeAffinity") is not None:
-        yield from unchanged(spec.get("nodeAffinity"), "nodeAffinity", before["nodeAffinity"])
+    affinity = spec.get("nodeAffinity")
+    if before.get("nodeAffinity") is not None and not _is_same_affinity(affinity, before["nodeAffinity"]):
+        yield from unchanged(affinity, "nodeAffinity", before["nodeAffinity"])
+    if "volumeAttributesClassName" in before and "volumeAttributesClassName" not in spec:
+        yield forbidden("spec.volumeAttributesClassName", "update from non-nil value to nil is forbidden")
+
+
+def _is_same_affinity(affinity: Object | None, old: Object) -> bool:
+    """Returns whether at most deprecated labels were replaced by their successors. Upstream: validatePvNodeAffinity."""
+    expected: Object = deep_copy(old)
+    terms = find_field(affinity or {}, "required.nodeSelectorTerms", ())
+    for term, old_term in zip(terms, find_field(expected, "required.nodeSelectorTerms", ()), strict=False):
+        for new, was in zip(term.get("matchExpressions", ()), old_term.get("matchExpressions", ()), strict=False):
+            if was["key"] in DEPRECATED_LABELS and DEPRECATED_LABELS[was["key"]][1] == new.get("key"):
+                was["key"] = new["key"]
+    return affinity == expected
 
 
 def _source(spec: Object) -> Object:
-    """Returns the immutable volume source, without the expansion secrets, which may be set later."""
-    secrets = ("controllerExpandSecretRef", "nodeExpandSecretRef")
-    return {
-        kind: {key: value for key, value in spec[kind].items() if key not in secrets}
-        for kind in PERSISTENT_SOURCES
-        if kind in spec
-    }
+    return {kind: spec[kind] for kind in PERSISTENT_SOURCES if kind in spec}
 
 
 def _warn(volume: Object, old: Object | None) -> list[str]:

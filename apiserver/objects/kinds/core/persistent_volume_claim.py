@@ -35,6 +35,7 @@ from apiserver.objects.meta import (
     parse_quantity,
     shown,
 )
+from apiserver.objects.placement import BETA_CLASS, storage_class_of
 
 # Access modes and their short names.
 _ACCESS_MODES = {
@@ -147,12 +148,18 @@ def _validate_update(claim: Object, old: Object) -> Causes:
     before: Object = deep_copy(old.get("spec") or {})
     if not before.get("volumeName"):
         restore(before, spec, "volumeName")
-    if before.get("storageClassName") is None:
-        restore(before, spec, "storageClassName")  # the default class, set later
-    restore(before, spec, "volumeAttributesClassName")
+    annotated, was_annotated = ((each["metadata"].get("annotations") or {}).get(BETA_CLASS) for each in (claim, old))
+    # The class may be set once: to the default class, or to that of the annotation, which may then be removed.
+    sets_class = before.get("storageClassName") is None and was_annotated in (None, spec.get("storageClassName"))
+    if sets_class:
+        restore(before, spec, "storageClassName")
+    if not sets_class or annotated is not None:
+        yield from unchanged(annotated or "", f"metadata.annotations.{BETA_CLASS}", was_annotated or "")
     size, was = _storage(spec), _storage(before)
-    if (claim.get("status") or {}).get("phase") == "Bound" and size is not None and was is not None:
-        spec["resources"]["requests"]["storage"] = was
+    if (claim.get("status") or {}).get("phase") == "Bound":
+        restore(before, spec, "volumeAttributesClassName")
+        if size is not None and was is not None:
+            spec["resources"]["requests"]["storage"] = was
     if spec != before:
         changes = [
             f" {key}: {shown(before.get(key))} -> {shown(spec.get(key))}"
@@ -165,6 +172,17 @@ def _validate_update(claim: Object, old: Object) -> Causes:
         if granted is None or parse_quantity(size) <= parse_quantity(granted):
             yield forbidden("spec.resources.requests.storage", "field can not be less than status.capacity")
     yield from unchanged(spec.get("volumeMode"), "volumeMode", before.get("volumeMode"))
+    yield from _validate_attributes_class(claim, old)
+
+
+def _validate_attributes_class(claim: Object, old: Object) -> Causes:
+    """Validates that a PVC keeps a VolumeAttributesClass once one has been applied to its volume."""
+    path, current = "spec.volumeAttributesClassName", "status.currentVolumeAttributesClassName"
+    name = find_field(claim, path)
+    if not name and name != find_field(old, path) and find_field(old, current) is not None:
+        yield forbidden(
+            path, f"update to {'nil' if name is None else 'empty string'} is forbidden when {current} is not nil"
+        )
 
 
 _RESIZE_STATES = (
@@ -190,16 +208,12 @@ def _validate_status(claim: Object, old: Object) -> Causes:
 
 # Warnings -------------------------------------------------------------------------------------------------------------
 
-_BETA_CLASS_ANNOTATION = "volume.beta.kubernetes.io/storage-class"
-
 
 def warnings_for_old_class(obj: Object) -> list[str]:
     """Returns warnings for PVCs and PVs that name their StorageClass in the deprecated annotation."""
-    if _BETA_CLASS_ANNOTATION not in (obj["metadata"].get("annotations") or {}):
+    if BETA_CLASS not in (obj["metadata"].get("annotations") or {}):
         return []
-    return [
-        f'metadata.annotations[{_BETA_CLASS_ANNOTATION}]: deprecated since v1.8; use "storageClassName" attribute instead'
-    ]
+    return [f'metadata.annotations[{BETA_CLASS}]: deprecated since v1.8; use "storageClassName" attribute instead']
 
 
 def warnings_for_claim_spec(spec: Object, path: str) -> list[str]:
@@ -228,12 +242,6 @@ def _modes(claim: Object) -> str:
 
 def format_access_modes(modes: list[str] | None) -> str:
     return ",".join(short for mode, short in _ACCESS_MODES.items() if mode in (modes or ()))
-
-
-def storage_class_of(obj: Object) -> str:
-    """Returns the StorageClass of a PVC or PV."""
-    annotations = obj["metadata"].get("annotations") or {}
-    return str(annotations.get(_BETA_CLASS_ANNOTATION) or nested(obj, "spec").get("storageClassName") or "")
 
 
 def format_phase(obj: Object) -> str:

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from apiserver.client import Object
-from apiserver.objects.placement import is_free_volume, smallest_volume, volume_fits_node, volume_matches_claim
+from apiserver.objects.placement import smallest_volume, volume_fits_node, volume_matches_claim
 from tests import builders
 
 
@@ -39,7 +39,8 @@ VOLUMES = [
 )
 def test_claims_get_the_smallest_suitable_volume(size: str, claim: Object, expected: str | None):
     spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": size}}, **claim}
-    suiting = [each for each in VOLUMES if is_free_volume(each) and volume_matches_claim(each, {"spec": spec})]
+    pvc = {"metadata": {"namespace": "default", "name": "data", "uid": "1"}, "spec": spec}
+    suiting = [each for each in VOLUMES if volume_matches_claim(each, pvc)]
     chosen = smallest_volume(suiting)
     assert (chosen and chosen["metadata"]["name"]) == expected
 

@@ -80,11 +80,20 @@ def load_token_file(path: str) -> dict[str, User]:
     return parse_tokens(content, path)
 
 
+_CSV_FIELD = r'(?:"(?:[^"]|"")*"|[^",]*)'
+_CSV_LINE = re.compile(f"{_CSV_FIELD}(?:,{_CSV_FIELD})*")
+"""A line that Go's encoding/csv accepts. Python's reader also accepts quotes within fields."""
+
+
 def parse_tokens(content: str, path: str = "") -> dict[str, User]:
+    """Parses a token file. As in upstream's tokenfile.NewCSV, blanks belong to the fields. Raises TokenFileError."""
     found: dict[str, User] = {}
-    for number, record in enumerate(csv.reader(content.splitlines(), skipinitialspace=True), 1):
-        if not record:
+    for number, line in enumerate(content.splitlines(), 1):
+        if not line:
             continue
+        if not _CSV_LINE.fullmatch(line):
+            raise TokenFileError(f"token file '{path}': line {number} has a misplaced quote, such as one after a blank")
+        (record,) = csv.reader([line])
         if len(record) < 3:
             raise TokenFileError(
                 f"token file '{path}' must have at least 3 columns (token, user name, user uid), found {len(record)} "

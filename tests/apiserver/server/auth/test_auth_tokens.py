@@ -70,6 +70,12 @@ def test_a_token_file_names_user_uid_and_groups():
     assert tokens == {"abc": User("ada", "7", ("dev", "ops")), "xyz": User("bob", "8", ())}
 
 
+def test_blanks_in_a_token_file_belong_to_its_fields():
+    assert parse_tokens("abc, ada,7") == {"abc": User(" ada", "7", ())}
+    with pytest.raises(TokenFileError, match="line 1 has a misplaced quote"):
+        parse_tokens('abc,ada,7, "dev,ops"')
+
+
 def test_a_token_file_with_too_few_columns_is_rejected():
     """The error does not contain the token."""
     with pytest.raises(TokenFileError) as caught:

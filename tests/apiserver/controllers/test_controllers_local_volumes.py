@@ -102,7 +102,7 @@ async def test_a_volume_is_expanded_with_its_claim(volumes):
 
 
 async def test_a_claim_with_an_attributes_class_is_not_provisioned(volumes):
-    await volumes.client.create("persistentvolumeclaims", claim("data", "n", volumeAttributesClassName="gold"))
+    await volumes.client.create("persistentvolumeclaims", pvc_for_node("data", "n", volumeAttributesClassName="gold"))
     await volumes.settle()
     assert await volumes.all("persistentvolumes", None) == []
     assert "ProvisioningFailed" in dict(await volumes.events())

@@ -24,7 +24,6 @@ ACCEPTED = {
     "570-571": "an empty list is dropped before validation",
     "879 885-887 911 915-916 928": "1.37 has removed a field",
     "985-986": "1.37 has a new field",
-    "1069-1070": "no controller removes the finalizer of a VolumeAttributesClass",
 }
 """{numbers of requests: why their responses may differ}"""
 

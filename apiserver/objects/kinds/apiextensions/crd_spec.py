@@ -5,7 +5,6 @@ Upstream: apiextensions-apiserver/pkg/apis/apiextensions/validation.
 
 from __future__ import annotations
 
-import re
 from itertools import takewhile
 
 from apiserver.errors import Cause, Causes
@@ -30,6 +29,7 @@ from apiserver.objects.meta import (
 )
 from apiserver.objects.meta.structural import (
     Schema,
+    resolve_field_path,
     walk,
 )
 
@@ -39,8 +39,6 @@ COLUMN_TYPES = ("boolean", "date", "integer", "number", "string")
 COLUMN_FORMATS = ("byte", "date", "date-time", "double", "float", "int32", "int64", "password")
 MAX_SELECTABLE_FIELDS = 8
 MAX_DEPRECATION_WARNING = 256
-
-_PATH_TOKEN = re.compile(r"'.*?(?<!\\)'|'.*|[.\[\]]|[^.\[\]]+", re.DOTALL)
 
 
 def validate_spec(spec: Object) -> list[Cause]:
@@ -240,7 +238,7 @@ def _validate_selectable_fields(fields: list[Object], schema: Schema, path: str)
             yield missing(where)
             continue
         try:
-            names, found = _find_selectable(json_path, schema)
+            names, _, found = resolve_field_path(json_path, schema, allows_brackets=False)
         except ValueError as problem:
             yield invalid(where, json_path, f"is an invalid path: {problem}")
             continue
@@ -254,21 +252,3 @@ def _validate_selectable_fields(fields: list[Object], schema: Schema, path: str)
         seen.add(names)
     if len(seen) > MAX_SELECTABLE_FIELDS:
         yield too_many(path, len(seen), MAX_SELECTABLE_FIELDS)
-
-
-def _find_selectable(json_path: str, schema: Schema) -> tuple[tuple[str, ...], Schema | None]:
-    """Returns the names in a path of fields and map keys, and its schema. Raises ValueError, like ValidFieldPath."""
-    names: list[str] = []
-    found: Schema | None = schema
-    tokens = iter(_PATH_TOKEN.findall(json_path))
-    for token in tokens:
-        if token != ".":
-            raise ValueError("array notation is not allowed" if token == "[" else f"expected [ or . but got: {token}")
-        name = next(tokens, None)
-        if name is None:
-            raise ValueError("unexpected end of JSON path")
-        if found is None or not (name in found.properties if found.properties else found.has_additional):
-            raise ValueError("does not refer to a valid field")
-        names.append(name)
-        found = found.properties.get(name, found.additional)
-    return tuple(names), found

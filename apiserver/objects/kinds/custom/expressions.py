@@ -39,10 +39,15 @@ from apiserver.objects.meta.cel import (
     Program,
     compile_expression,
 )
-from apiserver.objects.meta.structural import Schema, field_path, has_rules, is_unchanged, old_items, same
+from apiserver.objects.meta.cel.functions.strings import trim
+from apiserver.objects.meta.codec import go_quote
+from apiserver.objects.meta.structural import Schema, has_rules, is_unchanged, old_items, resolve_field_path, same
 
-_NO_BUDGET = "validation failed due to running out of cost budget, no further validation rules will be run"
-MAX_MESSAGE = 5_120
+_ROOT = "<nil>"
+"""The path of the whole resource in errors."""
+_NO_BUDGET = "failed due to running out of cost budget, no further validation rules will be run"
+_TOO_EXPENSIVE = "no further validation rules will be run due to call cost exceeds limit for"
+MAX_MESSAGE_BYTES = 5_120
 MAX_KNOWN_VALID = 10_000
 """How many valid resources a schema remembers. Then it forgets all, and their next updates evaluate every rule."""
 
@@ -50,19 +55,33 @@ MAX_KNOWN_VALID = 10_000
 class ValidationRule:
     """A compiled validation rule. Its `program` is None if compilation failed."""
 
-    __slots__ = ("fields", "is_optional", "message", "program", "reason", "message_program", "expression", "uses_old")
+    __slots__ = (
+        "field_path",
+        "is_optional",
+        "message",
+        "program",
+        "reason",
+        "message_program",
+        "expression",
+        "uses_old",
+    )
 
-    def __init__(self, source: Object, self_type: CelType) -> None:
+    def __init__(self, source: Object, schema: Schema, self_type: CelType) -> None:
         """Compiles the rule. `self_type` is the CEL type of the variable `self`."""
         self.expression: str = source.get("rule") or ""
         self.message = (source.get("message") or "").strip()
         self.reason: str = source.get("reason") or "FieldValueInvalid"
-        self.fields = field_path(source.get("fieldPath") or "") or ()
+        self.field_path = _try_resolve(source.get("fieldPath") or "", schema)
         self.is_optional = bool(source.get("optionalOldSelf"))
         self.program = _try_compile(self.expression, self_type, is_optional=self.is_optional)
         self.uses_old = self.program is not None and "oldSelf" in self.program.names
         expression = source.get("messageExpression") or ""
         self.message_program = _try_compile(expression, self_type, is_optional=self.is_optional) if expression else None
+
+    @property
+    def label(self) -> str:
+        """The text by which errors refer to the rule."""
+        return self.message or self.expression.strip()
 
     @property
     def is_quick(self) -> bool:
@@ -73,22 +92,25 @@ class ValidationRule:
 class _Variables(dict[str, Any]):
     """The variables `self` and `oldSelf`, which are converted when they are first read."""
 
-    __slots__ = ("_is_optional", "_is_whole", "_old", "_schema", "_value")
+    __slots__ = ("_is_optional", "_is_whole", "_old", "schema", "value")
 
     def __init__(self, value: Any, old: Any, schema: Schema, is_whole: bool, *, is_optional: bool = False) -> None:
-        self._value = value
+        self.value = value
+        self.schema = schema
         self._old = old
-        self._schema = schema
         self._is_whole = is_whole
         self._is_optional = is_optional
 
+    def with_optional_old(self) -> _Variables:
+        return _Variables(self.value, self._old, self.schema, self._is_whole, is_optional=True)
+
     def __missing__(self, name: str) -> Any:
-        raw, is_optional = (self._value, False) if name == "self" else (self._old, self._is_optional)
+        raw, is_optional = (self.value, False) if name == "self" else (self._old, self._is_optional)
         if raw is None:
             if is_optional:
                 return NONE
             raise KeyError(name)
-        value = to_cel(raw, self._schema, is_whole=self._is_whole)
+        value = to_cel(raw, self.schema, is_whole=self._is_whole)
         value = self[name] = Optional(value) if is_optional else value
         return value
 
@@ -117,6 +139,7 @@ class Expressions:
         self.is_quick: bool = all(rule.is_quick for rule in rules) and all(each.is_quick for each in nested.values())
         self._schema = schema
         self._rules = rules
+        self._uses_old = any(rule.uses_old for rule in rules)
         self._nested = nested  # by property; "{}" for every value of a map, "[]" for every item of a list
         self._valid: set[int] = set()  # the fingerprints of resources that passed all rules
 
@@ -159,16 +182,15 @@ class Expressions:
     ) -> list[Cause]:
         """Evaluates the rules of this schema. `is_valid` means that the value has passed them before."""
         causes = []
-        data: Object | None = None
+        data: _Variables | None = None
         for rule in self._rules:
             if rule.uses_old and old is None and not rule.is_optional:
                 continue
             if is_valid and not rule.uses_old:
                 continue
             if data is None:
-                data = _Variables(value, old, self._schema, is_whole)
-            variables = _Variables(value, old, self._schema, is_whole, is_optional=True) if rule.is_optional else data
-            cause = _evaluate_rule(rule, variables, self._schema.type, value, path, budget, change)
+                data = _Variables(value, old if self._uses_old else None, self._schema, is_whole)
+            cause = _evaluate_rule(rule, data, path, budget, change)
             if cause is not None:
                 causes.append(cause)
             if budget.left < 0:
@@ -186,7 +208,7 @@ def compile_rules(schema: Schema, *, is_whole: bool = True) -> Expressions:
         if has_rules(inner):
             nested[name] = compile_rules(inner, is_whole=False)
     self_type = (type_of(schema, is_whole=is_whole) if schema.rules else None) or DYN
-    rules = [ValidationRule(source, self_type) for source in schema.rules]
+    rules = [ValidationRule(source, schema, self_type) for source in schema.rules]
     return Expressions(schema, rules, nested)
 
 
@@ -211,57 +233,71 @@ def _try_compile(expression: str, self_type: CelType, *, is_optional: bool) -> P
         return None
 
 
-def _evaluate_rule(
-    rule: ValidationRule, data: Object, type_name: str, value: Any, path: str, budget: Budget, change: _Change
-) -> Cause | None:
-    """Evaluates a rule. Returns None if it holds, and otherwise the cause.
-
-    The cause of an evaluation error shows the value's type. That of a violated rule shows the value, if it is a scalar.
-    """
-    message = rule.message or rule.expression.strip()
-    where = path or "<nil>"  # for a rule of the whole object
-    if rule.program is None:
-        return invalid(where, type_name, f"rule compile error: {message}")
+def _try_resolve(field_path: str, schema: Schema) -> str:
     try:
-        if rule.program.evaluate(data, budget) is True:
+        return resolve_field_path(field_path, schema).shown
+    except ValueError:
+        return ""
+
+
+def _evaluate_rule(rule: ValidationRule, data: _Variables, path: str, budget: Budget, change: _Change) -> Cause | None:
+    """Evaluates a rule. Returns None if it holds, and otherwise the cause. Evaluation errors are never ratcheted."""
+    if rule.program is None:
+        return invalid(path or _ROOT, data.schema.type, f"rule compile error: {rule.label}")
+    try:
+        if rule.program.evaluate(data.with_optional_old() if rule.is_optional else data, budget) is True:
             return None
-    except CostError as error:
-        if budget.left < 0:
-            return invalid(where, type_name, _NO_BUDGET)
-        budget.left = -1
-        why = f"'{error}': no further validation rules will be run due to call cost exceeds limit for rule: {message}"
-        return invalid(where, type_name, why)
-    except EvaluationError as error:
-        why = f"{error} evaluating rule: {message}"
-        if str(error).startswith("no such overload"):
-            why = f"'{error}': call arguments did not match a supported operator, function or macro signature for rule: {message}"
-        return invalid(where, type_name, why)
-    message = _message(rule, data, budget) or rule.message or f"failed rule: {message}"
-    cause = _violation(rule, message, type_name, value, path)
+    except (CostError, EvaluationError) as error:
+        return invalid(path or _ROOT, data.schema.type, _describe_error(error, rule, budget))
+    cause = _violation(rule, data, (child(path, rule.field_path) if rule.field_path else path) or _ROOT, budget)
     is_ratcheted = not rule.uses_old and is_unchanged(change.value, change.old, change.schema)
     return cause._replace(reason=RATCHETED) if is_ratcheted else cause
 
 
-def _violation(rule: ValidationRule, message: str, type_name: str, value: Any, path: str) -> Cause:
-    where = path or "<nil>"
-    for name in rule.fields:
-        path = where = child(path, name)
+def _describe_error(error: CostError | EvaluationError, rule: ValidationRule, budget: Budget) -> str:
+    """Returns the message for a failed evaluation. A CostError exhausts the budget, so that no other rule runs."""
+    if isinstance(error, CostError):
+        if budget.left < 0:
+            return f"validation {_NO_BUDGET}"
+        budget.left = -1
+        return f"'{error}': {_TOO_EXPENSIVE} rule: {rule.label}"
+    if str(error).startswith("no such overload"):
+        why = "call arguments did not match a supported operator, function or macro signature"
+        return f"'{error}': {why} for rule: {rule.label}"
+    return f"{error} evaluating rule: {rule.label}"
+
+
+def _violation(rule: ValidationRule, data: _Variables, path: str, budget: Budget) -> Cause:
+    """Returns the cause for a rule that does not hold. It shows the value if that is a scalar."""
+    try:
+        message = _message(rule, data, budget) or rule.message or f"failed rule: {rule.label}"
+    except CostError:
+        assert rule.message_program is not None
+        why = f"{_TOO_EXPENSIVE} messageExpression: {go_quote(rule.message_program.source)}"
+        if budget.left < 0:
+            why = f"messageExpression evaluation {_NO_BUDGET}"
+        budget.left = -1
+        return invalid(path, data.schema.type, why)
     if rule.reason == "FieldValueForbidden":
-        return forbidden(where, message)
+        return forbidden(path, message)
     if rule.reason == "FieldValueRequired":
-        return missing(where, message)
-    is_scalar = type_name not in ("object", "array")
+        return missing(path, message)
+    is_scalar = data.schema.type not in ("object", "array")
     if rule.reason == "FieldValueDuplicate":
-        return duplicate(where, value) if is_scalar else Cause("FieldValueDuplicate", "Duplicate value", where)
-    return invalid(where, value, message) if is_scalar else invalid_without_value(where, message)
+        return duplicate(path, data.value) if is_scalar else Cause("FieldValueDuplicate", "Duplicate value", path)
+    return invalid(path, data.value, message) if is_scalar else invalid_without_value(path, message)
 
 
-def _message(rule: ValidationRule, data: Object, budget: Budget) -> str:
-    """Returns the value of messageExpression, or "" if there is none or it fails."""
+def _message(rule: ValidationRule, data: _Variables, budget: Budget) -> str:
+    """Returns the value of messageExpression, or "" if there is none or it is invalid. Raises CostError.
+
+    As in validateExpressions, `oldSelf` is never an optional here, although optionalOldSelf gives it that type.
+    """
     if rule.message_program is None:
         return ""
     try:
         message = rule.message_program.evaluate(data, budget)
-    except (EvaluationError, CostError):
+    except EvaluationError:
         return ""
-    return message.strip() if isinstance(message, str) and "\n" not in message and len(message) <= MAX_MESSAGE else ""
+    message = trim(message) if isinstance(message, str) else ""
+    return message if "\n" not in message and len(message.encode()) <= MAX_MESSAGE_BYTES else ""

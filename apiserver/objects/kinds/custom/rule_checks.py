@@ -33,7 +33,7 @@ from apiserver.objects.meta.cel import (
     find_names,
     find_size,
 )
-from apiserver.objects.meta.structural import Schema, field_path, has_rules
+from apiserver.objects.meta.structural import Schema, has_rules, resolve_field_path
 
 MAX_COST = 10_000_000
 """The cost limit of one rule, over all values that one object can have."""
@@ -163,10 +163,9 @@ def _check_rule(source: Object, self_type: CelType, location: _Location, costs: 
 
 
 def _check_field_path(text: str, schema: Schema, path: str) -> Causes:
-    found: Schema | None = schema
-    for name in field_path(text) or ("",) if text else ():
-        found = (found.properties.get(name) or found.additional) if found is not None else None
-    if found is None:
+    try:
+        resolve_field_path(text, schema)
+    except ValueError:
         yield invalid(path, text, "must be a valid path")
 
 

@@ -8,6 +8,7 @@ defaulting, pruning  set defaults, and remove unknown fields
 types                builds the type of an object for server-side apply
 formats, mail        check the format of strings
 patterns             compiles regular expressions
+field_paths          resolves the paths of validation rules and selectable fields in a schema
 jsonpath             finds values by the paths of printer columns and selectable fields
 
 Upstream: apiextensions-apiserver/pkg/apiserver/schema.
@@ -17,6 +18,7 @@ from __future__ import annotations
 
 from apiserver.objects.meta.structural.correlation import is_unchanged, old_items, same
 from apiserver.objects.meta.structural.defaulting import drop_nulls, set_defaults
+from apiserver.objects.meta.structural.field_paths import resolve_field_path
 from apiserver.objects.meta.structural.formats import is_known_format
 from apiserver.objects.meta.structural.jsonpath import PathError, compile_path, field_path
 from apiserver.objects.meta.structural.lists import find_duplicates

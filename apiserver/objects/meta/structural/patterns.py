@@ -8,6 +8,7 @@ Upstream: Go's package regexp.
 
 from __future__ import annotations
 
+import re
 from typing import Any
 
 MAX_PATTERN = 20_000
@@ -25,6 +26,18 @@ _GO_MESSAGES = {
     "pattern too large - compile failed": "expression too large",
     "trailing \\": "trailing backslash at end of expression",
 }
+_TOKEN = re.compile(r"\\Q.*?(?:\\E|\Z)|\\[pP](?:\{[^{}]*+\}|.)|\\.|\[:\^?[a-z]++:\]|\[\^?\]?|\]", re.DOTALL)
+_CATEGORIES = {
+    "Letter": "L", "Lowercaseletter": "Ll", "Uppercaseletter": "Lu", "Titlecaseletter": "Lt", "Modifierletter": "Lm",
+    "Otherletter": "Lo", "Mark": "M", "Combiningmark": "M", "Spacingmark": "Mc", "Enclosingmark": "Me",
+    "Nonspacingmark": "Mn", "Number": "N", "Decimalnumber": "Nd", "Digit": "Nd", "Letternumber": "Nl",
+    "Othernumber": "No", "Punctuation": "P", "Punct": "P", "Connectorpunctuation": "Pc", "Dashpunctuation": "Pd",
+    "Closepunctuation": "Pe", "Finalpunctuation": "Pf", "Initialpunctuation": "Pi", "Otherpunctuation": "Po",
+    "Openpunctuation": "Ps", "Symbol": "S", "Currencysymbol": "Sc", "Modifiersymbol": "Sk", "Mathsymbol": "Sm",
+    "Othersymbol": "So", "Separator": "Z", "Lineseparator": "Zl", "Paragraphseparator": "Zp", "Spaceseparator": "Zs",
+    "Other": "C", "Control": "Cc", "Cntrl": "Cc", "Format": "Cf", "Privateuse": "Co", "Surrogate": "Cs",
+}  # fmt: skip
+"""The long names of Unicode categories, which Go accepts since 1.25."""
 
 
 class PatternError(ValueError):
@@ -44,9 +57,36 @@ def compile_pattern(pattern: str) -> Any:
     options.log_errors = False
     options.never_capture = True
     try:
-        return re2.compile(pattern, options)
+        return re2.compile(_for_re2(pattern), options)
     except re2.error as problem:
         message, _, where = problem.args[0].decode("utf-8", "replace").partition(": ")
         raise PatternError(f"error parsing regexp: {_GO_MESSAGES.get(message, message)}: `{where}`") from None
     except UnicodeEncodeError:
         raise PatternError("error parsing regexp: invalid UTF-8") from None
+
+
+def _for_re2(pattern: str) -> str:
+    """Translates the escapes in which Go differs from RE2."""
+    is_in_class = False
+
+    def translate(found: re.Match[str]) -> str:
+        nonlocal is_in_class
+        token = found[0]
+        if token == r"\C":
+            raise PatternError(f"error parsing regexp: invalid escape sequence: `{token}`")
+        if token[0] != "\\" and not token.startswith("[:"):
+            is_in_class = not (token.endswith("]") and (is_in_class or token == "]"))
+        return _unicode_class(token, is_in_class) if token[:2] in (r"\p", r"\P") else token
+
+    return _TOKEN.sub(translate, pattern) if re.search(r"\\[pPC]", pattern) else pattern
+
+
+def _unicode_class(token: str, is_in_class: bool) -> str:
+    """Translates a class such as \\p{letter}. Go ignores case, spaces, dashes and underscores in its name."""
+    written = token[2:].strip("{}")
+    name = re.sub("[-_ ]", "", written.removeprefix("^")).capitalize()
+    caret = "^" if written.startswith("^") != (token[1] == "P") else ""
+    if name == "Ascii":
+        return f"[:{caret}ascii:]" if is_in_class else f"[[:{caret}ascii:]]"
+    is_known = name in _CATEGORIES or name in _CATEGORIES.values()
+    return f"\\p{{{caret}{_CATEGORIES.get(name, name)}}}" if is_known else token

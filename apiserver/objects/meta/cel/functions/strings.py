@@ -37,6 +37,11 @@ _QUOTED = str.maketrans({
 })  # fmt: skip
 
 
+def trim(text: str) -> str:
+    """Strips white space like Go's strings.TrimSpace."""
+    return text.strip(_SPACE)
+
+
 def _char_at(text: str, at: int) -> str:
     if not 0 <= at <= len(text):
         raise ValueError(f"index out of range: {at}")
@@ -155,7 +160,7 @@ FUNCTIONS = (
     declare("<string>.lastIndexOf(string, int) int", _last_index_of, scalar_traversal, work=_backward_work),
     declare("<string>.lowerAscii() string", lambda text: text.translate(_LOWER), traversal),
     declare("<string>.upperAscii() string", lambda text: text.translate(_UPPER), traversal),
-    declare("<string>.trim() string", lambda text: text.strip(_SPACE), traversal),
+    declare("<string>.trim() string", trim, traversal),
     declare("<string>.substring(int) string", _substring, traversal),
     declare("<string>.substring(int, int) string", _substring, traversal),
     declare("<string>.replace(string, string) string", str.replace, double_traversal, work=_replaced_work),

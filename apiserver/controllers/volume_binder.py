@@ -279,7 +279,7 @@ class VolumeBinder(Controller):
             message = f'storageclass.storage.k8s.io "{class_name}" not found'
             self._recorder.event(claim, "Warning", "ProvisioningFailed", message)
             return
-        provisioner = CSI_DRIVERS.get(storage_class["provisioner"], storage_class["provisioner"])
+        provisioner: str = CSI_DRIVERS.get(storage_class["provisioner"]) or storage_class["provisioner"]
         failure = provisioning_failure(provisioner)
         wanted = dict.fromkeys(STORAGE_PROVISIONERS, provisioner)
         if (not failure or provisioner == HOST_PATH) and not wanted.items() <= _annotations(claim).items():

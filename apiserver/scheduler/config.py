@@ -195,6 +195,10 @@ class _Registry:
         name, default = self.add(self._created[reference])
         return name, weight or default
 
+    def resolve(self, reference: str) -> str:
+        """Returns the name of the plugin that was created for "package.module:Class". Other references are names."""
+        return self._created[reference].plugin.name if reference in self._created else reference
+
     def add(self, given: Any) -> tuple[str, int]:
         """Returns the name and weight of an item of `SchedulerConfig.plugins`. Raises PluginError."""
         if isinstance(given, str):
@@ -230,7 +234,7 @@ def _build_profile(
             plugins,
             [name for name, _ in everywhere],
             enabled=[name for point, name, _ in single if point == method],
-            disabled=[name for point, name in config.left_out if point == method],
+            disabled=[registry.resolve(name) for point, name in config.left_out if point == method],
         )
         for method in [*POINTS.values(), *(point for point, _, _ in single)]
     }

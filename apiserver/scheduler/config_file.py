@@ -35,7 +35,7 @@ from apiserver.scheduler.plugin_args import VALIDATORS, decode_args, qualified_n
 from apiserver.scheduler.plugin_sets import POINTS
 from apiserver.scheduler.profile import PluginError
 
-_DEFAULTS = {"parallelism": 16, "podInitialBackoffSeconds": 1, "podMaxBackoffSeconds": 10, "profiles": [{}]}
+_DEFAULTS: Object = {"parallelism": 16, "podInitialBackoffSeconds": 1, "podMaxBackoffSeconds": 10, "profiles": [{}]}
 _LEASE_DURATIONS = {"leaseDuration": "15s", "renewDeadline": "10s", "retryPeriod": "2s"}
 _REMOVED_PLUGINS = ("AzureDiskLimits", "CinderLimits", "EBSLimits", "GCEPDLimits")
 _REMOVED = f'was invalid in version "v1" (KubeSchedulerConfiguration is version "{API_VERSION}")'

@@ -86,9 +86,8 @@ class SchedulingProfile:
         for plugin, weight in self.plugins:
             self._add(plugin, weight)
         for point, names in self.order.items():
-            positions = {each: index for index, each in enumerate(names)}
             for methods in (self.points, self.cached, self.uncached):
-                methods[point].sort(key=lambda entry, positions=positions: positions.get(entry[0], len(positions)))
+                methods[point] = _in_order(methods[point], names)
         if (count := len(self.points["sort_key"])) != 1:
             raise PluginError(
                 f'only one queue sort plugin required for profile with scheduler name "{name}", but got {count}'
@@ -151,6 +150,10 @@ class SchedulingProfile:
             if plugin.name in wanted:
                 events.update(dict.fromkeys(getattr(plugin, "events", ("*",))))
         return list(events)
+
+
+def _in_order(methods: list[tuple[str, Callable[..., Any]]], names: list[str]) -> list[tuple[str, Callable[..., Any]]]:
+    return sorted(methods, key=lambda entry: names.index(entry[0]) if entry[0] in names else len(names))
 
 
 def is_built_in(plugin: object) -> bool:

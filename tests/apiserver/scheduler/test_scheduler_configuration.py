@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from apiserver.objects.meta import Object, load_config_file
-from apiserver.scheduler import Placement, PluginError, check_config, parse_config, simulate
+from apiserver.scheduler import Placement, PluginError, check_config, parse_config, simulate, unresolvable
 from apiserver.scheduler.config import build_profiles
 from tests import builders
 from tests.apiserver.scheduler.configurations import PATH, Case, describe, load, shorten
@@ -83,6 +83,29 @@ def place(line: str, nodes: list[Object], requests: Object) -> Placement:
 )
 def test_the_configuration_decides_whether_a_pod_fits(line: str, requests: Object, fits: bool):
     assert bool(place(line, [node_with("a"), node_with("b")], requests).node) == fits
+
+
+class RejectAll:
+    name = "RejectAll"
+
+    def filter(self, state, pod, node):
+        return unresolvable("no")
+
+    def score(self, state, pod, node):
+        return 0
+
+
+@pytest.mark.parametrize(
+    ("plugins", "fits"),
+    [
+        ("{filter: {enabled: [PLUGIN]}}", False),
+        ("{score: {enabled: [PLUGIN]}}", True),
+        ("{multiPoint: {enabled: [PLUGIN]}, filter: {disabled: [PLUGIN]}}", True),
+    ],
+)
+def test_a_third_party_plugin_runs_only_where_it_is_enabled(plugins: str, fits: bool):
+    line = "plugins " + plugins.replace("PLUGIN", f'{{name: "{__name__}:RejectAll"}}')
+    assert bool(place(line, [node_with("a")], {}).node) == fits
 
 
 CURVE = "{type: RequestedToCapacityRatio, requestedToCapacityRatio: {shape: [{}, {utilization: 100, score: 10}]}}"

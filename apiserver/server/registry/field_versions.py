@@ -48,7 +48,9 @@ class VersionConverter:
         resource = self._resource
         if not resource.is_custom:
             target = self._find_builtin(api_version)
-            return target and FieldVersion(api_version, target.shape, partial(self._convert_builtin, target))
+            if target is None:
+                return None
+            return FieldVersion(api_version, target.shape, partial(self._convert_builtin, target))
         target = resource.versions.get(api_version)
         if target is None:  # Kubernetes does not recognize such managers as obsolete
             raise StatusError(500, "", f"request to convert CR to an invalid group/version: {api_version}")

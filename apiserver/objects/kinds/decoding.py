@@ -95,7 +95,7 @@ def decode_body_of(
     parsed = (decode_yaml if yaml else decode_json)(body, kind)
     obj = parsed.obj
     if is_custom:
-        _check_custom_type(obj, group, version, kind)
+        _check_custom_type(obj, body, group, version, kind)
     check_type_meta(obj, group, version, kind, also)
     warnings = decode_object(obj, schema, version, kind, parsed, field_validation, is_custom=is_custom, known=known)
     return Body(obj, warnings)
@@ -139,13 +139,11 @@ def _problems(unknown: list[str], parsed: Decoded | tuple[str, ...], *, is_custo
     """Returns messages for duplicate and unknown fields, in the order in which Kubernetes reports them.
 
     For a built-in kind, this is their order in the JSON body, and duplicates inside of unknown fields are not reported.
-    For
-    custom resources and patches, duplicate fields come first.
+    For custom resources and patches, duplicate fields come first.
     """
     if not isinstance(parsed, Decoded) or is_custom or not parsed.duplicates:
         duplicates = parsed.duplicates if isinstance(parsed, Decoded) else parsed
-        fields = sorted(unknown) if is_custom else unknown
-        return [f'duplicate field "{path}"' for path in duplicates] + [f'unknown field "{path}"' for path in fields]
+        return [f'duplicate field "{path}"' for path in duplicates] + [f'unknown field "{path}"' for path in unknown]
     places = parsed.places
     found = [(places.get(path, 0), f'unknown field "{path}"') for path in unknown]
     for path in parsed.duplicates:
@@ -163,12 +161,15 @@ def _decode(
         raise bad_request(f'{kind} in version "{version}" cannot be handled as a {kind}: {error}') from error
 
 
-def _check_custom_type(obj: dict[str, Any], group: str, version: str, kind: str) -> None:
-    """Rejects another apiVersion or kind in the body of a custom resource. Kubernetes has special messages for them."""
+def _check_custom_type(obj: dict[str, Any], body: bytes, group: str, version: str, kind: str) -> None:
+    """Rejects a custom resource with another apiVersion or kind, or without them. Only built-in kinds may omit them."""
     expected = join_api_version(group, version)
-    given_kind, given_version = obj.get("kind") or kind, obj.get("apiVersion") or expected
+    given_kind, given_version = obj.get("kind") or "", obj.get("apiVersion") or ""
     if not isinstance(given_kind, str) or not isinstance(given_version, str):
         return  # reported by check_type_meta
+    if not given_kind:
+        why = f"Object 'Kind' is missing in '{body.decode(errors='replace')}'"
+        raise bad_request(f'{kind} in version "{version}" cannot be handled as a {kind}: {why}')
     if given_version != expected:
         raise bad_request(
             f"the API version in the data ({given_version}) does not match the expected API version ({expected})"

@@ -10,9 +10,10 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
 
-from apiserver.errors import StatusError, bad_request, unsupported_media_type
+from apiserver.errors import StatusError, bad_request, invalid, unsupported_media_type
 from apiserver.objects.kinds import Resource, decode_object
 from apiserver.objects.meta import Object, deep_copy, offload
+from apiserver.objects.meta import invalid as invalid_value
 from apiserver.server.http.bodies import (
     WriteParameters,
     drop_duplicate_owners,
@@ -62,6 +63,19 @@ def find_object(registry: Registry, request: Request, target: RequestTarget) -> 
     responder = Responder(registry, request, target.resource, READ_FORMS)
     stored = registry.find_newest(target.resource, target.namespace, target.name)
     return None if stored is None or responder.format.media == YAML else responder.object(stored)
+
+
+def _type_changed(resource: Resource, name: str, obj: Object) -> StatusError:
+    """Returns the error for a patch that changes kind or apiVersion."""
+    if not resource.is_custom or not obj.get("kind"):
+        return bad_request("the patch may not change kind or apiVersion")
+    expected = {"kind": resource.kind, "apiVersion": resource.api_version}
+    causes = [
+        invalid_value(key, obj.get(key, ""), f"must be {value}")
+        for key, value in expected.items()
+        if obj.get(key) != value
+    ]
+    return invalid(resource.group, resource.kind, name, causes)
 
 
 async def get(registry: Registry, request: Request, target: RequestTarget) -> Response:
@@ -161,7 +175,7 @@ async def patch(registry: Registry, request: Request, target: RequestTarget) -> 
         except StatusError as error:
             raise decoded_patch.rejection(error, old) from None
         if obj.get("kind") != resource.kind or obj.get("apiVersion") != resource.api_version:
-            raise bad_request("the patch may not change kind or apiVersion")
+            raise _type_changed(resource, target.name, obj)
         obj["metadata"] = dict(obj["metadata"])  # because later steps change it
         request.warnings.extend((*warnings, *drop_duplicate_owners(obj)))
         check_names(target.resource, obj["metadata"], target.namespace, target.name)

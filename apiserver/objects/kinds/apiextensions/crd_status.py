@@ -8,12 +8,17 @@ Upstream: apiextensions-apiserver/pkg/controller/{status,establish,apiapproval,n
 
 from __future__ import annotations
 
+import re
+from base64 import b64decode
+from contextlib import suppress
 from typing import Any
 
 from apiserver.errors import Cause
-from apiserver.objects.meta import Object, deep_copy, is_condition_true, set_condition
+from apiserver.objects.meta import Object, deep_copy, find_field, is_condition_true, set_condition
 from apiserver.objects.meta.urls import parse_request_uri
 
+CA_BUNDLE = "spec.conversion.webhook.clientConfig.caBundle"
+_CERTIFICATE = re.compile(rb"-----BEGIN CERTIFICATE-----[^-]*+-----END CERTIFICATE-----")
 FINALIZER = "customresourcecleanup.apiextensions.k8s.io"
 
 
@@ -23,6 +28,7 @@ def _condition(type: str, status: str, reason: str, message: str) -> Object:
 
 ESTABLISHED = _condition("Established", "True", "InitialNamesAccepted", "the initial names have been accepted")
 NOT_ACCEPTED = _condition("Established", "False", "NotAccepted", "not all names are accepted")
+_INVALID_CA = _condition("Established", "False", "InvalidCABundle", "The conversion webhook CABundle is invalid")
 DELETION_PENDING = _condition(
     "Terminating", "True", "InstanceDeletionPending",
     "CustomResourceDefinition marked for deletion; CustomResource deletion will begin soon",
@@ -104,8 +110,22 @@ def accept_names(crd: Object, taken: Names, now: str) -> Object:
     taken.take(uid, accepted)
     set_condition(status, problem or _NO_CONFLICTS, now)
     if not is_condition_true({"status": status}, "Established"):
-        set_condition(status, NOT_ACCEPTED if problem else ESTABLISHED, now)
+        set_condition(status, NOT_ACCEPTED if problem else _INVALID_CA if has_invalid_ca(crd) else ESTABLISHED, now)
     return status
+
+
+def has_invalid_ca(crd: Object) -> bool:
+    """Returns whether the conversion webhook has a caBundle without a certificate, such as the placeholder "Cg=="."""
+    bundle = find_field(crd, CA_BUNDLE)
+    if not bundle:
+        return False
+    from cryptography import x509  # noqa: PLC0415 - it is slow to load
+
+    for block in _CERTIFICATE.findall(b64decode(bundle)):
+        with suppress(ValueError):
+            x509.load_pem_x509_certificate(block)
+            return False
+    return True
 
 
 def structural_condition(crd: Object) -> Object | None:

@@ -19,9 +19,11 @@ from typing import Any
 from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.apiextensions.crd_status import (
     APPROVAL,
+    CA_BUNDLE,
     DELETION_PENDING,
     FINALIZER,
     approval_condition,
+    has_invalid_ca,
     set_condition,
 )
 from apiserver.objects.kinds.declare import declare
@@ -168,7 +170,11 @@ def _validate_change(crd: Object, old: Object) -> Causes:
         # Existing errors are accepted (ratcheting): another server version may have had other rules.
         old_errors = validate_spec(before) if errors else []
         yield from (cause for cause in errors if cause not in old_errors)
-        yield from validate_spec_update(spec, before, is_established=is_condition_true(old, "Established"))
+        is_established = is_condition_true(old, "Established")
+        yield from validate_spec_update(spec, before, is_established=is_established)
+        if is_established and has_invalid_ca(crd) and not has_invalid_ca(old):
+            why = "unable to load root certificates: unable to parse bytes as PEM block"
+            yield invalid("spec.conversion.webhookClientConfig.caBundle", find_field(crd, CA_BUNDLE), why)
     if (approval_condition(crd) or {}).get("reason") != (approval_condition(old) or {}).get("reason"):
         yield from _validate_approval(crd)
     status = crd.get("status") or {}

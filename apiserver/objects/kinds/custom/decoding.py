@@ -45,11 +45,13 @@ def decode_custom(obj: Object, schema: Schema) -> list[str]:
         obj.pop("metadata", None)
     else:
         _decode_metadata(obj, "", unknown)
-    prune(obj, schema, unknown, is_whole=True)
+    pruned: list[str] = []
+    prune(obj, schema, pruned, is_whole=True)
     drop_nulls(obj, schema)
-    if causes := decode_embedded(obj, schema, unknown):
+    in_embedded: list[str] = []
+    if causes := decode_embedded(obj, schema, in_embedded):
         raise DecodeError(describe(causes))
-    return unknown
+    return unknown + sorted(pruned) + sorted(in_embedded)
 
 
 def decode_embedded(value: Any, schema: Schema, unknown: list[str], path: str = "") -> list[Cause]:

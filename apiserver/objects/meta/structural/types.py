@@ -13,7 +13,6 @@ from apiserver.objects.meta.schema import (
     BOOLEAN,
     DOUBLE,
     INT64,
-    INT_OR_STRING,
     LIST,
     PRIMITIVES,
     RAW,
@@ -31,17 +30,18 @@ _PRIMITIVES = {kind: Type(kind, kind, kind) for kind in PRIMITIVES}
 
 def build_type(schema: Schema, kind: str, object_meta: Type) -> Type:
     """Builds the root type of a custom resource, including apiVersion, kind and metadata."""
-    root = _struct(schema, kind, object_meta)
+    root = _struct(schema, kind, object_meta, schema.preserve)
     _add_resource_fields(root, object_meta)
     return root
 
 
-def _struct(schema: Schema, name: str, object_meta: Type) -> Type:
-    made = Type(STRUCT, name, name, _PRIMITIVES[RAW] if schema.preserve or schema.allows_additional else None)
+def _struct(schema: Schema, name: str, object_meta: Type, preserve: bool) -> Type:
+    has_other_fields = schema.allows_additional if schema.has_additional else preserve
+    made = Type(STRUCT, name, name, _PRIMITIVES[RAW] if has_other_fields else None)
     made.is_atomic = schema.map_type == ATOMIC
     made.required = frozenset(schema.required)
     for key, inner in schema.properties.items():
-        made.fields[key] = Field(key, _type(inner, f"{name}.{key}", object_meta), _options(inner))
+        made.fields[key] = Field(key, _type(inner, f"{name}.{key}", object_meta, preserve), _options(inner))
     if schema.embedded:
         _add_resource_fields(made, object_meta)
     return made
@@ -61,22 +61,26 @@ def _options(schema: Schema) -> dict[str, Any]:
     return {"d": schema.default} if schema.has_default and schema.type in _SCALARS else {}
 
 
-def _type(schema: Schema, name: str, object_meta: Type) -> Type:
-    if schema.int_or_string:
-        return _PRIMITIVES[INT_OR_STRING]
+def _type(schema: Schema, name: str, object_meta: Type, preserve: bool) -> Type:
+    """Builds the type of a value. Unlike in pruning, x-kubernetes-preserve-unknown-fields holds at any depth below it."""
+    preserve = preserve or schema.preserve
     if schema.type in _SCALARS:
         return _PRIMITIVES[_SCALARS[schema.type]]
     if schema.type == "array" and schema.items is not None:
-        made = Type(LIST, f"[{name}]", "[]interface {}", _type(schema.items, f"{name}[]", object_meta))
+        made = Type(LIST, f"[{name}]", "[]interface {}", _type(schema.items, f"{name}[]", object_meta, preserve))
         made.list_type, made.list_map_keys = schema.list_type or ATOMIC, tuple(schema.list_keys)
         return made
     if schema.type != "object":
         return _PRIMITIVES[RAW]
-    if schema.properties or schema.embedded:
-        return _struct(schema, name, object_meta)
-    if schema.preserve:
+    if schema.properties or schema.embedded or (schema.has_additional and not schema.allows_additional):
+        return _struct(schema, name, object_meta, preserve)
+    if schema.preserve and schema.additional is None and schema.map_type != ATOMIC:
         return _PRIMITIVES[RAW]
-    item = _PRIMITIVES[RAW] if schema.additional is None else _type(schema.additional, f"{name}{{}}", object_meta)
+    item = (
+        _PRIMITIVES[RAW]
+        if schema.additional is None
+        else _type(schema.additional, f"{name}{{}}", object_meta, preserve)
+    )
     made = Type(MAP_TYPE, f"{{{name}}}", "map[string]interface {}", item)
     made.is_atomic = schema.map_type == ATOMIC
     return made

@@ -28,6 +28,7 @@ from apiserver.objects.meta import (
     invalid,
     join_api_version,
     split_api_version,
+    summarize_body,
 )
 
 IGNORE = "Ignore"
@@ -169,7 +170,9 @@ def _check_custom_type(obj: dict[str, Any], body: bytes, group: str, version: st
         return  # reported by check_type_meta
     if not given_kind:
         why = f"Object 'Kind' is missing in '{body.decode(errors='replace')}'"
-        raise bad_request(f'{kind} in version "{version}" cannot be handled as a {kind}: {why}')
+        raise bad_request(
+            f"the object provided is unrecognized (must be of type {kind}): {why} ({summarize_body(body)})"
+        )
     if given_version != expected:
         raise bad_request(
             f"the API version in the data ({given_version}) does not match the expected API version ({expected})"

@@ -136,7 +136,8 @@ async def test_a_custom_resource_is_counted_after_its_version_has_changed(world)
     await world.until(lambda: is_served("example.com/v1/shirts"))
     await world.run("resourcequota-controller", "garbage-collector-controller")
     await add_quota(world, {"count/shirts.example.com": "1"})
-    await world.client.create("example.com/v1/shirts", {"metadata": {"name": "a", "namespace": "default"}})
+    shirt = {"apiVersion": "example.com/v1", "kind": "Shirt", "metadata": {"name": "a"}}
+    await world.client.create("example.com/v1/shirts", shirt, "default")
     versions = [version("v1", False), version("v2", True)]
     await world.client.patch(CRDS, "shirts.example.com", {"spec": {"versions": versions}})
     await world.until(lambda: is_served("example.com/v2/shirts"))

@@ -262,6 +262,9 @@ def _filter(text: str) -> Step:
         compare = _COMPARE.get(compared.group(2))
         if compare is None or len(lefts) > 1 or len(rights) > 1 or (rights and type(lefts[0]) is not type(rights[0])):
             raise _NoValueError
+        comparable = (str, int, float, bool) if compare in (operator.eq, operator.ne) else (str, int, float)
+        if rights and type(lefts[0]) not in comparable:
+            raise _NoValueError
         return bool(rights) and compare(lefts[0], rights[0])
 
     def step(value: Any) -> Iterator[Any]:

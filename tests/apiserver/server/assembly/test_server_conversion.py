@@ -53,7 +53,8 @@ class World:
         return await call(self.server, ADMIN_USER, method, path, body, **headers)
 
     async def create(self, name: str, version: str = "v2", **fields: Any) -> Object:
-        status, body = await self.call("POST", SITES.format(version), {"metadata": {"name": name}, **fields})
+        site = {"apiVersion": f"ex.io/{version}", "kind": "Site", "metadata": {"name": name}, **fields}
+        status, body = await self.call("POST", SITES.format(version), site)
         assert status == 201, body
         return body
 

@@ -206,7 +206,7 @@ async def test_patches(api: Api):
     )
     assert (status, response["reason"]) == (415, "UnsupportedMediaType")
     status, _ = await api.call("PATCH", f"{WIDGETS}/a", {"kind": "Other"}, Content_Type=MERGE)
-    assert status == 400
+    assert status == 422
 
 
 async def test_apply_merges_lists_by_the_keys_of_the_schema(api: Api):

@@ -189,7 +189,8 @@ async def test_a_change_from_1_to_true_is_stored(widgets):
 
 
 async def test_whole_numbers_have_no_exponent_and_no_fraction(widgets):
-    text = b'{"metadata": {"name": "w"}, "spec": {"free": {"a": [1e+06, 2.0, 2.5, "1.0"]}}}'
+    text = b'{"apiVersion": "ex.io/v1", "kind": "Widget", "metadata": {"name": "w"}, '
+    text += b'"spec": {"free": {"a": [1e+06, 2.0, 2.5, "1.0"]}}}'
     made = await widgets.ok("POST", WIDGETS, text)
     assert repr(made["spec"]) == "{'free': {'a': [1000000, 2, 2.5, '1.0']}}"
     seen = await widgets.ok("PATCH", f"{WIDGETS}/w", b'{"spec": {"free": {"a": 3.0}}}', type=MERGE)

@@ -168,7 +168,7 @@ def find_item(values: Any, key: Any) -> Optional:
             return NONE
     if not isinstance(values, list):
         return NONE
-    if key.__class__ in (str, bool):
+    if isinstance(key, str | bool):
         raise EvaluationError(f"unsupported index type '{type_name(key)}' in list")
     if key % 1 or not -(2**63) <= key < 2**63:
         raise EvaluationError(f"unsupported index value {show(key)} in list")

@@ -25,7 +25,7 @@ MAX_CALL_COST = 1_000_000
 MAX_TOTAL_COST = 10_000_000
 """The limit for all expressions on one object; Kubernetes' RuntimeCELCostBudget."""
 WORK_FACTOR = 10
-MAX_WORK = 30_000_000
+MAX_WORK = 20_000_000
 """Work that Kubernetes does not count is limited to WORK_FACTOR times the cost budget, and to MAX_WORK.
 
 An expression that exceeds this limit is cancelled like one that exceeds its cost limit.
@@ -33,8 +33,8 @@ An expression that exceeds this limit is cancelled like one that exceeds its cos
 MAX_QUICK = 1_000
 """Maximum length of an expression that `is_quick`, in characters."""
 
-_SLOW = re.compile(r"\b(distinct|sets|findAll)\b")
-"""Functions whose time can grow with the square of the data."""
+_SLOW = re.compile(r"\b(distinct|sets|findAll|range)\b")
+"""Functions whose time can grow with the square of the data, or without any data."""
 
 
 class Budget:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -16,7 +15,6 @@ from apiserver.objects.meta.cel import (
     Budget,
     CompileError,
     EvaluationError,
-    build_program,
     check_types,
     compile_expression,
     nodes,
@@ -31,14 +29,8 @@ VARIABLES = {"self": type_of(SCHEMA) or DYN}
 SHOW = compile_expression("'%s'.format([values])", {"values": DYN})
 
 
-@cache
-def checked(expression: str) -> nodes.Expr:
-    return check_types(expression, VARIABLES)
-
-
 def evaluate(expression: str, budget: Budget) -> Any:
-    program = build_program(expression, checked(expression), VARIABLES)
-    return program.evaluate({"self": to_cel(cases.VALUE, SCHEMA)}, budget)
+    return compile_expression(expression, VARIABLES).evaluate({"self": to_cel(cases.VALUE, SCHEMA)}, budget)
 
 
 def result_of(expression: str) -> str:
@@ -70,7 +62,8 @@ def test_results_are_those_of_kubernetes(file: Path):
 def test_each_overload_has_a_recorded_case():
     """Only calls that the checker resolves to one overload count. Functions that only admission policies have are left out."""
     results = {expression: result for file in FILES for expression, result in cases.load(file).items()}
-    pending = [checked(each) for each, result in results.items() if not result.startswith((cases.REJECTED, "error"))]
+    valued = [each for each, result in results.items() if not result.startswith((cases.REJECTED, "error"))]
+    pending = [check_types(each, VARIABLES) for each in valued]
     used = set()
     while pending:
         node = pending.pop()

@@ -54,7 +54,7 @@ def format_string(run: Evaluation, text: str, values: list[Any]) -> str:
         if used == len(values):
             raise ValueError(f"index {used} out of range")
         letter, precision = _parse_clause(clause)
-        run.work(10 + precision * CHARACTER)
+        run.work(10 + precision)
         try:
             written = _CLAUSES[letter](run, values[used], precision)
         except ValueError as error:
@@ -124,9 +124,9 @@ def _as_literal(run: Evaluation, value: Any) -> str:
     return shown
 
 
-def _in_base(letter: str, kinds: tuple[type, ...], rule: str) -> Callable[[Evaluation, Any, int], str]:
+def _in_base(letter: str, kinds: tuple[str, ...], rule: str) -> Callable[[Evaluation, Any, int], str]:
     def write(run: Evaluation, value: Any, precision: int) -> str:
-        if value.__class__ not in kinds:
+        if type_name(value) not in kinds:
             raise _wrong_type(rule, value)
         if isinstance(value, int):
             return format(int(value), letter)
@@ -165,9 +165,9 @@ _CLAUSES: dict[str, Callable[[Evaluation, Any, int], str]] = {
     "s": _as_string,
     "f": _fixed,
     "e": _scientific,
-    "d": _in_base("d", (int, Uint), "decimal clause can only be used on integers"),
-    "o": _in_base("o", (int, Uint), "octal clause can only be used on integers"),
-    "b": _in_base("b", (int, Uint, bool), "only integers and bools can be formatted as binary"),
-    "x": _in_base("x", (int, Uint, str, bytes), _HEX_RULE),
-    "X": _in_base("X", (int, Uint, str, bytes), _HEX_RULE),
+    "d": _in_base("d", ("int", "uint"), "decimal clause can only be used on integers"),
+    "o": _in_base("o", ("int", "uint"), "octal clause can only be used on integers"),
+    "b": _in_base("b", ("int", "uint", "bool"), "only integers and bools can be formatted as binary"),
+    "x": _in_base("x", ("int", "uint", "string", "bytes"), _HEX_RULE),
+    "X": _in_base("X", ("int", "uint", "string", "bytes"), _HEX_RULE),
 }

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 from itertools import pairwise
 from typing import Any
 
-from apiserver.objects.meta.cel.functions.declaring import charged_by_call, declare, scalar_traversal
+from apiserver.objects.meta.cel.functions.declaring import Overload, charged_by_call, declare, scalar_traversal
 from apiserver.objects.meta.cel.functions.formatting import show
 from apiserver.objects.meta.cel.values import (
     CHARACTER,
@@ -93,10 +93,10 @@ def _sum(empty: type) -> Callable[[Evaluation, list[Any]], Any]:
         _check_items(run, values, _SUMMABLE.values())
         kind = values[0].__class__ if values else empty
         low, high = (0, 2**64) if kind is Uint else (-(2**63), 2**63)
+        if any(value.__class__ is not kind for value in values):
+            raise no_overload()
         total = 0
         for value in values:
-            if value.__class__ is not kind:
-                raise no_overload()
             total += value
             if kind is not float and not low <= total < high:
                 raise OverflowError("unsigned integer overflow" if kind is Uint else "integer overflow")
@@ -212,18 +212,17 @@ def _unwrap(found: list[Any]) -> list[Any]:
     return [each.value for each in found if each is not NONE]
 
 
+def _traversing(signature: str, call: Callable[..., Any]) -> Overload:
+    return declare(signature, call, charged_by_call, needs_evaluation=True)
+
+
 FUNCTIONS = (
-    *(
-        declare(signature, call, charged_by_call, needs_evaluation=True)
-        for signature, call in (
-            *((f"<list({type_})>.isSorted() bool", _is_sorted) for type_ in _COMPARABLE),
-            *((f"<list({type_})>.min() {type_}", _extreme("min")) for type_ in _COMPARABLE),
-            *((f"<list({type_})>.max() {type_}", _extreme("max")) for type_ in _COMPARABLE),
-            *((f"<list({type_})>.sum() {type_}", _sum(kind)) for type_, kind in _SUMMABLE.items()),
-            ("<list(A)>.indexOf(A) int", _index_of),
-            ("<list(A)>.lastIndexOf(A) int", _last_index_of),
-        )
-    ),
+    *(_traversing(f"<list({type_})>.isSorted() bool", _is_sorted) for type_ in _COMPARABLE),
+    *(_traversing(f"<list({type_})>.min() {type_}", _extreme("min")) for type_ in _COMPARABLE),
+    *(_traversing(f"<list({type_})>.max() {type_}", _extreme("max")) for type_ in _COMPARABLE),
+    *(_traversing(f"<list({type_})>.sum() {type_}", _sum(kind)) for type_, kind in _SUMMABLE.items()),
+    _traversing("<list(A)>.indexOf(A) int", _index_of),
+    _traversing("<list(A)>.lastIndexOf(A) int", _last_index_of),
     *(
         declare(f"<list({type_})>.sort() list({type_})", lambda values: sort_by(values, values), pairwise_cost)
         for type_ in _COMPARABLE

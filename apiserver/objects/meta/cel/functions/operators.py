@@ -173,10 +173,6 @@ def _concatenate(left: list[Any], right: list[Any]) -> list[Any]:
     return left + right if left else right  # `[] + set` is still a set
 
 
-def _concatenation_work(left: list[Any], right: list[Any]) -> float:
-    return (len(left) + len(right)) * (CHARACTER if left.__class__ is list else 1)
-
-
 def _arithmetic() -> list[Overload]:
     found = []
     for symbol, function, on_integers in (
@@ -256,7 +252,7 @@ FUNCTIONS = (
     *_comparisons(),
     declare("_+_(string, string) string", operator.add, _joined_cost),
     declare("_+_(bytes, bytes) bytes", operator.add, _joined_cost),
-    declare("_+_(list(A), list(A)) list(A)", _concatenate, work=_concatenation_work),
+    declare("_+_(list(A), list(A)) list(A)", _concatenate, work=lambda left, right: len(left) + len(right)),
     declare("!_(bool) bool", operator.not_),
     declare("-_(int) int", lambda value: _int(-value)),
     declare("-_(double) double", operator.neg),

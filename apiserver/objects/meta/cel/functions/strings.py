@@ -84,7 +84,7 @@ def _split(text: str, separator: str, limit: int = -1) -> list[str]:
 def _replaced_work(text: str, old: str, new: str, limit: int = -1) -> float:
     """Returns the work of writing the result of `replace`, which may be much longer than the input."""
     count = text.count(old)
-    return (count if limit < 0 else min(count, limit)) * len(new) * CHARACTER
+    return (count if limit < 0 else min(count, limit)) * len(new)
 
 
 def _join(run: Evaluation, strings: list[Any], separator: str = "") -> str:

@@ -39,6 +39,8 @@ def cost(text: str, limit: int = MAX_TOTAL_COST, **data: Any) -> int:
         "l.map(x, l.map(y, l)).size() > 0 && l.map(x, l.map(y, l.map(z, 'a'))).size() > 0",
         "l.map(x, s + s + s + s + s).size() > 0",
         "s.replace('', s).size() > 0",
+        "('%.99999999' + 'f').format([1.0]).size() > 0",
+        "cel.bind(a, l + l + l + l + l + l + l + l, l.all(x, size(a + a) > 0))",
         "l.map(x, s).join('-').size() > 0",
         "'%s%s%s'.format([l.map(x, s), l.map(x, s), l.map(x, s)]).size() > 0",
         NESTED % ("[l, l, l]", MILLION % "e == [d, d, d, d, d, d, d, d, d, d]"),

@@ -60,12 +60,32 @@ def build_call(node: nodes.Call, operands: list[Step]) -> Step:
     overloads = node.overloads
     if len(overloads) > 1 and node.name in _COST_BY_OVERLOAD:
         overloads = [each._replace(cost=None, work=each.cost or each.work) for each in overloads]
-    return _operation(operands, overloads) if len(operands) == 2 else _function(operands, overloads)
+    return {1: _unary, 2: _operation}.get(len(operands), _function)(operands, overloads)
 
 
 def _function(operands: list[Step], overloads: list[Overload]) -> Step:
     invoke = _Invocation(overloads)
     return lambda run: invoke(run, [operand(run) for operand in operands])
+
+
+def _unary(operands: list[Step], overloads: list[Overload]) -> Step:
+    """Like `_function`, but faster, for one argument, as with `!` and `size`."""
+    (operand,) = operands
+    invoke = _Invocation(overloads)
+    plain = invoke.plain
+
+    def apply(run: Evaluation) -> Any:
+        value = operand(run)
+        function = plain.get((value.__class__,))
+        if function is None:
+            return invoke(run, [value])
+        run.left -= 1
+        try:
+            return function(value)
+        except (ValueError, ArithmeticError) as error:
+            raise EvaluationError(str(error)) from None
+
+    return apply
 
 
 def _operation(operands: list[Step], overloads: list[Overload]) -> Step:
@@ -157,24 +177,25 @@ def get_item(values: Any, key: Any) -> Any:
 
 def find_item(values: Any, key: Any) -> Optional:
     """Returns a field or item as an optional. Upstream: refQualify."""
-    if key.__class__ not in KEY_TYPES:
-        raise EvaluationError(f"invalid qualifier type: {go_name(key.__class__)}")
+    kind = key.__class__
+    if kind not in KEY_TYPES:
+        raise EvaluationError(f"invalid qualifier type: {go_name(kind)}")
     if values.__class__ is Optional:
         values = values.value
     if isinstance(values, dict):
         try:
-            return Optional(values[key]) if key.__class__ is str or has_key(values, key) else NONE
+            return Optional(values[key]) if kind is str or has_key(values, key) else NONE
         except KeyError:
             return NONE
     if not isinstance(values, list):
         return NONE
-    if isinstance(key, str | bool):
+    if kind is str or kind is bool:
         raise EvaluationError(f"unsupported index type '{type_name(key)}' in list")
     if key % 1 or not -(2**63) <= key < 2**63:
         raise EvaluationError(f"unsupported index value {show(key)} in list")
     if not 0 <= key < len(values):
         return NONE
-    if key.__class__ is not int and values.__class__ is not list:  # the list of a custom resource
+    if kind is not int and values.__class__ is not list:  # the list of a custom resource
         raise EvaluationError(f"unsupported index: {show(key)}")
     item = values[int(key)]
     if item.__class__ is Invalid:
@@ -194,6 +215,9 @@ def _comparison(is_negated: bool) -> Callable[[Step, Step], Step]:
             one, other = left(run), right(run)
             if one.__class__ is str and other.__class__ is str:
                 run.left -= ceil(min(len(one), len(other)) * CHARACTER)
+                return (one == other) is not is_negated
+            if one.__class__ is int and other.__class__ is int:
+                run.left -= 1
                 return (one == other) is not is_negated
             run.spend(comparison_cost(one, other))
             return compare(one, other, run) is not is_negated

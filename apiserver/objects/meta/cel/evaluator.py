@@ -156,7 +156,13 @@ class Builder:
             if value.__class__ is Optional:
                 return _find(run, value, name) is not NONE
             run.left -= 1
-            return find_item(value, name) is not NONE
+            if not isinstance(value, dict):
+                return find_item(value, name) is not NONE
+            try:
+                value[name]  # some maps compute their values, which can fail
+            except KeyError:
+                return False
+            return True
 
         return test if node.is_test else (lambda run: _find(run, target(run), name)) if node.is_optional else select
 

@@ -127,4 +127,10 @@ def _validate_metadata_default(schema: Schema, path: str, keys: tuple[str | None
 
 
 def _validate_value(value: Any, schema: Schema, path: str) -> list[Cause]:
-    return find_causes(value, schema, path)
+    """Validates a default, without the defaults of its fields, against the schema and then against the CEL rules."""
+    causes = find_causes(value, schema, path)
+    if causes or not has_rules(schema):
+        return causes
+    from apiserver.objects.kinds.custom.expressions import compile_rules  # noqa: PLC0415 - CEL is slow to load
+
+    return compile_rules(schema, is_whole=False).validate_default(value, path)

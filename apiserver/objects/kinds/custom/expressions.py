@@ -12,8 +12,9 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from apiserver.errors import Cause
-from apiserver.objects.kinds.custom.cel_types import type_of
+from apiserver.objects.kinds.custom.cel_types import has_type, type_of, typed_properties
 from apiserver.objects.kinds.custom.cel_values import to_cel
+from apiserver.objects.kinds.custom.validation_rule import ValidationRule
 from apiserver.objects.meta import (
     RATCHETED,
     Object,
@@ -29,19 +30,14 @@ from apiserver.objects.meta import (
 from apiserver.objects.meta.cel import (
     DYN,
     NONE,
-    OPTIONAL,
     Budget,
-    CelType,
-    CompileError,
     CostError,
     EvaluationError,
     Optional,
-    Program,
-    compile_expression,
 )
 from apiserver.objects.meta.cel.functions.strings import trim
 from apiserver.objects.meta.codec import go_quote
-from apiserver.objects.meta.structural import Schema, has_rules, is_unchanged, old_items, resolve_field_path, same
+from apiserver.objects.meta.structural import Schema, has_rules, is_unchanged, old_items, same
 
 _ROOT = "<nil>"
 """The path of the whole resource in errors."""
@@ -50,43 +46,6 @@ _TOO_EXPENSIVE = "no further validation rules will be run due to call cost excee
 MAX_MESSAGE_BYTES = 5_120
 MAX_KNOWN_VALID = 10_000
 """How many valid resources a schema remembers. Then it forgets all, and their next updates evaluate every rule."""
-
-
-class ValidationRule:
-    """A compiled validation rule. Its `program` is None if compilation failed."""
-
-    __slots__ = (
-        "field_path",
-        "is_optional",
-        "message",
-        "program",
-        "reason",
-        "message_program",
-        "expression",
-        "uses_old",
-    )
-
-    def __init__(self, source: Object, schema: Schema, self_type: CelType) -> None:
-        """Compiles the rule. `self_type` is the CEL type of the variable `self`."""
-        self.expression: str = source.get("rule") or ""
-        self.message = (source.get("message") or "").strip()
-        self.reason: str = source.get("reason") or "FieldValueInvalid"
-        self.field_path = _try_resolve(source.get("fieldPath") or "", schema)
-        self.is_optional = bool(source.get("optionalOldSelf"))
-        self.program = _try_compile(self.expression, self_type, is_optional=self.is_optional)
-        self.uses_old = self.program is not None and "oldSelf" in self.program.names
-        expression = source.get("messageExpression") or ""
-        self.message_program = _try_compile(expression, self_type, is_optional=self.is_optional) if expression else None
-
-    @property
-    def label(self) -> str:
-        """The text by which errors refer to the rule."""
-        return self.message or self.expression.strip()
-
-    @property
-    def is_quick(self) -> bool:
-        """Whether the rule is cheap to evaluate, even for large objects."""
-        return all(program is None or program.is_quick for program in (self.program, self.message_program))
 
 
 class _Variables(dict[str, Any]):
@@ -119,12 +78,14 @@ class _Change(NamedTuple):
     """The nearest value that has an old value, by which errors are ratcheted.
 
     `is_old_valid` means that the old resource is known to pass all rules, so that unchanged values can be skipped.
+    `ratchets` is false for defaults.
     """
 
     value: Any
     old: Any
     schema: Schema
     is_old_valid: bool
+    ratchets: bool = True
 
 
 def _fingerprint(obj: Object) -> int:
@@ -153,6 +114,13 @@ class Expressions:
             self._valid.add(_fingerprint(obj))
         return causes
 
+    def validate_default(self, value: Any, path: str) -> list[Cause]:
+        """Evaluates the rules for a default, as for an update that keeps it, and then as for a create."""
+        change = _Change(value, None, self._schema, is_old_valid=False, ratchets=False)
+        return self._validate(value, value, path, Budget(), change) or self._validate(
+            value, None, path, Budget(), change
+        )
+
     def _validate(
         self, value: Any, old: Any, path: str, budget: Budget, change: _Change, *, is_whole: bool = False
     ) -> list[Cause]:
@@ -161,7 +129,7 @@ class Expressions:
             return []
         nested, schema = self._nested, self._schema
         if old is not None:
-            change = _Change(value, old, schema, change.is_old_valid)
+            change = _Change(value, old, schema, change.is_old_valid, change.ratchets)
         is_valid = change.is_old_valid and old is not None and same(value, old)
         causes = self._evaluate(value, old, path, budget, change, is_whole, is_valid)
         if isinstance(value, dict):
@@ -198,59 +166,42 @@ class Expressions:
         return causes
 
 
-def compile_rules(schema: Schema, *, is_whole: bool = True) -> Expressions:
-    """Compiles the rules of a schema. `is_whole` is true for a resource root.
+def compile_rules(schema: Schema, *, is_whole: bool = True, typed: Schema | None = None) -> Expressions:
+    """Compiles the rules of a schema. A rule that fails to compile rejects every value.
 
-    A rule that fails to compile rejects every value.
+    Like Kubernetes, it ignores all rules below a property without a CEL type, and below metadata except for those of the names.
+
+    Args:
+        schema: The schema with the rules.
+        is_whole: Whether the schema is a resource root.
+        typed: The schema that gives `self` its type, if that is another one; see `typed_properties`.
     """
-    nested: dict[str, Expressions] = {}
-    for name, inner in _children(schema):
-        if has_rules(inner):
+    typed = typed or schema
+    visible = typed_properties(typed, is_whole=is_whole)
+    nested = {
+        name: compile_rules(inner, is_whole=False, typed=visible[name])
+        for name, inner in schema.properties.items()
+        if has_rules(inner) and name in visible and has_type(visible[name])
+    }
+    for name, inner in (("{}", schema.additional), ("[]", schema.items)):
+        if inner is not None and has_rules(inner):
             nested[name] = compile_rules(inner, is_whole=False)
-    self_type = (type_of(schema, is_whole=is_whole) if schema.rules else None) or DYN
-    rules = [ValidationRule(source, schema, self_type) for source in schema.rules]
-    return Expressions(schema, rules, nested)
-
-
-def _children(schema: Schema) -> list[tuple[str, Schema]]:
-    found = list(schema.properties.items())
-    if schema.additional is not None:
-        found.append(("{}", schema.additional))
-    if schema.items is not None:
-        found.append(("[]", schema.items))
-    return found
-
-
-def rule_types(self_type: CelType, *, is_optional: bool) -> dict[str, CelType]:
-    """Returns the types of a rule's variables `self` and `oldSelf`. `is_optional` is the rule's optionalOldSelf."""
-    return {"self": self_type, "oldSelf": CelType(OPTIONAL, self_type) if is_optional else self_type}
-
-
-def _try_compile(expression: str, self_type: CelType, *, is_optional: bool) -> Program | None:
-    try:
-        return compile_expression(expression, rule_types(self_type, is_optional=is_optional))
-    except CompileError:
-        return None
-
-
-def _try_resolve(field_path: str, schema: Schema) -> str:
-    try:
-        return resolve_field_path(field_path, schema).shown
-    except ValueError:
-        return ""
+    self_type = (type_of(typed, is_whole=is_whole) if schema.rules else None) or DYN
+    return Expressions(typed, [ValidationRule(source, schema, self_type) for source in schema.rules], nested)
 
 
 def _evaluate_rule(rule: ValidationRule, data: _Variables, path: str, budget: Budget, change: _Change) -> Cause | None:
     """Evaluates a rule. Returns None if it holds, and otherwise the cause. Evaluation errors are never ratcheted."""
-    if rule.program is None:
-        return invalid(path or _ROOT, data.schema.type, f"rule compile error: {rule.label}")
+    program = rule.condition.program
+    if program is None:
+        return invalid(path or _ROOT, data.schema.type, f"rule compile error: {rule.condition.error}")
     try:
-        if rule.program.evaluate(data.with_optional_old() if rule.is_optional else data, budget) is True:
+        if program.evaluate(data.with_optional_old() if rule.is_optional else data, budget) is True:
             return None
     except (CostError, EvaluationError) as error:
         return invalid(path or _ROOT, data.schema.type, _describe_error(error, rule, budget))
     cause = _violation(rule, data, (child(path, rule.field_path) if rule.field_path else path) or _ROOT, budget)
-    is_ratcheted = not rule.uses_old and is_unchanged(change.value, change.old, change.schema)
+    is_ratcheted = change.ratchets and not rule.uses_old and is_unchanged(change.value, change.old, change.schema)
     return cause._replace(reason=RATCHETED) if is_ratcheted else cause
 
 
@@ -272,8 +223,8 @@ def _violation(rule: ValidationRule, data: _Variables, path: str, budget: Budget
     try:
         message = _message(rule, data, budget) or rule.message or f"failed rule: {rule.label}"
     except CostError:
-        assert rule.message_program is not None
-        why = f"{_TOO_EXPENSIVE} messageExpression: {go_quote(rule.message_program.source)}"
+        assert rule.message_expression.program is not None
+        why = f"{_TOO_EXPENSIVE} messageExpression: {go_quote(rule.message_expression.program.source)}"
         if budget.left < 0:
             why = f"messageExpression evaluation {_NO_BUDGET}"
         budget.left = -1
@@ -293,10 +244,10 @@ def _message(rule: ValidationRule, data: _Variables, budget: Budget) -> str:
 
     As in validateExpressions, `oldSelf` is never an optional here, although optionalOldSelf gives it that type.
     """
-    if rule.message_program is None:
+    if rule.message_expression.program is None:
         return ""
     try:
-        message = rule.message_program.evaluate(data, budget)
+        message = rule.message_expression.program.evaluate(data, budget)
     except EvaluationError:
         return ""
     message = trim(message) if isinstance(message, str) else ""

@@ -46,7 +46,6 @@ from apiserver.objects.meta import (
 from apiserver.objects.meta.structural import (
     Schema,
     build_type,
-    field_path,
     find_causes,
     find_causes_of_change,
     find_duplicates,
@@ -338,5 +337,5 @@ def _deprecation(spec: Object, version: Object, kind: str) -> str:
 
 
 def _field_labels(fields: list[Object]) -> dict[str, Callable[[Object], str]]:
-    paths = [field_path(field["jsonPath"]) for field in fields]
+    paths = [field["jsonPath"].split(".")[1:] for field in fields]
     return {".".join(path): field_reader(*path) for path in paths if path}

@@ -9,7 +9,6 @@ Upstream: apiextensions-apiserver/pkg/apis/apiextensions/validation.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from functools import partial
 from typing import NamedTuple
 
 from apiserver.errors import Cause, Causes
@@ -20,20 +19,10 @@ from apiserver.objects.kinds.custom.cel_types import (
     type_of,
     typed_properties,
 )
-from apiserver.objects.kinds.custom.expressions import rule_types
+from apiserver.objects.kinds.custom.validation_rule import ValidationRule
 from apiserver.objects.kinds.fields import as_go_struct
 from apiserver.objects.meta import Object, at, child, forbidden, internal, invalid
-from apiserver.objects.meta.cel import (
-    CelType,
-    CompileError,
-    InstantiationError,
-    build_program,
-    check_types,
-    estimate_cost,
-    find_names,
-    find_size,
-)
-from apiserver.objects.meta.structural import Schema, has_rules, resolve_field_path
+from apiserver.objects.meta.structural import Schema, has_rules
 
 MAX_COST = 10_000_000
 """The cost limit of one rule, over all values that one object can have."""
@@ -79,14 +68,6 @@ class _Location(NamedTuple):
     is_whole: bool = False
 
 
-class _Compiled(NamedTuple):
-    """The result of compiling an expression: an error, or else its cost for one value."""
-
-    error: str = ""
-    cost: int = 0
-    uses_old: bool = False
-
-
 def check_expressions(schema: Schema, path: str) -> list[Cause]:
     """Checks the rules of the schema at `path`."""
     costs: _Costs = []
@@ -115,8 +96,8 @@ def _check(schema: Schema, location: _Location, costs: _Costs) -> Causes:
     if location.cardinality is None:
         location = location._replace(cardinality=MAX_REQUEST_BYTES // (min_json_bytes(location.typed) + 1))
     for index, rule in enumerate(schema.rules):
-        yield from _check_field_path(rule.get("fieldPath") or "", schema, child(at(path, index), "fieldPath"))
-        yield from _check_rule(rule, self_type, location._replace(path=at(path, index)), costs)
+        compiled = ValidationRule(rule, schema, self_type)
+        yield from _check_rule(rule, compiled, location._replace(path=at(path, index)), costs)
 
 
 def _nested(schema: Schema, location: _Location) -> Iterator[tuple[Schema, _Location]]:
@@ -142,66 +123,21 @@ def _nested(schema: Schema, location: _Location) -> Iterator[tuple[Schema, _Loca
         yield schema.items, below(child(path, "items"), schema.items, uncorrelatable)
 
 
-def _check_rule(source: Object, self_type: CelType, location: _Location, costs: _Costs) -> Causes:
-    variables = rule_types(self_type, is_optional=bool(source.get("optionalOldSelf")))
-    rule, where = _compile(source.get("rule") or "", variables, _RULE_ERRORS), child(location.path, "rule")
-    yield from _check_cost("estimated rule cost", where, rule.cost * (location.cardinality or 0), costs)
-    if rule.error:
-        yield invalid(where, as_go_struct(source, **_GO_FIELDS), rule.error)
-    elif source.get("messageExpression"):
-        message = _compile(source["messageExpression"], variables, _MESSAGE_ERRORS)
-        path = child(location.path, "messageExpression")
-        if message.error:
-            yield invalid(path, as_go_struct(source, **_GO_FIELDS), message.error)
-        yield from _check_cost("estimated messageExpression cost", path, message.cost, costs)
+def _check_rule(source: Object, rule: ValidationRule, location: _Location, costs: _Costs) -> Causes:
+    for field, compiled, cardinality in (
+        ("rule", rule.condition, location.cardinality or 0),
+        ("messageExpression", rule.message_expression, 1),
+    ):
+        where = child(location.path, field)
+        yield from _check_cost(f"estimated {field} cost", where, compiled.cost * cardinality, costs)
+        if compiled.error:
+            yield invalid(where, as_go_struct(source, **_GO_FIELDS), compiled.error)
     if rule.uses_old and location.uncorrelatable:
         why = f"oldSelf cannot be used on the uncorrelatable portion of the schema within {location.uncorrelatable}"
-        yield invalid(where, source["rule"], why)
+        yield invalid(child(location.path, "rule"), source["rule"], why)
     elif not rule.uses_old and source.get("optionalOldSelf") is not None:
         why = "may not be set if oldSelf is not used in rule"
         yield invalid(child(location.path, "optionalOldSelf"), source["optionalOldSelf"], why)
-
-
-def _check_field_path(text: str, schema: Schema, path: str) -> Causes:
-    try:
-        resolve_field_path(text, schema)
-    except ValueError:
-        yield invalid(path, text, "must be a valid path")
-
-
-class _Errors(NamedTuple):
-    """The required result type of an expression, and the messages for each stage of its compilation."""
-
-    wanted: str
-    compilation: str
-    result: str
-    instantiation: str
-
-
-_RULE_ERRORS = _Errors(
-    "bool", "compilation failed", "cel expression must evaluate to a bool", "program instantiation failed"
-)
-_MESSAGE_ERRORS = _Errors(
-    "string",
-    "messageExpression compilation failed",
-    "messageExpression must evaluate to a string",
-    "messageExpression instantiation failed",
-)
-
-
-def _compile(expression: str, variables: dict[str, CelType], errors: _Errors) -> _Compiled:
-    """Compiles an expression (compileRule). Its type must be exactly the wanted one; dyn is not accepted."""
-    try:
-        node = check_types(expression, variables)
-        if node.type.name != errors.wanted:
-            return _Compiled(errors.result)
-        uses_old = "oldSelf" in find_names(node)
-        build_program(expression, node, variables)
-    except InstantiationError as error:
-        return _Compiled(f"{errors.instantiation}: {error}", uses_old=uses_old)
-    except CompileError as error:
-        return _Compiled(f"{errors.compilation}: {error}")
-    return _Compiled("", estimate_cost(node, partial(find_size, variables["self"])), uses_old)
 
 
 def _check_cost(what: str, path: str, cost: int, costs: _Costs) -> list[Cause]:

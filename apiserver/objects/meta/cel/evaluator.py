@@ -168,6 +168,10 @@ class Builder:
 
     def _index(self, node: nodes.Call, cost: int = 1) -> Step:
         target, key = self._path(node.arguments[0], cost), self._path(node.arguments[1], 0)
+        if key in self._constants:
+            find_item(
+                None, self._constants[key]
+            )  # cel-go rejects a constant of an invalid type when it creates the program
         qualify = _qualify if node.name == "_[_]" else _find
 
         def index(run: Evaluation) -> Any:

@@ -14,7 +14,7 @@ from apiserver.objects.meta.cel.errors import CompileError, CostError, Evaluatio
 from apiserver.objects.meta.cel.evaluator import Builder
 from apiserver.objects.meta.cel.functions import functions
 from apiserver.objects.meta.cel.literals import check_literals
-from apiserver.objects.meta.cel.nodes import Expr, find_names
+from apiserver.objects.meta.cel.nodes import Expr
 from apiserver.objects.meta.cel.parser import BIND, MAX_DEPTH, parse
 from apiserver.objects.meta.cel.types import CelType
 from apiserver.objects.meta.cel.values import Evaluation
@@ -48,15 +48,14 @@ class Budget:
 
 
 class Program:
-    """A compiled expression. `type` is its result type, and `names` has the variables that it uses."""
+    """A compiled expression. `type` is its result type."""
 
-    __slots__ = ("_run", "_slots", "names", "source", "type")
+    __slots__ = ("_run", "_slots", "source", "type")
 
     def __init__(self, source: str, node: Expr, variables: Mapping[str, CelType]) -> None:
         builder = Builder(variables)
         self.source = source
         self.type = node.type
-        self.names = find_names(node)
         self._run = builder.build(node)
         self._slots = builder.slots
 

@@ -8,8 +8,8 @@ defaulting, pruning  set defaults, and remove unknown fields
 types                builds the type of an object for server-side apply
 formats, mail        check the format of strings
 patterns             compiles regular expressions
-field_paths          resolves the paths of validation rules and selectable fields in a schema
-jsonpath             finds values by the paths of printer columns and selectable fields
+jsonpath             finds values by the paths of printer columns
+field_paths          resolves the paths of validation rules and selectable fields
 
 Upstream: apiextensions-apiserver/pkg/apiserver/schema.
 """
@@ -20,7 +20,7 @@ from apiserver.objects.meta.structural.correlation import is_unchanged, old_item
 from apiserver.objects.meta.structural.defaulting import drop_nulls, set_defaults
 from apiserver.objects.meta.structural.field_paths import resolve_field_path
 from apiserver.objects.meta.structural.formats import is_known_format
-from apiserver.objects.meta.structural.jsonpath import PathError, compile_path, field_path
+from apiserver.objects.meta.structural.jsonpath import PathError, compile_path
 from apiserver.objects.meta.structural.lists import find_duplicates
 from apiserver.objects.meta.structural.numbers import to_int64
 from apiserver.objects.meta.structural.patterns import PatternError, compile_pattern

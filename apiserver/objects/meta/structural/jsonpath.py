@@ -34,9 +34,6 @@ _FILTER = re.compile(r"\[\?\(((?:[^'\")]|'(?:[^'\\]|\\.)*+'|\"(?:[^\"\\]|\\.)*+\
 _COMPARISON = re.compile(r"([^!<>=]+)([!<>=]+)(.+)")
 _SLICE = re.compile(r"(-?\d*)(:-?\d*)?(:-?\d*)?")
 
-_NAME = re.compile(r"(?:[^\s.\[\]'\"()?@*=<>!|{}\\,]|\\.)+")
-_KEY = re.compile(r"\s*(?:'((?:[^'\\]|\\.)*)'|\"((?:[^\"\\]|\\.)*)\")\s*")
-
 
 class PathError(ValueError):
     """An invalid path."""
@@ -59,28 +56,6 @@ def compile_path(text: str) -> Callable[[Any], list[Any]]:
             return []
 
     return find
-
-
-def field_path(text: str) -> tuple[str, ...] | None:
-    """Returns the field names of a simple path, such as .spec.replicas, or None for any other path."""
-    names = []
-    at = 0
-    while at < len(text):
-        if text[at] == ".":
-            found = _NAME.match(text, at + 1)
-            if found is None:
-                return None
-            names.append(_unescape(found.group(0)))
-            at = found.end()
-        elif text[at] == "[":
-            key = _KEY.match(text, at + 1)
-            if key is None or text[key.end() : key.end() + 1] != "]":
-                return None
-            names.append(_unescape(key.group(1) or key.group(2) or ""))
-            at = key.end() + 1
-        else:
-            return None
-    return tuple(names)
 
 
 def _unescape(name: str) -> str:

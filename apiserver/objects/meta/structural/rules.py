@@ -14,9 +14,10 @@ from typing import Any, NamedTuple
 from apiserver.errors import Cause, Causes
 from apiserver.objects.meta.causes import at, child, forbidden, invalid, missing, not_supported
 from apiserver.objects.meta.objects import Object
+from apiserver.objects.meta.structural.field_paths import resolve_field_path
 from apiserver.objects.meta.structural.patterns import PatternError, compile_pattern
 from apiserver.objects.meta.structural.pruning import WHOLE_OBJECT
-from apiserver.objects.meta.structural.schema import ATOMIC, MAP, SET
+from apiserver.objects.meta.structural.schema import ATOMIC, MAP, SET, Schema
 
 TYPES = ("array", "boolean", "integer", "number", "object", "string")
 LIST_TYPES = (ATOMIC, SET, MAP)
@@ -188,7 +189,7 @@ def _check_extensions(schema: Object, kind: str, path: str) -> Causes:
     if list_type in (SET, MAP) and isinstance(items, dict):
         yield from _check_identifiable(items, list_type, keys, child(path, "items"))
     for index, rule in enumerate(schema.get("x-kubernetes-validations") or ()):
-        yield from _check_rule(rule, at(child(path, "x-kubernetes-validations"), index))
+        yield from _check_rule(rule, schema, at(child(path, "x-kubernetes-validations"), index))
 
 
 def _check_list_map(items: Any, keys: list[str], path: str) -> Causes:
@@ -239,7 +240,7 @@ def _check_set_items(items: Object, path: str) -> Causes:
         yield invalid(child(path, "x-kubernetes-map-type"), list_type, why)
 
 
-def _check_rule(rule: Object, path: str) -> Causes:
+def _check_rule(rule: Object, schema: Object, path: str) -> Causes:
     """Checks a rule, except for its expressions."""
     text, message = (rule.get("rule") or "").strip(), rule.get("message") or ""
     if not text:
@@ -260,6 +261,11 @@ def _check_rule(rule: Object, path: str) -> Causes:
         yield invalid(child(path, "fieldPath"), field_path, "must be non-empty if specified")
     if _has_line_break(field_path):
         yield invalid(child(path, "fieldPath"), field_path, "must not contain line breaks")
+    try:
+        if field_path:
+            resolve_field_path(field_path, Schema(schema))
+    except ValueError:
+        yield invalid(child(path, "fieldPath"), field_path, "must be a valid path")
 
 
 def _has_line_break(text: str) -> bool:

@@ -15,7 +15,6 @@ from apiserver.objects.meta.structural import (
     build_type,
     compile_path,
     compile_pattern,
-    field_path,
 )
 from tests.apiserver.objects.kinds.cases import error_messages
 
@@ -267,12 +266,6 @@ def test_paths(path, found):
 def test_invalid_paths(path):
     with pytest.raises(PathError):
         compile_path(path)
-
-
-def test_field_paths():
-    assert field_path(".spec.a['b.c']") == ("spec", "a", "b.c")
-    assert field_path(".spec.list[0]") is None
-    assert field_path(".spec[*]") is None
 
 
 def test_types_say_how_lists_and_maps_are_merged():

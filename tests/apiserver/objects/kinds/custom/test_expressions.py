@@ -169,7 +169,6 @@ def test_invalid_rules_are_rejected():
     assert "uncorrelatable portion" in _schema_errors({"type": "object", "properties": {"l": atomic}})[0]
     optional = {"rule": "self == 'x'", "optionalOldSelf": True}
     assert "may not be set if oldSelf is not used" in _schema_errors(_field(STRING, optional))[0]
-    assert "must be a valid path" in _schema_errors(_field(PAIR, {"rule": "true", "fieldPath": ".nothing"}))[0]
 
 
 def test_rules_with_undefined_fields_are_rejected():

@@ -89,7 +89,7 @@ def _check(schema: Schema, location: _Location, costs: _Costs) -> Causes:
     if not schema.rules:
         return
     path = child(location.path, "x-kubernetes-validations")
-    self_type = location.typed and type_of(location.typed, is_whole=location.is_whole)
+    self_type = None if location.typed is None else type_of(location.typed, is_whole=location.is_whole)
     if location.typed is None or self_type is None:
         yield internal(path, _NO_TYPE)
         return

@@ -50,7 +50,7 @@ class Operand(NamedTuple):
     def literal(self, default: int) -> int:
         """Returns the value of an integer literal, or else the default."""
         value = self.node.value if isinstance(self.node, nodes.Literal) else None
-        return int(value) if value.__class__ is int else default  # type: ignore[arg-type]
+        return int(value) if value.__class__ is int else default
 
 
 class CallCost(NamedTuple):

@@ -12,10 +12,11 @@ Upstream: apiextensions-apiserver/pkg/registry/customresource.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from functools import cached_property, partial
 from typing import Any
+from weakref import WeakValueDictionary
 
 from apiserver.errors import Cause, StatusError, internal_error
 from apiserver.objects.kinds.catalogs import version_order
@@ -97,10 +98,37 @@ def declare_custom(crd: Object) -> list[Resource]:
     hub = Resource(version=storage, schema_name=f"{group}.{storage}.{names['kind']}", **common)
     conversion = spec.get("conversion") or {}
     common["conversion"] = conversion.get("webhook") if conversion.get("strategy") == "Webhook" else None
-    declared = common["versions"] = {}
-    for version in versions:
-        declared[join_api_version(group, version["name"])] = _declare_version(spec, version, hub, common)
+    declared = _Versions(spec, versions, hub, common)
     return [resource for resource, version in zip(declared.values(), versions, strict=True) if version.get("served")]
+
+
+class _Versions(Mapping[str, Resource]):
+    """The resources of all versions of a CRD, by apiVersion.
+
+    Each of them refers to this mapping, so it holds them weakly: a reference cycle would keep a deleted CRD in memory.
+    A resource that nothing else holds, such as that of a version that is not served, is declared again when needed.
+    """
+
+    def __init__(self, spec: Object, versions: list[Object], hub: Resource, common: dict[str, Any]) -> None:
+        self._declare: dict[str, Callable[[_Versions], Resource]] = {
+            join_api_version(hub.group, version["name"]): partial(
+                _declare_version, spec, version, VersionRules(version, hub), hub, common
+            )
+            for version in versions
+        }
+        self._alive: WeakValueDictionary[str, Resource] = WeakValueDictionary()
+
+    def __getitem__(self, api_version: str) -> Resource:
+        resource = self._alive.get(api_version)
+        if resource is None:
+            resource = self._alive[api_version] = self._declare[api_version](self)
+        return resource
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._declare)
+
+    def __len__(self) -> int:
+        return len(self._declare)
 
 
 def as_terminating(resources: list[Resource]) -> list[Resource]:
@@ -108,11 +136,12 @@ def as_terminating(resources: list[Resource]) -> list[Resource]:
     return [replace(resource, is_terminating=True) for resource in resources]
 
 
-def _declare_version(spec: Object, version: Object, hub: Resource, common: dict[str, Any]) -> Resource:
+def _declare_version(
+    spec: Object, version: Object, rules: VersionRules, hub: Resource, common: dict[str, Any], versions: _Versions
+) -> Resource:
     name = version["name"]
     sub = version.get("subresources") or {}
-    rules = VersionRules(version, hub, bool(common["namespaced"]), "status" in sub)
-    versions, api_version = common["versions"], join_api_version(hub.group, name)
+    api_version = join_api_version(hub.group, name)
     to_hub, from_hub = partial(_convert, versions, hub.api_version), partial(_from_storage, versions, api_version)
     subresources = []
     if "status" in sub:
@@ -146,6 +175,7 @@ def _declare_version(spec: Object, version: Object, hub: Resource, common: dict[
         own_type=lambda: rules.type,
         openapi_schema=rules.source,
         hub=HubConversion(hub, to_hub, from_hub, has_own_rules=True),
+        versions=versions,
         **common,
     )
 
@@ -174,12 +204,12 @@ def _from_storage(versions: Mapping[str, Resource], api_version: str, obj: Objec
 class VersionRules:
     """The hooks of one CRD version. Its schema is parsed lazily, because a server may have hundreds of CRDs."""
 
-    def __init__(self, version: Object, hub: Resource, namespaced: bool, has_status: bool) -> None:
+    def __init__(self, version: Object, hub: Resource) -> None:
         self.source: Object = (version.get("schema") or {}).get("openAPIV3Schema") or {"type": "object"}
         self.scale = _scale_paths((version.get("subresources") or {}).get("scale"))
         self._kind = hub.kind
-        self._namespaced = namespaced
-        self._has_status = has_status
+        self._namespaced = hub.namespaced
+        self._has_status = "status" in (version.get("subresources") or {})
 
     @cached_property
     def schema(self) -> Schema:

@@ -6,7 +6,7 @@ Upstream: cmd/kube-apiserver/app/options.
 
 from typing import Annotated, Literal, NamedTuple
 
-from kvcluster.configuration.settings import DURATION, LIST, Flag, Form, show_changes
+from kvcluster.configuration.settings import DURATION, LIST, Flag, Form, repr_non_defaults
 from kvcluster.errors import ConfigError
 
 KUBERNETES_VERSION = "1.37.1"
@@ -108,7 +108,7 @@ class AccessConfig(NamedTuple):
     ] = False
 
     def __repr__(self) -> str:
-        return show_changes(self)
+        return repr_non_defaults(self)
 
     @property
     def serves_tls(self) -> bool:
@@ -267,4 +267,4 @@ class ApiServerConfig(NamedTuple):
     kubelets: KubeletConfig = KubeletConfig()
 
     def __repr__(self) -> str:
-        return show_changes(self)
+        return repr_non_defaults(self)

@@ -20,7 +20,7 @@ from pathlib import Path
 
 from apiserver.client import Client, HttpTransport, load_kubeconfig
 from benchmarks.servers import START_TIMEOUT_S, cpu_s, etcd_server, free_port, memory_dir, rss_mb, stop
-from kvcluster.security.pki import issue_client, issue_serving, make_authority, write_pair
+from kvcluster.security.pki import issue_client, issue_serving, make_ca, write_pair
 
 
 class ControlPlane:
@@ -134,7 +134,7 @@ def _find(binary: str) -> str:
 
 def _write_files(directory: Path, url: str) -> None:
     """Writes the certificates and keys, and the kubeconfig of an administrator."""
-    authority = make_authority()
+    authority = make_ca()
     write_pair(directory, "ca", authority)
     write_pair(directory, "server", issue_serving(authority, ["127.0.0.1"]))
     write_pair(directory, "admin", issue_client(authority, "admin", ["system:masters"]))

@@ -87,7 +87,7 @@ _new_tuple = tuple.__new__
 class MemberHost(Protocol):
     """A member, and the driver that runs it in `loop`."""
 
-    trusting_services: RpcServices | None
+    unauthenticated_services: RpcServices | None
     """The services that skip authentication.
 
     All in-process clients share them, because they live as long as the member.
@@ -159,9 +159,9 @@ class EmbeddedClient(UnaryCalls, Watch):
             while True:
                 host = self._host()
                 call = _Call()
-                if host.trusting_services is None:
-                    host.trusting_services = RpcServices(host.member, trusts_callers=True)
-                host.trusting_services.methods[path.encode()].handler(call, payload)
+                if host.unauthenticated_services is None:
+                    host.unauthenticated_services = RpcServices(host.member, trusts_callers=True)
+                host.unauthenticated_services.methods[path.encode()].handler(call, payload)
                 host.wake()
                 try:
                     return await call.response
@@ -191,7 +191,7 @@ class EmbeddedClient(UnaryCalls, Watch):
             await asyncio.sleep(0)
         host = self._host()
         member = host.member
-        if serializable or (member.is_leader and member.is_alone):
+        if serializable or (member.is_leader and member.is_only_voter):
             return member
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + self._timeout_s
@@ -224,7 +224,7 @@ class EmbeddedClient(UnaryCalls, Watch):
             member = self._find().member
         except StoppedError:
             return None
-        if not (member.is_leader and member.is_alone):
+        if not (member.is_leader and member.is_only_voter):
             return None
         if not key:
             return member.store.revision
@@ -506,15 +506,15 @@ class _Call:
     def __init__(self) -> None:
         self.response: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
 
-    def when_cancelled(self, callback: Callable[[], object]) -> None:
+    def add_cancel_callback(self, callback: Callable[[], object]) -> None:
         self.response.add_done_callback(lambda response: callback() if response.cancelled() else None)
 
-    def reply(self, *chunks: bytes) -> None:
+    def respond(self, *chunks: bytes) -> None:
         _settle(self.response, b"".join(chunks))
 
-    def fail(self, code: int, text: str) -> None:
+    def fail(self, code: int, details: str) -> None:
         if not self.response.done():
-            self.response.set_exception(error_of(code, text))
+            self.response.set_exception(error_of(code, details))
 
 
 def _settle(future: asyncio.Future[Any], result: Any) -> None:

@@ -418,9 +418,9 @@ class MemberRemovedError(KvClusterError):
 class LostDataError(KvClusterError):
     """A member has lost persisted data. This member stops, because its responses may differ from its peers'."""
 
-    def __init__(self, noticed: str) -> None:
+    def __init__(self, symptom: str) -> None:
         super().__init__(
-            f"data of this cluster was lost: {noticed}. Was the data directory of a member replaced by an older copy? Remove "
+            f"data of this cluster was lost: {symptom}. Was the data directory of a member replaced by an older copy? Remove "
             "that member (etcdctl member remove), add it again, and start it with an empty data directory"
         )
 
@@ -443,11 +443,11 @@ class ConnectionLostError(KvClusterError, ConnectionError):
     """No endpoint could be reached, or the connection was lost before the response arrived.
 
     Attributes:
-        maybe_done: Whether the request may have reached the server. If so, a write may or may not have taken effect.
+        maybe_sent: Whether the request may have reached the server. If so, a write may or may not have taken effect.
     """
 
     message = "connection lost"
 
-    def __init__(self, message: str | None = None, *, maybe_done: bool = False) -> None:
+    def __init__(self, message: str | None = None, *, maybe_sent: bool = False) -> None:
         super().__init__(message)
-        self.maybe_done = maybe_done
+        self.maybe_sent = maybe_sent

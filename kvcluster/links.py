@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from dataclasses import asdict, dataclass, field
 
 
-def find_sides(members: Iterable[str], groups: Iterable[Iterable[str]]) -> dict[str, int]:
+def find_partition_sides(members: Iterable[str], groups: Iterable[Iterable[str]]) -> dict[str, int]:
     """Maps each member to its side of a partition. Members in no group form one more side.
 
     Raises ValueError for an unknown member, and for one in two groups.

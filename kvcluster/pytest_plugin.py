@@ -305,12 +305,12 @@ def pytest_runtest_makereport(
     if details and report.when == "teardown":
         del item.stash[DETAILS]  # pytest keeps all items, which would keep their clusters in memory
     if details and report.when == "call" and report.failed and call.excinfo is not None:
-        from kvcluster.terminal import clean  # noqa: PLC0415 - pytest starts faster without it
+        from kvcluster.terminal import sanitize  # noqa: PLC0415 - pytest starts faster without it
 
         context = _error_and_source(item, call.excinfo.value)
         for title, describe in details.items():
             try:
-                report.sections.append((title, clean(describe(context))))
+                report.sections.append((title, sanitize(describe(context))))
             except Exception as error:  # the test has stopped the cluster, for example
                 report.sections.append((title, f"nothing is known: {error}"))
     return report

@@ -1,7 +1,7 @@
 """Sanitizes terminal and log output, against injected escape sequences and CI commands.
 
 Much of the output is untrusted: names and messages of objects, files, responses of servers. Everything that the
-commands print goes through `clean`: by `say`, by `new_console` for tables and colours, and by `LogFormatter` for logs.
+commands print goes through `sanitize`: by `echo`, by `new_console` for tables and colours, and by `LogFormatter` for logs.
 """
 
 from __future__ import annotations
@@ -22,20 +22,20 @@ The commands are "::error â€¦" at the beginning of a line (GitHub), and "##vso[â
 """
 
 
-def clean(text: str) -> str:
+def sanitize(text: str) -> str:
     """Escapes control characters, as in "\\x1b", and breaks CI commands by inserting a space."""
     text = _CONTROL_CHARACTERS.sub(lambda found: found[0].encode("unicode_escape").decode(), text)
     return _CI_COMMAND.sub(r"\g<0> ", text)
 
 
-def to_line(text: str) -> str:
-    """Like `clean`, for a value within a line: newlines and tabs are escaped too."""
-    return clean(text.replace("\r", r"\r")).replace("\n", r"\n").replace("\t", r"\t")
+def sanitize_line(text: str) -> str:
+    """Like `sanitize`, for a value within a line: newlines and tabs are escaped too."""
+    return sanitize(text.replace("\r", r"\r")).replace("\n", r"\n").replace("\t", r"\t")
 
 
-def say(text: object = "", *, file: TextIO | None = None, end: str = "\n", flush: bool = False) -> None:
+def echo(text: object = "", *, file: TextIO | None = None, end: str = "\n", flush: bool = False) -> None:
     """Like `print`, but sanitizes the string, which may have several lines."""
-    print(clean(str(text)), file=file, end=end, flush=flush)
+    print(sanitize(str(text)), file=file, end=end, flush=flush)
 
 
 def new_console(**options: Any) -> Any:
@@ -43,12 +43,12 @@ def new_console(**options: Any) -> Any:
     from rich.console import Console, ConsoleOptions, RenderableType  # noqa: PLC0415 - rich is slow to load
     from rich.segment import Segment  # noqa: PLC0415 - rich is slow to load
 
-    class CleanConsole(Console):
+    class SanitizingConsole(Console):
         def render(self, renderable: RenderableType, options: ConsoleOptions | None = None) -> Any:
             for text, style, control in super().render(renderable, options):
-                yield Segment(text if control else clean(text), style, control)
+                yield Segment(text if control else sanitize(text), style, control)
 
-    return CleanConsole(**{"markup": False, "emoji": False, **options})
+    return SanitizingConsole(**{"markup": False, "emoji": False, **options})
 
 
 class LogFormatter(logging.Formatter):
@@ -58,7 +58,7 @@ class LogFormatter(logging.Formatter):
         super().__init__("%(asctime)s %(levelname)s %(name)s: %(message)s")
 
     def format(self, record: logging.LogRecord) -> str:
-        return clean(super().format(record))
+        return sanitize(super().format(record))
 
 
 def log_to_terminal(level: str) -> None:

@@ -17,7 +17,7 @@ import gc
 
 from kvcluster.process.fast_exit import fast_exit
 
-COLLECT_AFTER = 20_000
+GC_THRESHOLD = 20_000
 """Garbage collector threshold, in allocations.
 
 With Python's default of 700, collections take a tenth of the startup time.
@@ -26,7 +26,7 @@ With Python's default of 700, collections take a tenth of the startup time.
 
 def main() -> None:
     """Runs the command line. This is the entry point of the console script."""
-    gc.set_threshold(COLLECT_AFTER)
+    gc.set_threshold(GC_THRESHOLD)
     with fast_exit():
         from apiserver.cli.app import app  # noqa: PLC0415 - after the GC is tuned for imports
 

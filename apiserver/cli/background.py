@@ -11,7 +11,7 @@ from pathlib import Path
 from kvcluster.cli.running import run_command
 from kvcluster.cluster import StateDir, default_state_dir, terminate_cluster
 from kvcluster.errors import KvClusterError
-from kvcluster.terminal import say
+from kvcluster.terminal import echo
 
 STOP_S = 30.0
 """The shutdown timeout. A multi-process cluster needs several seconds."""
@@ -26,7 +26,7 @@ def run_down(state_dir: Path | None) -> int:
 
     async def command() -> int:
         await terminate_cluster(open_dir(state_dir), STOP_S)
-        say("stopped the cluster")
+        echo("stopped the cluster")
         return 0
 
     return run_command(command, KvClusterError, OSError, prog="apiserver")

@@ -19,9 +19,9 @@ from apiserver.cli.clusters import find_addresses
 from apiserver.client import is_ready
 from apiserver.diagnosis.changes import find_alarms
 from kvcluster.cli.running import run_command
-from kvcluster.cluster import MemberProcess, StateDir, start_of, terminate_cluster
+from kvcluster.cluster import MemberProcess, StateDir, process_start_time, terminate_cluster
 from kvcluster.process.private_dir import write_private_file
-from kvcluster.terminal import say
+from kvcluster.terminal import echo
 
 
 def run_detached(state_dir: Path | None, arguments: Sequence[str], *, as_json: bool, keeps_data: bool) -> int:
@@ -39,7 +39,7 @@ def run_detached(state_dir: Path | None, arguments: Sequence[str], *, as_json: b
             assert process.stdout is not None
             line = await asyncio.to_thread(process.stdout.readline)
             # The log holds the error, or warnings about missing binaries.
-            say(log.read_text(errors="replace"), file=sys.stderr, end="")
+            echo(log.read_text(errors="replace"), file=sys.stderr, end="")
             if not line:
                 return process.wait() or 1
             write_private_file(directory.ready_file, line)  # the URL of the test API is a secret
@@ -47,7 +47,7 @@ def run_detached(state_dir: Path | None, arguments: Sequence[str], *, as_json: b
             if not line:
                 await terminate_cluster(directory, STOP_S)
         if as_json:
-            say(line, end="")
+            echo(line, end="")
         else:
             from apiserver.cli.overview import show_overview  # noqa: PLC0415 - rich is slow to load
 
@@ -56,7 +56,7 @@ def run_detached(state_dir: Path | None, arguments: Sequence[str], *, as_json: b
                 await show_overview(client, addresses)
             state_dir_flag = "" if state_dir is None else f" --state-dir {state_dir}"
             data_warning = "" if keeps_data else "; the data is in memory only"
-            say(f"  apiserver down{state_dir_flag}   # stops it{data_warning}")
+            echo(f"  apiserver down{state_dir_flag}   # stops it{data_warning}")
         return 0
 
     return run_command(command, *KNOWN_ERRORS, prog="apiserver", stop_s=STOP_S)
@@ -75,7 +75,7 @@ def _spawn(directory: StateDir, arguments: Sequence[str]) -> tuple[subprocess.Po
             start_new_session=True,
             text=True,
         )
-    directory.write([MemberProcess("apiserver", process.pid, start_of(process.pid), "", "", str(log))])
+    directory.write([MemberProcess("apiserver", process.pid, process_start_time(process.pid), "", "", str(log))])
     return process, log
 
 
@@ -91,7 +91,7 @@ def run_status(state_dir: Path | None, *, as_json: bool) -> int:
             alarms = await find_alarms(client)
             is_up = not alarms and all(map(is_ready, (await client.list_all("nodes"))[0]))
             if as_json:
-                say(
+                echo(
                     json.dumps(
                         {"ready": is_up, **({"alarms": alarms} if alarms else {}), **json.loads(addresses.to_json())}
                     )

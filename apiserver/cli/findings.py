@@ -10,11 +10,11 @@ from textwrap import indent
 from xml.etree import ElementTree
 
 from apiserver.cluster import Finding, Manifest
-from kvcluster.terminal import clean
+from kvcluster.terminal import sanitize
 
 
 def to_text(manifests: Sequence[Manifest], findings: Sequence[Finding]) -> str:
-    lines = [f"{problem}: {manifest}\n{indent(why, '    ')}" for problem, manifest, why, _ in findings]
+    lines = [f"{problem}: {manifest}\n{indent(message, '    ')}" for problem, manifest, message, _ in findings]
     return "\n".join([*lines, summarize(manifests, findings)])
 
 
@@ -24,8 +24,8 @@ def to_json(manifests: Sequence[Manifest], findings: Sequence[Finding]) -> str:
     {"objects": 2, "findings": [{"problem": "rejected", "object": "pod/web", "file": …, "why": …, "isMistake": true}]}
     """
     found = [
-        {"problem": problem, "object": manifest.name, "file": manifest.file, "why": why, "isMistake": is_mistake}
-        for problem, manifest, why, is_mistake in findings
+        {"problem": problem, "object": manifest.name, "file": manifest.file, "why": message, "isMistake": is_mistake}
+        for problem, manifest, message, is_mistake in findings
     ]
     return json.dumps({"objects": len(manifests), "findings": found}, indent=2)
 
@@ -42,14 +42,14 @@ def to_junit(manifests: Sequence[Manifest], findings: Sequence[Finding]) -> str:
         "testsuite", name="apiserver try", tests=str(len(found)), failures=str(failed), errors="0"
     )
     for (file, name), case_findings in found.items():
-        case = ElementTree.SubElement(suite, "testcase", classname=clean(file), name=clean(name or file))
+        case = ElementTree.SubElement(suite, "testcase", classname=sanitize(file), name=sanitize(name or file))
         errors = [each for each in case_findings if each.is_mistake]
         if errors:
-            message = clean("; ".join(each.why for each in errors))
+            message = sanitize("; ".join(each.message for each in errors))
             ElementTree.SubElement(case, "failure", type=errors[0].problem, message=message).text = message
         for each in case_findings:
             if not each.is_mistake:
-                ElementTree.SubElement(case, "system-out").text = clean(f"{each.problem}: {each.why}")
+                ElementTree.SubElement(case, "system-out").text = sanitize(f"{each.problem}: {each.message}")
     ElementTree.indent(suite)
     return ElementTree.tostring(suite, "unicode", xml_declaration=False)
 
@@ -74,8 +74,8 @@ def to_markdown(title: str, manifests: Sequence[Manifest], findings: Sequence[Fi
     lines = [f"### {'❌' if findings else '✅'} {_code(title)}", "", summarize(manifests, findings), ""]
     if findings:
         lines += ["| Problem | Object | File | Why |", "|---|---|---|---|"]
-    for problem, manifest, why, _ in findings:
-        lines.append(f"| {' | '.join((problem, *map(_code, (manifest.name, manifest.file, why))))} |")
+    for problem, manifest, message, _ in findings:
+        lines.append(f"| {' | '.join((problem, *map(_code, (manifest.name, manifest.file, message))))} |")
     return "\n".join([*lines, "", ""])
 
 

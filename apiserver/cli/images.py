@@ -12,7 +12,7 @@ from typing import Annotated
 
 import typer
 
-from kvcluster.terminal import say
+from kvcluster.terminal import echo
 
 app = typer.Typer(no_args_is_help=True, help="Build, load, run and list images for the nodes of `up --runtime cri`.")
 
@@ -43,7 +43,7 @@ def _print_names(add: Callable[[], list[str]]) -> None:
 
     try:
         for name in add():
-            say(name)
+            echo(name)
     except FileNotFoundError as error:
         raise typer.Exit(fail(f"no such file: {error.filename}", 1)) from error
     except (ArchiveError, BuildError, OSError) as error:
@@ -99,4 +99,4 @@ def list_images() -> None:
     from apiserver.nodes.runtimes.cri import ImageArchives
 
     for image in ImageArchives().list():
-        say(f"{image.size_bytes / 1e6:8.1f} MB  {image.name}")
+        echo(f"{image.size_bytes / 1e6:8.1f} MB  {image.name}")

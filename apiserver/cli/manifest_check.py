@@ -12,7 +12,7 @@ from apiserver.cli.running import fail
 from apiserver.cluster import AsyncLocalCluster, ManifestError, check_manifests, read_manifests
 from apiserver.config import ApiServerConfig
 from kvcluster.cli.running import UsageError, run_command
-from kvcluster.terminal import log_to_terminal, say
+from kvcluster.terminal import echo, log_to_terminal
 from kvcluster.timing.virtual_clock import VirtualClock
 
 SERVER = ApiServerConfig(disabled_admission=("IgnoredObjects",))
@@ -52,7 +52,7 @@ def run_try(
                     raise UsageError(f"--service: {error}") from error
             await cluster.wait_ready()
             findings = unreadable + await check_manifests(cluster, manifests)
-        say(FORMATS[output](manifests, findings))
+        echo(FORMATS[output](manifests, findings))
         if summary is not None:
             with summary.open("a") as file:
                 file.write(to_markdown(" ".join(map(str, sources)), manifests, findings))

@@ -18,7 +18,7 @@ from apiserver.errors import ignoring
 from apiserver.nodes.simulated import DeviceSource, Fleet, add_rules
 from kvcluster.cli.running import UsageError
 from kvcluster.process.listening import listen_tcp
-from kvcluster.terminal import say
+from kvcluster.terminal import echo
 
 LOOPBACK = "127.0.0.1"
 REGISTER_S = 10.0
@@ -62,9 +62,9 @@ def run_nodes(
                 if number is None
                 else number
             )
-            say(f"running node-{first}" + (f" to node-{first + count - 1}" if count > 1 else ""), flush=True)
+            echo(f"running node-{first}" + (f" to node-{first + count - 1}" if count > 1 else ""), flush=True)
             if not await _has_metrics(client):
-                say(_NO_METRICS, flush=True)
+                echo(_NO_METRICS, flush=True)
             registered: Coroutine[Any, Any, object]
             if is_simulated:
                 fleet = Fleet(client, count, first=first, devices=source)

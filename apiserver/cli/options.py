@@ -35,9 +35,9 @@ class RuntimeOptions(NamedTuple):
         """The internal runtime name (see apiserver.cluster.runtimes). Raises typer.BadParameter."""
         if self.socket is not None and self.kind != "cri":
             raise typer.BadParameter("--runtime-socket is for --runtime cri")
-        from apiserver.cluster import name_runtime  # noqa: PLC0415 - --help needs no cluster
+        from apiserver.cluster import runtime_name  # noqa: PLC0415 - --help needs no cluster
 
-        return name_runtime(self.kind, self.socket)
+        return runtime_name(self.kind, self.socket)
 
 
 class SchedulerOptions(NamedTuple):

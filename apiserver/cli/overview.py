@@ -16,7 +16,7 @@ from apiserver.client import Client, is_mirror, is_ready
 from apiserver.diagnosis.changes import find_alarms
 from apiserver.objects.kinds.core.pod_row import pod_status
 from kvcluster.client import TlsConfig
-from kvcluster.terminal import new_console, say
+from kvcluster.terminal import echo, new_console
 
 
 def new_table(title: str, *columns: str) -> Table:
@@ -87,20 +87,20 @@ async def show_overview(client: Client, addresses: Addresses) -> None:
     console, tls = new_console(), addresses.store_tls
     console.print(await _members_table(addresses.store_urls, tls))
     for alarm in await find_alarms(client):
-        say(alarm)
+        echo(alarm)
     console.print(_nodes_table(nodes, pods))
     if pods:
         console.print(_pods_table(pods))
     if addresses.url.startswith("https:") and any(map(_is_real, nodes)):
-        say(
+        echo(
             "Pods run processes with your permissions, so clients need the kubeconfig's certificate (HTTPS and RBAC).\n"
         )
-    say(f"To see the cluster, open {addresses.dashboard_url}")
+    echo(f"To see the cluster, open {addresses.dashboard_url}")
     console.print("To use it from another terminal:")
     # These lines are meant for copying, so they are printed without wrapping or colors.
-    say(f"{_client_tools_hint()}  export KUBECONFIG={addresses.kubeconfig}")
-    say("  kubectl get pods -o wide")
+    echo(f"{_client_tools_hint()}  export KUBECONFIG={addresses.kubeconfig}")
+    echo("  kubectl get pods -o wide")
     files = f" --cacert {tls.ca_file} --cert {tls.cert_file} --key {tls.key_file}" if tls.cert_file else ""
     if addresses.test_url:
-        say(f"  curl -X POST {addresses.test_url}/reset")
-    say(f"  etcdctl --endpoints {','.join(addresses.store_urls)}{files} get /registry/ --prefix --keys-only")
+        echo(f"  curl -X POST {addresses.test_url}/reset")
+    echo(f"  etcdctl --endpoints {','.join(addresses.store_urls)}{files} get /registry/ --prefix --keys-only")

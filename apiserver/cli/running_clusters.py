@@ -16,7 +16,7 @@ from apiserver.diagnosis.history import fetch_history
 from apiserver.errors import StatusError
 from kvcluster.cluster import ClusterError
 from kvcluster.process.gc_tuning import GcTuner
-from kvcluster.terminal import say
+from kvcluster.terminal import echo
 
 PAST_TENSE = {"kill": "killed", "pause": "paused", "start": "started"}
 
@@ -28,7 +28,7 @@ def run_dashboard(kubeconfig: Path | None, namespace: str | None) -> int:
         await client.raw("/version")  # fail early if the server is unreachable
         GcTuner().start()  # the dashboard loads whole clusters
         async with DashboardServer(client, namespace) as dashboard:
-            say(dashboard.url, flush=True)
+            echo(dashboard.url, flush=True)
             await asyncio.Event().wait()
         return 0
 
@@ -41,9 +41,9 @@ def run_why(kubeconfig: Path | None, reference: str, namespace: str | None) -> i
     async def command(client: Client) -> int:
         why = await ObjectCommands(client).why(reference, namespace=namespace)
         for line in why.splitlines():
-            say(line if not reference else f"{reference}: {line}")
+            echo(line if not reference else f"{reference}: {line}")
         if not why:
-            say(f"{reference or 'everything'} is ready")
+            echo(f"{reference or 'everything'} is ready")
         return 1 if why else 0
 
     return run_on_cluster(kubeconfig, command)
@@ -54,7 +54,7 @@ def run_history(kubeconfig: Path | None, reference: str, namespace: str) -> int:
 
     async def command(client: Client) -> int:
         resource, name, object_namespace = await ObjectCommands(client).reference(reference, namespace)
-        say(await fetch_history(client, resource.name, name, object_namespace))
+        echo(await fetch_history(client, resource.name, name, object_namespace))
         return 0
 
     return run_on_cluster(kubeconfig, command)
@@ -71,7 +71,7 @@ def run_change(verb: str, names: list[str], kubeconfig: Path | None) -> int:
                 if error.code != 404:
                     raise
                 raise ClusterError("`apiserver up` has not started this cluster") from None
-            say(f"{PAST_TENSE[verb]} {name}")
+            echo(f"{PAST_TENSE[verb]} {name}")
         return 0
 
     return run_on_cluster(kubeconfig, command)

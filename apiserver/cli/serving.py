@@ -18,7 +18,7 @@ from kvcluster.cli.running import UsageError
 from kvcluster.client import TlsConfig
 from kvcluster.configuration.settings import split_list
 from kvcluster.errors import KvClusterError
-from kvcluster.terminal import say
+from kvcluster.terminal import echo
 
 
 def _check_files(tls: TlsConfig) -> None:
@@ -55,7 +55,7 @@ def run_serve(
                     write_kubeconfig(admin_kubeconfig, server.url, server.credentials, holds=True)
                 except ValueError as cause:
                     raise UsageError(f"--admin-kubeconfig: {cause}") from cause
-            say(f"serving on {server.url}", flush=True)
+            echo(f"serving on {server.url}", flush=True)
             await asyncio.Event().wait()
         finally:
             await server.stop()

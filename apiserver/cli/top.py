@@ -20,10 +20,10 @@ from apiserver.client import Client, InformerFactory, Object, Objects, is_finish
 from apiserver.diagnosis.changes import find_rejected, query_server
 from apiserver.diagnosis.known_objects import RESOURCES
 from apiserver.diagnosis.progress import ReadinessExplainer
-from apiserver.diagnosis.readiness import find_state, rate_pod
+from apiserver.diagnosis.readiness import classify_pod, find_state
 from apiserver.objects.kinds.core.pod_row import TABLE, pod_status
 from apiserver.objects.placement import count_resources, pod_requests
-from kvcluster.terminal import clean, new_console
+from kvcluster.terminal import new_console, sanitize
 
 REFRESH_S = 1.0
 FRAME_LINES = 6
@@ -32,7 +32,7 @@ MIN_ROWS = 3
 MAX_UNREADY = 5
 BAR_WIDTH = 10
 STYLES = {"ready": "green", "done": "green", "ending": "yellow", "waiting": "yellow", "problem": "bold red"}
-"""The style for each result of `rate_pod`."""
+"""The style for each result of `classify_pod`."""
 
 
 def _draw_members(members: list[dict[str, Any]]) -> Table:
@@ -85,7 +85,7 @@ def _draw_pods(pods: Objects, max_rows: int) -> Group:
     table.columns[1].no_wrap, table.columns[1].overflow = False, "ellipsis"  # if the terminal is narrow
     for pod in sorted(pods, key=order, reverse=True)[:max_rows]:
         name, ready, status, restarts, _, _, node, *_ = TABLE.row(pod, time.time())
-        style = STYLES[rate_pod(pod)]
+        style = STYLES[classify_pod(pod)]
         cells = [pod["metadata"]["namespace"], name, ready, Text(status, style), restarts.partition(" ")[0], node]
         table.add_row(*cells, *([devices[key_of(pod)]] if extra_columns else []))
     return _with_omitted_count(table, len(pods))
@@ -111,7 +111,7 @@ def _with_omitted_count(table: Table, count: int) -> Group:
 def _draw_unready(objects_by_kind: dict[str, Objects]) -> list[Text]:
     """Renders a line for each object that is not ready."""
     unready = [each for each in ReadinessExplainer(objects_by_kind).find_unready() if not each.obstacle.is_working]
-    lines = [Text(clean(str(each)), "red", no_wrap=True, overflow="ellipsis") for each in unready[:MAX_UNREADY]]
+    lines = [Text(sanitize(str(each)), "red", no_wrap=True, overflow="ellipsis") for each in unready[:MAX_UNREADY]]
     return (
         [*lines, Text(f" … and {len(unready) - MAX_UNREADY} more: `apiserver why`", "dim")]
         if unready[MAX_UNREADY:]
@@ -130,7 +130,7 @@ def _draw(store: Object, objects_by_kind: dict[str, Objects], height: int) -> Gr
     nodes = objects_by_kind.get("Node")
     pods = objects_by_kind["Pod"]
     members = store.get("members", [])
-    alarms = [Text(clean(line), "bold red", no_wrap=True, overflow="ellipsis") for line in store.get("alarms", ())]
+    alarms = [Text(sanitize(line), "bold red", no_wrap=True, overflow="ellipsis") for line in store.get("alarms", ())]
     unready = alarms + _draw_unready(objects_by_kind)
     tables: list[Any] = [*unready, *([_draw_members(members)] if members else [])]
     free = height - (len(members) + FRAME_LINES if members else 0) - FRAME_LINES - len(unready)

@@ -30,7 +30,7 @@ from apiserver.cluster import (
     ObjectCommands,
     ProcessFailed,
     SupervisedCluster,
-    free_kubeconfig,
+    find_free_kubeconfig,
     keep_system_pods,
     load_manifests,
     protect,
@@ -53,7 +53,7 @@ from kvcluster.process.child import exit_with_stdin
 from kvcluster.process.listening import is_loopback
 from kvcluster.process.private_dir import PrivateDir, is_locked, keep_private, try_lock, write_private_file
 from kvcluster.process.user_files import read_text_file
-from kvcluster.terminal import say
+from kvcluster.terminal import echo
 from kvcluster.timing.virtual_clock import VirtualClock
 
 API_PORT = 6443
@@ -137,9 +137,9 @@ async def _show_snapshot(store_urls: Sequence[str], tls: TlsConfig, *, is_idle: 
             by_reason[reason].append(key)
     for reason, keys in by_reason.items():
         more = f", and {len(keys) - MAX_NAMES} more" if len(keys) > MAX_NAMES else ""
-        say(f"Left out ({reason}): {', '.join(keys[:MAX_NAMES])}{more}", file=sys.stderr)
+        echo(f"Left out ({reason}): {', '.join(keys[:MAX_NAMES])}{more}", file=sys.stderr)
     if is_idle:
-        say(
+        echo(
             "No scheduler, controllers or nodes run, so only you change the objects. --nodes 3 starts them.",
             file=sys.stderr,
         )
@@ -188,15 +188,15 @@ async def _bring_up(
             if options.from_snapshot is not None:
                 await _show_snapshot(cluster.store_urls, cluster.store_tls, is_idle=options.is_idle)
             if options.has_system_pods:
-                await stack.enter_async_context(keep_system_pods(client.acting_as(KUBELET_AGENT)))
+                await stack.enter_async_context(keep_system_pods(client.with_user_agent(KUBELET_AGENT)))
             applied = await ObjectCommands(client).apply(objects)
             for obj in applied:
                 if not options.json:
-                    say(f"{name_of(obj)} applied")
+                    echo(f"{name_of(obj)} applied")
             if options.node_count:
                 unready = await wait_workloads(client, applied)
                 for each in unready:
-                    say(f"{name_of(each.object, each.kind)} is not ready: {each.obstacle}", file=sys.stderr)
+                    echo(f"{name_of(each.object, each.kind)} is not ready: {each.obstacle}", file=sys.stderr)
             dashboard = await stack.enter_async_context(DashboardServer(client))
             async with _maybe_serve_test_api(cluster, options) as test_url:
                 addresses = Addresses(
@@ -212,12 +212,12 @@ async def _bring_up(
                     write_private_file(options.ready_file, addresses.to_json() + "\n")
                     try_lock(options.ready_file)  # held until this process exits
                 if options.json:
-                    say(addresses.to_json(), flush=True)
+                    echo(addresses.to_json(), flush=True)
                 else:
                     from apiserver.cli.overview import show_overview  # noqa: PLC0415 - rich is slow to load
 
                     await show_overview(client, addresses)
-                    say("Ctrl-C stops the cluster.", flush=True)
+                    echo("Ctrl-C stops the cluster.", flush=True)
                 await _raise_on_failure(cluster)
         finally:
             for path in (kubeconfig, options.ready_file):
@@ -274,7 +274,7 @@ def run_up(options: UpOptions, log_level: str) -> int:
             if requested == KUBECONFIG:
                 os.makedirs(kubeconfig.parent, exist_ok=True)
                 await lock_names(kubeconfig.parent, name_lock)
-                kubeconfig = free_kubeconfig(kubeconfig)
+                kubeconfig = find_free_kubeconfig(kubeconfig)
                 keep_private(kubeconfig.parent)
             keep_private(kubeconfig)  # before pods run, because the file is written after their nodes have started
             await _bring_up(_build(options, runtime, kubeconfig.parent, clock), options, kubeconfig, objects, name_lock)

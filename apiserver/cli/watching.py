@@ -18,7 +18,7 @@ from apiserver.client import Client, discover
 from apiserver.diagnosis.activity import Activity, describe_change
 from apiserver.diagnosis.changes import Changes, ObjectChange
 from apiserver.objects.meta import format_local_time
-from kvcluster.terminal import new_console, say, to_line
+from kvcluster.terminal import echo, new_console, sanitize_line
 
 RESOURCES = {
     "Node": "nodes",
@@ -36,7 +36,7 @@ RESOURCES = {
 """The watched resources, by kind. Owners come before their dependents."""
 WIDTHS = (28, 10, 36, 0)
 """The column widths of actor, verb, object and detail."""
-MAX_PAST = 20
+MAX_HISTORY_LINES = 20
 """The number of lines of recent history that are printed first."""
 STYLES = {"scheduler": "magenta", "controller": "blue", "kubelet": "green"}
 
@@ -93,12 +93,12 @@ class _LineRenderer:
         for change in changes:
             if self._selector.matches(change):
                 activity = describe_change(change)
-                if activity and self._actor in activity.who.lower():
+                if activity and self._actor in activity.actor_label.lower():
                     yield _draw(activity, change.time_s)
 
 
 def _draw(activity: Activity, time_s: float) -> Text:
-    columns = [to_line(column) for column in (activity.who, *activity[1:])]
+    columns = [sanitize_line(column) for column in (activity.actor_label, *activity[1:])]
     style = next((style for component, style in STYLES.items() if component in activity.actor), "")
     actor, *rest = (column.ljust(width) for column, width in zip(columns, WIDTHS, strict=True))
     return Text.assemble((format_local_time(time_s)[11:19], "dim"), "  ", (actor, style), " ", " ".join(rest).rstrip())
@@ -128,15 +128,15 @@ async def _follow(client: Client, change_filter: Filter) -> AsyncIterator[Text]:
     lines = _LineRenderer(selector, change_filter.actor)
     async with Changes(client, resources, namespace) as changes:
         if changes.rejected:
-            say(f"not shown, because you may not read them: {', '.join(changes.rejected)}", file=sys.stderr)
+            echo(f"not shown, because you may not read them: {', '.join(changes.rejected)}", file=sys.stderr)
         for kind, objects in changes.present.items():
             for obj in objects:
                 selector.matches(ObjectChange(kind, None, obj, 0))
-        for line in deque(lines.draw(changes.past), MAX_PAST):
+        for line in deque(lines.draw(changes.past), MAX_HISTORY_LINES):
             yield line
         if not selector.has_existed:
-            say(f"{change_filter.object} does not exist yet", file=sys.stderr)
-        say("Ctrl-C stops it.", file=sys.stderr, flush=True)
+            echo(f"{change_filter.object} does not exist yet", file=sys.stderr)
+        echo("Ctrl-C stops it.", file=sys.stderr, flush=True)
         async for batch in changes:
             for line in lines.draw(batch):
                 yield line

@@ -77,7 +77,7 @@ class Client:
         self.on_warning: Callable[[str], object] | None = None
         """Called with the message of each Warning header in a response."""
 
-    def acting_as(self, user_agent: str) -> Client:
+    def with_user_agent(self, user_agent: str) -> Client:
         """Returns a client that shares this transport and sends another user agent, for another component."""
         return Client(self.transport, clock=self._clock, user_agent=user_agent)
 

@@ -236,8 +236,8 @@ def reference_to(obj: Object) -> Object:
 # Aggregation and rate limiting -----------------------------------------------------------------------------------------
 
 PREFIX = "(combined from similar events): "
-SIMILAR = 10
-SIMILAR_S = 600.0
+AGGREGATE_MAX_EVENTS = 10
+AGGREGATE_INTERVAL_S = 600.0
 BURST = 25
 REFILL_S = 300.0
 MAX_CACHED = 4096
@@ -250,7 +250,7 @@ V = TypeVar("V")
 class EventAggregator:
     """Aggregates similar events about an object.
 
-    Once there are SIMILAR distinct messages with one reason, further ones become one Event: PREFIX and the latest
+    Once there are AGGREGATE_MAX_EVENTS distinct messages with one reason, further ones become one Event: PREFIX and the latest
     message.
     """
 
@@ -261,10 +261,10 @@ class EventAggregator:
     def combine(self, key: Key, message: str, now_s: float) -> tuple[str, str]:
         """Returns the Event's deduplication key and its message. `key` is the object, type and reason."""
         messages, last_s = self._cache.get(key, (set(), now_s))
-        if now_s - last_s > SIMILAR_S:
+        if now_s - last_s > AGGREGATE_INTERVAL_S:
             messages = set()
         lru_put(self._cache, key, (messages, now_s))
-        if len(messages) < SIMILAR - 1 or message in messages:
+        if len(messages) < AGGREGATE_MAX_EVENTS - 1 or message in messages:
             messages.add(message)
             return message, message
         return PREFIX, PREFIX + message

@@ -13,7 +13,7 @@ from apiserver.objects.meta import load_documents
 from kvcluster.process.user_files import read_file
 
 NAMES = ("kustomization.yaml", "kustomization.yml", "Kustomization")
-_LOGGED = re.compile(r'err="(.*)"$')
+_LOGGED_ERROR = re.compile(r'err="(.*)"$')
 """Extracts the message from an error that kubectl prints as a log line."""
 
 
@@ -35,7 +35,7 @@ def build_kustomization(directory: Path) -> bytes:
     result = subprocess.run([kubectl, "kustomize", str(directory)], capture_output=True, stdin=subprocess.DEVNULL)
     if result.returncode:
         stderr_output = result.stderr.decode("utf-8", "replace").strip()
-        logged = _LOGGED.search(stderr_output)
+        logged = _LOGGED_ERROR.search(stderr_output)
         raise KustomizeError(logged[1] if logged else stderr_output.removeprefix("error: "))
     return result.stdout
 

@@ -13,14 +13,14 @@ if TYPE_CHECKING:
     from apiserver.cluster.aio import AsyncLocalCluster, ClusterSnapshot
     from apiserver.cluster.control import NodeControl, StoreControl, forward_request, serve_control
     from apiserver.cluster.free_nodes import find_free_nodes
-    from apiserver.cluster.kubeconfig import build_kubeconfig, free_kubeconfig, write_kubeconfig
+    from apiserver.cluster.kubeconfig import build_kubeconfig, find_free_kubeconfig, write_kubeconfig
     from apiserver.cluster.manifest_check import Finding, Manifest, check_manifests, read_manifests
     from apiserver.cluster.node_host import run_container
     from apiserver.cluster.objects import ManifestError, ObjectCommands, load_manifests
     from apiserver.cluster.processes import ProcessFailed, SupervisedCluster
     from apiserver.cluster.real_nodes import RealNodes
     from apiserver.cluster.records import Records
-    from apiserver.cluster.runtimes import check_cloud, check_runtime, name_runtime, protect
+    from apiserver.cluster.runtimes import check_cloud, check_runtime, protect, runtime_name
     from apiserver.cluster.sync import LocalCluster
     from apiserver.cluster.system_pods import keep_system_pods
     from apiserver.cluster.waiting import STALL_S, wait_devices, wait_for, wait_nodes, wait_workloads

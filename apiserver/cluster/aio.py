@@ -23,7 +23,7 @@ from apiserver.cluster.components import Component, Components
 from apiserver.cluster.kubeconfig import build_kubeconfig
 from apiserver.cluster.objects import WAIT_S, ObjectCommands
 from apiserver.cluster.records import Records
-from apiserver.cluster.runtimes import add_implied_controllers, check_cloud, check_runtime, name_runtime, protect
+from apiserver.cluster.runtimes import add_implied_controllers, check_cloud, check_runtime, protect, runtime_name
 from apiserver.cluster.store_access import StoreAccess
 from apiserver.cluster.waiting import wait_nodes
 from apiserver.config import AccessConfig, ApiServerConfig, AuthorizationMode, Cloud, Runtime
@@ -174,7 +174,7 @@ class AsyncLocalCluster:
                 f"devices: only for simulated nodes; with the runtime {runtime}, real drivers publish them"
             )
         self._devices = DeviceSource(devices)
-        self._runtime = check_runtime(name_runtime(runtime, runtime_socket))
+        self._runtime = check_runtime(runtime_name(runtime, runtime_socket))
         self._member_count = members
         self._tune_gc = tune_gc
         self._host, self._port = host, port

@@ -20,7 +20,7 @@ log = logging.getLogger(__name__)
 
 INITIAL_BACKOFF_S = 1.0
 MAX_FAILURES = 5
-STEADY_S = 60.0
+BACKOFF_RESET_S = 60.0
 """A run of this length resets the failure count."""
 
 
@@ -33,11 +33,11 @@ async def keep_running(name: str, run: Callable[[], Awaitable[None]], clock: Tim
             await run()
             return
         except Exception as error:
-            failures = 1 if clock.monotonic_s() - started_s >= STEADY_S else failures + 1
+            failures = 1 if clock.monotonic_s() - started_s >= BACKOFF_RESET_S else failures + 1
             if failures == MAX_FAILURES:
                 log.error("%s failed %d times in a row, and is not started again", name, failures)
                 raise
-            delay_s = backoff_s(failures, INITIAL_BACKOFF_S, STEADY_S)
+            delay_s = backoff_s(failures, INITIAL_BACKOFF_S, BACKOFF_RESET_S)
             log.error("%s failed, and is started again in %g s", name, delay_s, exc_info=error)
         await clock.sleep(delay_s)
 

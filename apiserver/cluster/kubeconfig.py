@@ -81,7 +81,7 @@ def _may_replace(content: bytes) -> bool:
     return all(isinstance(entries, list) and len(entries) == 1 for entries in sections)  # nothing was merged into it
 
 
-def free_kubeconfig(path: Path) -> Path:
+def find_free_kubeconfig(path: Path) -> Path:
     """Returns the first of PATH, PATH-2, PATH-3, … that no running cluster has locked."""
     names = itertools.chain([path], (path.with_name(f"{path.name}-{number}") for number in itertools.count(2)))
     return next(name for name in names if not is_locked(name))

@@ -73,14 +73,14 @@ class Finding(NamedTuple):
 
     Attributes:
         problem: "unreadable", "rejected", "warning" or "not ready".
-        why: The message from the server, the scheduler or an Event.
+        message: The message from the server, the scheduler or an Event.
         is_mistake: False if the object waits for one that another controller creates later, such as the Secret of a
             certificate.
     """
 
     problem: str
     manifest: Manifest
-    why: str
+    message: str
     is_mistake: bool = True
 
 
@@ -98,8 +98,8 @@ def read_manifests(sources: Iterable[Path]) -> tuple[list[Manifest], list[Findin
             name = "standard input" if file == STDIN else str(file)
             for found in _read(file, is_named=file == source):
                 if isinstance(found, ManifestError):
-                    why = str(found).removeprefix(name).lstrip(":, ")
-                    findings.append(Finding("unreadable", Manifest(name, {}), why))
+                    message = str(found).removeprefix(name).lstrip(":, ")
+                    findings.append(Finding("unreadable", Manifest(name, {}), message))
                 else:
                     manifests.append(Manifest(name, found))
         if len(manifests) + len(findings) == count:
@@ -155,15 +155,17 @@ async def check_manifests(cluster: AsyncLocalCluster, manifests: Sequence[Manife
     ]
 
 
-def _unready_finding(manifest: Manifest, why: str, manifests: Sequence[Manifest]) -> Finding:
+def _unready_finding(manifest: Manifest, message: str, manifests: Sequence[Manifest]) -> Finding:
     """Returns the finding for an object that is not ready."""
-    missing = _MISSING.search(why)
+    missing = _MISSING.search(message)
     is_mountable = missing is not None and missing["kind"] != "service"
-    names = [missing["name"]] if missing else [*_strings(manifest.object["spec"]["selector"])] if NO_POD in why else []
+    names = (
+        [missing["name"]] if missing else [*_strings(manifest.object["spec"]["selector"])] if NO_POD in message else []
+    )
     for creator in manifests:
         if any(_may_create(creator.object, name, is_mountable=is_mountable) for name in names):
-            return Finding("warning", manifest, f"{why}; {creator} may create it", is_mistake=False)
-    return Finding("not ready", manifest, why)
+            return Finding("warning", manifest, f"{message}; {creator} may create it", is_mistake=False)
+    return Finding("not ready", manifest, message)
 
 
 def _may_create(obj: Object, name: str, *, is_mountable: bool) -> bool:

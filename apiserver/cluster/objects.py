@@ -32,7 +32,7 @@ from apiserver.diagnosis.conditions import explain_staleness, list_conditions, m
 from apiserver.diagnosis.progress import explain, find_unready
 from apiserver.errors import ServerUnreachableError, StatusError, ignoring
 from apiserver.objects.meta import encode_yaml
-from kvcluster.terminal import clean
+from kvcluster.terminal import sanitize
 
 WAIT_S = 30.0
 Until = str | Callable[[Object], object]
@@ -253,7 +253,7 @@ class ObjectCommands:
         except TimeoutError:
             expected = until if isinstance(until, str) else _name_of(until)
             why = await self._explain(resource.kind, last, until) or _describe(last)
-            raise TimeoutError(clean(f"{reference} is not {expected} after {timeout_s:g} s: {why}")) from None
+            raise TimeoutError(sanitize(f"{reference} is not {expected} after {timeout_s:g} s: {why}")) from None
         return last or {}
 
     async def why(self, reference: str = "", *, namespace: str | None = None) -> str:

@@ -259,7 +259,7 @@ class SupervisedCluster:
                 raise ClusterError("the only member of the store has exited, and its data was in memory")
         while True:
             await asyncio.sleep(MEMBER_CHECK_S)
-            for name, is_new in (await store.start_exited(besides=self._killed_members)).items():
+            for name, is_new in (await store.start_exited(exclude=self._killed_members)).items():
                 action = "replaced by a new member, because its data was in memory" if is_new else "started again"
                 log.warning("member %s of the store had exited, and was %s", name, action)
 
@@ -370,7 +370,7 @@ class SupervisedCluster:
         return self._store
 
     async def kill(self, name: str) -> None:
-        """Kills a process with SIGKILL; it stays down until `start_again`. Raises LookupError if it is not running.
+        """Kills a process with SIGKILL; it stays down until `restart_or_resume`. Raises LookupError if it is not running.
 
         Raises ValueError if the store would lose its data: in-memory members need a quorum, even to restart.
         """
@@ -390,7 +390,7 @@ class SupervisedCluster:
         await self.store.faults.kill(name)
 
     async def pause(self, name: str) -> None:
-        """Pauses a process with SIGSTOP until `start_again`. Raises LookupError if it is not running."""
+        """Pauses a process with SIGSTOP until `restart_or_resume`. Raises LookupError if it is not running."""
         if name not in self._should_run:
             await self.store.faults.pause(name)
             return
@@ -398,7 +398,7 @@ class SupervisedCluster:
         child.is_paused = True
         child.process.send_signal(signal.SIGSTOP)
 
-    async def start_again(self, name: str) -> None:
+    async def restart_or_resume(self, name: str) -> None:
         """Restarts a killed process, or resumes a paused one. Raises ValueError if the process is running."""
         paused = [child for child in self._children if child.name == name and child.is_paused]
         if paused:
@@ -452,7 +452,7 @@ class ProcessControl(Control):
     async def change(self, name: str, verb: str) -> None:
         cluster = self._cluster
         if name in (*COMPONENTS, *(member.name for member in cluster.store.members)):
-            await call({"kill": cluster.kill, "pause": cluster.pause, "start": cluster.start_again}, verb, name)
+            await call({"kill": cluster.kill, "pause": cluster.pause, "start": cluster.restart_or_resume}, verb, name)
             return
         request = Request("POST", f"/kvcluster/{name}/{verb}", {}, {}, b"", LOOPBACK_USER)
         response = await forward_request(self._nodes, request)

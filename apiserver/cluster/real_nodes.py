@@ -102,13 +102,13 @@ class RealNodes:
                 LocalInstanceController, instances=self._tasks, start=start, stop=self._remove
             ),
         }
-        manager = ControllerManager(self._client.acting_as(CLOUD_AGENT), self._clock, (), others=others)
+        manager = ControllerManager(self._client.with_user_agent(CLOUD_AGENT), self._clock, (), others=others)
         try:
             async with asyncio.TaskGroup() as group:
                 group.create_task(manager.run())
                 if isinstance(network, NodeNamespace):
                     group.create_task(
-                        ServiceProxy(self._client.acting_as(PROXY_AGENT), network, self._clock, SERVICES).run()
+                        ServiceProxy(self._client.with_user_agent(PROXY_AGENT), network, self._clock, SERVICES).run()
                     )
                 for index in self._indexes:
                     start(f"node-{index}")

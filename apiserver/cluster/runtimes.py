@@ -14,7 +14,7 @@ RUNTIMES = get_args(Runtime)
 """An internal runtime name is one of these, or "cri:PATH" for a container runtime that listens on that Unix socket."""
 
 
-def name_runtime(runtime: Runtime, socket: str | Path | None) -> str:
+def runtime_name(runtime: Runtime, socket: str | Path | None) -> str:
     """Returns the internal name of a runtime (see `RUNTIMES`). Raises ValueError for a socket without "cri"."""
     if socket is None:
         return runtime

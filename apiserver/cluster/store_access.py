@@ -70,10 +70,10 @@ class StoreAccess:
         return Path(self._private.name)
 
     def _make_certificates(self) -> None:
-        from kvcluster.security.pki import issue_client, issue_serving, make_authority, write_pair  # noqa: PLC0415 - cryptography is slow to load
+        from kvcluster.security.pki import issue_client, issue_serving, make_ca, write_pair  # noqa: PLC0415 - cryptography is slow to load
 
         directory = self._private_dir()
-        authority = make_authority("etcd-ca")
+        authority = make_ca("etcd-ca")
         (directory / "ca.crt").write_bytes(authority.certificate)  # the key is not kept: nothing more will be signed
         write_pair(directory, "server", issue_serving(authority, [HOST, "localhost"]))
         write_pair(directory, "client", issue_client(authority, "root"))

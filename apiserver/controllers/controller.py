@@ -46,9 +46,9 @@ class ControllerContext(NamedTuple):
     # Seconds until the garbage collector starts to watch every resource, unless its `begin` is called earlier.
     collect_after_s: float = 0.0
 
-    def acting_as(self, user_agent: str) -> ControllerContext:
+    def with_user_agent(self, user_agent: str) -> ControllerContext:
         """Returns a context whose requests carry this user agent."""
-        client = self.client.acting_as(user_agent)
+        client = self.client.with_user_agent(user_agent)
         return self._replace(client=client, recorder=partial(self.recorder, client=client))
 
 

@@ -173,7 +173,8 @@ class ControllerManager:
         # As upstream, each controller's user agent is the manager's, followed by the controller's name.
         agent = client.user_agent
         self.controllers = {
-            name: build(context.acting_as(f"{agent}/{name}") if agent else context) for name, build in chosen.items()
+            name: build(context.with_user_agent(f"{agent}/{name}") if agent else context)
+            for name, build in chosen.items()
         }
 
     async def run(self) -> None:

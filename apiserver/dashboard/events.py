@@ -98,7 +98,7 @@ def _describe(change: ObjectChange) -> Message:
         return {}
     is_slice = change.kind == "EndpointSlice"  # the line is about its Service
     key = f"Service/{service_of(change.object)}" if is_slice else f"{change.kind}/{key_of(change.object)}"
-    return {**activity._asdict(), "actor": activity.who, "key": key, "path": find_path(activity, change)}
+    return {**activity._asdict(), "actor": activity.actor_label, "key": key, "path": find_path(activity, change)}
 
 
 async def _poll_store(client: Client) -> Message:

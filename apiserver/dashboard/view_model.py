@@ -17,7 +17,7 @@ from apiserver.client import (
 )
 from apiserver.diagnosis.changes import ObjectChange
 from apiserver.diagnosis.known_objects import RESOURCES, WORKLOADS
-from apiserver.diagnosis.readiness import SERVICE_NAME, find_state, rate_pod
+from apiserver.diagnosis.readiness import SERVICE_NAME, classify_pod, find_state
 from apiserver.objects.kinds import catalog
 from apiserver.objects.kinds.core.node import node_status
 from apiserver.objects.kinds.core.pod_row import summarize_pod
@@ -120,7 +120,7 @@ class ViewModel:
             "state": summary.status,
             "ready": summary.ready,
             "restarts": summary.restarts,
-            "mark": rate_pod(pod),
+            "mark": classify_pod(pod),
             "cpu": requests.get("cpu", 0),
             "memory": requests.get("memory", 0),
             "devices": [] if has_finished else find_devices(pod),

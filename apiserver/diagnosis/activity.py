@@ -14,7 +14,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from apiserver.client import Object, controller_of, is_finished, is_ready
-from apiserver.diagnosis.authors import find_author, name_author
+from apiserver.diagnosis.authors import author_name, find_author
 from apiserver.diagnosis.changes import ObjectChange
 from apiserver.diagnosis.differences import differences, is_removal
 from apiserver.diagnosis.readiness import SERVICE_NAME, name_of
@@ -36,12 +36,12 @@ class Activity(NamedTuple):
     detail: str = ""
 
     @property
-    def who(self) -> str:
+    def actor_label(self) -> str:
         """The actor, or a placeholder if it is unknown."""
         return self.actor or "unknown client"
 
     def __str__(self) -> str:
-        return " ".join(filter(None, (self.who, *self[1:])))
+        return " ".join(filter(None, (self.actor_label, *self[1:])))
 
 
 def describe_change(change: ObjectChange) -> Activity | None:
@@ -128,7 +128,7 @@ def _describe_node(old: Object, new: Object) -> Activity | None:
     if is_ready(old) == is_ready(new):
         return None
     if is_ready(new):
-        return Activity(name_author("kubelet", "Node", new), "reports", "", "Ready")
+        return Activity(author_name("kubelet", "Node", new), "reports", "", "Ready")
     return Activity(NODE_CONTROLLER, "reports", "", "not Ready")
 
 
@@ -169,4 +169,4 @@ def _devices(claim: Object) -> list[str]:
 def _author_of(kind: str, obj: Object, path: str) -> str:
     """Returns the author of a field according to managedFields; "" if unknown."""
     manager = find_author(obj, path).get("manager", "")
-    return name_author(manager, kind, obj) if manager else ""
+    return author_name(manager, kind, obj) if manager else ""

@@ -36,7 +36,7 @@ ADMIN = "kubernetes-admin"
 _ACCOUNT = "system:serviceaccount:"
 
 
-def name_author(manager: str, kind: str, obj: Object, *, user: str = "", user_agent: str = "") -> str:
+def author_name(manager: str, kind: str, obj: Object, *, user: str = "", user_agent: str = "") -> str:
     """Returns the display name for the writer of `obj`. `manager` is its field manager, or "" if it named none."""
     manager = manager or user_agent.partition("/")[0]
     if not manager:
@@ -44,7 +44,7 @@ def name_author(manager: str, kind: str, obj: Object, *, user: str = "", user_ag
     if manager == "kubelet":
         return f"{manager} {_node_of(kind, obj)}".rstrip()
     if manager == CONTROLLERS:
-        return _name_controller(user_agent) or _guess_controller(kind, obj)
+        return _controller_name(user_agent) or _guess_controller(kind, obj)
     if manager.startswith("kubectl-"):  # such as kubectl-create
         manager = "kubectl"
     if user.startswith(_ACCOUNT):
@@ -60,7 +60,7 @@ def _node_of(kind: str, obj: Object) -> str:
 
 
 @cache
-def _name_controller(user_agent: str) -> str:
+def _controller_name(user_agent: str) -> str:
     """Returns the controller that a user agent such as kube-controller-manager/…/replicaset-controller names, or ""."""
     from apiserver.objects.kinds import catalog  # noqa: PLC0415 - it loads every kind
 

@@ -21,7 +21,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from apiserver.client import Client, InformerFactory, Object, Objects, key_of
-from apiserver.diagnosis.authors import API_SERVER, ETCD_CLIENT, find_author, name_author
+from apiserver.diagnosis.authors import API_SERVER, ETCD_CLIENT, author_name, find_author
 from apiserver.errors import ServerUnreachableError, StatusError, ignoring
 from apiserver.objects.meta import parse_time
 
@@ -144,7 +144,7 @@ class Changes:
         for change in changes:
             write = dict(writes.get(str(change.revision)) or {})
             last_s = write.pop("time", 0.0) or now_s or max(last_s, _time_of(change.object))
-            author = name_author(kind=change.kind, obj=change.object, **write) if write else ""
+            author = author_name(kind=change.kind, obj=change.object, **write) if write else ""
             if not write and change.new is None and 0 < first < change.revision:  # the deletion bypassed the API server
                 author = API_SERVER if change.kind == "Event" else ETCD_CLIENT  # events expire
             found.append(change._replace(author=author, time_s=last_s))

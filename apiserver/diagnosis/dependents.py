@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Mapping
 
 from apiserver.client import Object, find_condition, is_ready
 from apiserver.diagnosis.known_objects import KnownObjects
-from apiserver.diagnosis.readiness import NOT_SEEN, SCALED, Obstacle, find_state
+from apiserver.diagnosis.readiness import NOT_OBSERVED, SCALED, Obstacle, find_state
 from apiserver.objects.meta import LabelSelector, label_selector_of
 
 Explain = Callable[[str, Object], Obstacle | None]
@@ -23,8 +23,8 @@ def _explain_node(_: KnownObjects, __: Explain, node: Object) -> Obstacle | None
 
 def _explain_pvc(known: KnownObjects, _: Explain, pvc: Object) -> Obstacle | None:
     """Explains an unbound PVC by its last Event. Without an Event, the PVC is only waiting for its first consumer."""
-    state, why = find_state("PersistentVolumeClaim", pvc), known.last_event(pvc)
-    return Obstacle(state, why, pvc) if state and why else None
+    state, explanation = find_state("PersistentVolumeClaim", pvc), known.last_event(pvc)
+    return Obstacle(state, explanation, pvc) if state and explanation else None
 
 
 def _explain_selector(known: KnownObjects, explain: Explain, obj: Object, selector: LabelSelector) -> Obstacle | None:
@@ -95,7 +95,7 @@ def _explain_hpa(known: KnownObjects, explain: Explain, hpa: Object) -> Obstacle
     if found is not None and (cause := explain(kind, found)):
         return cause._replace(state=f"{kind.lower()}/{name}: {cause.state}")
     if not (hpa.get("status") or {}).get("conditions"):
-        return Obstacle(NOT_SEEN, "", hpa)
+        return Obstacle(NOT_OBSERVED, "", hpa)
     able, active = find_condition(hpa, "AbleToScale") or {}, find_condition(hpa, "ScalingActive") or {}
     for condition in (able, active if active.get("reason") == "FailedGetResourceMetric" else {}):
         if condition.get("status") == "False":

@@ -14,10 +14,10 @@ import json
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from kvcluster.terminal import to_line
+from kvcluster.terminal import sanitize_line
 
 MAX_VALUE_CHARS = 100
-BOOKKEEPING = frozenset(
+IGNORED_FIELDS = frozenset(
     ["managedFields", "resourceVersion", "generation", "observedGeneration", "deletionGracePeriodSeconds"]
     + ["lastTransitionTime", "lastProbeTime", "lastUpdateTime", "lastHeartbeatTime"]
     + ["endpoints.kubernetes.io/last-change-trigger-time", "containerID"]
@@ -33,7 +33,7 @@ ADDRESSES = ("ip", "addresses")
 
 
 def differences(old: Any, new: Any, path: str = "") -> Iterator[str]:
-    """Yields a line for each changed field that is not in BOOKKEEPING. None stands for an absent field."""
+    """Yields a line for each changed field that is not in IGNORED_FIELDS. None stands for an absent field."""
     if old == new:
         return
     if _is_condition(old) or _is_condition(new):
@@ -48,7 +48,7 @@ def differences(old: Any, new: Any, path: str = "") -> Iterator[str]:
     if _both_are(dict, old, new):
         old, new = old or {}, new or {}
         for field in {**old, **new}:
-            if field not in BOOKKEEPING:
+            if field not in IGNORED_FIELDS:
                 yield from differences(old.get(field), new.get(field), _join(path, field))
         return
     if _both_are(list, old, new):
@@ -143,11 +143,11 @@ def _format_value(value: Any) -> str:
     if _is_state(value):
         ((state, details),) = value.items()
         code = f"exit code {details['exitCode']}" if "exitCode" in details else ""
-        why = ": ".join(filter(None, (code, details.get("reason"), details.get("message"))))
-        return _truncate(f"{state} ({why})" if why else state)
+        explanation = ": ".join(filter(None, (code, details.get("reason"), details.get("message"))))
+        return _truncate(f"{state} ({explanation})" if explanation else state)
     if _is_condition(value):
-        why = ": ".join(filter(None, (value.get("reason"), value.get("message"))))
-        return to_line(f"{value['status']} ({why})" if why else str(value["status"]))
+        explanation = ": ".join(filter(None, (value.get("reason"), value.get("message"))))
+        return sanitize_line(f"{value['status']} ({explanation})" if explanation else str(value["status"]))
     return _truncate(_serialize(value))
 
 
@@ -158,4 +158,4 @@ def _serialize(value: Any) -> str:
 
 
 def _truncate(line: str) -> str:
-    return to_line(line if len(line) <= MAX_VALUE_CHARS else f"{line[:MAX_VALUE_CHARS]}…")
+    return sanitize_line(line if len(line) <= MAX_VALUE_CHARS else f"{line[:MAX_VALUE_CHARS]}…")

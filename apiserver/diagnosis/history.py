@@ -23,7 +23,7 @@ from typing import Any, NamedTuple
 
 from apiserver.client import Client as ApiClient
 from apiserver.client import Object, ResourceName, find_condition
-from apiserver.diagnosis.authors import find_author, name_author, select_fields
+from apiserver.diagnosis.authors import author_name, find_author, select_fields
 from apiserver.diagnosis.changes import query_server
 from apiserver.diagnosis.differences import differences, is_removal
 from apiserver.objects.kinds import Catalog, Resource
@@ -32,7 +32,7 @@ from apiserver.server.registry import Writers, convert_stored
 from kvcluster.client import Client, Event
 from kvcluster.errors import CompactedError
 
-FREQUENT = ("events", "leases")
+HIGH_CHURN_RESOURCES = ("events", "leases")
 """Resources that a history of all objects omits, because they change constantly."""
 MIN_LINES = 5
 """The minimum number of lines that `History.about` shows for an object, if it has that many."""
@@ -65,12 +65,12 @@ class HistoryEntry(NamedTuple):
 
     def __str__(self) -> str:
         time = self.time or " " * TIME_WIDTH
-        head = (
+        heading = (
             f"{time}  {self.action}"
             + f" by {self.by}" * bool(self.by)
             + f" ({self.subresource})" * bool(self.subresource)
         )
-        return "\n".join([head, *(" " * len(time) + f"    {line}" for line in self.differences)])
+        return "\n".join([heading, *(" " * len(time) + f"    {line}" for line in self.differences)])
 
 
 class History(list[HistoryEntry]):
@@ -158,7 +158,7 @@ def build_history(events: Iterable[Event], writers: Writers, catalog: Catalog, o
     history = History()
     for event in events:
         resource, namespace, name = _parse_key(event.kv.key, resources)
-        if resource is None or (event.kv.key != only if only else resource.plural in FREQUENT):
+        if resource is None or (event.kv.key != only if only else resource.plural in HIGH_CHURN_RESOURCES):
             continue
         before, now = event.prev_kv, None if event.is_delete else event.kv
         write = writers.find(event.kv.mod_revision)
@@ -170,7 +170,7 @@ def build_history(events: Iterable[Event], writers: Writers, catalog: Catalog, o
         if old and new:
             lines = list(differences(old, new))
             if not lines or (lines[0].startswith(DELETION) and "deletionTimestamp" in old["metadata"]):
-                continue  # only BOOKKEEPING has changed, or the deadline of a pending deletion
+                continue  # only IGNORED_FIELDS has changed, or the deadline of a pending deletion
             if resource.plural == REDACTED:
                 lines = [f"{line.partition(': ')[0]}: changed" for line in lines]
         action = "deleted" if now is None else "created" if now.version == 1 else "changed"
@@ -178,7 +178,7 @@ def build_history(events: Iterable[Event], writers: Writers, catalog: Catalog, o
         assert obj is not None
         if write is not None:
             time_s, (user, user_agent, manager, subresource) = write
-            by = name_author(manager, resource.kind, obj, user=user, user_agent=user_agent)
+            by = author_name(manager, resource.kind, obj, user=user, user_agent=user_agent)
             author = by, subresource, format_local_time(time_s)[11:]
         else:
             author = _read_author(resource.kind, new, lines) if new else ("", "", "")
@@ -199,7 +199,7 @@ def _read_author(kind: str, obj: Object, lines: Sequence[str]) -> tuple[str, str
     if lines and not written:
         return "", "", ""
     author = find_author(obj, written[0] if written else "")
-    by = name_author(author["manager"], kind, obj) if author.get("manager") else ""
+    by = author_name(author["manager"], kind, obj) if author.get("manager") else ""
     return by, author.get("subresource", ""), _format_time(author.get("time"))[11:]
 
 

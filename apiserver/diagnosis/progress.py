@@ -19,7 +19,7 @@ from apiserver.client import Client, Object, controller_of, is_deleting, is_fini
 from apiserver.diagnosis.conditions import explain_staleness, match_condition
 from apiserver.diagnosis.dependents import EXPLAIN
 from apiserver.diagnosis.known_objects import RESOURCES, WORKLOADS, KnownObjects
-from apiserver.diagnosis.readiness import NOT_SEEN, Obstacle, explain_pod, find_state, name_of
+from apiserver.diagnosis.readiness import NOT_OBSERVED, Obstacle, explain_pod, find_state, name_of
 from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.objects.meta import split_api_version
 from apiserver.scheduler import Simulation
@@ -79,14 +79,14 @@ class ReadinessExplainer:
         state, metadata = find_state(kind, obj), obj["metadata"]
         if not state:
             return None
-        cause = [found for each in self._known.children(obj) if (found := self.explain(*each)) and found.why]
+        cause = [found for each in self._known.children(obj) if (found := self.explain(*each)) and found.explanation]
         if cause:
             return cause[-1]._replace(state=state)
-        why = self._known.last_event(obj)
+        explanation = self._known.last_event(obj)
         observed = (obj.get("status") or {}).get("observedGeneration", 0)
-        if not why and kind != "Job" and observed < metadata.get("generation", 0):
-            why = NOT_SEEN
-        return Obstacle(state, why, obj)
+        if not explanation and kind != "Job" and observed < metadata.get("generation", 0):
+            explanation = NOT_OBSERVED
+        return Obstacle(state, explanation, obj)
 
     def _explain_pod(self, pod: Object) -> Obstacle | None:
         state, namespace = find_state("Pod", pod), pod["metadata"]["namespace"]
@@ -94,14 +94,14 @@ class ReadinessExplainer:
             return None
         node = self._known.find("Node", "", pod["spec"].get("nodeName", ""))
         if node is not None and not is_finished(pod) and (cause := self.explain("Node", node)):
-            return cause._replace(state=state, why=f"node/{node['metadata']['name']} is {cause}")
-        why = explain_pod(pod, self._known.warnings(pod))
+            return cause._replace(state=state, explanation=f"node/{node['metadata']['name']} is {cause}")
+        explanation = explain_pod(pod, self._known.warnings(pod))
         for volume in pod["spec"].get("volumes") or ():
             name = (volume.get("persistentVolumeClaim") or {}).get("claimName", "")
             claim = self._known.find("PersistentVolumeClaim", namespace, name)
             if claim is not None and (cause := self.explain("PersistentVolumeClaim", claim)):
-                return cause._replace(state=state, why=f"{why} persistentvolumeclaim/{name} is {cause}")
-        return Obstacle(state, why, pod)
+                return cause._replace(state=state, explanation=f"{explanation} persistentvolumeclaim/{name} is {cause}")
+        return Obstacle(state, explanation, pod)
 
 
 def _is_builtin_kind(kind: str, obj: Object) -> bool:
@@ -161,7 +161,11 @@ async def explain(client: Client, kind: str, obj: Object) -> Obstacle | None:
 
 async def _add_devices(client: Client, obstacle: Obstacle) -> Obstacle:
     devices = await explain_devices(client, obstacle.source)
-    return obstacle._replace(why=f"{obstacle.why}; {devices}") if devices and devices not in obstacle.why else obstacle
+    return (
+        obstacle._replace(explanation=f"{obstacle.explanation}; {devices}")
+        if devices and devices not in obstacle.explanation
+        else obstacle
+    )
 
 
 async def explain_devices(client: Client, pod: Object) -> str:

@@ -23,7 +23,7 @@ STARTING = ("", "ContainerCreating", "PodInitializing")
 WAITING = re.compile("Pending|ContainerCreating|PodInitializing|SchedulingGated|Running|NotReady|Init:[0-9]+/[0-9]+")
 """The values of the STATUS column for pods that only need more time."""
 NOT_COMPLETE = "not complete"
-NOT_SEEN = "no controller has looked at it yet"
+NOT_OBSERVED = "no controller has looked at it yet"
 _PREEMPTION = re.compile(r"(?<=\.) ([^.]*preemption: .*|not found)$", re.S)
 """The preemption suffix of the scheduler's message for an unschedulable pod."""
 
@@ -33,22 +33,26 @@ class Obstacle(NamedTuple):
 
     Attributes:
         state: The object's progress, such as "1 of 3 pods are ready".
-        why: The cause; "" if none is reported.
+        explanation: The cause; "" if none is reported.
         source: The object that the cause refers to, which may be a dependency.
     """
 
     state: str
-    why: str
+    explanation: str
     source: Object
 
     @property
     def is_working(self) -> bool:
         """Whether this is normal progress: a Job is running, which may take hours, or an HPA has just been created."""
-        return self.state in (NOT_COMPLETE, NOT_SEEN) and not self.why
+        return self.state in (NOT_COMPLETE, NOT_OBSERVED) and not self.explanation
 
     def __str__(self) -> str:
         """Returns the state and the cause on one line."""
-        line = self.why if self.state in self.why else ": ".join(filter(None, (self.state, self.why)))
+        line = (
+            self.explanation
+            if self.state in self.explanation
+            else ": ".join(filter(None, (self.state, self.explanation)))
+        )
         return " ".join(line.split())
 
 
@@ -81,7 +85,7 @@ def find_state(kind: str, obj: Object) -> str:
     return _count_pods(kind, spec, status) or (explain_staleness(obj) if is_observed else "it has no status yet")
 
 
-def rate_pod(pod: Object) -> str:
+def classify_pod(pod: Object) -> str:
     """Classifies a pod as "ready", "done", "ending", "waiting" or "problem"."""
     if is_deleting(pod):
         return "ending"  # a terminating container may exit with an error

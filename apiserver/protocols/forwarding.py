@@ -123,10 +123,10 @@ class _DatagramRelay(asyncio.DatagramProtocol):
         if len(self._clients) >= MAX_CLIENTS:
             self._close(next(iter(self._clients)))
         target = self._connect()
-        asyncio.get_running_loop().add_reader(target, self._relay_reply, target, client)
+        asyncio.get_running_loop().add_reader(target, self._relay_response, target, client)
         return target
 
-    def _relay_reply(self, target: socket.socket, client: tuple[str, int]) -> None:
+    def _relay_response(self, target: socket.socket, client: tuple[str, int]) -> None:
         with contextlib.suppress(OSError):
             self._transport.sendto(target.recv(_MAX_DATAGRAM_BYTES), client)
 

@@ -33,7 +33,7 @@ class UpgradedConnection(NamedTuple):
         """Writes with backpressure. Raises ConnectionError if the client has disconnected."""
         await _write(self.writer, data)
 
-    async def hang_up(self) -> None:
+    async def close_gracefully(self) -> None:
         """Closes the connection gracefully, after the client has read everything.
 
         Data that the client still sends is discarded: unread data would reset the connection, and the client would lose
@@ -113,7 +113,7 @@ async def join(
             for task in copying:
                 task.cancel()
             await asyncio.gather(*copying, return_exceptions=True)
-        await client.hang_up()
+        await client.close_gracefully()
         return client.response
     finally:
         writer.close()
@@ -140,7 +140,7 @@ async def _write(writer: asyncio.StreamWriter, data: bytes) -> None:
 # Protocols inside an upgraded connection ------------------------------------------------------------------------------
 
 SPDY_HEADER = "X-Stream-Protocol-Version"
-SOCKET_HEADER = "Sec-WebSocket-Protocol"
+WEBSOCKET_HEADER = "Sec-WebSocket-Protocol"
 
 
 def choose_protocol(request: web.BaseRequest, supported: Sequence[str]) -> str | None:
@@ -151,7 +151,7 @@ def choose_protocol(request: web.BaseRequest, supported: Sequence[str]) -> str |
 
     Upstream: apimachinery/pkg/util/httpstream/wsstream.
     """
-    header = SPDY_HEADER if request.headers.get("Upgrade", "").lower() == "spdy/3.1" else SOCKET_HEADER
+    header = SPDY_HEADER if request.headers.get("Upgrade", "").lower() == "spdy/3.1" else WEBSOCKET_HEADER
     names = [name.strip() for value in request.headers.getall(header, []) for name in value.split(",")]
     offered = [name for name in names if name] or [""]
     return (
@@ -163,7 +163,7 @@ def choose_protocol(request: web.BaseRequest, supported: Sequence[str]) -> str |
 
 def reject_protocol(request: web.BaseRequest, supported: Sequence[str]) -> web.Response:
     """Returns the 403 response for a client that offers only unsupported protocols."""
-    offered = ", ".join(value for name in (SOCKET_HEADER, SPDY_HEADER) for value in request.headers.getall(name, []))
+    offered = ", ".join(value for name in (WEBSOCKET_HEADER, SPDY_HEADER) for value in request.headers.getall(name, []))
     message = (
         f"the server does not speak the requested protocols: {offered}; it knows {', '.join(filter(None, supported))}"
     )

@@ -19,7 +19,7 @@ from wsproto.events import BytesMessage, CloseConnection, Message, Ping, TextMes
 from wsproto.frame_protocol import CloseReason
 from wsproto.utilities import generate_accept_token
 
-from apiserver.protocols.upgrading import LINGER_S, SOCKET_HEADER, UpgradedConnection, upgrade
+from apiserver.protocols.upgrading import LINGER_S, WEBSOCKET_HEADER, UpgradedConnection, upgrade
 
 MAX_MESSAGE_BYTES = 32 * 1024 * 1024
 """The maximum message size, as in Kubernetes. A client that sends a longer message is disconnected."""
@@ -81,13 +81,13 @@ class WebSocket:
             raise ConnectionResetError("the client has disconnected")
         await self._connection.write(self._frames.send(_message(data, is_text)))
 
-    def write_now(self, data: bytes, *, is_text: bool = False) -> None:
-        """Sends a message without backpressure; see waiting_bytes. Does nothing if the client has disconnected."""
+    def write_nowait(self, data: bytes, *, is_text: bool = False) -> None:
+        """Sends a message without backpressure; see buffered_bytes. Does nothing if the client has disconnected."""
         if self._frames.state is ConnectionState.OPEN and not self._connection.writer.is_closing():
             self._connection.writer.write(self._frames.send(_message(data, is_text)))
 
     @property
-    def waiting_bytes(self) -> int:
+    def buffered_bytes(self) -> int:
         """The number of buffered bytes that the client has not read yet."""
         return self._connection.writer.transport.get_write_buffer_size()
 
@@ -113,7 +113,7 @@ def _message(data: bytes, is_text: bool) -> Message[Any]:
     return TextMessage(data.decode()) if is_text else BytesMessage(data)
 
 
-async def upgrade_to_socket(request: web.BaseRequest, protocol: str) -> WebSocket:
+async def upgrade_to_websocket(request: web.BaseRequest, protocol: str) -> WebSocket:
     """Upgrades to a WebSocket with the subprotocol from `choose_protocol`.
 
     Raises HTTPBadRequest if the request is not a valid handshake.
@@ -124,5 +124,5 @@ async def upgrade_to_socket(request: web.BaseRequest, protocol: str) -> WebSocke
     accept = generate_accept_token(key.encode()).decode()
     headers = {"Connection": "Upgrade", "Upgrade": "websocket", "Sec-WebSocket-Accept": accept}
     if protocol:
-        headers[SOCKET_HEADER] = protocol
+        headers[WEBSOCKET_HEADER] = protocol
     return WebSocket(await upgrade(request, headers))

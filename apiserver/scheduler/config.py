@@ -29,7 +29,7 @@ from apiserver.scheduler.profile import (
     name_of,
     split_weight,
 )
-from kvcluster.configuration.settings import show_changes
+from kvcluster.configuration.settings import repr_non_defaults
 
 
 class ProfileConfig(NamedTuple):
@@ -93,7 +93,7 @@ class SchedulerConfig(NamedTuple):
     plugin_limit_s: float = 5.0
 
     def __repr__(self) -> str:
-        return show_changes(self)
+        return repr_non_defaults(self)
 
 
 def check_config(config: SchedulerConfig) -> None:

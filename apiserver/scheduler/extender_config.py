@@ -22,7 +22,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from kvcluster.configuration.settings import show_changes
+from kvcluster.configuration.settings import repr_non_defaults
 
 
 class ExtenderConfig(NamedTuple):
@@ -77,4 +77,4 @@ class ExtenderConfig(NamedTuple):
     key_data: bytes = b""
 
     def __repr__(self) -> str:
-        return show_changes(self._replace(key_data=self.key_data and b"hidden"))
+        return repr_non_defaults(self._replace(key_data=self.key_data and b"hidden"))

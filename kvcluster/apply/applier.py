@@ -31,7 +31,7 @@ from kvcluster.apply.requests import KeyRead, parse_put
 from kvcluster.apply.state import State
 from kvcluster.apply.txn import apply_txn
 from kvcluster.apply.txn_plan import TxnPlan, parse_txn
-from kvcluster.auth import NOBODY
+from kvcluster.auth import ANONYMOUS
 from kvcluster.errors import EtcdError, UnreadableEntryError
 
 # op → (payload parser, handler)
@@ -110,7 +110,7 @@ class Applier:
 
         If the entry contains a user, `parsed` is (user, message).
         """
-        state, auth_info = self.state, NOBODY
+        state, auth_info = self.state, ANONYMOUS
         try:
             if op >= ops.AUTHORIZED:
                 op -= ops.AUTHORIZED
@@ -133,12 +133,12 @@ class Applier:
     def range(self, request: KeyRead | pb.RangeRequest) -> Applied:
         """Reads this member's own state: serializable, or linearizable after a read barrier."""
         try:
-            revision, pieces = self.range_pieces(request)
+            revision, pieces = self.range_chunks(request)
         except EtcdError as error:
             return Applied(self.state.store.revision, b"", error)
         return Applied(revision, b"".join(pieces))
 
-    def range_pieces(self, request: KeyRead | pb.RangeRequest) -> tuple[int, list[bytes]]:
+    def range_chunks(self, request: KeyRead | pb.RangeRequest) -> tuple[int, list[bytes]]:
         """Like `range`, but does not copy large values: returns (revision, chunks of the body).
 
         Raises CompactedError or FutureRevisionError.

@@ -23,10 +23,10 @@ from kvcluster.errors import InvalidAuthManagementError, PermissionNotGivenError
 _IDENTITY_HEADER: Final = struct.Struct(">QH")
 
 
-def encode_identity(who: AuthInfo) -> bytes:
+def encode_identity(auth_info: AuthInfo) -> bytes:
     """Encodes the user, which goes between an entry's header and the request: revision, name length, name."""
-    name = who.user.encode()
-    return _IDENTITY_HEADER.pack(who.revision, len(name)) + name
+    name = auth_info.user.encode()
+    return _IDENTITY_HEADER.pack(auth_info.revision, len(name)) + name
 
 
 def split_identity(data: bytes) -> tuple[AuthInfo, bytes]:
@@ -39,61 +39,61 @@ def split_identity(data: bytes) -> tuple[AuthInfo, bytes]:
 # ---- authorization ----
 
 
-def _check_put(state: State, who: AuthInfo, request: Any) -> None:
+def _check_put(state: State, auth_info: AuthInfo, request: Any) -> None:
     """Authorizes a put. Attaching a key to a lease requires write permission on all keys of that lease."""
     auth = state.auth
-    auth.check_put(who, request.key)
+    auth.check_put(auth_info, request.key)
     if request.lease:
-        check_lease_keys(state, who, request.lease)
+        check_lease_keys(state, auth_info, request.lease)
     if request.prev_kv:
-        auth.check_range(who, request.key)
+        auth.check_range(auth_info, request.key)
 
 
-def _check_delete_range(state: State, who: AuthInfo, request: pb.DeleteRangeRequest) -> None:
-    state.auth.check_put(who, request.key, request.range_end)
+def _check_delete_range(state: State, auth_info: AuthInfo, request: pb.DeleteRangeRequest) -> None:
+    state.auth.check_put(auth_info, request.key, request.range_end)
     if request.prev_kv:
-        state.auth.check_range(who, request.key, request.range_end)
+        state.auth.check_range(auth_info, request.key, request.range_end)
 
 
-def _check_txn(state: State, who: AuthInfo, request: pb.TxnRequest | TxnPlan) -> None:
+def _check_txn(state: State, auth_info: AuthInfo, request: pb.TxnRequest | TxnPlan) -> None:
     """Authorizes both branches of a transaction, and nested transactions. Compares count as reads."""
     plan = request if isinstance(request, TxnPlan) else plan_txn(request)
-    check_txn_access(state, who, plan)
+    check_txn_access(state, auth_info, plan)
 
 
-def check_txn_access(state: State, who: AuthInfo, plan: TxnPlan) -> None:
-    """Authorizes a transaction for `who`. Raises the errors of AuthStore.check_range."""
+def check_txn_access(state: State, auth_info: AuthInfo, plan: TxnPlan) -> None:
+    """Authorizes a transaction for `auth_info`. Raises the errors of AuthStore.check_range."""
     for compare in plan.compares:
-        state.auth.check_range(who, compare.key, compare.range_end)
+        state.auth.check_range(auth_info, compare.key, compare.range_end)
     for op in (*plan.success, *plan.failure):
-        _check_op(state, who, op)
+        _check_op(state, auth_info, op)
 
 
-def _check_op(state: State, who: AuthInfo, op: Op) -> None:
+def _check_op(state: State, auth_info: AuthInfo, op: Op) -> None:
     kind, request = op
     if kind == RANGE:
-        state.auth.check_range(who, request.key, request.range_end)
+        state.auth.check_range(auth_info, request.key, request.range_end)
     elif kind == PUT:
-        _check_put(state, who, request)
+        _check_put(state, auth_info, request)
     elif kind == DELETE_RANGE:
-        _check_delete_range(state, who, request)
+        _check_delete_range(state, auth_info, request)
     elif kind == TXN:
-        check_txn_access(state, who, request)
+        check_txn_access(state, auth_info, request)
 
 
-def check_lease_keys(state: State, who: AuthInfo, lease: int) -> None:
-    """Checks that `who` may write all keys of a lease. Does nothing if the lease does not exist."""
+def check_lease_keys(state: State, auth_info: AuthInfo, lease: int) -> None:
+    """Checks that `auth_info` may write all keys of a lease. Does nothing if the lease does not exist."""
     found = state.lessor.find(lease)
     for key in found.keys if found is not None else ():
-        state.auth.check_put(who, key)
+        state.auth.check_put(auth_info, key)
 
 
-def _check_authenticated(state: State, who: AuthInfo, request: Any) -> None:
-    state.auth.check_authenticated(who)
+def _check_authenticated(state: State, auth_info: AuthInfo, request: Any) -> None:
+    state.auth.check_authenticated(auth_info)
 
 
-def _check_admin(state: State, who: AuthInfo, request: Any) -> None:
-    state.auth.check_admin(who)
+def _check_admin(state: State, auth_info: AuthInfo, request: Any) -> None:
+    state.auth.check_admin(auth_info)
 
 
 _CHECKS: Final[dict[int, Callable[[State, AuthInfo, Any], None]]] = {
@@ -102,16 +102,16 @@ _CHECKS: Final[dict[int, Callable[[State, AuthInfo, Any], None]]] = {
     ops.TXN: _check_txn,
     ops.COMPACT: _check_admin,
     ops.LEASE_GRANT: _check_authenticated,
-    ops.LEASE_REVOKE: lambda state, who, request: check_lease_keys(state, who, request.ID),
+    ops.LEASE_REVOKE: lambda state, auth_info, request: check_lease_keys(state, auth_info, request.ID),
     **dict.fromkeys(ops.AUTH_OPS - {ops.AUTHENTICATE}, _check_admin),
 }
 
 
-def check_access(state: State, op: int, who: AuthInfo, request: Any) -> None:
+def check_access(state: State, op: int, auth_info: AuthInfo, request: Any) -> None:
     """Authorizes an entry for its user, or raises an error. Operations without a check originate in the server."""
     check = _CHECKS.get(op)
     if check is not None:
-        check(state, who, request)
+        check(state, auth_info, request)
 
 
 # ---- changes ----

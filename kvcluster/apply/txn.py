@@ -46,7 +46,7 @@ LEASE_TARGET: Final = 4
 _OPERATORS: Final[tuple[Callable[[Any, Any], bool], ...]] = (eq, gt, lt, ne)
 
 
-def _holds_for(kv: KeyValue | None, condition: ParsedCompare) -> bool:
+def _compare_kv(kv: KeyValue | None, condition: ParsedCompare) -> bool:
     """Evaluates a compare for one key.
 
     A missing operand counts as zero or empty. As in etcd, an unknown target compares as equal, and an unknown operator
@@ -75,9 +75,9 @@ def condition_holds(store: Store, condition: ParsedCompare) -> bool:
     """Evaluates a compare. It must hold for all keys of a range; an empty range counts as one missing key."""
     key, range_end, _, _, _ = condition
     if not range_end:
-        return _holds_for(store.get(key), condition)
+        return _compare_kv(store.get(key), condition)
     kvs = store.range(key, range_end).kvs
-    return all(_holds_for(kv, condition) for kv in kvs) if kvs else _holds_for(None, condition)
+    return all(_compare_kv(kv, condition) for kv in kvs) if kvs else _compare_kv(None, condition)
 
 
 def _choose(store: Store, plan: TxnPlan, choices: list[bool]) -> list[Op]:

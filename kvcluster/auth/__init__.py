@@ -5,4 +5,4 @@ ranges    the set of keys that several permissions cover together
 """
 
 from kvcluster.auth.ranges import KeyRanges
-from kvcluster.auth.store import NOBODY, READ, READWRITE, ROOT, SYSTEM, WRITE, AuthInfo, AuthStore, KeyPermission
+from kvcluster.auth.store import ANONYMOUS, READ, READWRITE, ROOT, SYSTEM, WRITE, AuthInfo, AuthStore, KeyPermission

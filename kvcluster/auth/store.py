@@ -54,7 +54,7 @@ class AuthInfo(NamedTuple):
     revision: int
 
 
-NOBODY: Final = AuthInfo("", 0)
+ANONYMOUS: Final = AuthInfo("", 0)
 SYSTEM: Final = AuthInfo(ROOT, 1 << 62)
 """The server's own identity, for lease expiry, compaction, and clients embedded in the same process."""
 
@@ -285,27 +285,27 @@ class AuthStore:
         self.password_hash(name)
         self.tokens[token] = name
 
-    def is_current(self, who: AuthInfo) -> bool:
-        """Whether the user exists and has the same password as when the token of `who` was issued."""
-        user = self._users.get(who.user)
-        return user is not None and who.revision >= user.since
+    def is_current(self, auth_info: AuthInfo) -> bool:
+        """Whether the user exists and has the same password as when the token of `auth_info` was issued."""
+        user = self._users.get(auth_info.user)
+        return user is not None and auth_info.revision >= user.since
 
     # ---- authorization ----
 
-    def check_range(self, who: AuthInfo, key: bytes, range_end: bytes = b"") -> None:
+    def check_range(self, auth_info: AuthInfo, key: bytes, range_end: bytes = b"") -> None:
         """Authorizes a read of the range. Raises UserEmptyError, AuthOldRevisionError or PermissionDeniedError."""
-        self._check(who, key, range_end, READ, self._reads)
+        self._check(auth_info, key, range_end, READ, self._reads)
 
-    def check_put(self, who: AuthInfo, key: bytes, range_end: bytes = b"") -> None:
+    def check_put(self, auth_info: AuthInfo, key: bytes, range_end: bytes = b"") -> None:
         """Authorizes writes and deletes in the range. Raises the errors of `check_range`."""
-        self._check(who, key, range_end, WRITE, self._writes)
+        self._check(auth_info, key, range_end, WRITE, self._writes)
 
-    def check_authenticated(self, who: AuthInfo) -> None:
+    def check_authenticated(self, auth_info: AuthInfo) -> None:
         """Raises UserEmptyError if auth is enabled and the request has no user."""
-        if self.is_enabled and not who.user:
+        if self.is_enabled and not auth_info.user:
             raise UserEmptyError
 
-    def check_admin(self, who: AuthInfo) -> None:
+    def check_admin(self, auth_info: AuthInfo) -> None:
         """Checks that the user has the root role.
 
         Raises UserEmptyError, PermissionDeniedError, or AuthOldRevisionError if the password has changed since the
@@ -313,11 +313,11 @@ class AuthStore:
         """
         if not self.is_enabled:
             return
-        if not who.user:
+        if not auth_info.user:
             raise UserEmptyError
-        if not self._is_root(who.user):
+        if not self._is_root(auth_info.user):
             raise PermissionDeniedError
-        if not self.is_current(who):
+        if not self.is_current(auth_info):
             raise AuthOldRevisionError
 
     def has_role(self, name: str, role: str) -> bool:
@@ -327,21 +327,21 @@ class AuthStore:
     def _is_root(self, name: str) -> bool:
         return self.has_role(name, ROOT)
 
-    def _check(self, who: AuthInfo, key: bytes, range_end: bytes, type: int, cache: dict[str, KeyRanges]) -> None:
+    def _check(self, auth_info: AuthInfo, key: bytes, range_end: bytes, type: int, cache: dict[str, KeyRanges]) -> None:
         if not self.is_enabled:
             return
-        if not who.revision:
+        if not auth_info.revision:
             raise UserEmptyError
-        if who.revision < self.revision:
+        if auth_info.revision < self.revision:
             raise AuthOldRevisionError
-        if self._is_root(who.user):
+        if self._is_root(auth_info.user):
             return
-        ranges = cache.get(who.user)
+        ranges = cache.get(auth_info.user)
         if ranges is None:
-            user = self._users.get(who.user)
+            user = self._users.get(auth_info.user)
             if user is None:
                 raise PermissionDeniedError
-            ranges = cache[who.user] = KeyRanges(
+            ranges = cache[auth_info.user] = KeyRanges(
                 each
                 for role in user.roles
                 for each, granted in self._roles.get(role, {}).items()

@@ -1,6 +1,6 @@
 """Distributed load generation on a Dask cluster, for `--dask ADDRESS`. Requires the package distributed.
 
-Each worker is a Dask task that runs `run_share`. Messages go through Dask's queues, so the cluster needs only this package.
+Each worker is a Dask task that runs `run_worker`. Messages go through Dask's queues, so the cluster needs only this package.
 Hosts share only the wall clock, so that is used (plan.clock): the delivery latencies of watches are only as exact as
 the clock synchronization. CPU time and memory of servers are not measured, because they run elsewhere.
 """
@@ -16,7 +16,7 @@ from typing import Any
 from kvcluster.bench.connections import LoadError
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.result import Result
-from kvcluster.bench.worker import run_share
+from kvcluster.bench.worker import run_worker
 from kvcluster.bench.workers import BenchRun, OnProgress, Worker
 from kvcluster.bench.workloads import processes_of
 from kvcluster.errors import ConfigError
@@ -26,7 +26,7 @@ CONNECT_TIMEOUT_S = 10
 LEAD_S = 1.0
 
 
-class _DaskPort:
+class _DaskChannel:
     """A worker.Port over two queues of the Dask cluster. The queues' calls block, so they run in threads."""
 
     def __init__(self, run: str, index: int) -> None:
@@ -48,16 +48,16 @@ class _DaskPort:
 def _task(plan: Plan, run: str, index: int) -> tuple[str, Any]:
     """Runs one worker as a Dask task, and returns its final message."""
 
-    async def share() -> tuple[str, Any]:
-        port = _DaskPort(run, index)
+    async def work() -> tuple[str, Any]:
+        channel = _DaskChannel(run, index)
         try:
-            return "share", await run_share(plan, index, port)
+            return "result", await run_worker(plan, index, channel)
         except (LoadError, ConfigError, OSError) as error:
             return "failed", str(error)
         finally:
-            port.send("over")
+            channel.send("over")
 
-    return asyncio.run(share())
+    return asyncio.run(work())
 
 
 class _DaskWorker(Worker):

@@ -1,11 +1,11 @@
 """Records one worker's latencies and errors in an HdrHistogram and a per-second timeline.
 
-    begin (after the warm-up) ─▶ count, count, …  ─▶ tick (about once a second) ─▶ …  ─▶ share
+    begin (after the warm-up) ─▶ count, count, …  ─▶ tick (about once a second) ─▶ …  ─▶ partial_result
 
 Each tick records its real time, because a worker on a busy host ticks late. `merge` assigns the operations to whole seconds.
 
 The histogram is an HdrHistogram (package `hdrhistogram`; three significant digits, 1 µs to 60 s). Recording a value takes a
-microsecond, so equal values of one second are recorded together. Shares are plain JSON, and `merge` adds those of all workers.
+microsecond, so equal values of one second are recorded together. Partial results are plain JSON; `merge` adds them.
 
 Upstream: etcd's pkg/report.
 """
@@ -28,7 +28,7 @@ EARLY_S = 0.02
 OTHER_ERRORS = "(other errors)"
 PERCENTILES = (("p50", 50.0), ("p90", 90.0), ("p99", 99.0), ("p99.9", 99.9), ("p99.99", 99.99))
 
-Share = Mapping[str, Any]
+PartialResult = Mapping[str, Any]
 
 
 def new_histogram() -> Any:
@@ -88,7 +88,7 @@ class Recorder:
         spread = {f"{name}_ms": latency_us / 1e3 for name, latency_us in percentiles_of(counts).items()}
         self.timeline.append({**second, **spread})
 
-    def share(self) -> dict[str, Any]:
+    def partial_result(self) -> dict[str, Any]:
         """Flushes the current second and returns the recorded data, for `merge`."""
         if self.counts or self._second_errors:
             self.tick()
@@ -114,20 +114,20 @@ def percentiles_of(counts: Mapping[Any, int]) -> dict[str, float]:
     return found
 
 
-def merge(shares: Sequence[Share]) -> dict[str, Any]:
-    """Merges the shares of workers that ran at the same time into one, and adds `latency_ms`."""
+def merge(partial_results: Sequence[PartialResult]) -> dict[str, Any]:
+    """Merges the partial results of workers that ran at the same time into one, and adds `latency_ms`."""
     histogram = new_histogram()
     messages: Counter[str] = Counter()
-    for share in shares:
-        if share["operations"]:  # an empty histogram would make the minimum 0
-            histogram.decode_and_add(share["histogram"])
-        messages.update(share["error_messages"])
+    for partial_result in partial_results:
+        if partial_result["operations"]:  # an empty histogram would make the minimum 0
+            histogram.decode_and_add(partial_result["histogram"])
+        messages.update(partial_result["error_messages"])
     return {
-        "operations": sum(share["operations"] for share in shares),
-        "errors": sum(share["errors"] for share in shares),
+        "operations": sum(partial_result["operations"] for partial_result in partial_results),
+        "errors": sum(partial_result["errors"] for partial_result in partial_results),
         "error_messages": dict(messages),
-        "moved_bytes": sum(share["moved_bytes"] for share in shares),
-        "timeline": _merge_timelines([share["timeline"] for share in shares]),
+        "moved_bytes": sum(partial_result["moved_bytes"] for partial_result in partial_results),
+        "timeline": _merge_timelines([partial_result["timeline"] for partial_result in partial_results]),
         "histogram": histogram.encode().decode("ascii"),
         "latency_ms": latencies_ms(histogram),
     }
@@ -161,8 +161,8 @@ def _merge_timelines(timelines: Sequence[Sequence[Mapping[str, Any]]]) -> list[d
         row_end_s = row["s"] + row["span_s"]
         while True:
             is_last = index == len(starts) - 1 or ends[index] >= row_end_s
-            share = 1.0 if is_last else (ends[index] - row["s"]) / row["span_s"]
-            now = {name: round(row[name] * share) - assigned[name] for name in assigned}
+            fraction = 1.0 if is_last else (ends[index] - row["s"]) / row["span_s"]
+            now = {name: round(row[name] * fraction) - assigned[name] for name in assigned}
             _add(merged[index], row, **now)
             assigned = {name: assigned[name] + now[name] for name in assigned}
             if is_last:
@@ -182,7 +182,7 @@ def _add(total: dict[str, Any], row: Mapping[str, Any], ops: int, errors: int) -
     total["errors"] += errors
 
 
-def cells_of(histogram: Any) -> Iterator[tuple[float, int]]:
+def buckets_of(histogram: Any) -> Iterator[tuple[float, int]]:
     """Yields (midpoint, count) for each non-empty histogram bucket, in order.
 
     The library's own iterators visit all 26,000 buckets with several calls each.
@@ -197,7 +197,7 @@ def latencies_ms(histogram: Any) -> dict[str, float]:
     """Returns the mean, min, stddev, percentiles and max of a histogram in ms, or zeros if it is empty."""
     if not histogram.get_total_count():
         return dict.fromkeys(("mean", "min", "stddev", *(name for name, _ in PERCENTILES), "max"), 0.0)
-    cells = list(cells_of(histogram))
+    cells = list(buckets_of(histogram))
     mean = sum(middle * count for middle, count in cells) / histogram.get_total_count()
     variance = sum((middle - mean) ** 2 * count for middle, count in cells) / histogram.get_total_count()
     found = {"mean": mean / 1e3, "min": histogram.get_min_value() / 1e3, "stddev": variance**0.5 / 1e3}

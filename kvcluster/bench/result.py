@@ -64,7 +64,7 @@ class Result:
 
 def build_result(
     plan: Plan,
-    shares: Sequence[Mapping[str, Any]],
+    partial_results: Sequence[Mapping[str, Any]],
     *,
     servers: Sequence[Mapping[str, float]] = (),
     interrupted: str | None = None,
@@ -73,27 +73,31 @@ def build_result(
     host: Mapping[str, Any] | None = None,
     server_version: str = "",
 ) -> Result:
-    """Merges the shares of the workers that finished. Without any, the result has only zeros.
+    """Merges the partial results of the workers that finished. Without any, the result has only zeros.
 
     `servers` holds {"pid", "cpu_s", "rss_mb"} for each server process.
     """
-    merged = merge(shares)
+    merged = merge(partial_results)
     operations = merged["operations"]
-    start_s = min((share["begun_s"] for share in shares), default=0.0)
-    end_s = max((share["finished_s"] for share in shares), default=0.0)
+    start_s = min((partial_result["begun_s"] for partial_result in partial_results), default=0.0)
+    end_s = max((partial_result["finished_s"] for partial_result in partial_results), default=0.0)
     duration_s = max(end_s - start_s, 0.0)
     watch = None
     merge_extras = getattr(module_of(plan.workload), "merge", None)
-    if merge_extras is not None and shares:
-        watch = merge_extras([share["extra"] for share in shares])
+    if merge_extras is not None and partial_results:
+        watch = merge_extras([partial_result["extra"] for partial_result in partial_results])
         duration_s = watch.get("delivering_s") or duration_s
         operations = watch.get("delivered", operations)
-    cpu_s = sum(share["cpu_s"] for share in shares)
-    busiest = max(shares, key=lambda share: share["cpu_share"] + share["waited_share"], default=_IDLE)
+    cpu_s = sum(partial_result["cpu_s"] for partial_result in partial_results)
+    busiest = max(
+        partial_results,
+        key=lambda partial_result: partial_result["cpu_share"] + partial_result["waited_share"],
+        default=_IDLE,
+    )
     per_operation = operations or 1
     return Result(
         plan=plan,
-        unit=next((share["unit"] for share in shares), "operations"),
+        unit=next((partial_result["unit"] for partial_result in partial_results), "operations"),
         throughput=round(operations / duration_s, 3) if duration_s else 0.0,
         operations=operations,
         duration_s=round(duration_s, 6),
@@ -103,16 +107,21 @@ def build_result(
         latency_ms=merged["latency_ms"],
         timeline=merged["timeline"],
         generator={
-            "workers": len(shares),
+            "workers": len(partial_results),
             "cpu_s": round(cpu_s, 3),
             "cpu_share": round(busiest["cpu_share"], 3),
             "waited_share": round(busiest["waited_share"], 3),
-            "longest_delay_ms": round(max((share["longest_delay_s"] for share in shares), default=0.0) * 1e3, 1),
+            "longest_delay_ms": round(
+                max((partial_result["longest_delay_s"] for partial_result in partial_results), default=0.0) * 1e3, 1
+            ),
             "saturated": busiest["cpu_share"] > SATURATED or busiest["waited_share"] > BUSY,
         },
         servers=[{**server, "cpu_us_per_op": round(server["cpu_s"] / per_operation * 1e6, 3)} for server in servers],
         watch=watch,
-        interrupted=interrupted or next((share["interrupted"] for share in shares if share["interrupted"]), None),
+        interrupted=interrupted
+        or next(
+            (partial_result["interrupted"] for partial_result in partial_results if partial_result["interrupted"]), None
+        ),
         histogram=merged["histogram"],
         started_at=started_at,
         host=dict(host or {}),

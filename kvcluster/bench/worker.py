@@ -1,6 +1,6 @@
 """Runs one worker's share of a load test.
 
-    run_share(plan, index, port):  prepare ─▶ "ready" ─▶ waits for "go" ─▶ warm-up ─▶ measurement ─▶ returns its share
+    run_worker(plan, index, channel):  prepare ─▶ "ready" ─▶ waits for "go" ─▶ warm-up ─▶ measurement ─▶ returns its result
 
 Messages to and from the coordinator go through a Port, so the same function runs in a worker process (workers.py), on a Dask
 cluster (dask.py) and in tests.
@@ -23,7 +23,7 @@ LAG_SAMPLE_S = 0.02
 """How often a worker samples its event loop lag."""
 
 
-class Port(Protocol):
+class WorkerChannel(Protocol):
     """A worker's message channel to the coordinator of the run."""
 
     def send(self, kind: str, data: Any = None) -> None:
@@ -33,27 +33,27 @@ class Port(Protocol):
         """Returns ("go", start time in the plan's clock), ("message", data of a broadcast) or ("stop", None)."""
 
 
-async def run_share(plan: Plan, index: int, port: Port) -> dict[str, Any]:
-    """Runs worker `index` and returns its share as plain JSON. Raises LoadError or ConfigError if it cannot start."""
+async def run_worker(plan: Plan, index: int, channel: WorkerChannel) -> dict[str, Any]:
+    """Runs worker `index` and returns its result as plain JSON. Raises LoadError or ConfigError if it cannot start."""
     recorder = Recorder()
-    context = WorkerContext(plan, index, processes_of(plan), recorder, lambda data: port.send("broadcast", data))
+    context = WorkerContext(plan, index, processes_of(plan), recorder, lambda data: channel.send("broadcast", data))
     workload: BenchWorkload = module_of(plan.workload).make(context)
     try:
         await workload.prepare()
-        port.send("ready")
+        channel.send("ready")
         go: asyncio.Future[float] = asyncio.get_running_loop().create_future()
-        listener = asyncio.ensure_future(_listen(port, context, go))
+        listener = asyncio.ensure_future(_listen(channel, context, go))
         try:
-            return await _measure(workload, context, port, await go)
+            return await _measure(workload, context, channel, await go)
         finally:
             listener.cancel()
     finally:
         await workload.close()
 
 
-async def _listen(port: Port, context: WorkerContext, go: asyncio.Future[float]) -> None:
+async def _listen(channel: WorkerChannel, context: WorkerContext, go: asyncio.Future[float]) -> None:
     while True:
-        kind, data = await port.receive()
+        kind, data = await channel.receive()
         if kind == "go" and not go.done():
             go.set_result(data)
         elif kind == "message":
@@ -64,7 +64,7 @@ async def _listen(port: Port, context: WorkerContext, go: asyncio.Future[float])
                 go.set_result(context.now())
 
 
-class Meter:
+class GeneratorMeter:
     """Measures the generator itself: its CPU time, its time waiting for a CPU, and its worst event loop lag.
 
     Latencies include these delays, although the server did not cause them.
@@ -93,7 +93,7 @@ class Meter:
             self.longest_delay_s = max(self.longest_delay_s, loop.time() - due_s)
 
     def measured(self, finished_s: float) -> dict[str, float]:
-        """Returns the measurements. Shares are fractions of one core."""
+        """Returns the measurements. `cpu_share` and `waited_share` are fractions of one core."""
         cpu_s, span_s = time.process_time() - self._cpu_s, max(finished_s - self.begun_s, 1e-9)
         return {
             "cpu_s": cpu_s,
@@ -111,15 +111,17 @@ def _waited_s() -> float:
         return 0.0
 
 
-async def _measure(workload: BenchWorkload, context: WorkerContext, port: Port, start_s: float) -> dict[str, Any]:
+async def _measure(
+    workload: BenchWorkload, context: WorkerContext, channel: WorkerChannel, start_s: float
+) -> dict[str, Any]:
     plan, recorder = context.plan, context.recorder
     await asyncio.sleep(max(start_s - context.now(), 0))
-    meter = Meter(context)
+    meter = GeneratorMeter(context)
     meter.begin()
     warm_up_s = plan.warm_up_s if workload.is_timed else 0.0
     if not warm_up_s:
         workload.begin()
-    timer_task = asyncio.ensure_future(_run_timer(workload, context, port, meter, warm_up_s))
+    timer_task = asyncio.ensure_future(_run_timer(workload, context, channel, meter, warm_up_s))
     sampler_task = asyncio.ensure_future(meter.sample_lag())
     try:
         await workload.run()
@@ -128,7 +130,7 @@ async def _measure(workload: BenchWorkload, context: WorkerContext, port: Port, 
         sampler_task.cancel()
     finished_s = context.now()
     return {
-        **recorder.share(),
+        **recorder.partial_result(),
         "unit": workload.unit,
         "begun_s": meter.begun_s,
         "finished_s": finished_s,
@@ -139,7 +141,7 @@ async def _measure(workload: BenchWorkload, context: WorkerContext, port: Port, 
 
 
 async def _run_timer(
-    workload: BenchWorkload, context: WorkerContext, port: Port, meter: Meter, warm_up_s: float
+    workload: BenchWorkload, context: WorkerContext, channel: WorkerChannel, meter: GeneratorMeter, warm_up_s: float
 ) -> None:
     """Times the warm-up and the run, ticks once a second, and interrupts the run if responses time out."""
     plan = context.plan
@@ -164,4 +166,4 @@ async def _run_timer(
         elif workload.is_timed and now() - responded_s > plan.timeout_s:
             context.interrupt(f"no response for {plan.timeout_s:g} s")
             return
-        port.send("progress", {"operations": recorder.operations, "errors": recorder.errors})
+        channel.send("progress", {"operations": recorder.operations, "errors": recorder.errors})

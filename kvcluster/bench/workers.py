@@ -3,7 +3,7 @@
     result = asyncio.run(run_plan(Plan(workload="put", endpoints=["127.0.0.1:2379"], clients=32, conns=4, total=40_000)))
     print(result.throughput, result.latency_ms["p99"])
 
-    spawned ──all ready──▶ go ──▶ running ──shares──▶ done
+    spawned ──all ready──▶ go ──▶ running ──results──▶ done
        │ one fails: LoadError        │ Ctrl-C or a worker dies: "stop" to all workers, and a Result with `interrupted`
 
 Even a single worker has its own process, so that the progress bar does not take CPU time from it. Workers exit with this process:
@@ -31,7 +31,7 @@ from kvcluster.bench.connections import LoadError
 from kvcluster.bench.environment import describe_host, find_server_version
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.result import Result, build_result
-from kvcluster.bench.worker import run_share
+from kvcluster.bench.worker import run_worker
 from kvcluster.bench.workloads import processes_of
 from kvcluster.errors import KvClusterError
 from kvcluster.version import build_version
@@ -41,7 +41,7 @@ PREPARE_S = 120.0
 LEAD_S = 0.05
 """Delay between "go" and the start, so that all worker processes start together."""
 STOP_S = 10.0
-"""The timeout for workers to return their shares after "stop"."""
+"""The timeout for workers to return their results after "stop"."""
 START_METHOD = "forkserver" if "forkserver" in multiprocessing.get_all_start_methods() else "spawn"
 """The multiprocessing start method. The imports cost 0.5 s of CPU: once with a fork server, otherwise per worker."""
 
@@ -87,13 +87,13 @@ class Worker(ABC):
     """The coordinator's view of one worker."""
 
     def __init__(self) -> None:
-        self.share: dict[str, Any] | None = None
+        self.result: dict[str, Any] | None = None
         self.progress = {"operations": 0, "errors": 0}
         self.is_ready = self.is_over = False
 
     @abstractmethod
     def send(self, kind: str, data: Any = None) -> None:
-        """Sends the worker a message (see worker.Port). Does nothing if it has exited."""
+        """Sends the worker a message (see worker.WorkerChannel). Does nothing if it has exited."""
 
 
 class _ProcessWorker(Worker):
@@ -113,7 +113,7 @@ class _ProcessWorker(Worker):
             self.pipe.send((kind, data))
 
     def shut_down(self) -> None:
-        if self.share is None:
+        if self.result is None:
             self.process.terminate()
         self.process.join(2)
         if self.process.is_alive():
@@ -167,7 +167,7 @@ class BenchRun:
             host["load"] = [host["load"], describe_host()["load"]]
         return build_result(
             plan,
-            [worker.share for worker in self._workers if worker.share is not None],
+            [worker.result for worker in self._workers if worker.result is not None],
             servers=servers.measured(),
             interrupted=self._interrupted,
             started_at=started_at,
@@ -230,7 +230,7 @@ class BenchRun:
             )
 
     def on_message(self, worker: Worker, kind: str, data: Any) -> None:
-        """Handles a worker's message: a type of worker.Port, the final "share", or "failed" with the reason."""
+        """Handles a worker's message: a type of worker.WorkerChannel, the final "result", or "failed" with the reason."""
         self._changed.set()
         if kind == "ready":
             worker.is_ready = True
@@ -240,8 +240,8 @@ class BenchRun:
             for other in self._workers:
                 if other is not worker:
                     other.send("message", data)
-        elif kind == "share":
-            worker.share = data
+        elif kind == "result":
+            worker.result = data
             worker.is_over = True
         elif kind == "failed":
             worker.is_over = True
@@ -305,8 +305,8 @@ def _usage(pid: int) -> tuple[float, float] | None:
 # -- in the worker's process --------------------------------------------------------------------------------------------
 
 
-class _PipePort:
-    """A worker.Port over a multiprocessing pipe. This process exits when the parent's end of the pipe is closed."""
+class _PipeChannel:
+    """A worker.WorkerChannel over a multiprocessing pipe. This process exits when the parent's end of the pipe is closed."""
 
     def __init__(self, pipe: Connection) -> None:
         self._pipe = pipe
@@ -333,8 +333,8 @@ def _main(plan: Plan, index: int, pipe: Connection) -> None:
 
 
 async def _report(plan: Plan, index: int, pipe: Connection) -> None:
-    port = _PipePort(pipe)
+    channel = _PipeChannel(pipe)
     try:
-        port.send("share", await run_share(plan, index, port))
+        channel.send("result", await run_worker(plan, index, channel))
     except (KvClusterError, OSError) as error:
-        port.send("failed", str(error))
+        channel.send("failed", str(error))

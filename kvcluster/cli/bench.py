@@ -22,7 +22,7 @@ import typer
 from kvcluster.cli.running import fail, run_command
 from kvcluster.cli.typer_flags import with_parameters
 from kvcluster.errors import ConfigError, KvClusterError
-from kvcluster.terminal import say
+from kvcluster.terminal import echo
 
 bench = typer.Typer(
     no_args_is_help=True, rich_markup_mode=None, help="Load-test any etcd v3, or the watches of any API server."
@@ -168,7 +168,7 @@ def compare_command(
         first, second = read_runs(a), read_runs(b)
     except ConfigError as error:
         raise typer.Exit(fail(str(error), 2)) from None
-    say(compare_text(first, second, a.name, b.name), end="")
+    echo(compare_text(first, second, a.name, b.name), end="")
 
 
 def run_bench(workload: str, values: dict[str, Any]) -> int:
@@ -227,7 +227,7 @@ def _write(result: dict[str, Any], output: Mapping[str, Any]) -> int:
     """Writes the report to stdout, and the requested files."""
     from kvcluster.bench.report import build_csv, build_html, build_text, draw_png, encode_json
 
-    say(build_text(result), end="")
+    echo(build_text(result), end="")
     try:
         if output["json_file"]:
             output["json_file"].write_text(encode_json(result))

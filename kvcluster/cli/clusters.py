@@ -33,7 +33,7 @@ from kvcluster.cluster import (
 )
 from kvcluster.configuration.config import parse_duration
 from kvcluster.errors import ConfigError, KvClusterError
-from kvcluster.terminal import say
+from kvcluster.terminal import echo
 
 FOLLOW_POLL_S = 0.1
 INTERRUPTED = 130
@@ -66,7 +66,7 @@ def _for_cluster(command: Callable[..., Awaitable[Done]]) -> Callable[..., None]
     def run(state_dir: Path | None, json: bool, **values: Any) -> None:
         async def act() -> int:
             message, document = await command(ProcessCluster.attach(state_dir), **values)
-            say(jsonlib.dumps(document) if json else message)
+            echo(jsonlib.dumps(document) if json else message)
             return 0
 
         _run(act)
@@ -149,15 +149,15 @@ def up(
         else:
             cluster = incomplete
             started = await cluster.start_exited()
-            say(_describe_started(started), file=sys.stderr if json else sys.stdout)
+            echo(_describe_started(started), file=sys.stderr if json else sys.stdout)
         await show_status(cluster, as_json=json)
         if not json:
             state_dir_flag = "" if state_dir is None else f" --state-dir {shlex.quote(str(state_dir))}"
             lost = "" if cluster.data_dir else "; the data is in memory only"
             if from_snapshot and not flags["data-dir"]:
                 lost = "; changes are lost, and the snapshot stays as it is"
-            say(_to_shell(cluster.environment()))
-            say(f"kvcluster down{state_dir_flag}   # stops it{lost}")
+            echo(_to_shell(cluster.environment()))
+            echo(f"kvcluster down{state_dir_flag}   # stops it{lost}")
         return 0
 
     _run(command, TERMINATE_S)
@@ -233,7 +233,7 @@ def logs(
                     data = _read_lines(member.log, seen.get(member.name, 0))
                     seen[member.name] = seen.get(member.name, 0) + len(data)
                     for line in data.decode(errors="replace").splitlines():
-                        say(jsonlib.dumps({"member": member.name, "line": line}) if json else f"{member.name} {line}")
+                        echo(jsonlib.dumps({"member": member.name, "line": line}) if json else f"{member.name} {line}")
             if name and name not in seen:
                 cluster.member(name)  # raises an error that names the members
             if not follow:
@@ -258,7 +258,7 @@ def down(state_dir: StateDirOption = None, json: Json = False) -> None:
 
     async def command() -> int:
         count = await terminate_cluster(StateDir(state_dir or default_state_dir()))
-        say(jsonlib.dumps({"stopped": count}) if json else f"stopped {count} member{'' if count == 1 else 's'}")
+        echo(jsonlib.dumps({"stopped": count}) if json else f"stopped {count} member{'' if count == 1 else 's'}")
         return 0
 
     _run(command)
@@ -405,10 +405,10 @@ async def delay(
 async def drop(
     cluster: ProcessCluster,
     name: Name,
-    share: Annotated[
+    fraction: Annotated[
         float, typer.Argument(parser=_parse_percentage, metavar="SHARE", help="For example 10%; 0% stops the loss.")
     ],
 ) -> Done:
     """Drop a percentage of the messages from and to a member."""
-    await cluster.faults.drop(name, share)
-    return f"{share:.0%} of the messages from and to {name} are lost", {"member": name, "drop": share}
+    await cluster.faults.drop(name, fraction)
+    return f"{fraction:.0%} of the messages from and to {name} are lost", {"member": name, "drop": fraction}

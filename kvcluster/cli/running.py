@@ -10,7 +10,7 @@ import sys
 from collections.abc import Awaitable, Callable
 
 from kvcluster.process.listening import allow_many_files
-from kvcluster.terminal import say
+from kvcluster.terminal import echo
 
 STOP_S = 1.9
 STDOUT = 1
@@ -99,5 +99,5 @@ def _is_stdout_open() -> bool:
 
 def fail(message: str, code: int, prog: str = "kvcluster") -> int:
     """Prints the error to stderr and returns the exit code."""
-    say(f"{prog}: {message}", file=sys.stderr)
+    echo(f"{prog}: {message}", file=sys.stderr)
     return code

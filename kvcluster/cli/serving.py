@@ -27,7 +27,7 @@ from kvcluster.peer import PeerRejectedError
 from kvcluster.process.gc_tuning import GcTuner
 from kvcluster.process.tasks import cancel_tasks
 from kvcluster.server import SERVER_VERSION, Server
-from kvcluster.terminal import say
+from kvcluster.terminal import echo
 
 log = logging.getLogger("kvcluster")
 
@@ -41,10 +41,10 @@ Python's default, 5 ms, is longer than most fsyncs.
 def main_serve(arguments: Sequence[str]) -> int:
     """Parses the flags and runs the member. Returns the exit code; 2 for an invalid flag."""
     if {"--help", "-help", "-h"} & set(arguments):
-        say(help_text())
+        echo(help_text())
         return 0
     if {"--version", "-version"} & set(arguments):
-        say(f"etcd Version: {SERVER_VERSION}\nkvcluster, Python {sys.version.split()[0]}")
+        echo(f"etcd Version: {SERVER_VERSION}\nkvcluster, Python {sys.version.split()[0]}")
         return 0
     try:
         flags, ignored = parse_flags(arguments, os.environ)
@@ -64,7 +64,7 @@ def main_serve(arguments: Sequence[str]) -> int:
     if overridden:
         log.warning("--config-file is given: all other flags and ETCD_ variables are ignored")
     # Parsers of JSON logs stop at a line that is not JSON.
-    announce = log.info if flags["log-format"] == "json" else partial(say, flush=True)
+    announce = log.info if flags["log-format"] == "json" else partial(echo, flush=True)
     return run_command(
         lambda: _serve(config, compaction, announce), UsageError, KvClusterError, PeerRejectedError, OSError
     )

@@ -23,7 +23,7 @@ from kvcluster.configuration.config import ServerConfig
 from kvcluster.errors import KvClusterError
 from kvcluster.process.private_dir import open_private_file
 from kvcluster.process.user_files import read_file
-from kvcluster.terminal import say
+from kvcluster.terminal import echo
 
 snapshots = typer.Typer(no_args_is_help=True, help="Save the store to a file, and start a new cluster from it.")
 
@@ -66,7 +66,7 @@ def save(
                 os.fsync(output.fileno())
                 output.seek(0)
                 check_hash(output.read())
-        say(f"saved {file}")
+        echo(f"saved {file}")
 
     _run(command)
 
@@ -103,7 +103,7 @@ def restore(
 
         database = check_hash(read_file(file), skip=skip_hash_check)
         restore_snapshot(config, database, bump_revision=bump_revision)
-        say(f"restored {file} to {data_dir}")
+        echo(f"restored {file} to {data_dir}")
 
     _run(command)
 
@@ -121,8 +121,8 @@ def status(
 
         info = describe_backup(check_hash(read_file(file), skip=skip_hash_check))
         if json:
-            say(jsonlib.dumps(info._asdict()))
+            echo(jsonlib.dumps(info._asdict()))
         else:
-            say(f"revision {info.revision}, {info.key_count} keys, {info.size_bytes / 1024:,.0f} kB")
+            echo(f"revision {info.revision}, {info.key_count} keys, {info.size_bytes / 1024:,.0f} kB")
 
     _run(command)

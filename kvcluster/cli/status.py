@@ -19,7 +19,7 @@ from rich.text import Text
 from kvcluster.cluster import MemberStatus, ProcessCluster, describe_alarms
 from kvcluster.errors import NoLeaderError
 from kvcluster.links import Links
-from kvcluster.terminal import new_console, say
+from kvcluster.terminal import echo, new_console
 
 REFRESH_S = 0.5
 SHOWN_IN_STATE = ("the process has exited", "the process is paused", NoLeaderError.message)
@@ -69,7 +69,9 @@ def _describe_faults(links: Links) -> list[str]:
     lines = [f"partition: {' | '.join(', '.join(side) for side in sides.values())}"] if len(sides) > 1 else []
     lines += [f"messages from and to {name} arrive {s * 1000:g} ms later" for name, s in links.delays_s.items() if s]
     return lines + [
-        f"{share:.0%} of the messages from and to {name} are lost" for name, share in links.losses.items() if share
+        f"{fraction:.0%} of the messages from and to {name} are lost"
+        for name, fraction in links.losses.items()
+        if fraction
     ]
 
 
@@ -77,7 +79,7 @@ async def show_status(cluster: ProcessCluster, *, as_json: bool) -> list[MemberS
     """Prints the status of the cluster, and returns it."""
     rows = await cluster.status()
     if as_json:
-        say(to_json(rows))
+        echo(to_json(rows))
         return rows
     console = new_console()
     if not console.is_terminal:
@@ -93,7 +95,7 @@ async def watch_status(cluster: ProcessCluster, *, as_json: bool) -> None:
         while True:
             now = to_json(await cluster.status())
             if now != before:
-                say(now, flush=True)
+                echo(now, flush=True)
             before = now
             await asyncio.sleep(REFRESH_S)
     with Live(console=new_console(), auto_refresh=False) as live:

@@ -15,7 +15,7 @@ import typer
 
 from kvcluster.configuration.settings import Setting, build, settings_of
 from kvcluster.errors import ConfigError
-from kvcluster.terminal import say
+from kvcluster.terminal import echo
 from kvcluster.version import build_version
 
 
@@ -92,7 +92,7 @@ def add_version_flag(app: typer.Typer, served: Callable[[], str]) -> None:
 
     def show(is_set: bool) -> None:
         if is_set:
-            say(f"{build_version()} ({served()}, Python {platform.python_version()})")
+            echo(f"{build_version()} ({served()}, Python {platform.python_version()})")
             raise typer.Exit
 
     def common(

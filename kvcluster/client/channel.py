@@ -152,7 +152,7 @@ class Channel(asyncio.Protocol):
 
     def _error(self, outcome: Outcome) -> Exception:
         if self.connection.is_closed or not outcome.was_sent:
-            return ConnectionLostError(f"{self.endpoint}: {outcome.details}", maybe_done=outcome.was_sent)
+            return ConnectionLostError(f"{self.endpoint}: {outcome.details}", maybe_sent=outcome.was_sent)
         return error_of(outcome.code, outcome.details)
 
     def open_stream(self, path: str, handler: StreamReceiver, metadata: Mapping[str, str]) -> ClientStream:
@@ -219,15 +219,15 @@ class Channel(asyncio.Protocol):
         if self._keepalive_timer is not None:
             self._keepalive_timer.cancel()
         message = f"connection lost: {error}" if error is not None else "connection lost"
-        fault = self.connection.http2.fault
+        protocol_error = self.connection.http2.error
         reason = (
-            f"{self.endpoint} does not speak gRPC: {fault.details}"
-            if fault is not None
+            f"{self.endpoint} does not speak gRPC: {protocol_error.details}"
+            if protocol_error is not None
             else f"{self.endpoint}: {message}"
         )
         if not self.handshake_done.done():
             self.handshake_done.set_exception(ConnectionLostError(reason))
-        self.connection.lost(message)
+        self.connection.connection_lost(message)
         if self.on_lost is not None:
             self.on_lost(reason)
 

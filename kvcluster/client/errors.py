@@ -97,7 +97,7 @@ def is_retryable(error: BaseException, *, is_read: bool) -> bool:
     if it certainly had no effect: it was never sent, or the member reported that it never entered the Raft log.
     """
     if isinstance(error, ConnectionLostError):
-        return is_read or not error.maybe_done
+        return is_read or not error.maybe_sent
     if isinstance(error, ClientClosedError):
         return False
     return isinstance(error, _UNAVAILABLE if is_read else _NEVER_PROPOSED)

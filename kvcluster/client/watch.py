@@ -81,7 +81,7 @@ class RemoteWatcher(Watcher):
         self.wants_progress = False
         self.watch_id: int | None = None  # its ID on the current stream, while it is live
         self.created: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self.queue: WatchQueue[WatchBatch] = WatchQueue(lambda: session.enroll(self))
+        self.queue: WatchQueue[WatchBatch] = WatchQueue(lambda: session.register(self))
 
     def __aiter__(self) -> RemoteWatcher:
         return self
@@ -172,7 +172,7 @@ class _Stream:
         if response.events and not response.canceled:
             watcher = self.live.get(response.watch_id)
             if watcher is not None and not watcher.on_events(decode_events(response.events), len(payload)):
-                self.cancel(watcher)  # until the reader drains the queue, which then calls `enroll`
+                self.cancel(watcher)  # until the reader drains the queue, which then calls `register`
         elif response.created:
             self._on_created(response)
         elif response.canceled:
@@ -266,7 +266,7 @@ class WatchSession:
         watcher = RemoteWatcher(self, key, range_end, start_revision, prev_kv, notify)
         self._last_error = None
         self._watchers[watcher] = None
-        self.enroll(watcher)
+        self.register(watcher)
         try:
             async with asyncio.timeout(timeout_s):
                 await watcher.created
@@ -277,7 +277,7 @@ class WatchSession:
             raise
         return watcher
 
-    def enroll(self, watcher: RemoteWatcher) -> None:
+    def register(self, watcher: RemoteWatcher) -> None:
         """Requests the watcher on the open stream, or on the next one that opens."""
         if watcher not in self._watchers:
             return

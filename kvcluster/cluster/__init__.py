@@ -17,7 +17,7 @@ from kvcluster.cluster.state import (
     StateDir,
     default_state_dir,
     is_alive,
-    start_of,
+    process_start_time,
 )
 from kvcluster.lazy import lazy_getattr
 

@@ -8,7 +8,7 @@ import sys
 import threading
 from pathlib import Path
 
-from kvcluster.cluster.state import MemberProcess, start_of
+from kvcluster.cluster.state import MemberProcess, process_start_time
 from kvcluster.process.child import child_command
 
 
@@ -37,7 +37,7 @@ class Children:
         threading.Thread(target=child.wait, daemon=True).start()
         self._reap(process.name)
         self._by_name[process.name] = child
-        return process._replace(pid=child.pid, started=start_of(child.pid))
+        return process._replace(pid=child.pid, started=process_start_time(child.pid))
 
     async def wait_exited(self, name: str) -> int:
         """Waits until a child has exited. Returns its exit code, or the negative signal number."""

@@ -17,7 +17,7 @@ from contextlib import AbstractAsyncContextManager
 from typing import Generic, Protocol, TypeVar
 
 from kvcluster.client import Alarm, UnaryCalls
-from kvcluster.links import Links, find_sides
+from kvcluster.links import Links, find_partition_sides
 
 Id = TypeVar("Id", bound=int | str)
 """The type of a member's identifier in results. As arguments, all clusters accept names."""
@@ -86,7 +86,7 @@ class ClusterFaults(ABC, Generic[Id]):
             group.split(",") if isinstance(group, str) else group if isinstance(group, Sequence) else [group]
             for group in groups
         ]
-        sides = find_sides(self._names(), [[self._name(member) for member in group] for group in split])
+        sides = find_partition_sides(self._names(), [[self._name(member) for member in group] for group in split])
         async with self._changed_links() as links:
             links.groups = sides
 

@@ -23,7 +23,7 @@ POLL_S = 0.01
 
 
 async def wait_applied(directory: StateDir, proxy: MemberProcess) -> None:
-    """Waits until the proxy has applied links.wanted.json. Raises ClusterError on timeout, or PortTaken."""
+    """Waits until the proxy has applied links.wanted.json. Raises ClusterError on timeout, or PortInUseError."""
     try:
         async with asyncio.timeout(APPLY_TIMEOUT_S):
             while directory.wanted_links_file.exists():

@@ -28,7 +28,7 @@ from kvcluster.cluster.data_dir import MemberSpec, data_dir_of, hold
 from kvcluster.cluster.faults import ClusterFaults
 from kvcluster.cluster.links import changed_links, wait_applied
 from kvcluster.cluster.member_specs import OFFSETS, MemberPlanner
-from kvcluster.cluster.readiness import PortTaken, failure_of, until_following, wait_ready
+from kvcluster.cluster.readiness import PortInUseError, failure_of, until_following, wait_ready
 from kvcluster.cluster.replacement import add_learner, find_member_id, promote, remove_member_at
 from kvcluster.cluster.signals import POLL_S, is_running, kill_processes, send, terminate_processes
 from kvcluster.cluster.state import ClusterError, MemberProcess, StateDir, default_state_dir, is_paused
@@ -212,7 +212,7 @@ class ProcessCluster:
             try:
                 await self._start_members(specs or self._planner.new(self._member_count))
                 return
-            except PortTaken:
+            except PortInUseError:
                 if specs or self._planner.base_port or attempt == PORT_ATTEMPTS - 1:
                     raise
                 await self._terminate_all()
@@ -264,7 +264,7 @@ class ProcessCluster:
         """Waits until the members are ready. With `allow_exited`, a quorum is enough if the rest have exited."""
         try:
             await wait_ready(self.members, self._ready_s, self.wait_exited)
-        except PortTaken:
+        except PortInUseError:
             raise
         except ClusterError:
             running = [member for member in self.members if is_running(member)]
@@ -314,17 +314,17 @@ class ProcessCluster:
             await wait_ready([started], self._ready_s, self.wait_exited)
         return False
 
-    async def start_exited(self, *, besides: Collection[str] = ()) -> dict[str, bool]:
+    async def start_exited(self, *, exclude: Collection[str] = ()) -> dict[str, bool]:
         """Starts all members that have exited.
 
         Args:
-            besides: The names of members to skip.
+            exclude: The names of members to skip.
 
         Returns:
             For each started member, by name, whether it was replaced.
         """
         exited = [member.name for member in self.members if not is_running(member)]
-        return {name: await self.start_member(name) for name in exited if name not in besides}
+        return {name: await self.start_member(name) for name in exited if name not in exclude}
 
     def _must_replace(self, name: str) -> bool:
         """Whether an exited member must be replaced: its data is lost, and its peers still have its old identity."""
@@ -340,14 +340,14 @@ class ProcessCluster:
             return set()
         return {names.get(info.peer_urls[0], info.name or f"{info.id:x}") for info in learners}
 
-    def _count_votes(self, learners: Collection[str], *, besides: str = "") -> tuple[int, int]:
+    def _count_votes(self, learners: Collection[str], *, exclude: str = "") -> tuple[int, int]:
         """Returns the number of voters that are running and not paused, and the number of all voters."""
         voters = [member for member in self.members if member.name not in learners]
-        return sum(member.name != besides and _is_responsive(member) for member in voters), len(voters)
+        return sum(member.name != exclude and _is_responsive(member) for member in voters), len(voters)
 
     def _check_replaceable(self, member: MemberProcess, learners: Collection[str]) -> None:
         """Raises ClusterError if too few other members run to replace this one, or if there are too many learners."""
-        peers, voters = self._count_votes(learners, besides=member.name)
+        peers, voters = self._count_votes(learners, exclude=member.name)
         if peers <= voters // 2:
             lost = "would lose" if is_running(member) else "has lost"
             raise ClusterError(
@@ -364,7 +364,7 @@ class ProcessCluster:
 
     async def _replace(self, member: MemberProcess, *, is_learner: bool) -> None:
         try:
-            async with asyncio.timeout(self._ready_s), await _connect(self.members, besides=member.name) as client:
+            async with asyncio.timeout(self._ready_s), await _connect(self.members, exclude=member.name) as client:
                 await remove_member_at(client, member.peer_url)
                 await self._join(client, member, is_learner=is_learner)
         except TimeoutError:
@@ -557,7 +557,7 @@ class ProcessCluster:
     async def _remove_and_terminate(self, member: MemberProcess) -> None:
         """Removes a member from the cluster, and terminates its process."""
         try:
-            async with asyncio.timeout(self._ready_s), await _connect(self.members, besides=member.name) as client:
+            async with asyncio.timeout(self._ready_s), await _connect(self.members, exclude=member.name) as client:
                 await remove_member_at(client, member.peer_url)
         except TimeoutError:
             raise ClusterError(
@@ -615,9 +615,9 @@ class ProcessFaults(ClusterFaults[str]):
             yield client
 
 
-async def _connect(members: Sequence[MemberProcess], *, besides: str = "") -> RemoteClient:
+async def _connect(members: Sequence[MemberProcess], *, exclude: str = "") -> RemoteClient:
     """Returns a client of the responsive members. Raises ClusterError if there are none."""
-    candidates = [member for member in members if member.name != besides and _is_responsive(member)]
+    candidates = [member for member in members if member.name != exclude and _is_responsive(member)]
     if not candidates:
         raise ClusterError("no other member is running")
     return await connect(

@@ -19,7 +19,7 @@ PROBE_INTERVAL_S = 0.01
 """The poll interval for a member that is starting."""
 
 
-class PortTaken(ClusterError):
+class PortInUseError(ClusterError):
     """Another process took a port after it was checked and before the member opened it."""
 
 
@@ -30,7 +30,7 @@ def failure_of(process: MemberProcess, problem: str) -> ClusterError:
     except OSError:
         lines = []
     details = "".join(f"\n  {line}" for line in lines)
-    cls = PortTaken if any("in use" in line for line in lines) else ClusterError
+    cls = PortInUseError if any("in use" in line for line in lines) else ClusterError
     name = "the proxy between the members" if process.name == "proxy" else f"member {process.name}"
     return cls(f"{name} {problem}{':' if details else ''}{details}")
 
@@ -41,7 +41,7 @@ async def wait_ready(
     """Waits until all members are healthy. Polls them in parallel, and checks that their processes are running.
 
     `wait_exited(name)` returns a member's exit code. Raises ClusterError with the tail of the log if a member exits or
-    times out, and PortTaken if its port was in use.
+    times out, and PortInUseError if its port was in use.
     """
     last_errors: dict[str, str] = {}
     probes = {asyncio.ensure_future(_until_ready(member, last_errors)): member for member in members}

@@ -91,7 +91,9 @@ class StateDir:
         for _ in range(2):
             try:
                 with self._file.open("x") as file:
-                    json.dump({"starting": os.getpid(), "started": start_of(os.getpid()), "members": []}, file)
+                    json.dump(
+                        {"starting": os.getpid(), "started": process_start_time(os.getpid()), "members": []}, file
+                    )
                 shutil.rmtree(self.restored_dir, ignore_errors=True)  # it is stale too
                 return stale_proxy
             except FileExistsError:
@@ -212,7 +214,7 @@ def locked(directory: Path, *, waits: bool = True) -> Iterator[None]:
 
 def is_alive(pid: int, started: str) -> bool:
     """Whether the process with this pid and start time runs. A zombie does not."""
-    now = start_of(pid)  # first, because it is also empty for a process that has just exited
+    now = process_start_time(pid)  # first, because it is also empty for a process that has just exited
     try:
         os.kill(pid, 0)
     except ProcessLookupError:
@@ -222,7 +224,7 @@ def is_alive(pid: int, started: str) -> bool:
     return now != "zombie" and (not started or not now or now == started)
 
 
-def start_of(pid: int) -> str:
+def process_start_time(pid: int) -> str:
     """Returns a process's start time from /proc, "zombie" if it has exited, or "" if there is no /proc."""
     fields = _read_stat(pid)
     return "" if not fields else "zombie" if fields[0] in "ZX" else fields[19]

@@ -129,7 +129,7 @@ def arguments_of(config: Any) -> list[str]:
     return found
 
 
-def show_changes(config: Any) -> str:
+def repr_non_defaults(config: Any) -> str:
     """Returns the `repr` of a NamedTuple without the fields that have their defaults."""
     changed = {name: value for name, value in config._asdict().items() if value != config._field_defaults.get(name)}
     return f"{type(config).__name__}({', '.join(f'{name}={value!r}' for name, value in changed.items())})"
@@ -154,7 +154,7 @@ def parse_duration(flag: str, argument: str) -> float:
     return sum(float(number) * _UNITS_S[unit] for number, unit in components)
 
 
-def write_duration(seconds: float) -> str:
+def format_duration(seconds: float) -> str:
     """Formats a duration as Go does, such as 1h0m0s."""
     minutes, seconds = divmod(seconds, 60)
     hours, minutes = divmod(int(minutes), 60)
@@ -164,5 +164,5 @@ def write_duration(seconds: float) -> str:
 
 LIST = Form(lambda _, argument: split_list(argument), ",".join)
 """A comma-separated list of strings."""
-DURATION = Form(parse_duration, write_duration)
+DURATION = Form(parse_duration, format_duration)
 """A duration in seconds, written like 1h30m."""

@@ -45,5 +45,5 @@ from kvcluster.member.peer_messages import (
     decode_peer_message,
     encode_peer_message,
 )
-from kvcluster.member.proposals import HEAD_BYTES
+from kvcluster.member.proposals import ENTRY_HEADER_BYTES
 from kvcluster.member.restore import convert_backup, describe_backup, export_snapshot

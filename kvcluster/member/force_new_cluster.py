@@ -10,7 +10,7 @@ import sys
 from kvcluster.apply import Applier, MembershipChange, RaftAttributes, State, encode_change, ops
 from kvcluster.lease import Lessor
 from kvcluster.member.config import MemberConfig
-from kvcluster.member.proposals import HEAD_BYTES
+from kvcluster.member.proposals import ENTRY_HEADER_BYTES
 from kvcluster.member.snapshot import load_state
 from kvcluster.mvcc import Store
 from kvcluster.raft import Entry, EntryType, LogStorage, chunks_of
@@ -31,7 +31,7 @@ def remove_other_members(config: MemberConfig, storage: LogStorage) -> None:
     change = MembershipChange(membership.version, {config.id: member._replace(is_learner=False)}, removed)
     hard_state, _ = storage.initial_state()
     index = storage.last_index() + 1
-    data = bytes([ops.MEMBERSHIP]).ljust(HEAD_BYTES, b"\0") + encode_change(change)
+    data = bytes([ops.MEMBERSHIP]).ljust(ENTRY_HEADER_BYTES, b"\0") + encode_change(change)
     storage.append([Entry(hard_state.term, index, EntryType.CONF_CHANGE, data)])
     storage.set_hard_state(hard_state._replace(commit=index))
 
@@ -48,5 +48,5 @@ def _replay(config: MemberConfig, storage: LogStorage) -> State:
     applier = Applier(state)
     for entry in storage.entries(snapshot.index + 1, storage.last_index() + 1, sys.maxsize):
         if entry.data:
-            applier.apply(entry.data[0], entry.data[HEAD_BYTES:])
+            applier.apply(entry.data[0], entry.data[ENTRY_HEADER_BYTES:])
     return state

@@ -120,17 +120,17 @@ class LeaderRequests:
 
     def on_request(self, request: LeaseRequest) -> None:
         """Handles a request of any member, on the leader. If there is no response yet, the requesting member retries."""
-        reply = partial(self._reply, request)
+        respond = partial(self._send_response, request)
         if not self._lessor.is_primary:
-            reply(None)
+            respond(None)
         elif self._lessor.find(request.lease) is None:
-            self._read_barrier(reply)
+            self._read_barrier(respond)
         elif request.sender == self._member and request.type == RENEW:
-            reply(None)
+            respond(None)
         else:
-            self._when_applied(reply)
+            self._when_applied(respond)
 
-    def _reply(self, request: LeaseRequest, error: EtcdError | None) -> None:
+    def _send_response(self, request: LeaseRequest, error: EtcdError | None) -> None:
         response = self._build_response(request) if error is None else None
         if response is None:
             return

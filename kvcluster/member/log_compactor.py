@@ -2,7 +2,7 @@
 
 Applied entries are dropped continuously, but not those after a snapshot that is in progress, or that another member
 still needs. The last `catch_up_entries`, limited to `max_catch_up_bytes`, are always kept for slow followers; without
-other members the limit is SOLE_CATCH_UP_BYTES. The log never exceeds `max_log_bytes`: at that size the unfinished
+other members the limit is SINGLE_MEMBER_CATCH_UP_BYTES. The log never exceeds `max_log_bytes`: at that size the unfinished
 snapshot is aborted, and must be requested again.
 
 The size of an entry is that of its data plus ENTRY_OVERHEAD_BYTES.
@@ -24,7 +24,7 @@ from kvcluster.raft import ConfState, LogStorage, Snapshot
 ENTRY_OVERHEAD_BYTES: Final = 128
 """Size of an entry besides its data: the tuple, the index, the object headers."""
 
-SOLE_CATCH_UP_BYTES: Final = 4 << 20
+SINGLE_MEMBER_CATCH_UP_BYTES: Final = 4 << 20
 """Catch-up limit of a single-member cluster. Members that join later need a snapshot in any case."""
 
 SPAN_BYTES: Final = 64 * 1024
@@ -44,7 +44,7 @@ class LogCompactor:
 
     __slots__ = ("applied_index", "log_bytes", "_config", "_storage", "_state", "_spans", "_encoder",
                  "_encoder_index", "_encoder_members",
-                 "_made_index", "_made_tick", "_idle_until_tick")  # fmt: skip
+                 "_snapshot_index", "_snapshot_tick", "_idle_until_tick")  # fmt: skip
 
     def __init__(self, config: MemberConfig, storage: LogStorage, state: State, snapshot: Snapshot) -> None:
         """Starts at `snapshot`, from which the state was loaded."""
@@ -58,8 +58,8 @@ class LogCompactor:
         self._encoder: StateEncoder | None = None
         self._encoder_index = 0
         self._encoder_members: ConfState | None = None
-        self._made_index = snapshot.index  # the newest snapshot in the storage; 0: none
-        self._made_tick = 0
+        self._snapshot_index = snapshot.index  # the newest snapshot in the storage; 0: none
+        self._snapshot_tick = 0
         self._idle_until_tick = 0  # if no entry is applied before, and the storage wants no snapshot
 
     def applied(self, index: int, count: int, data_bytes: int) -> None:
@@ -99,7 +99,7 @@ class LogCompactor:
         has_more = self._prune() or is_encoding
         if not has_more:
             self._idle_until_tick = (
-                self._made_tick + self._config.snapshot_hold_ticks if self._made_index else _NEVER_TICK
+                self._snapshot_tick + self._config.snapshot_hold_ticks if self._snapshot_index else _NEVER_TICK
             )
         return has_more
 
@@ -109,9 +109,9 @@ class LogCompactor:
         self._idle_until_tick = 0
         if self._is_being_replaced:
             return
-        if self.applied_index > self._made_index:
+        if self.applied_index > self._snapshot_index:
             self._storage.create_snapshot(self.applied_index, encode_state(self._state))
-            self._made_index = self.applied_index
+            self._snapshot_index = self.applied_index
         while self._prune(1):
             pass
 
@@ -126,10 +126,12 @@ class LogCompactor:
 
     def _start_or_release_snapshot(self, now_tick: int, followers_lag: Callable[[], bool]) -> None:
         if self._storage.wants_snapshot:
-            if self.applied_index > self._made_index:
+            if self.applied_index > self._snapshot_index:
                 self._begin()
         elif (
-            self._made_index and now_tick - self._made_tick >= self._config.snapshot_hold_ticks and not followers_lag()
+            self._snapshot_index
+            and now_tick - self._snapshot_tick >= self._config.snapshot_hold_ticks
+            and not followers_lag()
         ):
             self._release()
 
@@ -141,8 +143,8 @@ class LogCompactor:
     def _write(self, encoder: StateEncoder, now_tick: int) -> bool:
         if encoder.step(self._config.snapshot_step_records):
             return True
-        self._made_tick = now_tick
-        index = self._made_index = self._encoder_index
+        self._snapshot_tick = now_tick
+        index = self._snapshot_index = self._encoder_index
         chunks = encoder.chunks()
         self._abort_snapshot()
         self._storage.create_snapshot(index, chunks, self._encoder_members)
@@ -155,7 +157,7 @@ class LogCompactor:
             self._encoder_index = 0
 
     def _release(self) -> None:
-        self._made_index = 0
+        self._snapshot_index = 0
         self._storage.release_snapshot()
 
     def _prune(self, stride: int = PRUNE_ENTRIES) -> bool:
@@ -166,11 +168,11 @@ class LogCompactor:
         if self.log_bytes > config.max_log_bytes:
             self._abort_snapshot()
             self._release()
-        limit = self._encoder_index or self._made_index or self.applied_index
+        limit = self._encoder_index or self._snapshot_index or self.applied_index
         target = min(limit, self.applied_index - config.catch_up_entries)
         max_bytes, kept_bytes = config.max_catch_up_bytes, self.log_bytes
-        if kept_bytes > SOLE_CATCH_UP_BYTES and sum(map(len, storage.initial_state()[1])) == 1:
-            max_bytes = min(max_bytes, SOLE_CATCH_UP_BYTES)
+        if kept_bytes > SINGLE_MEMBER_CATCH_UP_BYTES and sum(map(len, storage.initial_state()[1])) == 1:
+            max_bytes = min(max_bytes, SINGLE_MEMBER_CATCH_UP_BYTES)
         if kept_bytes > max_bytes:
             for last_index, _, weight in spans:
                 if last_index > limit or kept_bytes <= max_bytes:

@@ -60,7 +60,7 @@ from kvcluster.member.leadership import Leadership
 from kvcluster.member.lease_revoker import LeaseRevoker
 from kvcluster.member.log_compactor import LogCompactor
 from kvcluster.member.peer_messages import LeaseRequest, LeaseResponse, PeerMessage
-from kvcluster.member.proposals import HEAD_BYTES, Done, Proposals, check_proposals
+from kvcluster.member.proposals import ENTRY_HEADER_BYTES, Done, Proposals, check_proposals
 from kvcluster.member.reads import Done as ReadDone
 from kvcluster.member.reads import Reads
 from kvcluster.member.snapshot import load_state
@@ -182,7 +182,7 @@ class Member:
         self._compaction_waiters: list[Done] = []
         self._stopped: EtcdError | None = None
         self.membership.on_change = self._change_members
-        if self.is_alone:
+        if self.is_only_voter:
             self._node.campaign()
         self._mirror_raft()
 
@@ -236,13 +236,15 @@ class Member:
         return self.id in self.membership.removed
 
     @property
-    def is_alone(self) -> bool:
+    def is_only_voter(self) -> bool:
         """Whether this member is the only voter."""
         return self._node.conf_state.voters == (self.id,)
 
     # ---- requests ----
 
-    def propose(self, op: int, payload: bytes, done: Done, parsed: Any = None, who: AuthInfo | None = None) -> None:
+    def propose(
+        self, op: int, payload: bytes, done: Done, parsed: Any = None, auth_info: AuthInfo | None = None
+    ) -> None:
         """Proposes a change.
 
         Args:
@@ -250,7 +252,7 @@ class Member:
             payload: The client's request bytes.
             done: Callback for the result, also if the request is rejected at once (stopped, too large, too many).
             parsed: The decoded message, if available.
-            who: The user, if authentication is enabled.
+            auth_info: The user, if authentication is enabled.
         """
         rejection: EtcdError | None = None
         if self._stopped is not None:
@@ -262,10 +264,10 @@ class Member:
         if rejection is not None:
             done(Applied(self.store.revision, b"", rejection))
         else:
-            if who is not None:
+            if auth_info is not None:
                 op += ops.AUTHORIZED
-                payload = encode_identity(who) + payload
-                parsed = None if parsed is None else (who, parsed)
+                payload = encode_identity(auth_info) + payload
+                parsed = None if parsed is None else (auth_info, parsed)
             self._proposals.add(op, payload, done, parsed, self.now_tick + self.config.request_timeout_ticks)
 
     @property
@@ -305,7 +307,7 @@ class Member:
     def new_lease_id(self) -> int:
         """Returns an unused lease id, for clients that have not chosen one."""
         while True:
-            id = self._proposals.fresh_id()
+            id = self._proposals.new_id()
             if self.lessor.find(id) is None:
                 return id
 
@@ -591,9 +593,11 @@ class Member:
 
     def _revoke_expired(self) -> None:
         revoker = self._revoker
-        who = SYSTEM if self.auth.is_enabled else None
+        auth_info = SYSTEM if self.auth.is_enabled else None
         for id in revoker.pop_due(self.lessor):
-            self.propose(ops.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=id).SerializeToString(), revoker.revoked, who=who)
+            self.propose(
+                ops.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=id).SerializeToString(), revoker.revoked, auth_info=auth_info
+            )
 
     def _publish(self) -> None:
         """Publishes this member's name and client URLs in the cluster, once."""
@@ -626,10 +630,12 @@ class Member:
             size += len(data)
             waiter = proposals.find(data)
             if waiter is None:
-                applier.apply(data[0], data[HEAD_BYTES:], forwarded.pop(data, None) if forwarded else None)
+                applier.apply(data[0], data[ENTRY_HEADER_BYTES:], forwarded.pop(data, None) if forwarded else None)
             else:
                 done, parsed, _ = waiter
-                responses.append(applier.apply(data[0], b"" if parsed is not None else data[HEAD_BYTES:], parsed))
+                responses.append(
+                    applier.apply(data[0], b"" if parsed is not None else data[ENTRY_HEADER_BYTES:], parsed)
+                )
                 dones.append(done)
         self.hub.flush()
         self.applied_term, self.applied_index = entries[-1][:2]

@@ -23,7 +23,7 @@ from kvcluster.raft import Entry, EntryType
 Done = Callable[[Applied], object]
 
 _NUMBER: Final = struct.Struct(">Q")
-HEAD_BYTES: Final = 17
+ENTRY_HEADER_BYTES: Final = 17
 """Offset of the client's request in an entry's data."""
 MAX_KEPT_BYTES: Final = 4096
 """Size of the largest forwarded entry whose decoded request is kept until it is applied. Larger ones are decoded again."""
@@ -38,9 +38,11 @@ def check_proposals(entries: Sequence[Entry]) -> dict[bytes, Any]:
         raise ValueError("a proposal without entries")
     decoded = {}
     for _, _, type, data in entries:
-        if len(data) < HEAD_BYTES or (data[0] % ops.AUTHORIZED == ops.MEMBERSHIP) != (type == EntryType.CONF_CHANGE):
+        if len(data) < ENTRY_HEADER_BYTES or (data[0] % ops.AUTHORIZED == ops.MEMBERSHIP) != (
+            type == EntryType.CONF_CHANGE
+        ):
             raise ValueError("a forwarded request without a header, or of the wrong type")
-        request = check_forwarded(data[0], data[HEAD_BYTES:])
+        request = check_forwarded(data[0], data[ENTRY_HEADER_BYTES:])
         if len(data) <= MAX_KEPT_BYTES:
             decoded[data] = request
     return decoded
@@ -82,7 +84,7 @@ class Proposals:
 
     def oldest_change(self) -> bytes | None:
         """Returns the next membership change to propose, after removing the completed ones."""
-        while self.queued_changes and self.queued_changes[0][:HEAD_BYTES] not in self.waiting:
+        while self.queued_changes and self.queued_changes[0][:ENTRY_HEADER_BYTES] not in self.waiting:
             del self.queued_changes[0]
         return self.queued_changes[0] if self.queued_changes else None
 
@@ -93,7 +95,7 @@ class Proposals:
 
     def find(self, data: bytes) -> tuple[Done, Any, int] | None:
         """Removes and returns (done, parsed, deadline) of the request of an entry; None if another member or run proposed it."""
-        return self.waiting.pop(data[:HEAD_BYTES], None)
+        return self.waiting.pop(data[:ENTRY_HEADER_BYTES], None)
 
     def expire(self, now_tick: int) -> list[Done]:
         """Removes the requests whose deadline has passed; queued ones are not proposed any more."""
@@ -106,16 +108,16 @@ class Proposals:
         for header in expired:
             del self.waiting[header]
         if expired and self.queued:
-            self.queued = [data for data in self.queued if data[:HEAD_BYTES] not in expired]
+            self.queued = [data for data in self.queued if data[:ENTRY_HEADER_BYTES] not in expired]
         if expired and self.queued_changes:
-            self.queued_changes = [data for data in self.queued_changes if data[:HEAD_BYTES] not in expired]
+            self.queued_changes = [data for data in self.queued_changes if data[:ENTRY_HEADER_BYTES] not in expired]
         return list(expired.values())
 
     def withdraw(self, done: Done) -> None:
         """Removes the requests of `done` that are queued but not proposed, without calling it."""
         kept = []
         for data in self.queued:
-            header = data[:HEAD_BYTES]
+            header = data[:ENTRY_HEADER_BYTES]
             if self.waiting[header][0] == done:
                 del self.waiting[header]
             else:
@@ -130,7 +132,7 @@ class Proposals:
         self.queued_changes.clear()
         return dones
 
-    def fresh_id(self) -> int:
+    def new_id(self) -> int:
         """Returns a positive 63-bit id. It collides with one of another member or run with a probability of 2**-63."""
         self._number += 1
         digest = hashlib.sha1(self._run + _NUMBER.pack(self._number)).digest()

@@ -34,7 +34,7 @@ from kvcluster.mvcc.keyindex import Versions, as_list, newest_of, superseded, ve
 from kvcluster.mvcc.records import DELETE, PUT, Event, KeyValue
 
 # A range_end of one zero byte means every key from `key` on (etcd: RangeRequest.range_end in rpc.proto).
-TO_THE_END: Final = b"\x00"
+FROM_KEY: Final = b"\x00"
 
 # Size of a stored version besides its key and value: the 17-byte revision key and the fields, rounded up.
 VERSION_OVERHEAD_BYTES: Final = 64
@@ -210,7 +210,7 @@ class KeyIndex:
         """Returns the number of live keys in [key, range_end), by two binary searches."""
         if not range_end:
             return 0 if self.find(key) is None else 1
-        stop = len(self.live) if range_end == TO_THE_END else self.live.bisect_left(range_end)
+        stop = len(self.live) if range_end == FROM_KEY else self.live.bisect_left(range_end)
         return max(0, stop - self.live.bisect_left(key))
 
     def select_newest(
@@ -283,7 +283,7 @@ class KeyIndex:
 
 
 def _between(keys: SortedList, key: bytes, range_end: bytes) -> Iterator[bytes]:
-    if range_end == TO_THE_END:
+    if range_end == FROM_KEY:
         return keys.irange(key)
     if key >= range_end:
         return iter(())

@@ -30,7 +30,7 @@ from zlib import crc32
 from kvcluster.errors import CorruptSnapshotError
 from kvcluster.mvcc.chunks import ChunkReader
 from kvcluster.mvcc.history import EventHistory
-from kvcluster.mvcc.index import TO_THE_END, KeyIndex
+from kvcluster.mvcc.index import FROM_KEY, KeyIndex
 from kvcluster.mvcc.keyindex import version_at
 from kvcluster.mvcc.records import KeyValue
 
@@ -58,7 +58,7 @@ _SINGLE: Final = Struct("<IIIqqqq")
 def encode_snapshot(index: KeyIndex, history: EventHistory, revision: int, compacted_revision: int) -> bytes:
     """Encodes the whole snapshot at once."""
     base: list[KeyValue] = []
-    for key in index.keys_between(b"", TO_THE_END) if compacted_revision > 0 else ():
+    for key in index.keys_between(b"", FROM_KEY) if compacted_revision > 0 else ():
         kv = version_at(index.versions_of(key), compacted_revision)
         if kv is not None and kv.mod_revision < compacted_revision:
             base.append(kv)

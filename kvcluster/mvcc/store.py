@@ -31,7 +31,7 @@ from kvcluster.mvcc.compaction import Compaction
 from kvcluster.mvcc.deferred_free import DeferredFree
 from kvcluster.mvcc.hashing import hash_all, hash_at
 from kvcluster.mvcc.history import Batch, EventHistory, events_of, records_of
-from kvcluster.mvcc.index import TO_THE_END, KeyIndex
+from kvcluster.mvcc.index import FROM_KEY, KeyIndex
 from kvcluster.mvcc.keyindex import as_list
 from kvcluster.mvcc.records import DELETE, PUT, Event, KeyValue, RangeResult
 from kvcluster.mvcc.snapshot import SnapshotDecoder, SnapshotEncoder, encode_snapshot
@@ -317,7 +317,7 @@ class Store:
 def _in_range(candidate: bytes, key: bytes, range_end: bytes) -> bool:
     if not range_end:
         return candidate == key
-    return candidate >= key and (range_end == TO_THE_END or candidate < range_end)
+    return candidate >= key and (range_end == FROM_KEY or candidate < range_end)
 
 
 def _no_previous(kv: KeyValue) -> None:

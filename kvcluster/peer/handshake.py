@@ -29,7 +29,7 @@ async def fetch_membership(
     async with asyncio.timeout(HANDSHAKE_S):
         reader, writer = await asyncio.open_connection(*address, ssl=client_context)
         try:
-            response, payload = await introduce(reader, writer, encode_join(), secret)
+            response, payload = await send_hello(reader, writer, encode_join(), secret)
         except asyncio.IncompleteReadError as error:
             raise ValueError("the connection was closed before the response") from error
         finally:
@@ -39,7 +39,7 @@ async def fetch_membership(
     return payload
 
 
-async def introduce(
+async def send_hello(
     reader: asyncio.StreamReader, writer: asyncio.StreamWriter, hello: bytes, secret: PeerSecret | None
 ) -> tuple[HelloResponse, bytes]:
     """Performs the dialer's side of the handshake. Returns the response and its payload.

@@ -52,7 +52,7 @@ FIRST_OPTIONAL_KIND = 0x80
 
 _HELLO = struct.Struct(">8sQQQQ")
 _RESPONSE = struct.Struct(">8sBQH")
-_REJECTION, _WELCOME, _NOT_NOW, _CHALLENGE = range(4)
+_REJECTION, _WELCOME, _RETRY_LATER, _CHALLENGE = range(4)
 
 HELLO_BYTES = _HELLO.size
 RESPONSE_BYTES = _RESPONSE.size
@@ -160,7 +160,7 @@ def negotiate_version(own: Versions, welcome_payload: bytes) -> int:
 
 def encode_rejection(incarnation: int, reason: str, *, is_final: bool = True) -> bytes:
     payload = reason.encode()[:65_535]
-    return _RESPONSE.pack(MAGIC, _REJECTION if is_final else _NOT_NOW, incarnation, len(payload)) + payload
+    return _RESPONSE.pack(MAGIC, _REJECTION if is_final else _RETRY_LATER, incarnation, len(payload)) + payload
 
 
 def encode_challenge(nonce: bytes) -> bytes:
@@ -170,7 +170,7 @@ def encode_challenge(nonce: bytes) -> bytes:
 def decode_response(data: bytes) -> HelloResponse:
     """Decodes the fixed header of a response to a HELLO. Raises ValueError for other bytes."""
     magic, kind, incarnation, payload_bytes = _RESPONSE.unpack(data)
-    if magic != MAGIC or kind not in (_REJECTION, _WELCOME, _NOT_NOW, _CHALLENGE):
+    if magic != MAGIC or kind not in (_REJECTION, _WELCOME, _RETRY_LATER, _CHALLENGE):
         raise ValueError("the other side is not a member of a kvcluster cluster")
     return HelloResponse(kind == _WELCOME, kind == _REJECTION, kind == _CHALLENGE, incarnation, payload_bytes)
 
@@ -186,7 +186,7 @@ class KnownIncarnations:
         return self._first_seen.setdefault(member_id, incarnation) == incarnation
 
 
-def lost_memory_message(member_id: int) -> str:
+def lost_state_message(member_id: int) -> str:
     """Returns the message that rejects a member with another incarnation."""
     return (
         f"member {member_id:x} has restarted without its data: a memory-only member that restarts has forgotten its "

@@ -32,7 +32,7 @@ from typing import Any, NamedTuple, cast
 
 from kvcluster.errors import KvClusterError, MemberRemovedError
 from kvcluster.member import PeerMessage, decode_peer_message, encode_peer_message
-from kvcluster.peer.handshake import HANDSHAKE_S, SECRET_IS_MISSING, PeerAuthenticationError, introduce
+from kvcluster.peer.handshake import HANDSHAKE_S, SECRET_IS_MISSING, PeerAuthenticationError, send_hello
 from kvcluster.peer.protocol import (
     FIRST_OPTIONAL_KIND,
     HELLO_BYTES,
@@ -56,13 +56,13 @@ from kvcluster.peer.protocol import (
     encode_rejection,
     encode_versions,
     encode_welcome,
-    lost_memory_message,
+    lost_state_message,
     negotiate_version,
 )
 from kvcluster.peer.secret import ACCEPTOR, DIALER, NONCE_BYTES, PROOF_BYTES, PeerSecret
 from kvcluster.process.listening import BACKLOG
 from kvcluster.timing.clock import backoff_s
-from kvcluster.timing.histogram import NETWORK_LIMITS_S, Histogram
+from kvcluster.timing.histogram import NETWORK_BUCKETS_S, Histogram
 
 log = logging.getLogger(__name__)
 
@@ -385,7 +385,7 @@ class _Link:
     async def _measure(self, reader: asyncio.StreamReader) -> None:
         """Measures the round-trip time periodically, until the connection closes."""
         now_s = asyncio.get_running_loop().time
-        times = self._owner.round_trips.setdefault(self._peer, Histogram(NETWORK_LIMITS_S))
+        times = self._owner.round_trips.setdefault(self._peer, Histogram(NETWORK_BUCKETS_S))
         while True:
             self.write(PING)
             begun_s: float | None = now_s()
@@ -409,7 +409,7 @@ class _Link:
         owner = self._owner
         is_meeting, self._is_unknown = self._is_unknown, False
         hello = encode_hello(Hello(owner.cluster_id, owner.member_id, self._peer, owner.incarnation, is_meeting))
-        response, payload = await introduce(reader, writer, hello, owner.secret)
+        response, payload = await send_hello(reader, writer, hello, owner.secret)
         reason = payload.decode("utf-8", "replace")
         if response.is_challenge or response.is_final:
             raise PeerRejectedError(SECRET_IS_MISSING if response.is_challenge else reason)
@@ -417,7 +417,7 @@ class _Link:
             self._is_unknown = not is_meeting
             raise ValueError(reason)
         if not owner.incarnations.matches(self._peer, response.incarnation):
-            raise ValueError(lost_memory_message(self._peer))
+            raise ValueError(lost_state_message(self._peer))
         version = negotiate_version(owner.limits.versions, payload)
         owner.on_verified(self._peer)
         if is_meeting:
@@ -533,7 +533,7 @@ class _Incoming(asyncio.Protocol):
             # Perhaps not known yet: it may have been added a moment ago. It will send a MEET.
             self._reject(f"member {hello.sender:x} is not in this cluster", is_final=False, is_proved=True)
         elif not owner.incarnations.matches(hello.sender, hello.incarnation):
-            self._reject(lost_memory_message(hello.sender), is_proved=True)
+            self._reject(lost_state_message(hello.sender), is_proved=True)
         else:
             self._stop_timer()
             self._write(self._with_proof(encode_welcome(owner.incarnation, encode_versions(owner.limits.versions))))

@@ -5,12 +5,12 @@ reference cycle: reference counting frees them. Visiting them costs 50 ns each, 
 100 ms or more.
 
     young objects are collected often, the middle generation soon after     some ten thousand objects, some milliseconds
-    a collection that took longer than LONG_S found many live objects       gc.freeze(): they are never visited again
+    a collection that took longer than SLOW_COLLECTION_S found many live objects       gc.freeze(): they are never visited again
     all others                                                              are collected as usual, and are few
 
 The price: a cycle that becomes garbage after it was frozen is not freed before the server stops. Only objects that exist while a
 store grows by some ten thousand records are frozen; a small server freezes nothing except what existed at its start. Connections,
-calls and watchers, which are short-lived, break their own cycles when they close (ServerConnection.dismantle); a test checks it.
+calls and watchers are short-lived and break their own cycles when they close (ServerConnection.break_cycles); a test checks it.
 
 The collector belongs to the process, and freezing affects all of its objects. So only our own commands use this module, and
 embedded clusters with `tune_gc=True`. The last one that stops restores the thresholds and unfreezes everything.
@@ -36,14 +36,14 @@ MAX_YOUNG_EMBEDDED = 160_000
 A whole cluster creates dozens of objects for each record, and would spend a twelfth of its time on collections that
 find nothing. The price: while 10,000 pods start, a few pauses of 0.1 to 0.2 s.
 """
-LITTLE_GARBAGE = 1000
+GARBAGE_THRESHOLD = 1000
 """A collection that frees more objects than this resets the threshold to YOUNG."""
 
 MIDDLE = 0
 """Every other collection includes the middle generation, so it visits at most 2 * YOUNG objects."""
 
 OLD = 30
-LONG_S = 0.002
+SLOW_COLLECTION_S = 0.002
 
 
 _running: list[GcTuner] = []
@@ -104,9 +104,9 @@ class GcTuner:
             self._began_s = self._clock()
             return
         young = gc.get_threshold()[0]
-        if info["generation"] > 0 and self._clock() - self._began_s > LONG_S:
+        if info["generation"] > 0 and self._clock() - self._began_s > SLOW_COLLECTION_S:
             self.freezes += 1
             self._freeze()
             young = min(2 * young, self._max_young)
         if self._max_young > YOUNG:
-            gc.set_threshold(YOUNG if info["collected"] > LITTLE_GARBAGE else young)
+            gc.set_threshold(YOUNG if info["collected"] > GARBAGE_THRESHOLD else young)

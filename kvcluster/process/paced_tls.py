@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Any, cast
 
-PIECE_BYTES = 64 * 1024
+CHUNK_BYTES = 64 * 1024
 """Number of bytes encrypted at a time. A connection holds a few such pieces that `get_write_buffer_size` omits."""
 CLOSE_S = 30.0
 """How long a client may take to read the queue after `close`. Then the connection is aborted."""
@@ -46,7 +46,7 @@ class PacedTls(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)  # uvloop's are not instances of it
-        self._transport.set_write_buffer_limits(high=PIECE_BYTES)
+        self._transport.set_write_buffer_limits(high=CHUNK_BYTES)
         self._protocol.connection_made(cast(asyncio.Transport, self))
 
     def data_received(self, data: bytes) -> None:
@@ -82,7 +82,7 @@ class PacedTls(asyncio.Protocol):
     def write(self, data: Data) -> None:
         if self._is_closing:
             return
-        if len(data) <= PIECE_BYTES and not self._is_full:
+        if len(data) <= CHUNK_BYTES and not self._is_full:
             self._transport.write(data)
         elif data:
             view = memoryview(data)
@@ -130,9 +130,9 @@ class PacedTls(asyncio.Protocol):
         queue = self._queue
         while queue and not self._is_full and not self._transport.is_closing():
             piece = queue.popleft()
-            if len(piece) > PIECE_BYTES:
-                queue.appendleft(piece[PIECE_BYTES:])
-                piece = piece[:PIECE_BYTES]
+            if len(piece) > CHUNK_BYTES:
+                queue.appendleft(piece[CHUNK_BYTES:])
+                piece = piece[:CHUNK_BYTES]
             self._queued_bytes -= len(piece)
             self._transport.write(piece)  # may call `pause_writing`
 

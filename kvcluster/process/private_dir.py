@@ -40,9 +40,9 @@ TEMP_SUFFIX = ".kvcluster-draft"
 
 No user would choose it, which matters because old ones are removed.
 """
-NEW_S = 5.0
+MIN_AGE_S = 5.0
 """Younger files and directories are not removed: the process that creates one may not have locked it yet."""
-LISTED_S = 60.0
+MISSING_PATH_TTL_S = 60.0
 """How long a path stays on the list although there is no such file: a cluster that is starting may write it later."""
 
 _LIST = "private"
@@ -74,7 +74,7 @@ def private_paths() -> list[str]:
     for entry in os.scandir(directory / _LIST) if (directory / _LIST).exists() else ():
         with suppress(OSError):  # another process has removed it
             path = os.readlink(entry)
-            if os.path.lexists(path) or entry.stat(follow_symlinks=False).st_mtime > time.time() - LISTED_S:
+            if os.path.lexists(path) or entry.stat(follow_symlinks=False).st_mtime > time.time() - MISSING_PATH_TTL_S:
                 found.append(path)
             else:
                 os.unlink(entry)
@@ -230,7 +230,7 @@ def is_locked(path: Path) -> bool:
 def _remove_abandoned(path: Path) -> None:
     """Removes a file or directory if the process that has created it was killed."""
     try:
-        if time.time() - path.stat().st_mtime > NEW_S and (lock := try_lock(path)) is not None:
+        if time.time() - path.stat().st_mtime > MIN_AGE_S and (lock := try_lock(path)) is not None:
             try:
                 remove_dir(path) if path.is_dir() else path.unlink()
             finally:

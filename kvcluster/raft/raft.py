@@ -164,7 +164,7 @@ class Raft:
         self.tracker.votes.clear()
         self.leader = NO_MEMBER
         self.election_elapsed = 0
-        self.draw_election_timeout()
+        self.randomize_election_timeout()
 
     def become_candidate(self) -> None:
         self.reset(self.term + 1)
@@ -180,7 +180,7 @@ class Raft:
         self.transferee = NO_MEMBER
         self.election_elapsed = 0
         self.heartbeat_elapsed = 0
-        self.draw_election_timeout()
+        self.randomize_election_timeout()
         self.tracker.reset(self.id, self.log.last_index())
         self.read_only = ReadOnly()
         self.pending_reads: list[tuple[int, bytes]] = []
@@ -189,7 +189,7 @@ class Raft:
         self.append_due = False
         self.heartbeat_due = False
 
-    def draw_election_timeout(self) -> None:
+    def randomize_election_timeout(self) -> None:
         ticks = self.config.election_ticks
         self.election_timeout_ticks = ticks + self.prng.below(ticks)
 

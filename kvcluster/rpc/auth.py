@@ -21,7 +21,7 @@ from kvcluster.errors import AuthFailedError, EtcdError, InvalidAuthTokenError, 
 from kvcluster.member import Applied, Member, ops
 from kvcluster.rpc.authorizer import RpcAuthorizer
 from kvcluster.rpc.decoding import UnaryHandler, decoding
-from kvcluster.rpc.passwords import Offload, PasswordWork, check_length, check_password, hash_password, unknown_hash
+from kvcluster.rpc.passwords import Offload, PasswordQueue, check_length, check_password, dummy_hash, hash_password
 from kvcluster.rpc.status import status_of
 from kvcluster.rpc.tokens import JwtTokens, SimpleTokens
 from kvcluster.wire import ServiceCall
@@ -43,7 +43,7 @@ _CHANGES: Final[dict[str, tuple[Any, int]]] = {
 class AuthService:
     """The handlers of the Auth RPCs. `bcrypt_cost` is etcd's --bcrypt-cost."""
 
-    __slots__ = ("_member", "_auth", "_authorizer", "_tokens", "_bcrypt_cost", "_password_work")
+    __slots__ = ("_member", "_auth", "_authorizer", "_tokens", "_bcrypt_cost", "_password_queue")
 
     def __init__(
         self,
@@ -59,7 +59,7 @@ class AuthService:
         self._authorizer = authorizer
         self._tokens = tokens
         self._bcrypt_cost = bcrypt_cost
-        self._password_work = PasswordWork(offload)
+        self._password_queue = PasswordQueue(offload)
 
     def handlers(self) -> dict[bytes, UnaryHandler]:
         """Returns the handlers of the service, by method path."""
@@ -108,7 +108,7 @@ class AuthService:
             if no_password:
                 propose("")
             else:
-                self._password_work.run(call, lambda: hash_password(password, self._bcrypt_cost), propose)
+                self._password_queue.run(call, lambda: hash_password(password, self._bcrypt_cost), propose)
 
         # Checked before hashing too, and not only when the change is applied: only administrators may cause that work.
         self._authorizer.check(call, self._auth.check_admin, start_hashing)
@@ -125,7 +125,7 @@ class AuthService:
             hashed = self._auth.password_hash(request.name)
         except AuthFailedError:
             # There is no such user. The response must take as long as for a wrong password, against user enumeration.
-            hashed = unknown_hash(self._bcrypt_cost)
+            hashed = dummy_hash(self._bcrypt_cost)
         except EtcdError as rejection:
             call.fail(*status_of(rejection))
             return
@@ -139,7 +139,7 @@ class AuthService:
             else:
                 self._issue_token(call, request.name, revision)
 
-        self._password_work.run(call, lambda: check_password(password, hashed), compared)
+        self._password_queue.run(call, lambda: check_password(password, hashed), compared)
 
     def _issue_token(self, call: ServiceCall, name: str, revision: int) -> None:
         tokens = self._tokens
@@ -173,30 +173,30 @@ class AuthService:
                 if error is not None:
                     raise error
                 if self._auth.is_enabled:
-                    authorize(self._authorizer.who(call), request)
+                    authorize(self._authorizer.auth_info_of(call), request)
                 body = read(request)
             except EtcdError as rejection:
                 call.fail(*status_of(rejection))
                 return
-            call.reply(self._member.header(self._member.store.revision), body)
+            call.respond(self._member.header(self._member.store.revision), body)
 
         def handle(call: ServiceCall, request: Any) -> None:
             self._member.read_barrier(lambda error: respond(call, request, error))
 
         return decoding(self._member, message, handle)
 
-    def _require_admin(self, who: AuthInfo, request: Any) -> None:
-        self._auth.check_admin(who)
+    def _require_admin(self, auth_info: AuthInfo, request: Any) -> None:
+        self._auth.check_admin(auth_info)
 
-    def _require_user_or_admin(self, who: AuthInfo, request: pb.AuthUserGetRequest) -> None:
-        if who.user != request.name or not who.user:
-            self._auth.check_admin(who)
+    def _require_user_or_admin(self, auth_info: AuthInfo, request: pb.AuthUserGetRequest) -> None:
+        if auth_info.user != request.name or not auth_info.user:
+            self._auth.check_admin(auth_info)
 
-    def _require_role_or_admin(self, who: AuthInfo, request: pb.AuthRoleGetRequest) -> None:
+    def _require_role_or_admin(self, auth_info: AuthInfo, request: pb.AuthRoleGetRequest) -> None:
         try:
-            self._auth.check_admin(who)
+            self._auth.check_admin(auth_info)
         except PermissionDeniedError:
-            if not self._auth.has_role(who.user, request.role):
+            if not self._auth.has_role(auth_info.user, request.role):
                 raise
 
     def _status(self, request: pb.AuthStatusRequest) -> bytes:

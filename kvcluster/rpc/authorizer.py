@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
-from kvcluster.auth import NOBODY, SYSTEM, AuthInfo
+from kvcluster.auth import ANONYMOUS, SYSTEM, AuthInfo
 from kvcluster.errors import EtcdError, InvalidAuthTokenError
 from kvcluster.member import Applied, Member
 from kvcluster.rpc.status import status_of
@@ -56,9 +56,9 @@ class RpcAuthorizer:
         self._member = member
         self._tokens = tokens
         self._use_common_name = use_common_name
-        self._anonymous = SYSTEM if trusts_callers else NOBODY
+        self._anonymous = SYSTEM if trusts_callers else ANONYMOUS
 
-    def who(self, call: ServiceCall) -> AuthInfo:
+    def auth_info_of(self, call: ServiceCall) -> AuthInfo:
         """Returns the user of a call. Raises InvalidAuthTokenError."""
         token = token_of(call)
         if token is not None:
@@ -85,18 +85,18 @@ class RpcAuthorizer:
         try:
             if error is not None:
                 raise error
-            who = self.who(call) if self.auth.is_enabled else NOBODY
+            auth_info = self.auth_info_of(call) if self.auth.is_enabled else ANONYMOUS
         except EtcdError as rejection:
             call.fail(*status_of(rejection))
             return
-        then(who)
+        then(auth_info)
 
     def propose(
         self, call: ServiceCall, op: int, payload: bytes, done: Callable[[Applied], object], parsed: Any = None
     ) -> None:
         """Calls Member.propose with the user of the call."""
         if self.auth.is_enabled:
-            self.resolve(call, lambda who: self._member.propose(op, payload, done, parsed, who))
+            self.resolve(call, lambda auth_info: self._member.propose(op, payload, done, parsed, auth_info))
         else:
             self._member.propose(op, payload, done, parsed)
 
@@ -106,7 +106,7 @@ class RpcAuthorizer:
 
     def respond(self, call: ServiceCall, applied: Applied) -> None:
         if applied.error is None:
-            call.reply(self._member.header(applied.revision), applied.body)
+            call.respond(self._member.header(applied.revision), applied.body)
         else:
             call.fail(*status_of(applied.error))
 
@@ -116,9 +116,9 @@ class RpcAuthorizer:
             then()
             return
 
-        def checked(who: AuthInfo) -> None:
+        def checked(auth_info: AuthInfo) -> None:
             try:
-                check(who)
+                check(auth_info)
             except EtcdError as error:
                 call.fail(*status_of(error))
                 return
@@ -132,14 +132,14 @@ class RpcAuthorizer:
         """Wraps a unary handler so that it runs only for users whom `check` accepts."""
 
         def guarded(call: ServiceCall, payload: bytes) -> None:
-            self.check(call, lambda who: check(self, who), lambda: handler(call, payload))
+            self.check(call, lambda auth_info: check(self, auth_info), lambda: handler(call, payload))
 
         return guarded
 
 
-def need_user(authorizer: RpcAuthorizer, who: AuthInfo) -> None:
-    authorizer.auth.check_authenticated(who)
+def require_user(authorizer: RpcAuthorizer, auth_info: AuthInfo) -> None:
+    authorizer.auth.check_authenticated(auth_info)
 
 
-def need_admin(authorizer: RpcAuthorizer, who: AuthInfo) -> None:
-    authorizer.auth.check_admin(who)
+def require_admin(authorizer: RpcAuthorizer, auth_info: AuthInfo) -> None:
+    authorizer.auth.check_admin(auth_info)

@@ -51,7 +51,7 @@ class ClusterService:
 
         def done(error: EtcdError | None) -> None:
             if error is None:
-                call.reply(self._member.header(0), self._members().SerializeToString())
+                call.respond(self._member.header(0), self._members().SerializeToString())
             else:
                 call.fail(*status_of(error))
 
@@ -158,7 +158,7 @@ class ClusterService:
 
         def done(applied: Applied) -> None:
             if applied.error is None:
-                call.reply(self._member.header(0), response().SerializeToString())
+                call.respond(self._member.header(0), response().SerializeToString())
             elif isinstance(applied.error, MembershipConflictError) and attempt < MAX_ATTEMPTS:
                 self._change(call, change, response, attempt + 1)
             else:

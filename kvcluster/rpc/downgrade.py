@@ -88,6 +88,6 @@ class DowngradeHandler:
     def _respond(self, call: ServiceCall, applied: Applied) -> None:
         if applied.error is None:
             body = pb.DowngradeResponse(version=CLUSTER_VERSION).SerializeToString()
-            call.reply(self._member.header(applied.revision), body)
+            call.respond(self._member.header(applied.revision), body)
         else:
             call.fail(*status_of(applied.error))

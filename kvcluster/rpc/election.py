@@ -43,7 +43,7 @@ class ElectionService:
         """Enqueues the candidate, and replies when it has become the leader."""
         await session.use_lease(request.lease)
         key = own_key(request.name, session.lease)
-        response = await session.txn_that_creates(key, create_if_missing(key, request.value, session.lease))
+        response = await session.create_key_txn(key, create_if_missing(key, request.value, session.lease))
         revision = response.header.revision
         leader = pb.LeaderKey(name=request.name, key=key, rev=revision, lease=session.lease)
         if not response.succeeded:
@@ -57,7 +57,7 @@ class ElectionService:
             delete = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key))
             session.propose_detached(ops.TXN, _if_still_candidate(leader, delete))
             raise
-        session.call.reply(self._member.header(revision), pb.CampaignResponse(leader=leader).SerializeToString())
+        session.call.respond(self._member.header(revision), pb.CampaignResponse(leader=leader).SerializeToString())
 
     async def _put(self, session: RecipeSession, leader: pb.LeaderKey, value: bytes) -> int:
         put = pb.RequestOp(request_put=pb.PutRequest(key=leader.key, value=value, lease=session.lease))
@@ -71,14 +71,14 @@ class ElectionService:
         _check_leader_key(request)
         await session.use_lease(request.leader.lease)
         revision = await self._put(session, request.leader, request.value)
-        session.call.reply(self._member.header(revision))
+        session.call.respond(self._member.header(revision))
 
     async def resign(self, session: RecipeSession, request: pb.ResignRequest) -> None:
         """Gives up the leadership or the candidacy. Succeeds even if the candidate has lost it already."""
         _check_leader_key(request)
         delete = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=request.leader.key))
         response = await session.txn(_if_still_candidate(request.leader, delete))
-        session.call.reply(self._member.header(response.header.revision))
+        session.call.respond(self._member.header(response.header.revision))
 
     # ---- observers ----
 
@@ -87,7 +87,7 @@ class ElectionService:
         if not found.kvs:
             raise RecipeError(NO_LEADER)
         response = pb.LeaderResponse(kv=found.kvs[0])
-        session.call.reply(self._member.header(found.header.revision), response.SerializeToString())
+        session.call.respond(self._member.header(found.header.revision), response.SerializeToString())
 
     async def observe(self, session: RecipeSession, request: pb.LeaderRequest) -> None:
         """Streams each leader and each value that it proclaims, from now on."""

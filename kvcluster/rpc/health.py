@@ -24,7 +24,7 @@ def check(call: ServiceCall, payload: bytes) -> None:
     if request.service:
         call.fail(codes.NOT_FOUND, "unknown service")
     else:
-        call.reply(SERVING)
+        call.respond(SERVING)
 
 
 class WatchHealth:

@@ -38,7 +38,7 @@ from kvcluster.rpc.decoding import decode_unary
 from kvcluster.rpc.fair import KEY_COST, FairQueue
 from kvcluster.rpc.quota import PUT_COST_BYTES, Quota, put_cost, txn_cost
 from kvcluster.rpc.status import status_of
-from kvcluster.timing.histogram import READ_LIMITS_S, Histogram
+from kvcluster.timing.histogram import READ_BUCKETS_S, Histogram
 from kvcluster.wire import ServiceCall
 
 SMALL_BYTES: Final = 4096
@@ -60,14 +60,14 @@ class KvService:
         self._max_txn_ops = max_txn_ops
         self._quota = quota
         self._fair_queue = fair_queue
-        self.range_times = Histogram(READ_LIMITS_S)
+        self.range_times = Histogram(READ_BUCKETS_S)
 
     def _respond(self, call: ServiceCall, applied: Applied) -> None:
         if applied.error is None:
             size = len(applied.body)
             if size > SMALL_BYTES:
                 self._fair_queue.spend(size)
-            call.reply(self._member.header(applied.revision), applied.body)
+            call.respond(self._member.header(applied.revision), applied.body)
         else:
             call.fail(*status_of(applied.error))
 
@@ -118,14 +118,16 @@ class KvService:
                 call.fail(*status_of(error))
                 return
         auth = self._auth
-        check = (lambda who: auth.check_range(who, request.key, request.range_end)) if auth.is_enabled else None
+        check = (
+            (lambda auth_info: auth.check_range(auth_info, request.key, request.range_end)) if auth.is_enabled else None
+        )
         cost = partial(self._range_cost, request) if request.range_end else None
         self._read(call, partial(self._respond_range, call, request), request.serializable, check, cost)
 
     def _respond_range(self, call: ServiceCall, request: KeyRead | pb.RangeRequest) -> None:
         begun_s = perf_counter()
         try:
-            revision, pieces = self._member.applier.range_pieces(request)
+            revision, pieces = self._member.applier.range_chunks(request)
         except EtcdError as error:
             call.fail(*status_of(error))
             return
@@ -137,7 +139,7 @@ class KvService:
             self._fair_queue.spend(self._range_cost(request) + size)
         elif size > SMALL_BYTES:
             self._fair_queue.spend(size)
-        call.reply(self._member.header(revision), *pieces)
+        call.respond(self._member.header(revision), *pieces)
 
     def _range_cost(self, request: KeyRead | pb.RangeRequest) -> int:
         """Returns the cost of the keys that a read visits.
@@ -194,7 +196,7 @@ class KvService:
 
     def _read_txn(self, call: ServiceCall, plan: TxnPlan) -> None:
         state = self._member.applier.state
-        check = (lambda who: check_txn_access(state, who, plan)) if self._auth.is_enabled else None
+        check = (lambda auth_info: check_txn_access(state, auth_info, plan)) if self._auth.is_enabled else None
 
         def respond() -> None:
             applied = self._member.applier.read_txn(plan)

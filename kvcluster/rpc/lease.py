@@ -21,13 +21,13 @@ from kvcluster.wire import ServiceCall
 
 
 class LeaseService:
-    __slots__ = ("_member", "_authorizer", "_quota", "_needing_leader")
+    __slots__ = ("_member", "_authorizer", "_quota", "_require_leader_streams")
 
     def __init__(self, member: Member, authorizer: RpcAuthorizer, quota: Quota) -> None:
         self._member = member
         self._authorizer = authorizer
         self._quota = quota
-        self._needing_leader: dict[KeepAliveStream, None] = {}
+        self._require_leader_streams: dict[KeepAliveStream, None] = {}
 
     def grant(self, call: ServiceCall, payload: bytes) -> None:
         """Grants a lease. For ID 0 it chooses an id before proposing, so that all members apply the same one."""
@@ -54,16 +54,16 @@ class LeaseService:
             )
 
     def keep_alive(self, call: ServiceCall) -> KeepAliveStream:
-        stream = KeepAliveStream(call, self._member, self._authorizer, self._needing_leader)
+        stream = KeepAliveStream(call, self._member, self._authorizer, self._require_leader_streams)
         if lacks_leader(call, self._member):
             call.finish(*status_of(NoLeaderError()))
         elif call.metadata.get("hasleader") == "true":
-            self._needing_leader[stream] = None
+            self._require_leader_streams[stream] = None
         return stream
 
     def close_without_leader(self) -> None:
         """Closes the streams whose clients require a leader. Called when the leader is lost."""
-        for stream in list(self._needing_leader):
+        for stream in list(self._require_leader_streams):
             stream.close(NoLeaderError())
 
     def time_to_live(self, call: ServiceCall, request: pb.LeaseTimeToLiveRequest) -> None:
@@ -79,8 +79,8 @@ class LeaseService:
             # Checked now, because the leader may have keys that were attached a moment ago.
             authorizer.check(
                 call,
-                lambda who: self._check_readable(who, keys),
-                lambda: call.reply(self._member.header(self._member.store.revision), body),
+                lambda auth_info: self._check_readable(auth_info, keys),
+                lambda: call.respond(self._member.header(self._member.store.revision), body),
             )
 
         authorizer = self._authorizer
@@ -90,24 +90,24 @@ class LeaseService:
             lambda: self._member.leader_requests.time_to_live(request.ID, on_result),
         )
 
-    def _check_readable(self, who: AuthInfo, keys: Iterable[bytes]) -> None:
+    def _check_readable(self, auth_info: AuthInfo, keys: Iterable[bytes]) -> None:
         """Raises an error unless the user may read all of these keys of a lease."""
         for key in keys:
-            self._authorizer.auth.check_range(who, key)
+            self._authorizer.auth.check_range(auth_info, key)
 
     def leases(self, call: ServiceCall, request: pb.LeaseLeasesRequest) -> None:
         """Lists the leases in this member's state, in order of expiry."""
         self._authorizer.check(call, self._check_all_readable, lambda: self._list(call))
 
-    def _check_all_readable(self, who: AuthInfo) -> None:
-        self._authorizer.auth.check_authenticated(who)
+    def _check_all_readable(self, auth_info: AuthInfo) -> None:
+        self._authorizer.auth.check_authenticated(auth_info)
         for lease in self._member.lessor.leases():
-            self._check_readable(who, lease.keys)
+            self._check_readable(auth_info, lease.keys)
 
     def _list(self, call: ServiceCall) -> None:
         statuses = [pb.LeaseStatus(ID=lease.id) for lease in self._member.lessor.leases()]
         body = pb.LeaseLeasesResponse(leases=statuses).SerializeToString()
-        call.reply(self._member.header(self._member.store.revision), body)
+        call.respond(self._member.header(self._member.store.revision), body)
 
 
 class KeepAliveStream:
@@ -148,9 +148,9 @@ class KeepAliveStream:
         self._renewals.append(renewal)
         if self._authorizer.auth.is_enabled:
             try:
-                who = self._authorizer.who(self._call)
-                self._authorizer.auth.check_authenticated(who)
-                check_lease_keys(self._member.applier.state, who, request.ID)
+                auth_info = self._authorizer.auth_info_of(self._call)
+                self._authorizer.auth.check_authenticated(auth_info)
+                check_lease_keys(self._member.applier.state, auth_info, request.ID)
             except EtcdError as error:
                 self._on_result(renewal, error)
                 return

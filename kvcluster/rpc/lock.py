@@ -56,7 +56,7 @@ class LockService:
         attempt = create_if_missing(key, b"", session.lease)
         for branch in (attempt.success, attempt.failure):
             branch.append(pb.RequestOp(request_range=oldest(prefix, end)))
-        response = await session.txn_that_creates(key, attempt)
+        response = await session.create_key_txn(key, attempt)
         if response.succeeded:
             own_revision = response.header.revision
         else:
@@ -65,7 +65,7 @@ class LockService:
         owners = response.responses[1].response_range.kvs
         if owners and owners[0].create_revision != own_revision:
             revision = await self._wait(session, key, prefix, end, own_revision)
-        session.call.reply(self._member.header(revision), pb.LockResponse(key=key).SerializeToString())
+        session.call.respond(self._member.header(revision), pb.LockResponse(key=key).SerializeToString())
 
     async def _wait(self, session: RecipeSession, key: bytes, prefix: bytes, end: bytes, own_revision: int) -> int:
         """Waits for the lock and returns the revision at which it is held. If it fails, the key is removed from the queue."""
@@ -82,4 +82,4 @@ class LockService:
     async def unlock(self, session: RecipeSession, request: pb.UnlockRequest) -> None:
         """Deletes the key. Succeeds even if it does not exist."""
         response = await session.delete(request.key)
-        session.call.reply(self._member.header(response.header.revision))
+        session.call.respond(self._member.header(response.header.revision))

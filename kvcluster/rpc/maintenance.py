@@ -24,8 +24,8 @@ class MaintenanceService:
         self._authorizer = authorizer
         self._quota_bytes = quota_bytes
 
-    def _reply(self, call: ServiceCall, body: bytes) -> None:
-        call.reply(self._member.header(self._member.store.revision), body)
+    def _respond(self, call: ServiceCall, body: bytes) -> None:
+        call.respond(self._member.header(self._member.store.revision), body)
 
     def status(self, call: ServiceCall, request: pb.StatusRequest) -> None:
         member = self._member
@@ -51,7 +51,7 @@ class MaintenanceService:
             response.errors.append(f"disk: {member.disk_problem or 'no space left'}")
         for kind, id in member.applier.state.alarms:
             response.errors.append(f"memberID:{id} alarm:{pb.AlarmType.Name(kind)} ")
-        self._reply(call, response.SerializeToString())
+        self._respond(call, response.SerializeToString())
 
     def alarm(self, call: ServiceCall, request: pb.AlarmRequest) -> None:
         """Lists alarms after a read barrier, or activates or disarms one through the log."""
@@ -63,7 +63,7 @@ class MaintenanceService:
         def list_alarms(error: EtcdError | None) -> None:
             if error is None:
                 alarms = member.applier.state.alarms
-                self._reply(call, alarms_body([each for each in alarms if request.alarm in (0, each[0])]))
+                self._respond(call, alarms_body([each for each in alarms if request.alarm in (0, each[0])]))
             else:
                 call.fail(*status_of(error))
 
@@ -86,7 +86,7 @@ class MaintenanceService:
 
         def done(error: EtcdError | None) -> None:
             if error is None:
-                call.reply(b"")
+                call.respond(b"")
             else:
                 call.fail(*status_of(error))
 
@@ -94,10 +94,10 @@ class MaintenanceService:
 
     def defragment(self, call: ServiceCall, request: pb.DefragmentRequest) -> None:
         """Does nothing: a store in memory is not fragmented. The response has no header, as in etcd."""
-        call.reply(b"")
+        call.respond(b"")
 
     def hash(self, call: ServiceCall, request: pb.HashRequest) -> None:
-        self._reply(call, pb.HashResponse(hash=self._member.store.hash()).SerializeToString())
+        self._respond(call, pb.HashResponse(hash=self._member.store.hash()).SerializeToString())
 
     def hash_kv(self, call: ServiceCall, request: pb.HashKVRequest) -> None:
         """Hashes the store at a revision. As in etcd, compacting at that revision does not change the response."""
@@ -111,4 +111,4 @@ class MaintenanceService:
         compacted_revision = store.compacted_before if is_compacted else store.compacted_revision
         response = pb.HashKVResponse(hash=value, compact_revision=compacted_revision)
         response.hash_revision = request.revision if request.revision > 0 else store.revision
-        self._reply(call, response.SerializeToString())
+        self._respond(call, response.SerializeToString())

@@ -16,7 +16,7 @@ from kvcluster import pb
 from kvcluster.auth import AuthInfo
 from kvcluster.member import Member
 from kvcluster.rpc.auth import AuthService
-from kvcluster.rpc.authorizer import RpcAuthorizer, need_admin, need_user
+from kvcluster.rpc.authorizer import RpcAuthorizer, require_admin, require_user
 from kvcluster.rpc.cluster import ClusterService
 from kvcluster.rpc.decoding import UnaryHandler, decoding
 from kvcluster.rpc.downgrade import DowngradeHandler
@@ -56,17 +56,17 @@ class AuthOptions(NamedTuple):
 
 
 _GUARDS: Final[dict[bytes, Callable[[RpcAuthorizer, AuthInfo], None]]] = {
-    b"/etcdserverpb.Cluster/MemberAdd": need_admin,
-    b"/etcdserverpb.Cluster/MemberRemove": need_admin,
-    b"/etcdserverpb.Cluster/MemberUpdate": need_admin,
-    b"/etcdserverpb.Cluster/MemberPromote": need_admin,
-    b"/etcdserverpb.Cluster/MemberList": need_user,
-    b"/etcdserverpb.Maintenance/Status": need_user,
-    b"/etcdserverpb.Maintenance/Defragment": need_admin,
-    b"/etcdserverpb.Maintenance/Hash": need_admin,
-    b"/etcdserverpb.Maintenance/HashKV": need_admin,
-    b"/etcdserverpb.Maintenance/MoveLeader": need_admin,
-    b"/etcdserverpb.Maintenance/Downgrade": need_admin,
+    b"/etcdserverpb.Cluster/MemberAdd": require_admin,
+    b"/etcdserverpb.Cluster/MemberRemove": require_admin,
+    b"/etcdserverpb.Cluster/MemberUpdate": require_admin,
+    b"/etcdserverpb.Cluster/MemberPromote": require_admin,
+    b"/etcdserverpb.Cluster/MemberList": require_user,
+    b"/etcdserverpb.Maintenance/Status": require_user,
+    b"/etcdserverpb.Maintenance/Defragment": require_admin,
+    b"/etcdserverpb.Maintenance/Hash": require_admin,
+    b"/etcdserverpb.Maintenance/HashKV": require_admin,
+    b"/etcdserverpb.Maintenance/MoveLeader": require_admin,
+    b"/etcdserverpb.Maintenance/Downgrade": require_admin,
 }
 """The permission that each RPC requires if authentication is enabled. RPCs that are not listed check it themselves."""
 

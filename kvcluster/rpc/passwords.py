@@ -70,12 +70,12 @@ def check_password(password: str, hashed: bytes) -> bool:
         return False
 
 
-def unknown_hash(cost: int) -> bytes:
+def dummy_hash(cost: int) -> bytes:
     """Returns a dummy hash that no password matches. Comparing with it takes as long as for an existing user."""
     return base64.b64encode(b"$2b$%02d$" % cost + b"." * 53)
 
 
-class PasswordWork:
+class PasswordQueue:
     """Queue for hashing and comparing. `call.peer` identifies the client."""
 
     def __init__(self, offload: Offload) -> None:

@@ -76,7 +76,7 @@ class Quota:
             call.fail(*status_of(NoSpaceError()))
 
         state = self._member.applier.state
-        self._authorizer.check(call, lambda who: check_access(state, op, who, request), reject)
+        self._authorizer.check(call, lambda auth_info: check_access(state, op, auth_info, request), reject)
 
 
 def put_cost(request: PutFields) -> int:

@@ -64,7 +64,7 @@ class RangeStream:
         else:
             self._authorizer.check(
                 self._call,
-                lambda who: self._authorizer.auth.check_range(who, request.key, request.range_end),
+                lambda auth_info: self._authorizer.auth.check_range(auth_info, request.key, request.range_end),
                 lambda: self._fair_queue.run(self._call, lambda: self._start(request)),
             )
 

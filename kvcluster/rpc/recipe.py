@@ -17,7 +17,7 @@ from collections.abc import Callable, Coroutine, Generator
 from typing import Any, Final
 
 from kvcluster import pb
-from kvcluster.auth import NOBODY, AuthInfo
+from kvcluster.auth import ANONYMOUS, AuthInfo
 from kvcluster.errors import CompactedError, EmptyKeyError, EtcdError, InternalError
 from kvcluster.member import Applied, Member, ops
 from kvcluster.rpc.authorizer import RpcAuthorizer
@@ -122,13 +122,13 @@ class EventQueue:
 class RecipeSession:
     """One running recipe: its call and user, the lease that it keeps alive, and its steps."""
 
-    def __init__(self, recipes: Recipes, call: ServiceCall, who: AuthInfo) -> None:
+    def __init__(self, recipes: Recipes, call: ServiceCall, auth_info: AuthInfo) -> None:
         self.call = call
         self.member: Member = recipes.member
         self.lease = 0
         self._recipes = recipes
-        self._user = who
-        self._was_current = bool(who.user) and who.revision >= self.member.auth.revision
+        self._user = auth_info
+        self._was_current = bool(auth_info.user) and auth_info.revision >= self.member.auth.revision
         self._coroutine: Coroutine[RecipeStep, Any, None] | None = None
         self._renew_tick = 0
         self._outcomes: list[tuple[Any, BaseException | None]] = []
@@ -174,7 +174,7 @@ class RecipeSession:
     def _finish(self) -> None:
         self._coroutine = None
         self._recipes.unregister(self)
-        self.call.when_cancelled(_noop)
+        self.call.add_cancel_callback(_noop)
 
     def cancel(self) -> None:
         """Raises CallCancelled in the recipe."""
@@ -192,7 +192,7 @@ class RecipeSession:
                 self._renew_tick = self.member.now_tick + max(lease.ttl_s * ticks_per_second // 3, 1)
                 self.member.leader_requests.renew(self.lease, lambda response: None)
 
-    def _who(self) -> AuthInfo | None:
+    def _auth_info(self) -> AuthInfo | None:
         """Returns the user for the next step, or None without authentication.
 
         A recipe may wait for hours. It must survive unrelated permission changes, while relevant ones apply to it.
@@ -210,7 +210,7 @@ class RecipeSession:
             raise EmptyKeyError
         return self._propose(ops.TXN, request, pb.TxnResponse)
 
-    async def txn_that_creates(self, key: bytes, request: pb.TxnRequest) -> pb.TxnResponse:
+    async def create_key_txn(self, key: bytes, request: pb.TxnRequest) -> pb.TxnResponse:
         """Runs a transaction that succeeds if it creates `key`. If the call is cancelled meanwhile, deletes the key."""
         try:
             return await self.txn(request)
@@ -236,13 +236,13 @@ class RecipeSession:
                     response.header.revision = applied.revision
                     outcome(response, None)
 
-            self.member.propose(op, request.SerializeToString(), done, None, self._who())
+            self.member.propose(op, request.SerializeToString(), done, None, self._auth_info())
 
         return RecipeStep(start)
 
     def propose_detached(self, op: int, request: Any) -> None:
         """Proposes a request without waiting for it, to clean up after a cancelled call."""
-        self.member.propose(op, request.SerializeToString(), lambda applied: None, None, self._who())
+        self.member.propose(op, request.SerializeToString(), lambda applied: None, None, self._auth_info())
 
     def range(self, request: pb.RangeRequest) -> RecipeStep:
         """Runs a linearizable read. The step yields a pb.RangeResponse."""
@@ -252,7 +252,7 @@ class RecipeSession:
                 try:
                     if error is not None:
                         raise error
-                    self.member.auth.check_range(self._who() or NOBODY, request.key, request.range_end)
+                    self.member.auth.check_range(self._auth_info() or ANONYMOUS, request.key, request.range_end)
                     applied = self.member.applier.range(request)
                     if applied.error is not None:
                         raise applied.error
@@ -333,16 +333,16 @@ class Recipes:
     ) -> None:
         """Runs recipe(session) for a call, with the call's user. The handler of a stream must call `cancel` on close."""
 
-        def begin(who: AuthInfo) -> None:
-            session = self._sessions[call] = RecipeSession(self, call, who)
+        def begin(auth_info: AuthInfo) -> None:
+            session = self._sessions[call] = RecipeSession(self, call, auth_info)
             if not is_stream:
-                call.when_cancelled(session.cancel)
+                call.add_cancel_callback(session.cancel)
             session.run(recipe(session))
 
         if self._authorizer.auth.is_enabled:
             self._authorizer.resolve(call, begin)
         else:
-            begin(NOBODY)
+            begin(ANONYMOUS)
 
     def handler(
         self, message_class: Any, recipe: Callable[[RecipeSession, Any], Coroutine[RecipeStep, Any, None]]

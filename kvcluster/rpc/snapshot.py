@@ -19,7 +19,7 @@ from kvcluster.rpc.authorizer import RpcAuthorizer
 from kvcluster.rpc.version import CLUSTER_VERSION
 from kvcluster.wire import HIGH_WATER_BYTES, ServiceCall
 
-PIECE_BYTES: Final = 32 * 1024
+CHUNK_BYTES: Final = 32 * 1024
 STEP_ITEMS: Final = 1000
 """Number of items written in one background step: some milliseconds."""
 
@@ -79,7 +79,7 @@ class SnapshotStream:
 
 
 def _pieces(chunks: list[bytes]) -> Iterator[bytes]:
-    """Yields the file in pieces of PIECE_BYTES, then its checksum."""
+    """Yields the file in pieces of CHUNK_BYTES, then its checksum."""
     digest = hashlib.sha256()
     buffer: list[bytes] = []
     size = 0
@@ -87,11 +87,11 @@ def _pieces(chunks: list[bytes]) -> Iterator[bytes]:
         digest.update(chunk)
         buffer.append(chunk)
         size += len(chunk)
-        if size >= PIECE_BYTES:
+        if size >= CHUNK_BYTES:
             data = b"".join(buffer)
-            end = size - size % PIECE_BYTES
-            for offset in range(0, end, PIECE_BYTES):
-                yield data[offset : offset + PIECE_BYTES]
+            end = size - size % CHUNK_BYTES
+            for offset in range(0, end, CHUNK_BYTES):
+                yield data[offset : offset + CHUNK_BYTES]
             buffer, size = [data[end:]], size - end
     if size:
         yield b"".join(buffer)

@@ -165,12 +165,12 @@ class ServerWatchStream:
         user = ""
         if authorizer.auth.is_enabled:
             try:
-                who = authorizer.who(self._call)
-                authorizer.auth.check_range(who, request.key or b"\x00", request.range_end)
+                auth_info = authorizer.auth_info_of(self._call)
+                authorizer.auth.check_range(auth_info, request.key or b"\x00", request.range_end)
             except EtcdError as rejection:
                 self._reject(_format_go_error(rejection))
                 return
-            user = who.user
+            user = auth_info.user
         watcher = StreamWatcher(request, user)
         try:
             subscription = self._hub.subscribe(

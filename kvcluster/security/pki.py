@@ -1,7 +1,7 @@
 """The cluster's PKI: creates a certificate authority (CA), issues certificates and signs CSRs.
 
     make_self_signed                          for a server without a CA
-    make_authority ─▶ CA ─▶ issue_serving     for the host names and addresses of the API server
+    make_ca ─▶ CA ─▶ issue_serving     for the host names and addresses of the API server
                          ─▶ issue_client      for a user (Common Name) and groups (Organizations)
                          ─▶ sign_request      for a certificate signing request of certificates.k8s.io
 
@@ -30,7 +30,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from kvcluster.process.private_dir import open_private_file, write_private_file
 from kvcluster.process.user_files import read_file
 
-AUTHORITY_DAYS = 3650
+CA_DAYS = 3650
 LEAF_DAYS = 365
 BACKDATE = datetime.timedelta(minutes=5)
 """Certificates are already valid this long before they are created, because the clocks of clients and servers differ."""
@@ -72,11 +72,11 @@ class KeyPair(NamedTuple):
         return "KeyPair(certificate, …)"
 
 
-def make_authority(name: str = "kubernetes") -> KeyPair:
+def make_ca(name: str = "kubernetes") -> KeyPair:
     """Creates a self-signed CA."""
     key = ec.generate_private_key(ec.SECP256R1())
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
-    builder = _builder(subject, subject, key.public_key(), AUTHORITY_DAYS * 86_400.0)
+    builder = _builder(subject, subject, key.public_key(), CA_DAYS * 86_400.0)
     builder = builder.add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
     usage = _key_usage({"digital_signature", "key_cert_sign", "crl_sign", "key_encipherment"})
     builder = builder.add_extension(usage, critical=True)

@@ -260,7 +260,7 @@ class ClientProtocol(asyncio.Protocol):
         """Handles a disconnect. The transport closes after the pending output, which may never be read."""
         if self.wire is not None and not self._is_closing:
             self._is_closing = True
-            self.wire.lost()
+            self.wire.connection_lost()
             self._driver.wake()
             self._timer = asyncio.get_running_loop().call_later(LINGER_S, self.abort)
 
@@ -269,14 +269,14 @@ class ClientProtocol(asyncio.Protocol):
         self.transport = None
         wire, self.wire = self.wire, None
         if wire is not None:
-            wire.lost()
-            wire.dismantle()
+            wire.connection_lost()
+            wire.break_cycles()
             self._driver.wake()
 
     def close(self) -> None:
         """Sends GOAWAY, and closes the connection once everything is written."""
         if self.wire is not None:
-            self.wire.leave()
+            self.wire.start_draining()
             self.flush()
         self._half_close()
 
@@ -290,7 +290,7 @@ class ClientProtocol(asyncio.Protocol):
             return
         self._is_closing = True
         if self.wire is not None:
-            self.wire.lost()
+            self.wire.connection_lost()
         self._stop_timer()
         if self.transport.is_closing():
             return

@@ -21,7 +21,7 @@ from queue import SimpleQueue
 from threading import Thread
 
 from kvcluster.member import Applied, Member
-from kvcluster.timing.histogram import DISK_LIMITS_S, Histogram
+from kvcluster.timing.histogram import DISK_BUCKETS_S, Histogram
 from kvcluster.wal import DiskStorage
 
 log = logging.getLogger(__name__)
@@ -38,8 +38,8 @@ class DiskWriter:
 
     def __init__(self, storage: DiskStorage, member: Member, failed: Callable[[Exception], object]) -> None:
         self.fast_s, self.retry_s = FAST_S, RETRY_S
-        self.sync_times = Histogram(DISK_LIMITS_S)
-        self.snapshot_times = Histogram(DISK_LIMITS_S)
+        self.sync_times = Histogram(DISK_BUCKETS_S)
+        self.snapshot_times = Histogram(DISK_BUCKETS_S)
         self._storage = storage
         self._member = member
         self._failed = failed

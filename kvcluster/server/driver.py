@@ -73,7 +73,7 @@ class Driver:
         """Callback that returns the lease ticks since its last call. With None, leases follow Raft's ticks."""
         self.storage = storage
         self.peers = peers
-        self.trusting_services: RpcServices | None = None
+        self.unauthenticated_services: RpcServices | None = None
         """The services that clients in this process share. The first client creates them."""
         self.leader_changes = 0
         self.health_successes = self.health_failures = 0

@@ -226,7 +226,7 @@ def _error(code: int, message: str) -> web.Response:
     return web.Response(status=_HTTP_STATUS.get(code, 500), body=_error_body(code, message).encode(), headers=JSON_TYPE)
 
 
-def plain(status: int, text: str, headers: dict[str, str] | None = None) -> web.Response:
+def text_response(status: int, text: str, headers: dict[str, str] | None = None) -> web.Response:
     """Builds a plain text response as Go's net/http sends it."""
     fixed = {"Content-Type": "text/plain; charset=utf-8", "X-Content-Type-Options": "nosniff"}
     return web.Response(status=status, text=f"{text}\n", headers=fixed | (headers or {}))
@@ -329,11 +329,11 @@ class Gateway:
         """Handles a gateway request. `headers` are added to every response."""
         route = self._routes.get(request.path.split("/", 2)[2])
         if route is None:
-            return plain(404, "Not Found")
+            return text_response(404, "Not Found")
         if request.method == "GET" and request.headers.get("Upgrade", "").lower() == "websocket":
             return await self._websocket(request, route)
         if request.method != "POST":
-            return plain(405, "Method Not Allowed")
+            return text_response(405, "Method Not Allowed")
         method = self._methods[route.path]
         try:
             timeout = request.headers.get("Grpc-Timeout")
@@ -491,7 +491,7 @@ class Gateway:
     async def _websocket(self, request: web.BaseRequest, route: GatewayRoute) -> web.StreamResponse:
         """Serves a stream over a websocket, for browsers: one document per message, in both directions."""
         if not route.server_streams:
-            return plain(405, "Method Not Allowed")
+            return text_response(405, "Method Not Allowed")
         socket = web.WebSocketResponse(max_msg_size=MAX_STREAM_DOCUMENT_BYTES)
         await socket.prepare(request)
         call = QueuedCall(metadata_of(request), request.remote or "")

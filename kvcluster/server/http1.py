@@ -65,7 +65,7 @@ class Http1:
         self.first_request_s = FIRST_REQUEST_S
         self.body_s = BODY_S
         self._server: Any = None
-        self.silent: dict[Any, asyncio.TimerHandle] = {}
+        self.first_request_timers: dict[Any, asyncio.TimerHandle] = {}
         """Connections that have not sent a request yet, with the timer that will close them."""
         self._health: Any = None
         self._gateway: Any = None
@@ -77,16 +77,16 @@ class Http1:
         """Returns aiohttp's protocol, once it is loaded."""
         protocol: asyncio.Protocol = self._server()
         timer = asyncio.get_running_loop().call_later(self.first_request_s, self._close_idle, protocol)
-        self.silent[protocol] = timer
+        self.first_request_timers[protocol] = timer
         return protocol
 
     def _close_idle(self, protocol: Any) -> None:
-        del self.silent[protocol]
+        del self.first_request_timers[protocol]
         protocol.force_close()
 
     def _stop_timer(self, protocol: Any) -> None:
         """Cancels the first-request timer of a connection that has sent a request, or has closed."""
-        timer = self.silent.pop(protocol, None)
+        timer = self.first_request_timers.pop(protocol, None)
         if timer is not None:
             timer.cancel()
 
@@ -124,21 +124,21 @@ class Http1:
         )
 
     async def stop(self) -> None:
-        for timer in self.silent.values():
+        for timer in self.first_request_timers.values():
             timer.cancel()
-        self.silent.clear()
+        self.first_request_timers.clear()
         if self._server is not None:
             await self._server.shutdown(0.5)
 
     async def _handle(self, request: Any) -> Any:
         from aiohttp import web
 
-        from kvcluster.server.gateway import plain
+        from kvcluster.server.gateway import text_response
 
         self._stop_timer(request.protocol)
         rejection = self._origin_policy.reject(request)
         if rejection is not None:
-            return plain(*rejection)
+            return text_response(*rejection)
         cors = self._origin_policy.cors_headers(request)
         if request.method == "OPTIONS":
             return web.Response(headers=cors)
@@ -146,9 +146,9 @@ class Http1:
         if self._gateway is not None and self._gateway.handles(path):
             response = await self._gateway.handle(request, cors)
         elif path != "/version" and path not in ("/metrics", "/debug/vars") and not self._health.handles(path):
-            response = plain(404, "404 page not found")
+            response = text_response(404, "404 page not found")
         elif request.method != "GET" and (request.method, path) != ("HEAD", "/metrics"):
-            response = plain(405, "Method Not Allowed", {"Allow": "GET"})
+            response = text_response(405, "Method Not Allowed", {"Allow": "GET"})
         elif self._health.handles(path):
             response = await self._health.handle(request)
         else:

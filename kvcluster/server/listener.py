@@ -194,7 +194,7 @@ class ClientListener:
         )
         self._http1 = build(serves_gateway=serves_gateway)
         self._http1_without_gateway = build(serves_gateway=False)
-        limits = WireLimits(max_message_bytes=max_message_bytes(driver), max_taken_at_once=TURN_REQUESTS)
+        limits = WireLimits(max_message_bytes=max_message_bytes(driver), max_frames_per_receive=TURN_REQUESTS)
         if max_concurrent_streams:
             limits = replace(limits, max_concurrent_streams=max_concurrent_streams)
         self._tls = tls

@@ -19,7 +19,7 @@ from kvcluster.peer import TcpPeerTransport
 from kvcluster.rpc import CLUSTER_VERSION, SERVER_VERSION, RpcServices
 from kvcluster.server.connections import ClientPort
 from kvcluster.server.driver import Driver
-from kvcluster.timing.histogram import DISK_LIMITS_S, Histogram
+from kvcluster.timing.histogram import DISK_BUCKETS_S, Histogram
 from kvcluster.watch import WatcherState
 from kvcluster.wire import BIDI, UNARY, codes
 
@@ -57,7 +57,7 @@ class MemberMetrics:
             ("etcd_disk_wal_fsync_duration_seconds", "Latency of WAL fsyncs.", disk and disk.sync_times),
             ("etcd_disk_backend_commit_duration_seconds", "Latency of snapshot writes.", disk and disk.snapshot_times),
         ):
-            times = times or Histogram(DISK_LIMITS_S)
+            times = times or Histogram(DISK_BUCKETS_S)
             yield HistogramMetricFamily(name, description, buckets=times.buckets(), sum_value=times.sum_s)
         ranges = HistogramMetricFamily("etcd_server_range_duration_seconds", "Latency of reads.", labels=["success"])
         times = self._services.range_times
@@ -73,11 +73,11 @@ class MemberMetrics:
         for path, method in sorted(self._port.methods.items()):
             counts = [(version, count) for (known, version), count in self._port.calls.items() if known == path]
             method_labels = [_KINDS.get(method.kind, "server_stream"), *path.decode().removeprefix("/").split("/")]
-            started.add_metric(method_labels, sum(count.begun for _, count in counts))
+            started.add_metric(method_labels, sum(count.started for _, count in counts))
             results = Counter({codes.OK: 0})
             for version, count in counts:
-                results.update(count.ended)
-                requests[version, "unary" if method.kind == UNARY else "stream"] += count.begun
+                results.update(count.handled)
+                requests[version, "unary" if method.kind == UNARY else "stream"] += count.started
             for code, number in results.items():
                 handled.add_metric([*method_labels, codes.NAMES[code]], number)
         yield from (started, handled)

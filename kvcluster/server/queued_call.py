@@ -29,10 +29,10 @@ class QueuedCall:
         self._is_slow = False
         self._on_cancel: Callable[[], object] | None = None
 
-    def when_cancelled(self, callback: Callable[[], object]) -> None:
+    def add_cancel_callback(self, callback: Callable[[], object]) -> None:
         self._on_cancel = callback
 
-    def reply(self, *chunks: bytes) -> None:
+    def respond(self, *chunks: bytes) -> None:
         self.send(*chunks)
         self.finish()
 

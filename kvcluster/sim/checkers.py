@@ -21,7 +21,7 @@ from collections.abc import Callable, Mapping
 from enum import IntEnum
 
 from kvcluster import pb
-from kvcluster.member import HEAD_BYTES, ops
+from kvcluster.member import ENTRY_HEADER_BYTES, ops
 from kvcluster.raft import Entry, LogStorage
 from kvcluster.sim.history import ChangeHistory, Violation
 
@@ -32,7 +32,7 @@ class ElectionSafety:
     def __init__(self) -> None:
         self._leaders: dict[int, int] = {}
 
-    def see_leader(self, id: int, term: int) -> None:
+    def observe_leader(self, id: int, term: int) -> None:
         known = self._leaders.setdefault(term, id)
         if known != id:
             raise Violation(f"members {known} and {id} both led term {term}")
@@ -45,13 +45,13 @@ class ElectionSafety:
 class LogMatching:
     """Records committed entries by index, and compares the logs in the storages.
 
-    `see_committed` takes the committed entries of a Ready; the first member to commit an index determines its entry.
+    `observe_committed` takes the committed entries of a Ready; the first member to commit an index determines its entry.
     """
 
     def __init__(self) -> None:
         self._committed: dict[int, Entry] = {}
 
-    def see_committed(self, id: int, entries: list[Entry]) -> None:
+    def observe_committed(self, id: int, entries: list[Entry]) -> None:
         for entry in entries:
             known = self._committed.setdefault(entry.index, entry)
             if known != entry:
@@ -89,7 +89,7 @@ class StateEquality:
     def __init__(self) -> None:
         self._states: dict[int, tuple[int, object]] = {}
 
-    def see_state(self, id: int, applied_index: int, state: object) -> None:
+    def observe_state(self, id: int, applied_index: int, state: object) -> None:
         first_id, known = self._states.setdefault(applied_index, (id, state))
         if known != state:
             raise Violation(f"at applied index {applied_index} member {id} has {state}, member {first_id} had {known}")
@@ -106,17 +106,17 @@ class LeaseExpiry:
         self._seen: dict[int, dict[int, None]] = {}
         """For each member, the leases whose revocation it has committed."""
 
-    def see_committed(self, id: int, entries: list[Entry]) -> None:
+    def observe_committed(self, id: int, entries: list[Entry]) -> None:
         """Records lease revocations. Call it before the member applies the entries."""
         for entry in entries:
             if entry.data and entry.data[0] == ops.LEASE_REVOKE:
-                lease = pb.LeaseRevokeRequest.FromString(entry.data[HEAD_BYTES:]).ID
+                lease = pb.LeaseRevokeRequest.FromString(entry.data[ENTRY_HEADER_BYTES:]).ID
                 self._seen.setdefault(id, {})[lease] = None
 
     def has_seen_revocation(self, id: int, lease: int) -> bool:
         return lease in self._seen.get(id, {})
 
-    def see_response(self, operation: Operation, *, is_alive: bool, had_seen_revocation: bool) -> None:
+    def observe_response(self, operation: Operation, *, is_alive: bool, had_seen_revocation: bool) -> None:
         """Checks a lease response. `had_seen_revocation` is `has_seen_revocation` for its member before the call."""
         if is_alive and had_seen_revocation:
             raise Violation(f"a revoked lease is reported as alive: {operation}")
@@ -174,7 +174,7 @@ class Linearizability:
         self.newest_acknowledged = 1
         self.checked = 0
 
-    def see_response(self, operation: Operation) -> None:
+    def observe_response(self, operation: Operation) -> None:
         """Checks the real-time order: a response must not be older than any response given before the call."""
         if operation.kind is not Kind.STALE_READ and operation.kind is not Kind.RENEW:
             if operation.revision < operation.floor:

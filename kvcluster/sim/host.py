@@ -61,7 +61,7 @@ class SimulatedHost:
         disk: Disk,
         history: ChangeHistory,
         send: Callable[[Sequence[PeerMessage]], None],
-        see_committed: Callable[[int, list[Entry]], None],
+        observe_committed: Callable[[int, list[Entry]], None],
     ) -> None:
         self.config = config
         self.id = config.id
@@ -75,7 +75,7 @@ class SimulatedHost:
         self.sequence: EventSequence | None = None
         self._history = history
         self._send = send
-        self._see_committed = see_committed
+        self._observe_committed = observe_committed
         self._inbox: list[PeerMessage] = []
         self._subscription: Subscription | None = None
         self._resubscribe_from: int | None = None
@@ -193,7 +193,7 @@ class SimulatedHost:
         self._reach(CrashPoint.BEFORE_SEND)
         self._send(ready.messages)
         self._reach(CrashPoint.BEFORE_APPLY)
-        self._see_committed(self.id, ready.committed)
+        self._observe_committed(self.id, ready.committed)
         member.advance(ready)
 
     def _reach(self, point: CrashPoint) -> None:

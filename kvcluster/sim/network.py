@@ -44,7 +44,7 @@ class Network:
         self._delays = range(1, options.max_delay_steps + 1)
         self._long_delays = range(1, options.max_straggle_steps + 1)
         self._cut: dict[tuple[int, int], bool] = {}
-        self._calm = False
+        self._is_healed = False
         self.sent = 0
         self.dropped = 0
 
@@ -52,13 +52,13 @@ class Network:
         """Sends messages at step `now`; each arrives later, perhaps twice, perhaps never."""
         for message in messages:
             self.sent += 1
-            if not self._calm and self._is_lost(message):
+            if not self._is_healed and self._is_lost(message):
                 self.dropped += 1
                 continue
             data = encode_peer_message(message)
             self._push(now + self._delay_steps(), message.to, data)
             is_proposal = isinstance(message, Message) and message.type is MessageType.PROP
-            if not (self._calm or is_proposal) and self._random.random() < self._options.duplicate:
+            if not (self._is_healed or is_proposal) and self._random.random() < self._options.duplicate:
                 self._push(now + self._delay_steps(), message.to, data)
 
     def _is_lost(self, message: PeerMessage) -> bool:
@@ -67,7 +67,7 @@ class Network:
         return self._random.random() < self._options.drop
 
     def _delay_steps(self) -> int:
-        if self._calm:
+        if self._is_healed:
             return 1
         is_late = self._random.random() < self._options.straggle
         return self._random.choice(self._long_delays if is_late else self._delays)
@@ -92,4 +92,4 @@ class Network:
     def heal_all(self) -> None:
         """Heals all faults and sets every delay to one step, for the recovery phase of a run."""
         self.heal()
-        self._calm = True
+        self._is_healed = True

@@ -37,7 +37,7 @@ class SimulationOptions:
 
     members: int = 3
     steps: int = 1500
-    calm_steps: int = 2000
+    recovery_steps: int = 2000
     watchers: int = 3
     compare_logs_every: int = 50
     # The settings of the members are small, so that rare situations occur in every run.
@@ -116,14 +116,14 @@ class Simulation:
         config = build_member_config(id, records, self.seed, self.options, joins_cluster_id)
         sync_steps = self._stream(f"disk speed {id}").randint(0, self.options.max_sync_steps)
         disk = Disk(self._stream(f"disk {id}"), sync_steps)
-        return SimulatedHost(config, disk, self.history, self._send, self._see_committed)
+        return SimulatedHost(config, disk, self.history, self._send, self._observe_committed)
 
     def _send(self, messages: Sequence[PeerMessage]) -> None:
         self.network.send(self.now, messages)
 
-    def _see_committed(self, id: int, entries: list[Entry]) -> None:
-        self.log_matching.see_committed(id, entries)
-        self.lease_expiry.see_committed(id, entries)
+    def _observe_committed(self, id: int, entries: list[Entry]) -> None:
+        self.log_matching.observe_committed(id, entries)
+        self.lease_expiry.observe_committed(id, entries)
 
     def note(self, message: str) -> None:
         """Adds a line to the trace."""
@@ -164,7 +164,7 @@ class Simulation:
         for line in self.workload.step(self.now, call):
             self.note(line)
         for watcher in self.watchers:
-            watcher.step(is_calm=not faults)
+            watcher.step(is_recovering=not faults)
         for message in self.network.deliver(self.now):
             if message.to in self.hosts:
                 self.hosts[message.to].receive(message)
@@ -182,7 +182,7 @@ class Simulation:
             self._seen.pop(id, None)
             return
         if member.is_leader:
-            self.election_safety.see_leader(id, member.term)
+            self.election_safety.observe_leader(id, member.term)
         seen = (member, member.role, member.term, member.leader, member.applied_index)
         before = self._seen.get(id)
         if before == seen:
@@ -197,7 +197,7 @@ class Simulation:
         if before is None or before[0] is not member or before[4] != applied:
             store = member.store
             state = (store.revision, store.compacted_revision, store.hash(), member.lessor.snapshot())
-            self.state_equality.see_state(id, applied, state)
+            self.state_equality.observe_state(id, applied, state)
             self._states[id] = state
         self.note(f"member {id} {role.name} term {term} leader {leader} applied {applied} {self._states[id][:3]}")
 
@@ -231,12 +231,12 @@ class Simulation:
         self.linearizability.finish()
 
     def _run_until(self, is_done: Callable[[], bool], failure: str, call: float = 0.0) -> None:
-        for _ in range(self.options.calm_steps):
+        for _ in range(self.options.recovery_steps):
             if is_done():
                 return
             self._stop_removed()
             self.step(faults=False, call=call)
-        raise Violation(f"{failure}, {self.options.calm_steps} steps after the last fault")
+        raise Violation(f"{failure}, {self.options.recovery_steps} steps after the last fault")
 
     def _stop_removed(self) -> None:
         """Stops removed members that have not learned of their removal.

@@ -41,13 +41,13 @@ class SimulatedWatcher:
         self.revision = 1
         """The revision up to which all events have been delivered, according to the members."""
 
-    def step(self, *, is_calm: bool) -> None:
-        """Moves, pauses or resumes the watch. With `is_calm`, it never pauses, and moves only if the member is down."""
+    def step(self, *, is_recovering: bool) -> None:
+        """Moves, pauses or resumes the watch. With `is_recovering`, it never pauses, and moves only if the member is down."""
         member, random = self._member, self._random
         if member is None or self._members.find_member(member.id) is not member:
             self._move()
-        elif is_calm or random.random() < 0.1:
-            self._has_capacity = is_calm or not self._has_capacity
+        elif is_recovering or random.random() < 0.1:
+            self._has_capacity = is_recovering or not self._has_capacity
             if self._has_capacity and self._subscription is not None:
                 member.hub.resume(self._subscription)
         elif random.random() < 0.02:

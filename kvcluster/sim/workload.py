@@ -178,7 +178,9 @@ class SimulatedWorkload:
             completed.now()
             if isinstance(response, LeaseResponse) and lease:
                 is_alive = response.granted_ttl_s > 0
-                self._lease_expiry.see_response(operation, is_alive=is_alive, had_seen_revocation=had_seen_revocation)
+                self._lease_expiry.observe_response(
+                    operation, is_alive=is_alive, had_seen_revocation=had_seen_revocation
+                )
                 if not is_alive and client.lease == lease:
                     client.lease = client.queried_lease = 0
             self._complete(client, operation, response if isinstance(response, EtcdError) else None)
@@ -232,7 +234,7 @@ class SimulatedWorkload:
             client.member = self._random.choice(self._members.ids)
             return
         self.acknowledged += 1
-        self._checker.see_response(operation)
+        self._checker.observe_response(operation)
         if operation.kind is Kind.READ:
             client.seen[operation.key] = operation.mod_revision
         elif operation.kind is Kind.GRANT:

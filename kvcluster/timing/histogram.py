@@ -10,11 +10,11 @@ from collections.abc import Callable
 from itertools import accumulate
 from time import perf_counter
 
-DISK_LIMITS_S = tuple(0.001 * 2**number for number in range(14))
+DISK_BUCKETS_S = tuple(0.001 * 2**number for number in range(14))
 """Bucket bounds from 1 ms to 8.192 s."""
-READ_LIMITS_S = tuple(0.0001 * 2**number for number in range(20))
+READ_BUCKETS_S = tuple(0.0001 * 2**number for number in range(20))
 """Bucket bounds from 0.1 ms to 52 s."""
-NETWORK_LIMITS_S = READ_LIMITS_S[:16]
+NETWORK_BUCKETS_S = READ_BUCKETS_S[:16]
 """Bucket bounds from 0.1 ms to 3.3 s."""
 
 
@@ -22,12 +22,12 @@ class Histogram:
     """A histogram of the latencies of one operation. One thread may record while another reads.
 
     Args:
-        limits_s: The upper bounds of the buckets, in seconds.
+        bounds_s: The upper bounds of the buckets, in seconds.
     """
 
-    def __init__(self, limits_s: tuple[float, ...]) -> None:
-        self._limits_s = limits_s
-        self._counts = [0] * (len(limits_s) + 1)
+    def __init__(self, bounds_s: tuple[float, ...]) -> None:
+        self._bounds_s = bounds_s
+        self._counts = [0] * (len(bounds_s) + 1)
         self.sum_s = 0.0
 
     def measure(self, work: Callable[[], object]) -> float:
@@ -39,7 +39,7 @@ class Histogram:
         return taken_s
 
     def add(self, taken_s: float) -> None:
-        self._counts[bisect_left(self._limits_s, taken_s)] += 1
+        self._counts[bisect_left(self._bounds_s, taken_s)] += 1
         self.sum_s += taken_s
 
     def buckets(self, count: int = 0) -> list[tuple[str, float]]:
@@ -48,6 +48,6 @@ class Histogram:
         Args:
             count: The total number of operations, if the fastest ones are not measured.
         """
-        limits = [f"{limit_s:g}" for limit_s in self._limits_s]
+        bounds = [f"{bound_s:g}" for bound_s in self._bounds_s]
         unmeasured = max(count - sum(self._counts), 0)
-        return list(zip([*limits, "+Inf"], accumulate([unmeasured + self._counts[0], *self._counts[1:]]), strict=True))
+        return list(zip([*bounds, "+Inf"], accumulate([unmeasured + self._counts[0], *self._counts[1:]]), strict=True))

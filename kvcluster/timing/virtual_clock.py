@@ -36,7 +36,7 @@ SHORT_S = 1.0
 QUIET_S = 0.01
 MIN_PURGE = 64
 """The minimum heap size for a purge. Cancelled timers are purged whenever the heap has doubled."""
-LAST_S = 253_402_300_799.0
+MAX_TIMESTAMP_S = 253_402_300_799.0
 """The end of the year 9999, in seconds since the epoch: Kubernetes' timestamps have four digits for the year."""
 
 
@@ -186,10 +186,10 @@ class VirtualClock(_Timers):
         self.routine_timers = _Timers(self)
         self.mode = mode
         self._loop: _Loop | None = None
-        self._flows = mode != "manual"
-        self._skips_s = {"real": 0.0, "manual": SHORT_S, "auto": float("inf")}[mode]
+        self._follows_real_time = mode != "manual"
+        self._max_skip_s = {"real": 0.0, "manual": SHORT_S, "auto": float("inf")}[mode]
         self._epoch_s = time.time() if start_s is None else start_s
-        self._moved_s = 0.0  # the total time that was skipped
+        self._skipped_s = 0.0  # the total time that was skipped
         self._began_s = 0.0
         self._sequence = 0
         self._alarm: asyncio.TimerHandle | None = None
@@ -219,14 +219,14 @@ class VirtualClock(_Timers):
         return self._epoch_s + self.monotonic_s()
 
     def monotonic_s(self) -> float:
-        return self._moved_s + (self.loop.time() - self._began_s if self._flows else 0.0)
+        return self._skipped_s + (self.loop.time() - self._began_s if self._follows_real_time else 0.0)
 
     def push(self, heap: _Heap, delay_s: float, timer: _Timer) -> None:
         """Adds a timer to a heap, for `call_later`."""
         self._sequence += 1
         due_s = self.monotonic_s() + max(delay_s, 0.0)
         heapq.heappush(heap, (due_s, self._sequence, timer))
-        if self._flows and heap[0][2] is timer:
+        if self._follows_real_time and heap[0][2] is timer:
             self._set_alarm()
 
     def follow(self, follower: ClockFollower) -> None:
@@ -279,7 +279,7 @@ class VirtualClock(_Timers):
         seconds += 60 * minutes + 3600 * hours
         if seconds < 0:
             raise ValueError(f"the time cannot be moved by {seconds} s: it does not go back")
-        if not self.now_s() + seconds <= LAST_S:  # also true for NaN
+        if not self.now_s() + seconds <= MAX_TIMESTAMP_S:  # also true for NaN
             raise ValueError(f"the time cannot be moved by {seconds} s: it ends with the year 9999")
         if self._advancing is not None:
             raise RuntimeError("the time is being moved already")
@@ -316,7 +316,7 @@ class VirtualClock(_Timers):
                 self._move(self._target_s - now_s)
                 self._advancing.set_result(None)
             return True
-        if work_s is not None and work_s - now_s <= self._skips_s:
+        if work_s is not None and work_s - now_s <= self._max_skip_s:
             if work_s - now_s <= SHORT_S or self._quiet_io_count == self.loop.io_count:
                 due_s = _earliest(work_s, self.routine_timers.next_due_s(), *self._followers_due(now_s))
                 assert due_s is not None
@@ -326,7 +326,7 @@ class VirtualClock(_Timers):
                 self._quiet_check = self.loop.call_later(QUIET_S, self._end_quiet_check, self.loop.io_count)
                 return True  # so that the loop takes this timer into account
             return False
-        if self._settling and (work_s is None or not self._flows):
+        if self._settling and (work_s is None or not self._follows_real_time):
             settling, self._settling = self._settling, []
             for settled in settling:
                 _wake(settled)
@@ -343,11 +343,11 @@ class VirtualClock(_Timers):
         return [now_s + max(seconds, 0.0) for seconds in due if seconds is not None]
 
     def _move(self, seconds: float) -> None:
-        self._moved_s += max(seconds, 0.0)
+        self._skipped_s += max(seconds, 0.0)
         for follower in self._followers:
             follower.catch_up()
         self._run_due()
-        if self._flows:
+        if self._follows_real_time:
             self._set_alarm()
 
 

@@ -26,7 +26,7 @@ class Expiries:
         self._deleted_s: dict[bytes, float] = {}
         self._waiting: dict[bytes, asyncio.Event] = {}
 
-    def see_delete(self, key: bytes) -> None:
+    def observe_delete(self, key: bytes) -> None:
         if key in self._waiting and key not in self._deleted_s:
             self._deleted_s[key] = time.monotonic()
             self._waiting[key].set()

@@ -38,7 +38,7 @@ class LoadProgress:
         self.unknown = 0
         self._changed = asyncio.Event()
 
-    def see(self, member: str) -> None:
+    def record(self, member: str) -> None:
         self.acknowledged[member] += 1
         self._changed.set()
 
@@ -81,8 +81,8 @@ class LoadClient:
     async def _call(self, client: RemoteClient) -> None:
         (kind,) = self._random.choices(list(_CALLS), [weight for weight, _ in _CALLS.values()])
         for operation in await _CALLS[kind][1](self, client):
-            self._checker.see_response(operation)
-        self._progress.see(self._member)
+            self._checker.observe_response(operation)
+        self._progress.record(self._member)
 
     def _begin(self, kind: Kind, key: bytes = b"") -> Operation:
         self._calls += 1

@@ -104,7 +104,7 @@ class _Run:
                 self._clients.append(LoadClient(id, name, url, Random(random.random()), self._checker, self._progress))
             for replay_after in (0, REPLAY_REVISIONS):
                 observer = Observer(name, url, self._history, Random(random.random()), replay_after)
-                observer.on_delete = expiries.see_delete
+                observer.on_delete = expiries.observe_delete
                 self._observers.append(observer)
             for number in range(HOLDERS_PER_MEMBER):
                 id = HOLDERS_PER_MEMBER * index + number

@@ -75,7 +75,7 @@ class DiskStorage:
         ] = []  # a LogPosition marks a truncation
         self._segments = found.segments  # number, and the index before its first entry
         self._size_bytes = found.size_bytes  # of the newest segment
-        self._since_bytes = found.total_bytes  # written since the last snapshot was created
+        self._bytes_since_snapshot = found.total_bytes  # written since the last snapshot was created
         self._end = found.end  # the last synced entry
         self._synced_state = found.hard_state
         self._created = found.snapshot.index if found.snapshot else 0  # the last snapshot that was created or received
@@ -110,7 +110,7 @@ class DiskStorage:
     def wants_snapshot(self) -> bool:
         return self._recent.wants_snapshot or (
             self._end.index - self._created >= self._snapshot_entries
-            and self._since_bytes >= min(2 * self._snapshot_bytes, MAX_LOG_BYTES)
+            and self._bytes_since_snapshot >= min(2 * self._snapshot_bytes, MAX_LOG_BYTES)
         )
 
     def append(self, entries: Sequence[Entry]) -> None:
@@ -136,7 +136,7 @@ class DiskStorage:
         snapshot = self._unsaved = self._recent.create_snapshot(index, data, conf_state)
         self._created = index
         self._snapshot_bytes = snapshot.size_bytes
-        self._since_bytes = 0
+        self._bytes_since_snapshot = 0
         return snapshot
 
     @property
@@ -228,7 +228,7 @@ class DiskStorage:
             self._segments.append((number, previous.index))
         self._size_bytes = offset + len(frame)
         self._record_synced()
-        self._since_bytes += len(frame)
+        self._bytes_since_snapshot += len(frame)
         self._synced_state = hard_state
         self._end = LogPosition(entries[-1].index, entries[-1].term) if entries else previous
 

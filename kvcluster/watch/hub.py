@@ -38,7 +38,7 @@ from operator import attrgetter
 from typing import Any
 
 from kvcluster.errors import CompactedError, WatchRangeEmptyError
-from kvcluster.mvcc import DELETE, FIRST_REVISION, TO_THE_END, Event, Store
+from kvcluster.mvcc import DELETE, FIRST_REVISION, FROM_KEY, Event, Store
 from kvcluster.watch.catchup import collect
 from kvcluster.watch.limits import CatchUpLimits
 from kvcluster.watch.ranges import GroupTable
@@ -88,7 +88,7 @@ class WatchHub:
         etcd's watch API. A start below the compacted revision is accepted; the next catch_up calls `receiver.compacted`. Raises
         WatchRangeEmptyError for key >= range_end, CompactedError for a negative start_revision (compact_revision 0).
         """
-        if range_end and range_end != TO_THE_END and key >= range_end:
+        if range_end and range_end != FROM_KEY and key >= range_end:
             raise WatchRangeEmptyError
         if start_revision < 0:
             raise CompactedError

@@ -20,12 +20,12 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 
-from kvcluster.mvcc import TO_THE_END
+from kvcluster.mvcc import FROM_KEY
 from kvcluster.watch.subscription import WatcherGroup
 
 
 class GroupTable:
-    """The watcher groups by key and range. The range of a group has key < range_end, or TO_THE_END."""
+    """The watcher groups by key and range. The range of a group has key < range_end, or FROM_KEY."""
 
     __slots__ = ("_exact", "_bounds", "_cover", "_ref_counts")
 
@@ -66,7 +66,7 @@ class GroupTable:
 
     def _segments(self, group: WatcherGroup) -> range:
         stop = len(self._bounds)
-        if group.range_end != TO_THE_END:
+        if group.range_end != FROM_KEY:
             stop = bisect_left(self._bounds, group.range_end)
         return range(bisect_left(self._bounds, group.key), stop)
 
@@ -91,11 +91,11 @@ class GroupTable:
         assert self._bounds == sorted({bound for group in ranges for bound in _bounds_of(group)})
         assert sorted(self._ref_counts) == self._bounds
         for bound, cover in zip(self._bounds, self._cover, strict=True):
-            inside = (g for g in ranges if g.key <= bound and (g.range_end == TO_THE_END or bound < g.range_end))
+            inside = (g for g in ranges if g.key <= bound and (g.range_end == FROM_KEY or bound < g.range_end))
             assert cover == tuple(inside)
         for key in self._exact:
             assert self._exact[key] == tuple(g for g in groups if g.key == key and not g.range_end)
 
 
 def _bounds_of(group: WatcherGroup) -> tuple[bytes, ...]:
-    return (group.key,) if group.range_end == TO_THE_END else (group.key, group.range_end)
+    return (group.key,) if group.range_end == FROM_KEY else (group.key, group.range_end)

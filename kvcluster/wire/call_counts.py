@@ -16,11 +16,11 @@ MAX_VERSIONS: Final = 100
 class CallCount:
     """The counters of one method: the calls that have started, and the completed calls by gRPC code."""
 
-    __slots__ = ("begun", "ended")
+    __slots__ = ("started", "handled")
 
     def __init__(self) -> None:
-        self.begun = 0
-        self.ended = {OK: 0}
+        self.started = 0
+        self.handled = {OK: 0}
 
 
 class CallCounts(dict[tuple[bytes, str], CallCount]):

@@ -52,7 +52,7 @@ Done = Callable[[Outcome], object]
 OnMessage = Callable[[bytes], object]
 
 
-class _Head(NamedTuple):
+class _ResponseHeaders(NamedTuple):
     http_status: bytes
     grpc_status: int | None
     details: str
@@ -153,8 +153,8 @@ class ClientConnection(Http2Handler):
     def receive(self, data: bytes) -> None:
         """Processes received bytes. If the server violates the protocol, every call fails with UNAVAILABLE."""
         self.http2.receive(data)
-        if self.http2.fault is not None:
-            self.lost(f"protocol error: {self.http2.fault.details}")
+        if self.http2.error is not None:
+            self.connection_lost(f"protocol error: {self.http2.error.details}")
         elif self._waiting:  # streams may have closed, or the server may have raised its limit
             self._start_waiting()
 
@@ -178,7 +178,7 @@ class ClientConnection(Http2Handler):
         stream = ClientStream(self, self._block(path, metadata, timeout_s), None, done)
         if not self._waiting and len(self.http2.streams) < self.http2.max_peer_streams:
             self._begin(stream)
-            self.http2.outbox.message(stream, (payload,), ended=True)
+            self.http2.outbox.message(stream, (payload,), end_stream=True)
         else:
             self._waiting[stream] = None
             stream.send(payload)
@@ -215,7 +215,7 @@ class ClientConnection(Http2Handler):
         if self._next_id > frames.MAX_STREAM_ID:
             self.is_draining = True
         http2.open(stream)
-        http2.outbox.head(stream, stream._block)
+        http2.outbox.headers(stream, stream._block)
 
     def _block(self, path: str, metadata: Metadata | None, timeout_s: float | None) -> bytes:
         """Returns the encoded request headers. Blocks do not change the table, so the timeout can follow cached bytes."""
@@ -274,7 +274,7 @@ class ClientConnection(Http2Handler):
         else:
             self._remove_waiting(stream)
 
-    def lost(self, details: str = "connection lost") -> None:
+    def connection_lost(self, details: str = "connection lost") -> None:
         """Handles a closed socket: every call fails with UNAVAILABLE."""
         self.http2.is_closed = True
         for stream in list(self.http2.streams.values()):
@@ -284,43 +284,43 @@ class ClientConnection(Http2Handler):
 
     # ---- Http2Handler ----
 
-    def parse_head(self, headers: list[tuple[bytes, bytes]]) -> _Head:
-        fields = dict(headers)
+    def parse_headers(self, header_list: list[tuple[bytes, bytes]]) -> _ResponseHeaders:
+        fields = dict(header_list)
         try:
-            metadata = decode_metadata(headers)
+            metadata = decode_metadata(header_list)
         except ValueError:  # invalid metadata is dropped; the response is still useful
             metadata = {}
         status = fields.get(b"grpc-status")
-        return _Head(
+        return _ResponseHeaders(
             fields.get(b":status", b""),
             None if status is None else codes.parse_status(status),
             codes.decode_message(fields.get(b"grpc-message", b"")),
             metadata,
         )
 
-    def on_open(self, stream_id: int, head: _Head, ended: bool) -> None:
+    def on_open(self, stream_id: int, headers: _ResponseHeaders, end_stream: bool) -> None:
         """Does nothing: servers open no streams, because push is disabled."""
 
-    def on_head(self, stream: ClientStream, head: _Head, ended: bool) -> None:
-        status = head.http_status
-        if not ended:
+    def on_headers(self, stream: ClientStream, headers: _ResponseHeaders, end_stream: bool) -> None:
+        status = headers.http_status
+        if not end_stream:
             if status not in (b"", b"200") and not status.startswith(b"1"):
                 self._end(
                     stream,
                     Outcome(codes.of_http_status(status), f"the server responded with HTTP {_format_status(status)}"),
                 )
             return
-        code = head.grpc_status
-        details = head.details
+        code = headers.grpc_status
+        details = headers.details
         payload = stream._payload
         if code is None:
             code = codes.of_http_status(status)
             details = f"the response has no grpc-status (HTTP {_format_status(status) or 'status missing'})"
         elif code == codes.OK and (stream.partial is not None or (payload is None and stream.is_unary)):
             code, details = codes.INTERNAL, "the response ended without a message, or within one"
-        self._end(stream, Outcome(code, details, payload or b"", True, head.metadata))
+        self._end(stream, Outcome(code, details, payload or b"", True, headers.metadata))
 
-    def on_data(self, stream: ClientStream, data: bytes, ended: bool) -> None:
+    def on_data(self, stream: ClientStream, data: bytes, end_stream: bool) -> None:
         try:
             messages = stream.receive_data(data, self.limits.max_message_bytes) if data else ()
         except (MessageTooLarge, CompressedMessage) as error:
@@ -338,7 +338,7 @@ class ClientConnection(Http2Handler):
             for message in messages:
                 if stream._connection is not None:
                     on_message(message)
-        if ended:
+        if end_stream:
             self._end(stream, Outcome(codes.INTERNAL, "the response ended without trailers"))
 
     def _end(self, stream: ClientStream, outcome: Outcome) -> None:

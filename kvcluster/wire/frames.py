@@ -55,25 +55,25 @@ DEFAULT_TABLE_SIZE: Final = 4_096
 MAX_WINDOW: Final = 2**31 - 1
 MAX_STREAM_ID: Final = 2**31 - 1
 
-_HEAD: Final = struct.Struct(">BHBBI")
-_MESSAGE_HEAD: Final = struct.Struct(">BHBBIBI")
+_HEADER: Final = struct.Struct(">BHBBI")
+_MESSAGE_HEADER: Final = struct.Struct(">BHBBIBI")
 _SETTING: Final = struct.Struct(">HI")
 _U32: Final = struct.Struct(">I")
 
 
-def frame_head(kind: int, flags: int, stream_id: int, length: int) -> bytes:
+def frame_header(kind: int, flags: int, stream_id: int, length: int) -> bytes:
     """Returns the nine-byte frame header."""
-    return _HEAD.pack(length >> 16, length & 0xFFFF, kind, flags, stream_id)
+    return _HEADER.pack(length >> 16, length & 0xFFFF, kind, flags, stream_id)
 
 
 def frame(kind: int, flags: int, stream_id: int, payload: bytes = b"") -> bytes:
-    return frame_head(kind, flags, stream_id, len(payload)) + payload
+    return frame_header(kind, flags, stream_id, len(payload)) + payload
 
 
-def message_frame_head(stream_id: int, size: int, flags: int = 0) -> bytes:
+def message_frame_header(stream_id: int, size: int, flags: int = 0) -> bytes:
     """Returns the frame header and gRPC prefix (9 + 5 bytes) of a DATA frame with one whole message of `size` bytes."""
     length = size + 5
-    return _MESSAGE_HEAD.pack(length >> 16, length & 0xFFFF, DATA, flags, stream_id, 0, size)
+    return _MESSAGE_HEADER.pack(length >> 16, length & 0xFFFF, DATA, flags, stream_id, 0, size)
 
 
 def settings_frame(settings: dict[int, int]) -> bytes:

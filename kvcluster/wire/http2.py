@@ -1,6 +1,6 @@
 """A sans-I/O HTTP/2 connection (RFC 9113) for clients and servers: parses received frames and calls a handler.
 
-    receive(data) ─▶ frames ─▶ handler.on_open / on_head / on_data / on_reset / on_goaway
+    receive(data) ─▶ frames ─▶ handler.on_open / on_headers / on_data / on_reset / on_goaway
     handler       ─▶ outbox (wire/outbox.py) ─▶ take_output()
 
 It is independent of gRPC, sockets and time. The owner writes `take_output()` to the socket after each `receive` and whenever
@@ -48,7 +48,7 @@ OVERHEAD_DECAY: Final = 5
 """The amount by which each `decay_overhead` lowers the count of overhead frames."""
 
 
-class ConnectionFault(Exception):
+class Http2ConnectionError(Exception):
     """A connection error (§5.4.1): a protocol violation by the peer that closes the connection."""
 
     def __init__(self, code: int, details: str) -> None:
@@ -60,15 +60,15 @@ class ConnectionFault(Exception):
 class Http2Handler:
     """The event callbacks of a connection, implemented by the gRPC server and client."""
 
-    def parse_head(self, headers: list[tuple[bytes, bytes]]) -> Any:
-        """Parses headers for `on_open` and `on_head`. The result is cached, so it must depend only on the headers."""
+    def parse_headers(self, header_list: list[tuple[bytes, bytes]]) -> Any:
+        """Parses headers for `on_open` and `on_headers`. The result is cached, so it must depend only on the headers."""
 
-    def on_open(self, stream_id: int, head: Any, ended: bool) -> None:
+    def on_open(self, stream_id: int, headers: Any, end_stream: bool) -> None:
         """Handles a stream that the peer has opened. It is only called on servers."""
 
-    def on_head(self, stream: Any, head: Any, ended: bool) -> None: ...
+    def on_headers(self, stream: Any, headers: Any, end_stream: bool) -> None: ...
 
-    def on_data(self, stream: Any, data: bytes, ended: bool) -> None: ...
+    def on_data(self, stream: Any, data: bytes, end_stream: bool) -> None: ...
 
     def on_reset(self, stream: Any, code: int) -> None:
         """Handles a stream that was reset by the peer or because of a stream error."""
@@ -88,7 +88,7 @@ class Http2:
     ) -> None:
         self.streams: dict[int, Any] = {}
         self.is_closed = False
-        self.fault: ConnectionFault | None = None
+        self.error: Http2ConnectionError | None = None
         self.max_peer_streams = 2**31
         """The peer's limit of streams that we may open."""
         self.outbox = outbox = Outbox(
@@ -113,7 +113,7 @@ class Http2:
         self._partial_headers: tuple[int, bytearray, int] | None = None
         """The incomplete header block: stream id, bytes received so far, flags of the HEADERS frame."""
         self._highest_id = 0
-        self.taken = 0
+        self.handled_count = 0
         """Number of frames and messages handled by the current `receive`."""
         self.has_more = False
         """Whether input is left over. If so, call `receive` again after serving other connections, even with b""."""
@@ -142,23 +142,23 @@ class Http2:
             return
         try:
             if not self.outbox.is_writable and len(self.outbox.output) > self._limits.max_unsent_frames:
-                raise ConnectionFault(frames.ENHANCE_YOUR_CALM, "the peer does not read the replies")
+                raise Http2ConnectionError(frames.ENHANCE_YOUR_CALM, "the peer does not read the replies")
             if self._preface:
                 data = self._receive_preface(data)
             if self._buffer:
                 data = self._buffer + data
             at, end = 0, len(data)
-            self.taken = 0
+            self.handled_count = 0
             self.has_more = False
-            max_taken = self._limits.max_taken_at_once
+            max_handled = self._limits.max_frames_per_receive
             while end - at >= 9 and not self.is_closed:
-                if self.taken >= max_taken:
+                if self.handled_count >= max_handled:
                     self.has_more = True
                     break
-                self.taken += 1
+                self.handled_count += 1
                 length = data[at] << 16 | data[at + 1] << 8 | data[at + 2]
                 if length > DEFAULT_FRAME_SIZE:  # we never announce another MAX_FRAME_SIZE
-                    raise ConnectionFault(FRAME_SIZE_ERROR, f"a frame of {length} bytes")
+                    raise Http2ConnectionError(FRAME_SIZE_ERROR, f"a frame of {length} bytes")
                 stop = at + 9 + length
                 if stop > end:
                     break
@@ -180,23 +180,23 @@ class Http2:
                 else:  # unknown frames are ignored (§5.5)
                     self.count_overhead()
             self._buffer = data[at:]
-        except ConnectionFault as fault:
-            self._fail_connection(fault)
+        except Http2ConnectionError as error:
+            self._fail_connection(error)
 
     def _check_order(self, kind: int, flags: int) -> None:
         """Checks that the first frame is SETTINGS (§3.4), and that no frame interrupts a header block (§6.10)."""
         if self._partial_headers is not None:
             if kind != frames.CONTINUATION:
-                raise ConnectionFault(PROTOCOL_ERROR, "a header block was interrupted")
+                raise Http2ConnectionError(PROTOCOL_ERROR, "a header block was interrupted")
         elif kind != frames.SETTINGS or flags & ACK:
-            raise ConnectionFault(PROTOCOL_ERROR, "the first frame is not SETTINGS")
+            raise Http2ConnectionError(PROTOCOL_ERROR, "the first frame is not SETTINGS")
 
     def _receive_preface(self, data: bytes) -> bytes:
         """Checks the client's first 24 bytes (§3.4). Returns the bytes after them."""
         preface = self._preface
         common = min(len(preface), len(data))
         if data[:common] != preface[:common]:
-            raise ConnectionFault(PROTOCOL_ERROR, "not an HTTP/2 connection preface")
+            raise Http2ConnectionError(PROTOCOL_ERROR, "not an HTTP/2 connection preface")
         self._preface = preface[common:]
         return data[common:]
 
@@ -215,7 +215,7 @@ class Http2:
             or stream.remote_ended
         ):
             return at
-        self.taken += 1
+        self.handled_count += 1
         self._receive_window = window
         stream.remote_ended = True
         self._handler.on_data(stream, data[at + 9 : end], True)
@@ -225,7 +225,7 @@ class Http2:
         length = len(payload)
         self._receive_window -= length
         if self._receive_window < 0:
-            raise ConnectionFault(FLOW_CONTROL_ERROR, "more data than the connection's window")
+            raise Http2ConnectionError(FLOW_CONTROL_ERROR, "more data than the connection's window")
         window = self._limits.connection_window_bytes
         if self._receive_window < window // 2:
             self.outbox.put(frames.window_update(0, window - self._receive_window))
@@ -236,18 +236,18 @@ class Http2:
         if stream is None:
             self._check_not_idle(stream_id)
             return
-        ended = flags & END_STREAM != 0
+        end_stream = flags & END_STREAM != 0
         stream.receive_window -= length
         if stream.remote_ended or stream.receive_window < 0:
-            self.break_stream(stream, frames.STREAM_CLOSED if stream.remote_ended else FLOW_CONTROL_ERROR)
+            self.fail_stream(stream, frames.STREAM_CLOSED if stream.remote_ended else FLOW_CONTROL_ERROR)
             return
-        if ended:
+        if end_stream:
             stream.remote_ended = True
-        elif not stream.holds:
+        elif not stream.is_paused:
             if not payload:
                 self.count_overhead()
             self._replenish_window(stream)
-        self._handler.on_data(stream, payload, ended)
+        self._handler.on_data(stream, payload, end_stream)
 
     def _replenish_window(self, stream: Http2Stream) -> None:
         window = self._limits.stream_window_bytes
@@ -263,31 +263,31 @@ class Http2:
                 self._partial_headers = (stream_id, bytearray(payload), flags)
                 self._is_between_blocks = False
                 return None
-        head = self._blocks.cache.get(payload)
-        if head is None:
-            head = self._decode(payload)
+        headers = self._blocks.cache.get(payload)
+        if headers is None:
+            headers = self._decode(payload)
         stream: Http2Stream | None = self.streams.get(stream_id)
         if stream is None:
             if stream_id <= self._highest_id or not stream_id & 1 or self._is_client:
                 self._check_not_idle(stream_id)
                 return None
             self._highest_id = stream_id
-            self._handler.on_open(stream_id, head, flags & END_STREAM != 0)
+            self._handler.on_open(stream_id, headers, flags & END_STREAM != 0)
             return self.streams.get(stream_id)
         if stream.remote_ended:
-            self.break_stream(stream, frames.STREAM_CLOSED)
+            self.fail_stream(stream, frames.STREAM_CLOSED)
         else:
-            stream.remote_ended = ended = flags & END_STREAM != 0
-            self._handler.on_head(stream, head, ended)
+            stream.remote_ended = end_stream = flags & END_STREAM != 0
+            self._handler.on_headers(stream, headers, end_stream)
         return None
 
     def _receive_continuation(self, stream_id: int, flags: int, payload: bytes) -> None:
         if self._partial_headers is None or self._partial_headers[0] != stream_id:
-            raise ConnectionFault(PROTOCOL_ERROR, "CONTINUATION without HEADERS")
+            raise Http2ConnectionError(PROTOCOL_ERROR, "CONTINUATION without HEADERS")
         _, block, first_flags = self._partial_headers
         block += payload
         if len(block) > self._limits.max_header_list_bytes:
-            raise ConnectionFault(frames.ENHANCE_YOUR_CALM, "header block too large")
+            raise Http2ConnectionError(frames.ENHANCE_YOUR_CALM, "header block too large")
         if not payload:
             self.count_overhead()
         if flags & END_HEADERS:
@@ -297,24 +297,24 @@ class Http2:
 
     def _decode(self, block: bytes) -> Any:
         try:
-            headers, is_stable = self._blocks.decode(block)
+            header_list, is_stable = self._blocks.decode(block)
         except BlockError as error:
-            raise ConnectionFault(frames.COMPRESSION_ERROR, str(error)) from error
-        head = self._handler.parse_head(headers)
+            raise Http2ConnectionError(frames.COMPRESSION_ERROR, str(error)) from error
+        headers = self._handler.parse_headers(header_list)
         if is_stable:
-            self._blocks.store(block, head)
-        return head
+            self._blocks.store(block, headers)
+        return headers
 
     def _check_not_idle(self, stream_id: int) -> None:
-        """Ignores a frame for a closed stream, and raises ConnectionFault for an idle one (§5.1)."""
+        """Ignores a frame for a closed stream, and raises Http2ConnectionError for an idle one (§5.1)."""
         if stream_id > self._highest_id or not stream_id & 1:  # only clients open streams, with odd ids
-            raise ConnectionFault(PROTOCOL_ERROR, f"a frame for stream {stream_id}, which was never opened")
+            raise Http2ConnectionError(PROTOCOL_ERROR, f"a frame for stream {stream_id}, which was never opened")
 
     def _receive_settings(self, stream_id: int, flags: int, payload: bytes) -> None:
         if stream_id:
-            raise ConnectionFault(PROTOCOL_ERROR, "SETTINGS for a stream")
+            raise Http2ConnectionError(PROTOCOL_ERROR, "SETTINGS for a stream")
         if len(payload) % 6 or (flags & ACK and payload):
-            raise ConnectionFault(FRAME_SIZE_ERROR, "malformed SETTINGS")
+            raise Http2ConnectionError(FRAME_SIZE_ERROR, "malformed SETTINGS")
         if flags & ACK:
             self._receive_settings_ack()
             return
@@ -332,7 +332,7 @@ class Http2:
         if change:
             for stream in self.streams.values():
                 stream.receive_window += change
-                if not stream.holds and not stream.remote_ended:
+                if not stream.is_paused and not stream.remote_ended:
                     self._replenish_window(stream)
 
     def _receive_setting(self, key: int, value: int) -> None:
@@ -340,29 +340,29 @@ class Http2:
         outbox = self.outbox
         if key == frames.INITIAL_WINDOW_SIZE:
             if value > frames.MAX_WINDOW:
-                raise ConnectionFault(FLOW_CONTROL_ERROR, "INITIAL_WINDOW_SIZE is too large")
+                raise Http2ConnectionError(FLOW_CONTROL_ERROR, "INITIAL_WINDOW_SIZE is too large")
             change = value - outbox.stream_window
             for stream in self.streams.values():
                 stream.send_window += change
                 if stream.send_window > frames.MAX_WINDOW:
-                    raise ConnectionFault(FLOW_CONTROL_ERROR, "INITIAL_WINDOW_SIZE makes a window too large")
+                    raise Http2ConnectionError(FLOW_CONTROL_ERROR, "INITIAL_WINDOW_SIZE makes a window too large")
             outbox.stream_window = value
         elif key == frames.MAX_FRAME_SIZE:
             if not DEFAULT_FRAME_SIZE <= value < 2**24:
-                raise ConnectionFault(PROTOCOL_ERROR, "MAX_FRAME_SIZE is out of range")
+                raise Http2ConnectionError(PROTOCOL_ERROR, "MAX_FRAME_SIZE is out of range")
             outbox.max_frame = value
         elif key == frames.MAX_CONCURRENT_STREAMS:
             self.max_peer_streams = value
         elif key == frames.HEADER_TABLE_SIZE:
-            outbox.owes_table_size = outbox.owes_table_size or value < frames.DEFAULT_TABLE_SIZE
+            outbox.needs_table_size_update = outbox.needs_table_size_update or value < frames.DEFAULT_TABLE_SIZE
         elif key == frames.ENABLE_PUSH and value > (0 if self._is_client else 1):
-            raise ConnectionFault(PROTOCOL_ERROR, "ENABLE_PUSH is out of range")
+            raise Http2ConnectionError(PROTOCOL_ERROR, "ENABLE_PUSH is out of range")
 
     def _receive_ping(self, stream_id: int, flags: int, payload: bytes) -> None:
         if stream_id:
-            raise ConnectionFault(PROTOCOL_ERROR, "PING for a stream")
+            raise Http2ConnectionError(PROTOCOL_ERROR, "PING for a stream")
         if len(payload) != 8:
-            raise ConnectionFault(FRAME_SIZE_ERROR, "malformed PING")
+            raise Http2ConnectionError(FRAME_SIZE_ERROR, "malformed PING")
         if not flags & ACK:
             sent = self._granted - self.outbox.window
             if sent == self._sent_at_ping:  # gRPC clients send a PING with each burst of data to measure the connection
@@ -372,15 +372,15 @@ class Http2:
 
     def _receive_window_update(self, stream_id: int, flags: int, payload: bytes) -> None:
         if len(payload) != 4:
-            raise ConnectionFault(FRAME_SIZE_ERROR, "malformed WINDOW_UPDATE")
+            raise Http2ConnectionError(FRAME_SIZE_ERROR, "malformed WINDOW_UPDATE")
         increment = int.from_bytes(payload, "big") & 0x7FFFFFFF
         if stream_id == 0:
             if not increment:
-                raise ConnectionFault(PROTOCOL_ERROR, "a window increment of 0")
+                raise Http2ConnectionError(PROTOCOL_ERROR, "a window increment of 0")
             self._granted += increment
             self.outbox.window += increment
             if self.outbox.window > frames.MAX_WINDOW:
-                raise ConnectionFault(FLOW_CONTROL_ERROR, "the connection's window is too large")
+                raise Http2ConnectionError(FLOW_CONTROL_ERROR, "the connection's window is too large")
             self.outbox.pump()
             return
         stream = self.streams.get(stream_id)
@@ -389,15 +389,15 @@ class Http2:
             return
         stream.send_window += increment
         if not increment:
-            self.break_stream(stream, PROTOCOL_ERROR)
+            self.fail_stream(stream, PROTOCOL_ERROR)
         elif stream.send_window > frames.MAX_WINDOW:
-            self.break_stream(stream, FLOW_CONTROL_ERROR)
+            self.fail_stream(stream, FLOW_CONTROL_ERROR)
         else:
             self.outbox.pump_stream(stream)
 
     def _receive_rst_stream(self, stream_id: int, flags: int, payload: bytes) -> None:
         if len(payload) != 4:
-            raise ConnectionFault(FRAME_SIZE_ERROR, "malformed RST_STREAM")
+            raise Http2ConnectionError(FRAME_SIZE_ERROR, "malformed RST_STREAM")
         stream = self.streams.get(stream_id)
         if stream is None:
             self._check_not_idle(stream_id)
@@ -407,39 +407,39 @@ class Http2:
 
     def _receive_goaway(self, stream_id: int, flags: int, payload: bytes) -> None:
         if stream_id:
-            raise ConnectionFault(PROTOCOL_ERROR, "GOAWAY for a stream")
+            raise Http2ConnectionError(PROTOCOL_ERROR, "GOAWAY for a stream")
         if len(payload) < 8:
-            raise ConnectionFault(FRAME_SIZE_ERROR, "malformed GOAWAY")
+            raise Http2ConnectionError(FRAME_SIZE_ERROR, "malformed GOAWAY")
         last = int.from_bytes(payload[:4], "big") & 0x7FFFFFFF
         self._handler.on_goaway(last, int.from_bytes(payload[4:8], "big"), payload[8:].decode("utf-8", "replace"))
 
     def _receive_push_promise(self, stream_id: int, flags: int, payload: bytes) -> None:
-        raise ConnectionFault(PROTOCOL_ERROR, "PUSH_PROMISE is switched off")
+        raise Http2ConnectionError(PROTOCOL_ERROR, "PUSH_PROMISE is switched off")
 
     def _receive_priority(self, stream_id: int, flags: int, payload: bytes) -> None:
         """Validates the format of a PRIORITY frame, which is deprecated (§5.3) and otherwise ignored."""
         self.count_overhead()
         if not stream_id:
-            raise ConnectionFault(PROTOCOL_ERROR, "PRIORITY for stream 0")
+            raise Http2ConnectionError(PROTOCOL_ERROR, "PRIORITY for stream 0")
         if len(payload) != 5:
-            raise ConnectionFault(FRAME_SIZE_ERROR, "malformed PRIORITY")
+            raise Http2ConnectionError(FRAME_SIZE_ERROR, "malformed PRIORITY")
 
     def count_overhead(self) -> None:
-        """Counts a frame that costs work but transfers no data. Raises ConnectionFault above `limits.max_overhead_frames`."""
+        """Counts a frame that costs work but has no data. Raises Http2ConnectionError above `limits.max_overhead_frames`."""
         self._overhead_frames += 1
         if self._overhead_frames > self._limits.max_overhead_frames:
-            raise ConnectionFault(frames.ENHANCE_YOUR_CALM, "too many frames without data")
+            raise Http2ConnectionError(frames.ENHANCE_YOUR_CALM, "too many frames without data")
 
     def decay_overhead(self) -> None:
         """Lowers the count of overhead frames. Call it several times a second, to keep normal clients below the limit."""
         if self._overhead_frames:
             self._overhead_frames -= min(self._overhead_frames, OVERHEAD_DECAY)
 
-    def _fail_connection(self, fault: ConnectionFault) -> None:
-        self.fault = fault
+    def _fail_connection(self, error: Http2ConnectionError) -> None:
+        self.error = error
         self.is_closed = True
         last = 0 if self._is_client else self._highest_id
-        self.outbox.put(frames.goaway(last, fault.code, fault.details))
+        self.outbox.put(frames.goaway(last, error.code, error.details))
 
     # ---- called by the handler ----
 
@@ -449,9 +449,9 @@ class Http2:
         if self._is_client:
             self._highest_id = stream.id
 
-    def dismantle(self) -> None:
+    def break_cycles(self) -> None:
         """Breaks reference cycles. The connection cannot be used afterwards."""
-        self.outbox.dismantle()
+        self.outbox.break_cycles()
         del self.take_output, self._handler
 
     def _end_local(self, stream: Http2Stream) -> None:
@@ -470,7 +470,7 @@ class Http2:
             self.outbox.put(frames.rst_stream(stream.id, code))
             self.forget(stream)
 
-    def break_stream(self, stream: Any, code: int) -> None:
+    def fail_stream(self, stream: Any, code: int) -> None:
         """Resets a stream because of a stream error (§5.4.2), and notifies the handler."""
         self.count_overhead()
         self.reset(stream, code)
@@ -483,10 +483,10 @@ class Http2:
 
     def hold(self, stream: Http2Stream) -> None:
         """Stops enlarging the stream's window: the peer may use up the rest, then has to wait."""
-        stream.holds = True
+        stream.is_paused = True
 
     def release(self, stream: Http2Stream) -> None:
-        stream.holds = False
+        stream.is_paused = False
         if not stream.remote_ended and stream.id in self.streams:
             self._replenish_window(stream)
 
@@ -512,13 +512,13 @@ def _unwrap(flags: int, payload: bytes) -> bytes:
     if not flags & HAS_PRIORITY:
         return payload
     if len(payload) < 5:
-        raise ConnectionFault(FRAME_SIZE_ERROR, "HEADERS shorter than their priority")
+        raise Http2ConnectionError(FRAME_SIZE_ERROR, "HEADERS shorter than their priority")
     return payload[5:]
 
 
 def _unpad(payload: bytes) -> bytes:
     if not payload or payload[0] >= len(payload):
-        raise ConnectionFault(PROTOCOL_ERROR, "padding longer than its frame")
+        raise Http2ConnectionError(PROTOCOL_ERROR, "padding longer than its frame")
     return payload[1 : len(payload) - payload[0]]
 
 

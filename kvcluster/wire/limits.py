@@ -27,7 +27,7 @@ class WireLimits:
             pending call, a stream error. Completed calls and time (Http2.decay_overhead) lower the count. Above the
             limit, the connection is closed with ENHANCE_YOUR_CALM, as in other servers since CVE-2023-44487 ("rapid
             reset").
-        max_taken_at_once: The number of frames and streamed messages that one call of `receive` handles. If there are
+        max_frames_per_receive: The number of frames and streamed messages that one call of `receive` handles. If there are
             more, it sets Http2.has_more, and the next call handles the rest, even if it gets no new bytes.
         max_unsent_frames: The number of frames that may wait for a peer that sends without reading. More close the
             connection.
@@ -40,5 +40,5 @@ class WireLimits:
     max_queued_bytes: int = 64 * 1024 * 1024
     max_header_list_bytes: int = 64 * 1024
     max_overhead_frames: int = 1000
-    max_taken_at_once: int = 2**62
+    max_frames_per_receive: int = 2**62
     max_unsent_frames: int = 200_000

@@ -3,12 +3,12 @@
     Methods = {b"/etcdserverpb.KV/Put": RpcMethod(UNARY, put), …}
 
     unary      handler(call, payload) -> None; at once or later, exactly one of
-               call.reply(*chunks)           the chunks concatenate to the response message
+               call.respond(*chunks)         the chunks concatenate to the response message
                call.fail(code, details)
     streaming  handler(call) -> ServerStreamHandler; then call.send(*chunks) per message and call.finish(code, details) at the end
 
 Handlers are synchronous and never block. If the client cancels a call or its deadline passes, `is_active` becomes False, and
-replies are ignored.
+responses are ignored.
 
 Upstream: grpc-go's ServiceDesc and ServerStream.
 """
@@ -65,10 +65,10 @@ class ServiceCall(Protocol):
     def buffered_bytes(self) -> int:
         """Bytes that were sent but not yet written to the socket."""
 
-    def when_cancelled(self, callback: Callable[[], object]) -> None:
-        """Registers a callback for a unary call that is cancelled before its reply. Streams use `on_cancel`."""
+    def add_cancel_callback(self, callback: Callable[[], object]) -> None:
+        """Registers a callback for a unary call that is cancelled before its response. Streams use `on_cancel`."""
 
-    def reply(self, *chunks: bytes) -> None: ...
+    def respond(self, *chunks: bytes) -> None: ...
 
     def fail(self, code: int, details: str) -> None: ...
 

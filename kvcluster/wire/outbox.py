@@ -1,6 +1,6 @@
 """Sends the frames of an HTTP/2 connection in order, with flow control (RFC 9113 §5.2, §6.9).
 
-    head, message, end ─▶ `output`                          if the windows allow it and the socket is writable
+    headers, message, end ─▶ `output`                       if the windows allow it and the socket is writable
                        ─▶ the stream's queue ─▶ `output`    later: after a WINDOW_UPDATE, SETTINGS, or when the socket is writable
 
 Invariant: while the connection's window is open, the socket writable and `output` is not full, every stream with queued data
@@ -33,8 +33,8 @@ from kvcluster.wire.frames import (
     END_HEADERS,
     END_STREAM,
     HEADERS,
-    frame_head,
-    message_frame_head,
+    frame_header,
+    message_frame_header,
 )
 from kvcluster.wire.method import HIGH_WATER_BYTES, LOW_WATER_BYTES
 from kvcluster.wire.stream import Http2Stream
@@ -57,13 +57,13 @@ _EMPTY_TABLE: Final = b"\x20"
 class ResponseFrames:
     """The precomputed header block and trailers of a unary response, and the first bytes of their frames."""
 
-    __slots__ = ("head", "trailers", "head_start", "trailers_start")
+    __slots__ = ("headers", "trailers", "headers_start", "trailers_start")
 
-    def __init__(self, head: bytes, trailers: bytes) -> None:
-        self.head = head
+    def __init__(self, headers: bytes, trailers: bytes) -> None:
+        self.headers = headers
         self.trailers = trailers
-        self.head_start = frame_head(HEADERS, END_HEADERS, 0, len(head))[:-4]
-        self.trailers_start = frame_head(HEADERS, END_HEADERS | END_STREAM, 0, len(trailers))[:-4]
+        self.headers_start = frame_header(HEADERS, END_HEADERS, 0, len(headers))[:-4]
+        self.trailers_start = frame_header(HEADERS, END_HEADERS | END_STREAM, 0, len(trailers))[:-4]
 
 
 class Outbox:
@@ -84,7 +84,7 @@ class Outbox:
         "capacity",
         "is_writable",
         "queued_bytes",
-        "owes_table_size",
+        "needs_table_size_update",
         "_max_queued_bytes",
         "_waiting",
         "_open",
@@ -111,7 +111,7 @@ class Outbox:
         """Number of DATA bytes that `output` still accepts."""
         self.is_writable = True
         self.queued_bytes = 0
-        self.owes_table_size = False
+        self.needs_table_size_update = False
         """Whether the peer has reduced the size of our dynamic table, which the next header block must confirm."""
         self._max_queued_bytes = max_queued_bytes
         self._waiting: dict[int, Http2Stream] = {}
@@ -121,7 +121,7 @@ class Outbox:
         self._on_ended = on_ended
         self._on_drain = on_drain
 
-    def dismantle(self) -> None:
+    def break_cycles(self) -> None:
         """Breaks reference cycles. The outbox cannot be used afterwards."""
         del self._on_output, self._on_ended, self._on_drain
 
@@ -151,20 +151,20 @@ class Outbox:
             self.pump()
         return output
 
-    def head(self, stream: Http2Stream, block: bytes, *, ended: bool = False) -> None:
-        """Sends a header block. `ended` sets the END_STREAM flag."""
-        if self.owes_table_size:
-            self.owes_table_size = False
+    def headers(self, stream: Http2Stream, block: bytes, *, end_stream: bool = False) -> None:
+        """Sends a header block. `end_stream` sets the END_STREAM flag."""
+        if self.needs_table_size_update:
+            self.needs_table_size_update = False
             block = _EMPTY_TABLE + block
-        flags = END_HEADERS | END_STREAM if ended else END_HEADERS
+        flags = END_HEADERS | END_STREAM if end_stream else END_HEADERS
         if len(block) <= self.max_frame:
-            self.put(frame_head(HEADERS, flags, stream.id, len(block)) + block)
+            self.put(frame_header(HEADERS, flags, stream.id, len(block)) + block)
         else:
-            self._put_long_head(stream.id, block, flags)
-        if ended:
+            self._put_with_continuation(stream.id, block, flags)
+        if end_stream:
             self._on_ended(stream)
 
-    def _put_long_head(self, stream_id: int, block: bytes, flags: int) -> None:
+    def _put_with_continuation(self, stream_id: int, block: bytes, flags: int) -> None:
         """Sends HEADERS and CONTINUATION frames, with nothing in between (§6.10)."""
         pieces = [block[at : at + self.max_frame] for at in range(0, len(block), self.max_frame)]
         kind, flags = HEADERS, flags & ~END_HEADERS
@@ -173,8 +173,8 @@ class Outbox:
             kind, flags = frames.CONTINUATION, 0
         self.put(frames.frame(kind, END_HEADERS, stream_id, pieces[-1]))
 
-    def message(self, stream: Http2Stream, chunks: Sequence[bytes], *, ended: bool = False) -> None:
-        """Sends or queues one gRPC message, given in chunks. `ended` sets END_STREAM, so no trailers follow."""
+    def message(self, stream: Http2Stream, chunks: Sequence[bytes], *, end_stream: bool = False) -> None:
+        """Sends or queues one gRPC message, given in chunks. `end_stream` sets END_STREAM, so no trailers follow."""
         size = 0
         for chunk in chunks:
             size += len(chunk)
@@ -190,11 +190,11 @@ class Outbox:
             stream.send_window -= length
             self.window -= length
             self.capacity -= length
-            if ended:
+            if end_stream:
                 output = self.output
                 if not output:
                     self._on_output()
-                output.append(message_frame_head(stream.id, size, END_STREAM))
+                output.append(message_frame_header(stream.id, size, END_STREAM))
                 output += chunks
                 self._on_ended(stream)
             elif length > MAX_SHARED_BYTES:
@@ -203,7 +203,7 @@ class Outbox:
                 output = self.output
                 if not output:
                     self._on_output()
-                output.append(message_frame_head(stream.id, size))
+                output.append(message_frame_header(stream.id, size))
                 output += chunks
             elif stream.frame and stream.frame_bytes + length <= self.max_frame:
                 stream.frame_bytes += length
@@ -212,7 +212,7 @@ class Outbox:
             else:
                 self._open_frame(stream, length, [_MESSAGE_PREFIX(0, size), *chunks])
             return
-        if ended:
+        if end_stream:
             stream.end = b""
         small = [_MESSAGE_PREFIX(0, size)]
         for chunk in chunks:
@@ -246,8 +246,8 @@ class Outbox:
     def _close_frame(self, stream: Http2Stream) -> None:
         pieces, stream.frame = stream.frame, None
         if pieces:
-            head = frame_head(DATA, 0, stream.id, stream.frame_bytes)
-            self.output[stream.frame_at] = b"".join((head, *pieces))
+            header = frame_header(DATA, 0, stream.id, stream.frame_bytes)
+            self.output[stream.frame_at] = b"".join((header, *pieces))
 
     def _close_frames(self) -> None:
         streams, self._open = self._open, []
@@ -277,11 +277,11 @@ class Outbox:
             or length > self.max_frame
             or length > self.capacity
             or not self.is_writable
-            or self.owes_table_size
+            or self.needs_table_size_update
         ):
             if self.queued_bytes > self._max_queued_bytes:
                 return False
-            self.head(stream, response.head)
+            self.headers(stream, response.headers)
             self.message(stream, chunks)
             self.end(stream, response.trailers)
             return True
@@ -290,12 +290,12 @@ class Outbox:
         output = self.output
         if not output:
             self._on_output()
-        # This inlines frame_head and message_frame_head, whose calls would take a quarter of a response's time.
+        # This inlines frame_header and message_frame_header, whose calls would take a quarter of a response's time.
         id = stream.id.to_bytes(4, "big")
         output += (
-            response.head_start,
+            response.headers_start,
             id,
-            response.head,
+            response.headers,
             length.to_bytes(3, "big"),
             _DATA,
             id,
@@ -313,9 +313,9 @@ class Outbox:
         if stream.queue:
             stream.end = trailers
         elif trailers:
-            self.head(stream, trailers, ended=True)
+            self.headers(stream, trailers, end_stream=True)
         else:
-            self.put(frame_head(DATA, END_STREAM, stream.id, 0))
+            self.put(frame_header(DATA, END_STREAM, stream.id, 0))
             self._on_ended(stream)
 
     def forget(self, stream: Http2Stream) -> None:
@@ -373,7 +373,7 @@ class Outbox:
         stream.queued_bytes -= taken
         self.queued_bytes -= taken
         ends_here = not queue and stream.end == b""
-        self.put(frame_head(DATA, END_STREAM if ends_here else 0, stream.id, taken))
+        self.put(frame_header(DATA, END_STREAM if ends_here else 0, stream.id, taken))
         self.output += pieces
         if stream.is_slow and stream.queued_bytes < LOW_WATER_BYTES:
             stream.is_slow = False
@@ -383,4 +383,4 @@ class Outbox:
             if ends_here:
                 self._on_ended(stream)
             elif stream.end is not None:
-                self.head(stream, stream.end, ended=True)
+                self.headers(stream, stream.end, end_stream=True)

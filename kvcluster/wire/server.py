@@ -1,6 +1,6 @@
 """The sans-I/O server side of a gRPC connection: receives requests, calls their handlers, sends responses.
 
-    HEADERS ─▶ call ─▶ DATA… END_STREAM ─▶ handler(call, payload) ─▶ call.reply ─▶ HEADERS, DATA, trailers     unary
+    HEADERS ─▶ call ─▶ DATA… END_STREAM ─▶ handler(call, payload) ─▶ call.respond ─▶ HEADERS, DATA, trailers     unary
     HEADERS ─▶ call ─▶ handler(call) ─▶ on_message per message … call.send … ─▶ call.finish ─▶ trailers        streaming
 
 If the windows allow it, a unary response is sent as three frames at once. A call that fails before its response has only trailers
@@ -29,19 +29,19 @@ from kvcluster.wire.method import BIDI, UNARY, Methods, RpcMethod, ServerStreamH
 from kvcluster.wire.outbox import ResponseFrames
 from kvcluster.wire.stream import CompressedMessage, Http2Stream, MessageTooLarge
 
-_HEAD_FIELDS: Final = ((b":status", b"200"), (b"content-type", b"application/grpc"))
-_HEAD: Final = encode_block(_HEAD_FIELDS)
-_OK: Final = ResponseFrames(_HEAD, encode_block([(b"grpc-status", b"0")]))
+_RESPONSE_HEADER_FIELDS: Final = ((b":status", b"200"), (b"content-type", b"application/grpc"))
+_RESPONSE_HEADERS: Final = encode_block(_RESPONSE_HEADER_FIELDS)
+_OK: Final = ResponseFrames(_RESPONSE_HEADERS, encode_block([(b"grpc-status", b"0")]))
 _UNREAD: Final = "the client does not read its responses"
 _QUEUE_FULL: Final = encode_block(
-    [*_HEAD_FIELDS, (b"grpc-status", b"%d" % codes.RESOURCE_EXHAUSTED), (b"grpc-message", _UNREAD.encode())]
+    [*_RESPONSE_HEADER_FIELDS, (b"grpc-status", b"%d" % codes.RESOURCE_EXHAUSTED), (b"grpc-message", _UNREAD.encode())]
 )
 MAX_STATUS_MESSAGE_BYTES: Final = 8 * 1024
 """The size limit of a status message. Longer ones are truncated, because clients reject much larger trailers."""
 
 
 @dataclass(frozen=True)
-class RequestHead:
+class RequestHeaders:
     """The decoded headers of a request. They are cached, because clients send the same ones for each call.
 
     Attributes:
@@ -81,7 +81,7 @@ class ServerCall(Http2Stream):
         send_window: int,
         receive_window: int,
         connection: ServerConnection,
-        head: RequestHead,
+        headers: RequestHeaders,
         method: RpcMethod | None,
     ) -> None:
         # This inlines Http2Stream.__init__, because it runs for every request.
@@ -94,18 +94,18 @@ class ServerCall(Http2Stream):
         self.end = None
         self.local_ended = False
         self.remote_ended = False
-        self.holds = False
+        self.is_paused = False
         self.partial = None
         self.frame = None
-        self.metadata = head.metadata
-        self.timeout_s = head.timeout_s
+        self.metadata = headers.metadata
+        self.timeout_s = headers.timeout_s
         self.deadline_s: float | None = None
         self._connection: ServerConnection | None = connection
         self._method = method
         self._handler: ServerStreamHandler | None = None
         self._has_responded = False
         self._payload: bytes | None = None
-        self._calls = head.calls
+        self._calls = headers.calls
 
     @property
     def is_active(self) -> bool:
@@ -123,21 +123,21 @@ class ServerCall(Http2Stream):
     def buffered_bytes(self) -> int:
         return self.queued_bytes
 
-    def when_cancelled(self, callback: Callable[[], object]) -> None:
+    def add_cancel_callback(self, callback: Callable[[], object]) -> None:
         self._handler = _WaitingUnary(callback)
 
-    def reply(self, *chunks: bytes) -> None:
+    def respond(self, *chunks: bytes) -> None:
         """Sends the response of a unary call."""
         connection = self._connection
         if connection is not None:
             self._connection = None
             if self._calls is not None:
-                self._calls.ended[codes.OK] += 1
+                self._calls.handled[codes.OK] += 1
             if self.timeout_s is not None:
                 connection.clear_deadline(self)
             outbox = connection.http2.outbox
             if not outbox.respond(self, _OK, chunks):
-                outbox.head(self, _QUEUE_FULL, ended=True)
+                outbox.headers(self, _QUEUE_FULL, end_stream=True)
 
     def fail(self, code: int, details: str) -> None:
         self.finish(code, details)
@@ -150,7 +150,7 @@ class ServerCall(Http2Stream):
         outbox = connection.http2.outbox
         if not self._has_responded:
             self._has_responded = True
-            outbox.head(self, _HEAD)
+            outbox.headers(self, _RESPONSE_HEADERS)
         outbox.message(self, chunks)
 
     def finish(self, code: int = codes.OK, details: str = "") -> None:
@@ -169,12 +169,12 @@ class ServerCall(Http2Stream):
         if self._has_responded:
             outbox.end(self, encode_block(status))
         else:
-            outbox.head(self, encode_block([*_HEAD_FIELDS, *status]), ended=True)
+            outbox.headers(self, encode_block([*_RESPONSE_HEADER_FIELDS, *status]), end_stream=True)
 
     def count_end(self, code: int) -> None:
         """Counts the completion of the call, if it is still active."""
         if self._connection is not None and self._calls is not None:
-            self._calls.ended[code] = self._calls.ended.get(code, 0) + 1
+            self._calls.handled[code] = self._calls.handled.get(code, 0) + 1
 
 
 class _WaitingUnary:
@@ -240,7 +240,7 @@ class ServerConnection(Http2Handler):
     def call_count(self) -> int:
         return len(self.http2.streams)
 
-    def leave(self) -> None:
+    def start_draining(self) -> None:
         """Starts a graceful shutdown: sends GOAWAY and accepts no new calls. Open calls can finish."""
         self._is_draining = True
         self.http2.go_away("server stopping")
@@ -263,51 +263,51 @@ class ServerConnection(Http2Handler):
     def clear_deadline(self, call: ServerCall) -> None:
         self._timed.pop(call.id, None)
 
-    def lost(self) -> None:
+    def connection_lost(self) -> None:
         """Handles a closed socket: cancels every open call."""
         self.http2.is_closed = True
         for call in list(self.http2.streams.values()):
             self.http2.forget(call)
             self._cancel(call)
 
-    def dismantle(self) -> None:
+    def break_cycles(self) -> None:
         """Breaks the reference cycles of a lost connection, so that its memory is freed at once."""
-        self.http2.dismantle()
+        self.http2.break_cycles()
         del self.receive, self.take_output
 
     # ---- Http2Handler ----
 
-    def parse_head(self, headers: list[tuple[bytes, bytes]]) -> RequestHead:
-        fields = dict(headers)
+    def parse_headers(self, header_list: list[tuple[bytes, bytes]]) -> RequestHeaders:
+        fields = dict(header_list)
         path = fields.get(b":path")
         verb = fields.get(b":method")
         if path is None or verb is None:
-            return RequestHead(b"", is_malformed=True)
+            return RequestHeaders(b"", is_malformed=True)
         if verb != b"POST":
-            return RequestHead(b"", http_status=b"405")
+            return RequestHeaders(b"", http_status=b"405")
         if not fields.get(b"content-type", b"").startswith(b"application/grpc"):
-            return RequestHead(b"", http_status=b"415")
+            return RequestHeaders(b"", http_status=b"415")
         try:
-            metadata = decode_metadata(headers)
+            metadata = decode_metadata(header_list)
         except ValueError as error:
-            return RequestHead(b"", rejection=(codes.INTERNAL, str(error)))
+            return RequestHeaders(b"", rejection=(codes.INTERNAL, str(error)))
         try:
             timeout = fields.get(b"grpc-timeout")
             timeout_s = None if timeout is None else parse_timeout(timeout)
         except ValueError as error:
-            return RequestHead(b"", metadata, rejection=(codes.INTERNAL, f"malformed grpc-timeout: {error}"))
+            return RequestHeaders(b"", metadata, rejection=(codes.INTERNAL, f"malformed grpc-timeout: {error}"))
         if path not in self._methods:
-            return RequestHead(
+            return RequestHeaders(
                 b"", metadata, rejection=(codes.UNIMPLEMENTED, _unknown_method_message(path, self._methods))
             )
         calls = self._counts.find(path, str(metadata.get("client-api-version", "unknown")))
-        return RequestHead(path, metadata, timeout_s, calls=calls)
+        return RequestHeaders(path, metadata, timeout_s, calls=calls)
 
-    def on_open(self, stream_id: int, head: RequestHead, ended: bool) -> None:
+    def on_open(self, stream_id: int, headers: RequestHeaders, end_stream: bool) -> None:
         http2 = self.http2
-        method = self._methods.get(head.path)
-        call = ServerCall(stream_id, http2.outbox.stream_window, http2.initial_receive_window, self, head, method)
-        call.remote_ended = ended
+        method = self._methods.get(headers.path)
+        call = ServerCall(stream_id, http2.outbox.stream_window, http2.initial_receive_window, self, headers, method)
+        call.remote_ended = end_stream
         http2.streams[stream_id] = call
         if (
             self._is_draining
@@ -317,28 +317,28 @@ class ServerConnection(Http2Handler):
             call._connection = None
             http2.reset(call, frames.REFUSED_STREAM)
         elif method is None:
-            self._reject_head(call, head)
+            self._reject_headers(call, headers)
         else:
-            if head.calls is not None:
-                head.calls.begun += 1
-            if head.timeout_s is not None:
+            if headers.calls is not None:
+                headers.calls.started += 1
+            if headers.timeout_s is not None:
                 self._timed[stream_id] = call
             if method.kind == BIDI:
                 self._start_stream(call, method)
-                if ended:
+                if end_stream:
                     self._half_close(call)
-            elif ended:
+            elif end_stream:
                 call.fail(codes.INTERNAL, "the request has no message")
 
-    def _reject_head(self, call: ServerCall, head: RequestHead) -> None:
-        if head.rejection is not None:
-            call.fail(*head.rejection)
+    def _reject_headers(self, call: ServerCall, headers: RequestHeaders) -> None:
+        if headers.rejection is not None:
+            call.fail(*headers.rejection)
             return
         call._connection = None
-        if head.is_malformed:
+        if headers.is_malformed:
             self.http2.reset(call, frames.PROTOCOL_ERROR)
         else:
-            self.http2.outbox.head(call, encode_block([(b":status", head.http_status)]), ended=True)
+            self.http2.outbox.headers(call, encode_block([(b":status", headers.http_status)]), end_stream=True)
 
     def _start_stream(self, call: ServerCall, method: RpcMethod) -> None:
         try:
@@ -349,21 +349,21 @@ class ServerConnection(Http2Handler):
         if call.is_active:
             call._handler = handler
 
-    def on_head(self, stream: ServerCall, head: RequestHead, ended: bool) -> None:
+    def on_headers(self, stream: ServerCall, headers: RequestHeaders, end_stream: bool) -> None:
         """Handles the client's trailers, which only half-close the stream."""
-        if ended:
+        if end_stream:
             self.on_data(stream, b"", True)
         else:
-            self.http2.break_stream(stream, frames.PROTOCOL_ERROR)
+            self.http2.fail_stream(stream, frames.PROTOCOL_ERROR)
 
-    def on_data(self, stream: ServerCall, data: bytes, ended: bool) -> None:
+    def on_data(self, stream: ServerCall, data: bytes, end_stream: bool) -> None:
         if stream._connection is None:
             return
         method = stream._method
         assert method is not None
         size = len(data) - 5
         if (  # the whole request of a unary call is in one frame, as in nearly all cases
-            ended
+            end_stream
             and size >= 0
             and method.kind == UNARY
             and stream.partial is None
@@ -386,29 +386,29 @@ class ServerConnection(Http2Handler):
             return
         try:
             if method.kind != BIDI:
-                self._receive_request(stream, method, messages, ended)
+                self._receive_request(stream, method, messages, end_stream)
                 return
             if messages and stream.is_slow and self.http2.outbox.queued_bytes > self._limits.max_queued_bytes:
                 self._reject(stream, codes.RESOURCE_EXHAUSTED, _UNREAD)
                 return
-            self.http2.taken += len(messages)
+            self.http2.handled_count += len(messages)
             for message in messages:
                 if stream._handler is not None:
                     stream._handler.on_message(message)
-            if ended:
+            if end_stream:
                 self._half_close(stream)
         except Exception as error:  # a bug in the service
             self._report(stream, error)
 
     def _receive_request(
-        self, call: ServerCall, method: RpcMethod, messages: list[bytes] | tuple[()], ended: bool
+        self, call: ServerCall, method: RpcMethod, messages: list[bytes] | tuple[()], end_stream: bool
     ) -> None:
         if messages:
             if call._payload is not None or len(messages) > 1:
                 call.fail(codes.INTERNAL, "the request has more than one message")
                 return
             call._payload = messages[0]
-        if ended:
+        if end_stream:
             payload, call._payload = call._payload, None
             if payload is None or call.partial is not None:
                 call.fail(codes.INTERNAL, "the request has no message, or half a message")

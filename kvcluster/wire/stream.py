@@ -46,7 +46,7 @@ class Http2Stream:
         "end",
         "local_ended",
         "remote_ended",
-        "holds",
+        "is_paused",
         "partial",
         "frame",
         "frame_bytes",
@@ -65,7 +65,7 @@ class Http2Stream:
         """
         self.local_ended = False
         self.remote_ended = False
-        self.holds = False
+        self.is_paused = False
         """Whether the peer has to wait when its window is used up (Http2.hold)."""
         self.partial: bytearray | None = None
         """The bytes of an incomplete message that have been received."""

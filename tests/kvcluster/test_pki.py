@@ -18,13 +18,13 @@ from kvcluster.security.pki import (
     issue_client,
     issue_serving,
     load_pair,
-    make_authority,
+    make_ca,
     parse_request,
     sign_request,
     write_pair,
 )
 
-AUTHORITY = make_authority()
+AUTHORITY = make_ca()
 PEM = serialization.Encoding.PEM
 
 

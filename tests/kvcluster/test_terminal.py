@@ -9,7 +9,7 @@ import pytest
 from rich.text import Text
 
 from kvcluster.process.user_files import read_file
-from kvcluster.terminal import clean, new_console
+from kvcluster.terminal import new_console, sanitize
 
 
 @pytest.mark.parametrize(
@@ -26,7 +26,7 @@ from kvcluster.terminal import clean, new_console
     ],
 )
 def test_control_characters_are_shown_and_commands_are_broken(text: str, shown: str):
-    assert clean(text) == shown
+    assert sanitize(text) == shown
 
 
 def test_tables_have_colours_but_none_from_their_content():

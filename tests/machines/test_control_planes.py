@@ -14,7 +14,7 @@ from subprocess import DEVNULL, PIPE, STDOUT
 import pytest
 
 from kvcluster import AsyncCluster
-from kvcluster.security.pki import issue_client, issue_serving, make_authority, write_pair
+from kvcluster.security.pki import issue_client, issue_serving, make_ca, write_pair
 from tests.ports import free_ports
 from tests.processes import kubectl_command
 from tests.waiting import WAIT_S
@@ -49,7 +49,7 @@ async def running(directory: Path, name: str, *arguments: str | Path) -> AsyncIt
 
 def write_files(directory: Path, url: str) -> None:
     """The certificates, keys and tokens of an API server at `url`, and a kubeconfig."""
-    authority = make_authority()
+    authority = make_ca()
     write_pair(directory, "ca", authority)
     write_pair(directory, "server", issue_serving(authority, ["127.0.0.1"]))
     write_pair(

@@ -24,7 +24,7 @@ def simulated_cloud() -> dict[str, Callable[[ControllerContext], Controller]]:
     """Returns the provider's controllers by name, for `ControllerManager`."""
 
     def build(context: ControllerContext) -> Controller:
-        own = context.acting_as(USER_AGENT)
+        own = context.with_user_agent(USER_AGENT)
         return LoadBalancerController(own, SimulatedCloud(own.client))
 
     return {"service-lb-controller": build}

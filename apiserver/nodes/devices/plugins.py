@@ -113,7 +113,7 @@ class DevicePlugins:
                 log.warning("a device plugin cannot be registered: %s", error)
                 call.fail(codes.UNKNOWN, str(error))
             else:
-                call.reply(b"")
+                call.respond(b"")
 
         self._tasks.start(respond())
 

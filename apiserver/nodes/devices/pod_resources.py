@@ -32,13 +32,13 @@ class PodResources:
 
     def _list(self, call: ServiceCall, payload: bytes) -> None:
         found = pb.PodsResources(pod_resources=[self._describe(pod) for pod in self._pods()])
-        call.reply(found.SerializeToString())
+        call.respond(found.SerializeToString())
 
     def _get(self, call: ServiceCall, payload: bytes) -> None:
         wanted = pb.PodReference.FromString(payload)
         for pod in self._pods():
             if (pod["metadata"]["name"], pod["metadata"]["namespace"]) == (wanted.name, wanted.namespace):
-                call.reply(pb.OnePodResources(pod_resources=self._describe(pod)).SerializeToString())
+                call.respond(pb.OnePodResources(pod_resources=self._describe(pod)).SerializeToString())
                 return
         call.fail(codes.UNKNOWN, f"pod {wanted.name} in namespace {wanted.namespace} not found")
 
@@ -49,7 +49,7 @@ class PodResources:
             for id, is_healthy in resource.healthy.items()
             if is_healthy
         ]
-        call.reply(pb.AllocatableResources(devices=devices).SerializeToString())
+        call.respond(pb.AllocatableResources(devices=devices).SerializeToString())
 
     def _describe(self, pod: Object) -> pb.PodResources:
         sidecars = [each for each in pod["spec"].get("initContainers") or () if each.get("restartPolicy") == "Always"]

@@ -271,7 +271,7 @@ class _Connection(asyncio.Protocol):
     def connection_lost(self, error: Exception | None) -> None:
         self._connections.discard(self)
         self._transport = None
-        self._wire.lost()
+        self._wire.connection_lost()
 
     def pause_writing(self) -> None:
         self._wire.http2.set_writable(False)

@@ -145,7 +145,7 @@ async def _check_grpc_health(target: HandlerTarget, grpc: Object) -> ActionFailu
             if data:
                 connection.receive(data)
             else:
-                connection.lost()
+                connection.connection_lost()
     finally:
         writer.close()
     outcome = response.result()

@@ -25,7 +25,7 @@ from apiserver.nodes.streaming.channels import V5, ChannelSession
 from apiserver.nodes.streaming.spdy_streams import SpdySession
 from apiserver.nodes.streaming.streams import Stream, work_for
 from apiserver.protocols.upgrading import choose_protocol, reject_protocol, upgrade_to_spdy
-from apiserver.protocols.web_sockets import upgrade_to_socket
+from apiserver.protocols.web_sockets import upgrade_to_websocket
 from kvcluster.process.tasks import cancel_tasks
 
 CHANNELS = ("stdin", "stdout", "stderr", "error", "resize")
@@ -63,7 +63,7 @@ async def _serve(request: web.BaseRequest, start: Start, *, is_command: bool) ->
         case "websocket":
             if (protocol := choose_protocol(request, SOCKET_PROTOCOLS)) is None:
                 return reject_protocol(request, SOCKET_PROTOCOLS)
-            socket = await upgrade_to_socket(request, protocol)
+            socket = await upgrade_to_websocket(request, protocol)
             channels = ChannelSession(socket, protocol, len(CHANNELS))
             await channels.greet(min(CHANNELS.index(name) for name in wanted & {"stdout", "stderr", "error"}))
             streams = {name: stream for name, stream in zip(CHANNELS, channels.streams, strict=True) if name in wanted}
@@ -77,7 +77,7 @@ async def _serve(request: web.BaseRequest, start: Start, *, is_command: bool) ->
             connection = await upgrade_to_spdy(request, protocol)
             session = SpdySession(connection)
             await work_for(session, _connect_opened(wanted, session, start, is_command=is_command))
-            await connection.hang_up()
+            await connection.close_gracefully()
             return connection.response
     return web.Response(status=400, text="the client has to upgrade the connection to a WebSocket or to SPDY/3.1")
 

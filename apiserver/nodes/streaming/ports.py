@@ -21,7 +21,7 @@ from apiserver.nodes.streaming.channels import ChannelSession
 from apiserver.nodes.streaming.spdy_streams import SpdySession
 from apiserver.nodes.streaming.streams import Link, SocketLink, Stream, work_for
 from apiserver.protocols.upgrading import choose_protocol, join, reject_protocol, upgrade_to_spdy
-from apiserver.protocols.web_sockets import upgrade_to_socket
+from apiserver.protocols.web_sockets import upgrade_to_websocket
 
 TUNNEL = "SPDY/3.1+portforward.k8s.io"
 SOCKET_PROTOCOLS = (TUNNEL, "v4.channel.k8s.io", "v4.base64.channel.k8s.io", "")
@@ -45,7 +45,7 @@ async def serve_ports(request: web.BaseRequest, connect: Connect) -> web.StreamR
                 return web.Response(status=400, text=str(error))
             if not ports and protocol != TUNNEL:
                 return web.Response(status=400, text='query parameter "port" is required')
-            socket = await upgrade_to_socket(request, protocol)
+            socket = await upgrade_to_websocket(request, protocol)
             if protocol == TUNNEL:
                 await _serve_spdy(SocketLink(socket), connect)
             else:
@@ -58,7 +58,7 @@ async def serve_ports(request: web.BaseRequest, connect: Connect) -> web.StreamR
                 return reject_protocol(request, SPDY_PROTOCOLS)
             connection = await upgrade_to_spdy(request, protocol)
             await _serve_spdy(connection, connect)
-            await connection.hang_up()
+            await connection.close_gracefully()
             return connection.response
         case "tcp":
             return await _join_port(request, connect)

@@ -26,7 +26,7 @@ from kvcluster.security.pki import (
     is_generated,
     issue_serving,
     load_pair,
-    make_authority,
+    make_ca,
     write_pair,
 )
 from kvcluster.security.trust import split_certificates
@@ -102,4 +102,4 @@ class CertDir:
 
 def generate_ca(name: str = CLUSTER_CA) -> KeyPair:
     """Generates a CA with the Common Name that kubeadm gives it."""
-    return make_authority("kubernetes" if name == CLUSTER_CA else name)
+    return make_ca("kubernetes" if name == CLUSTER_CA else name)

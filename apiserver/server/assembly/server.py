@@ -241,9 +241,9 @@ class ApiServer:
                     raise LookupError("the API server has no CA of its own")
                 self._signing = self._identity.authority, self._identity.authority_key
             else:
-                from kvcluster.security.pki import make_authority
+                from kvcluster.security.pki import make_ca
 
-                ca = make_authority()
+                ca = make_ca()
                 self._signing = ca.certificate, ca.key
         return self._signing
 

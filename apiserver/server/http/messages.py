@@ -18,7 +18,7 @@ from collections.abc import Iterator
 from aiohttp import web
 
 from apiserver.errors import StatusError
-from apiserver.protocols.web_sockets import WebSocket, upgrade_to_socket
+from apiserver.protocols.web_sockets import WebSocket, upgrade_to_websocket
 from apiserver.server.http.responses import WATCH_BUFFER_BYTES, Response
 from apiserver.server.storage import EncodedLines
 
@@ -40,7 +40,7 @@ async def send_messages(incoming: web.BaseRequest, response: Response, offered: 
         if protocol is None:
             message = f"the server does not support the requested protocols: {offered}"
             raise StatusError(403, "Forbidden", message, {})
-        socket = await upgrade_to_socket(incoming, protocol)
+        socket = await upgrade_to_websocket(incoming, protocol)
         messages = _Messages(socket, response.headers["Content-Type"], is_base64=protocol == LOG_PROTOCOLS[-1])
         tasks = asyncio.ensure_future(messages.send(response)), asyncio.ensure_future(_ignore_messages(socket))
         try:
@@ -103,10 +103,10 @@ class _Messages:
                 start = end
 
     def deliver(self, lines: EncodedLines) -> bool:
-        if self._socket.waiting_bytes > WATCH_BUFFER_BYTES:
+        if self._socket.buffered_bytes > WATCH_BUFFER_BYTES:
             return False
         for message in self._split(lines.data):
-            self._socket.write_now(message, is_text=self._is_text)
+            self._socket.write_nowait(message, is_text=self._is_text)
         return True
 
     def finish(self) -> None:

@@ -96,7 +96,7 @@ class ObjectWriter(BenchWorkload):
             done(None)
 
     def extra(self) -> dict[str, Any]:
-        return self._writer.share()
+        return self._writer.partial_result()
 
     async def close(self) -> None:
         await cancel_tasks(self._tasks)

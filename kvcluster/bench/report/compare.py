@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from statistics import median
 from typing import Any, NamedTuple
 
-from kvcluster.bench.report.metrics import METRICS, metrics_of, show
+from kvcluster.bench.report.metrics import METRICS, format_number, metrics_of
 
 SAME = 0.02
 """The tolerance within which a ratio counts as 1: runs of the same server differ by more than that."""
@@ -26,8 +26,8 @@ class Spread(NamedTuple):
 
     def __str__(self) -> str:
         if self.lowest == self.highest:
-            return show(self.median)
-        return f"{show(self.median)} ({show(self.lowest)} – {show(self.highest)})"
+            return format_number(self.median)
+        return f"{format_number(self.median)} ({format_number(self.lowest)} – {format_number(self.highest)})"
 
 
 class Row(NamedTuple):

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from html import escape
 from typing import Any
 
-from kvcluster.bench.report.metrics import METRICS, describe_environment, metrics_of, show
+from kvcluster.bench.report.metrics import METRICS, describe_environment, format_number, metrics_of
 from kvcluster.bench.report.plots import draw_svgs
 
 _STYLE = """
@@ -53,7 +53,7 @@ def build_html(result: Mapping[str, Any]) -> str:
     generator = result.get("generator", {})
     notes = describe_environment(result)
     if "longest_delay_ms" in generator:
-        delay = f"{show(generator['longest_delay_ms'])} ms"
+        delay = f"{format_number(generator['longest_delay_ms'])} ms"
         notes.append(f"Longest delay of the load generator itself: {delay}. Latencies contain it.")
     if generator.get("saturated"):
         notes.append("The generator was saturated: the server may be faster than this.")
@@ -75,9 +75,9 @@ def _cards(result: Mapping[str, Any]) -> list[tuple[str, str]]:
     latency = result["latency_ms"]
     cards = [
         (f"{result['throughput']:,.0f}/s", result["unit"]),
-        (f"{show(latency['p50'])} ms", "p50"),
-        (f"{show(latency['p99'])} ms", "p99"),
-        (f"{show(latency['max'])} ms", "slowest"),
+        (f"{format_number(latency['p50'])} ms", "p50"),
+        (f"{format_number(latency['p99'])} ms", "p99"),
+        (f"{format_number(latency['max'])} ms", "slowest"),
         (f"{result['errors']:,}", "errors"),
     ]
     if watch := result.get("watch"):
@@ -95,7 +95,7 @@ def _metrics(result: Mapping[str, Any]) -> str:
     rows = [("operations", f"{result.get('operations', 0):,}"), ("measured for", f"{result['duration_s']:,.3f} s")]
     for name, value in metrics_of(result).items():
         metric = METRICS[name]
-        rows.append((escape(metric.title), escape(f"{show(value)} {metric.unit}".rstrip())))
+        rows.append((escape(metric.title), escape(f"{format_number(value)} {metric.unit}".rstrip())))
     return _table(rows)
 
 
@@ -103,7 +103,7 @@ def _deliveries(watch: Mapping[str, Any]) -> str:
     rows = [(name, f"{watch[name]:,}") for name in ("watchers", "streams", "puts", "expected", "delivered")]
     for name, unit in (("skew_ms", "ms"), ("lag_revisions", "revisions")):
         for percentile, value in watch.get(name, {}).items():
-            rows.append((f"{name.split('_')[0]} {percentile}", f"{show(value)} {unit}"))
+            rows.append((f"{name.split('_')[0]} {percentile}", f"{format_number(value)} {unit}"))
     return _table(rows)
 
 

@@ -124,7 +124,7 @@ def encode_json(result: Mapping[str, Any]) -> str:
     return json.dumps(result, indent=1) + "\n"
 
 
-def show(value: float) -> str:
+def format_number(value: float) -> str:
     """Formats a number with thousands separators, and with fewer decimals the larger it is."""
     if value == int(value) and abs(value) < 1e15:
         return f"{int(value):,}"
@@ -150,7 +150,7 @@ class FailCondition(NamedTuple):
         if self.metric not in metrics:
             return f"{self}: this run has no {self.metric}"
         value = metrics[self.metric]
-        return f"{self}: it is {show(value)}" if _OPERATORS[self.comparison](value, self.number) else None
+        return f"{self}: it is {format_number(value)}" if _OPERATORS[self.comparison](value, self.number) else None
 
     def __str__(self) -> str:
         return f"{self.metric} {self.comparison} {self.number:g}"

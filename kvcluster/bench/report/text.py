@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from kvcluster.bench.recorder import cells_of, decode_histogram
-from kvcluster.bench.report.metrics import METRICS, describe_environment, metrics_of, show
+from kvcluster.bench.recorder import buckets_of, decode_histogram
+from kvcluster.bench.report.metrics import METRICS, describe_environment, format_number, metrics_of
 
 BAR_WIDTH = 40
 ROWS = 10
@@ -28,7 +28,7 @@ def build_text(result: Mapping[str, Any]) -> str:
         "Summary:",
         *_rows(
             ("Workload", result["workload"]),
-            ("Total", f"{result['duration_s']:.4f} s, {show(result.get('operations', 0))} {result['unit']}"),
+            ("Total", f"{result['duration_s']:.4f} s, {format_number(result.get('operations', 0))} {result['unit']}"),
             ("Slowest", _ms(latency["max"])),
             ("Fastest", _ms(latency.get("min", 0.0))),
             ("Average", _ms(latency.get("mean", 0.0))),
@@ -43,11 +43,12 @@ def build_text(result: Mapping[str, Any]) -> str:
         metrics = metrics_of(result)
         lines += [
             "",
-            f"Watch: {show(watch['watchers'])} watchers on {show(watch['streams'])} streams, {show(watch['puts'])} puts, "
-            f"{show(watch['delivered'])} of {show(watch['expected'])} events delivered",
+            f"Watch: {format_number(watch['watchers'])} watchers on {format_number(watch['streams'])} streams, "
+            f"{format_number(watch['puts'])} puts, "
+            f"{format_number(watch['delivered'])} of {format_number(watch['expected'])} events delivered",
             *_rows(
                 *(
-                    (METRICS[name].title, f"{show(metrics[name])} {METRICS[name].unit}".rstrip())
+                    (METRICS[name].title, f"{format_number(metrics[name])} {METRICS[name].unit}".rstrip())
                     for name in WATCH_METRICS
                     if name in metrics
                 )
@@ -77,7 +78,7 @@ def _histogram(histogram: Any) -> list[str]:
     lines = ["", "Response time histogram:"]
     width_us = max((high - low) / ROWS, 1)
     counts = [0] * (ROWS + 1)
-    for value_us, count in cells_of(histogram):
+    for value_us, count in buckets_of(histogram):
         counts[min(-int(-(value_us - low) // width_us), ROWS)] += count
     most = max(counts)
     for number, count in enumerate(counts):
@@ -92,8 +93,8 @@ def _histogram(histogram: Any) -> list[str]:
 def _resource_usage(result: Mapping[str, Any]) -> list[str]:
     lines = ["", *describe_environment(result)]
     if generator := result.get("generator"):
-        share = f"{generator['cpu_share']:.0%} of a core in the busiest of {generator['workers']} workers"
-        lines += [f"Generator: {generator['cpu_s']:.2f} s of CPU, {share}"]
+        usage = f"{generator['cpu_share']:.0%} of a core in the busiest of {generator['workers']} workers"
+        lines += [f"Generator: {generator['cpu_s']:.2f} s of CPU, {usage}"]
         if "longest_delay_ms" in generator:
             waited = f"{generator['waited_share']:.0%} of the time without a free CPU"
             lines.append(

@@ -8,14 +8,14 @@ deliveries   measures latency, lag and skew; counts lost, duplicate and reordere
 phases       synchronizes the warm-up and the measurement between writer and readers
 writer       sends the puts
 reader       runs the watchers
-metrics      merges the shares into the "watch" block of a result
+metrics      merges the partial results into the "watch" block of a result
 
 Upstream: etcd's tools/benchmark/cmd/watch.go.
 """
 
 from kvcluster.bench.watching.batch import Batch, BatchCache
 from kvcluster.bench.watching.deliveries import Deliveries, Watchers
-from kvcluster.bench.watching.metrics import merge, share_of
+from kvcluster.bench.watching.metrics import merge, partial_result_of
 from kvcluster.bench.watching.phases import WriteReport, follow, wait_readers
 from kvcluster.bench.watching.reader import EventReader, Reader
 from kvcluster.bench.watching.selection import KeySelection

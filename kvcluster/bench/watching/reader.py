@@ -14,7 +14,7 @@ from kvcluster import pb
 from kvcluster.bench.connections import LoadError, open_channels
 from kvcluster.bench.watching.batch import BatchCache
 from kvcluster.bench.watching.deliveries import Deliveries, Watchers
-from kvcluster.bench.watching.metrics import share_of
+from kvcluster.bench.watching.metrics import partial_result_of
 from kvcluster.bench.watching.payload import batch_of, make_receiver, parse_body
 from kvcluster.bench.watching.phases import WriteReport, follow
 from kvcluster.bench.watching.selection import KeySelection
@@ -61,7 +61,7 @@ class EventReader(BenchWorkload):
         if written is not None:
             expected = self._expected(written) - self._expected(self._before)
         lost = 0 if written is None else self._missing(written)
-        return {**share_of(self.deliveries), **self._sizes, "expected": expected, "lost": lost}
+        return {**partial_result_of(self.deliveries), **self._sizes, "expected": expected, "lost": lost}
 
 
 class Reader(EventReader):

@@ -55,7 +55,7 @@ class StampedWriter:
         await self._write_phase(0 if plan.duration_s else plan.put_total, plan.duration_s)
         report_written(context, WriteReport(self.puts, self.failed, True))
 
-    def share(self) -> dict[str, Any]:
+    def partial_result(self) -> dict[str, Any]:
         """Returns the metrics of the last phase (metrics.py)."""
         puts = self.puts - self._phase_puts - (len(self.failed) - self._phase_failed)
         return {"puts": puts, "first_put_ns": self.first_put_ns, "last_put_ns": self.last_put_ns}

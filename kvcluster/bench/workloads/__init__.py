@@ -5,8 +5,8 @@ Each worker process creates the workload from a WorkerContext and calls:
     make(context) ─▶ prepare() ─▶ ready ─▶ [go] ─▶ run() ─▶ extra() ─▶ close()
                      connects, writes keys          until it is finished, or context.stop is set
 
-The module may also define `processes(plan)`, the number of worker processes (default: plan.workers), and `merge(shares)`, which
-combines the results of `extra()` from all workers into the "watch" block of the result.
+The module may also define `processes(plan)`, the number of worker processes (default: plan.workers), and
+`merge(partial_results)`, which combines the results of `extra()` from all workers into the "watch" block of the result.
 
 Upstream: etcd's tools/benchmark/cmd.
 """
@@ -73,7 +73,7 @@ class BenchWorkload(ABC):
         return
 
     def extra(self) -> dict[str, Any]:
-        """Returns data to add to the recorder's share, as plain JSON."""
+        """Returns data to add to the recorder's partial result, as plain JSON."""
         return {}
 
     @abstractmethod

@@ -56,8 +56,8 @@ class Unary(BenchWorkload):
     async def prepare(self) -> None:
         plan, index = self._context.plan, self._context.index
         # Each worker opens its share of the connections, at least one; together they are spread over all endpoints.
-        first = sum(plan.share(plan.conns, earlier) for earlier in range(index))
-        self._channels = await open_channels(plan.endpoints, max(plan.share(plan.conns, index), 1), offset=first)
+        first = sum(plan.portion(plan.conns, earlier) for earlier in range(index))
+        self._channels = await open_channels(plan.endpoints, max(plan.portion(plan.conns, index), 1), offset=first)
         if index == 0:
             await fill(self._channels[0].connection, self._fill)
 
@@ -76,7 +76,7 @@ class Unary(BenchWorkload):
             )  # fmt: skip
         else:
             arrivals = ClosedLoop(
-                connections, self._source, context.recorder, clients=max(plan.share(plan.clients, context.index), 1),
+                connections, self._source, context.recorder, clients=max(plan.portion(plan.clients, context.index), 1),
                 now=context.now, check=self._check,
             )  # fmt: skip
         self._arrivals = arrivals
@@ -85,11 +85,11 @@ class Unary(BenchWorkload):
         arrivals.on_dead = context.interrupt
         arrivals.begin(self._limit)
         arrivals.start()  # type: ignore[attr-defined]
-        await until_either(arrivals.finished, context.stop)
+        await wait_any(arrivals.finished, context.stop)
         arrivals.stop()
 
     def begin(self) -> None:
-        self._limit = self._context.plan.share(self._context.plan.total, self._context.index)
+        self._limit = self._context.plan.portion(self._context.plan.total, self._context.index)
         if self._arrivals is not None:
             self._arrivals.begin(self._limit)
 
@@ -98,7 +98,7 @@ class Unary(BenchWorkload):
             channel.close()
 
 
-async def until_either(*events: Any) -> None:
+async def wait_any(*events: Any) -> None:
     """Returns when one of the asyncio.Events is set."""
     waiting = [asyncio.ensure_future(event.wait()) for event in events]
     try:

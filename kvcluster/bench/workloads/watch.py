@@ -77,7 +77,7 @@ class WriterWorkload(BenchWorkload):
         self._channels[0].connection.call_unary(PUT, request, on_response)
 
     def extra(self) -> dict[str, Any]:
-        return self._writer.share()
+        return self._writer.partial_result()
 
     async def close(self) -> None:
         for channel in self._channels:

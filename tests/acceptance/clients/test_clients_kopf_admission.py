@@ -9,7 +9,7 @@ import pytest
 from kopf.testing import KopfRunner
 
 from apiserver.errors import StatusError
-from kvcluster.security.pki import issue_serving, make_authority
+from kvcluster.security.pki import issue_serving, make_ca
 from tests.builders import config_map
 
 OPERATOR = Path(__file__).parent / "operator_admission.py"
@@ -17,7 +17,7 @@ OPERATOR = Path(__file__).parent / "operator_admission.py"
 
 @pytest.fixture
 def operator(kube, tmp_path, monkeypatch) -> Iterator[None]:
-    authority = make_authority()
+    authority = make_ca()
     issued = issue_serving(authority, ["127.0.0.1"])
     for name, text in (("ca", authority.certificate), ("cert", issued.certificate), ("key", issued.key)):
         (tmp_path / f"{name}.pem").write_bytes(text)

@@ -21,7 +21,7 @@ from typer.testing import CliRunner
 from apiserver.cli.app import app
 from apiserver.server.auth import find_certificate_user
 from kvcluster.cluster import is_alive
-from kvcluster.security.pki import issue_client, issue_serving, make_authority, write_pair
+from kvcluster.security.pki import issue_client, issue_serving, make_ca, write_pair
 from tests.apiserver.cli.processes import ROOT, start
 from tests.ports import free_ports
 from tests.processes import find_binary
@@ -263,7 +263,7 @@ def test_version():
 
 
 async def test_serve_connects_to_a_store_that_requires_client_certificates(tmp_path: Path):
-    authority = make_authority()
+    authority = make_ca()
     write_pair(tmp_path, "ca", authority)
     write_pair(tmp_path, "store", issue_serving(authority, ["127.0.0.1"]))
     write_pair(tmp_path, "client", issue_client(authority, "apiserver"))
@@ -295,7 +295,7 @@ async def test_the_kubeconfig_command_creates_a_kubeconfig_for_a_user(tmp_path: 
     process = await start(tmp_path, *arguments)
     _, errors = await process.communicate()
     assert process.returncode == 2 and b"there is no ca.crt" in errors
-    write_pair(tmp_path, "ca", make_authority())
+    write_pair(tmp_path, "ca", make_ca())
     process = await start(tmp_path, *arguments, "--group", "dev")
     printed, _ = await process.communicate()
     user = yaml.safe_load(printed)["users"][0]["user"]

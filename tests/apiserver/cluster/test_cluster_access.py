@@ -12,7 +12,7 @@ from apiserver.cluster import AsyncLocalCluster
 from apiserver.config import AccessConfig
 from apiserver.scheduler import Scheduler, SchedulerConfig
 from apiserver.server.auth import User
-from kvcluster.security.pki import issue_serving, make_authority, write_pair
+from kvcluster.security.pki import issue_serving, make_ca, write_pair
 from tests.apiserver.changes import until
 
 WHOAMI = "authentication.k8s.io/v1/selfsubjectreviews"
@@ -58,7 +58,7 @@ async def test_without_access_control_a_kubeconfig_impersonates_the_user():
 
 
 async def test_with_a_given_certificate_the_administrator_has_a_token(tmp_path):
-    authority = make_authority()
+    authority = make_ca()
     write_pair(tmp_path, "tls", issue_serving(authority, ["127.0.0.1"]))
     (tmp_path / "tls.crt").write_bytes((tmp_path / "tls.crt").read_bytes() + authority.certificate)
     files = {"tls_cert_file": str(tmp_path / "tls.crt"), "tls_private_key_file": str(tmp_path / "tls.key")}

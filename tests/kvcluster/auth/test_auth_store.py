@@ -9,7 +9,18 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvcluster import errors
-from kvcluster.auth import NOBODY, READ, READWRITE, ROOT, SYSTEM, WRITE, AuthInfo, AuthStore, KeyPermission, KeyRanges
+from kvcluster.auth import (
+    ANONYMOUS,
+    READ,
+    READWRITE,
+    ROOT,
+    SYSTEM,
+    WRITE,
+    AuthInfo,
+    AuthStore,
+    KeyPermission,
+    KeyRanges,
+)
 
 
 @pytest.fixture
@@ -34,8 +45,8 @@ def identity_of_alice(auth: AuthStore) -> AuthInfo:
 
 def test_everything_is_allowed_while_auth_is_disabled() -> None:
     store = AuthStore()
-    store.check_put(NOBODY, b"a")
-    store.check_admin(NOBODY)
+    store.check_put(ANONYMOUS, b"a")
+    store.check_admin(ANONYMOUS)
     with pytest.raises(errors.AuthNotEnabledError):
         store.password_hash("root")
 
@@ -59,7 +70,7 @@ def test_enabling_requires_the_user_root_with_the_role_root() -> None:
 @pytest.mark.parametrize(
     ("who", "error"),
     [
-        (NOBODY, errors.UserEmptyError),
+        (ANONYMOUS, errors.UserEmptyError),
         (AuthInfo("alice", 1), errors.AuthOldRevisionError),
         (AuthInfo("gone", 1 << 60), errors.PermissionDeniedError),
         (SYSTEM, None),

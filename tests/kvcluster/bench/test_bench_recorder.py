@@ -30,9 +30,9 @@ def is_close(value: float, expected: float) -> bool:
 
 @settings(max_examples=30)
 @given(st.lists(st.lists(LATENCIES, max_size=4), min_size=1, max_size=3))
-def test_merged_shares_have_the_percentiles_of_all_operations(workers: list[list[list[int]]]):
+def test_merged_results_have_the_percentiles_of_all_operations(workers: list[list[list[int]]]):
     everything = sorted(us for worker in workers for second in worker for us in second)
-    merged = merge([json.loads(json.dumps(record(worker).share())) for worker in workers])
+    merged = merge([json.loads(json.dumps(record(worker).partial_result())) for worker in workers])
     assert merged["operations"] == len(everything)
     assert sum(row["ops"] for row in merged["timeline"]) == len(everything)
     assert len(merged["timeline"]) == max(map(len, workers))
@@ -46,25 +46,25 @@ def test_merged_shares_have_the_percentiles_of_all_operations(workers: list[list
 
 
 def test_each_second_has_its_own_percentiles():
-    (row,) = record([[*range(1, 101)]]).share()["timeline"]
+    (row,) = record([[*range(1, 101)]]).partial_result()["timeline"]
     assert row == {"s": 0, "span_s": 1, "ops": 100, "errors": 0, "p50_ms": 0.05, "p99_ms": 0.099, "max_ms": 0.1}
 
 
 def test_late_tick_leaves_no_empty_seconds():
     """A worker that got no CPU for three seconds has measured one long row, not a fast second and three without operations."""
-    late = record([[1] * 100, [1] * 400, [1] * 100], [1, 5, 6]).share()
+    late = record([[1] * 100, [1] * 400, [1] * 100], [1, 5, 6]).partial_result()
     rows = [(row["s"], row["span_s"], row["ops"]) for row in merge([late])["timeline"]]
     assert rows == [(0, 1, 100), (1, 4, 400), (5, 1, 100)]
 
 
 def test_tick_just_before_a_whole_second_belongs_to_it():
-    early = record([[1] * 100] * 3, [1.001, 1.999, 3.001]).share()
+    early = record([[1] * 100] * 3, [1.001, 1.999, 3.001]).partial_result()
     assert [(row["s"], row["ops"]) for row in merge([early])["timeline"]][:3] == [(0, 100), (1, 100), (2, 100)]
 
 
 def test_operations_of_a_late_worker_are_spread_over_the_seconds_of_other_workers():
-    late = record([[1] * 100, [1] * 400, [1] * 100], [1, 5, 6]).share()
-    punctual = record([[1] * 10] * 6).share()
+    late = record([[1] * 100, [1] * 400, [1] * 100], [1, 5, 6]).partial_result()
+    punctual = record([[1] * 10] * 6).partial_result()
     timeline = merge([late, punctual])["timeline"]
     assert [row["ops"] for row in timeline] == [110] * 6
 
@@ -76,8 +76,8 @@ def test_warm_up_is_not_counted():
     recorder.fail("too early")
     recorder.begin()
     recorder.counts[9] += 1
-    share = recorder.share()
-    assert share["operations"] == 1 and share["errors"] == 0 and len(share["timeline"]) == 1
+    partial_result = recorder.partial_result()
+    assert partial_result["operations"] == 1 and partial_result["errors"] == 0 and len(partial_result["timeline"]) == 1
 
 
 def test_number_of_different_error_messages_is_limited():
@@ -89,5 +89,5 @@ def test_number_of_different_error_messages_is_limited():
 
 
 def test_latencies_out_of_range_count_as_the_limit():
-    merged = merge([record([[0, HIGHEST_US * 10]]).share()])
+    merged = merge([record([[0, HIGHEST_US * 10]]).partial_result()])
     assert merged["operations"] == 2 and is_close(merged["latency_ms"]["max"], HIGHEST_US / 1e3)

@@ -36,14 +36,14 @@ def make_result(*, workload: str = "put", slowness: int = 1, errors: int = 0, in
         recorder.tick()
     for _ in range(errors):
         recorder.fail("etcdserver: too many requests (code 8)")
-    share = {
-        **recorder.share(),
+    partial_result = {
+        **recorder.partial_result(),
         "unit": "puts", "begun_s": 10.0, "finished_s": 13.0, "cpu_s": 1.5, "cpu_share": 0.5 * slowness, "waited_share": 0.05,
         "longest_delay_s": 0.25, "interrupted": None, "extra": {},
     }  # fmt: skip
     return build_result(
         Plan(workload=workload, total=3000),
-        [share],
+        [partial_result],
         servers=[{"pid": 42, "cpu_s": 0.03, "rss_mb": 1234.5}],
         interrupted=interrupted,
         machine={"system": "Linux", "cpus": 2, "python": "3.11.7", "load": [0.5, 7.25]},
@@ -140,11 +140,11 @@ def test_comparison_of_several_runs_shows_their_spread(tmp_path: Path):
 
 def test_generator_that_waits_for_the_cpu_is_saturated():
     """On a busy host it uses little CPU, and yet the server is not the bottleneck."""
-    share = {
-        **Recorder().share(), "unit": "puts", "begun_s": 0.0, "finished_s": 1.0, "cpu_s": 0.3, "cpu_share": 0.3,
+    partial_result = {
+        **Recorder().partial_result(), "unit": "puts", "begun_s": 0.0, "finished_s": 1.0, "cpu_s": 0.3, "cpu_share": 0.3,
         "waited_share": 0.65, "longest_delay_s": 0.4, "interrupted": None, "extra": {},
     }  # fmt: skip
-    generator = build_result(Plan(workload="put"), [share]).generator
+    generator = build_result(Plan(workload="put"), [partial_result]).generator
     assert generator["saturated"] and generator["longest_delay_ms"] == 400
 
 

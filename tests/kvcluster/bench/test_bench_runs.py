@@ -185,14 +185,14 @@ async def test_connecting_to_a_silent_server_times_out(monkeypatch: pytest.Monke
             await open_channels([f"127.0.0.1:{silent.getsockname()[1]}"], 1)
 
 
-async def test_share_of_a_worker_may_be_larger_than_the_buffer_of_a_pipe():
-    """The share of a worker with 500 watchers has some hundred kilobytes, and arrives in chunks."""
+async def test_result_of_a_worker_may_be_larger_than_the_buffer_of_a_pipe():
+    """The result of a worker with 500 watchers has some hundred kilobytes, and arrives in chunks."""
     ours, theirs = multiprocessing.Pipe()
     received: asyncio.Queue[object] = asyncio.Queue()
     receive_in_thread(ours, lambda kind, data: received.put_nowait((kind, data)), lambda: received.put_nowait("lost"))
-    share = {"spreads": [list(range(1000))] * 1000}
-    sending = asyncio.get_running_loop().run_in_executor(None, theirs.send, ("share", share))
-    assert await received.get() == ("share", share)
+    partial_result = {"spreads": [list(range(1000))] * 1000}
+    sending = asyncio.get_running_loop().run_in_executor(None, theirs.send, ("result", partial_result))
+    assert await received.get() == ("result", partial_result)
     await sending
     theirs.close()
     assert await received.get() == "lost"

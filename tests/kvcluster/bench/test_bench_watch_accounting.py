@@ -8,7 +8,7 @@ from kvcluster import pb
 from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.watching.batch import BatchCache
 from kvcluster.bench.watching.deliveries import MAX_SAMPLED_REVISIONS, Deliveries, Watchers
-from kvcluster.bench.watching.metrics import merge, share_of
+from kvcluster.bench.watching.metrics import merge, partial_result_of
 from kvcluster.bench.watching.payload import batch_of, make_receiver, parse_body
 from kvcluster.bench.watching.selection import KeySelection
 from kvcluster.bench.watching.stamp import read_stamp, read_stamp_text, stamp_text, stamp_value
@@ -155,7 +155,7 @@ def test_skew_is_the_time_between_first_and_last_delivery_in_all_processes():
     here.turn(3 * MS, response(2, 2))
     there.turn(9 * MS, response(1, 2))
     there.turn(20 * MS, response(1, 3))  # only one watcher, so no skew
-    block = merge([share_of(here.deliveries), share_of(there.deliveries)])
+    block = merge([partial_result_of(here.deliveries), partial_result_of(there.deliveries)])
     assert block["skew_ms"] == {"p50": 8.0, "p99": 8.0, "max": 8.0}
 
 
@@ -167,12 +167,12 @@ def test_number_of_skew_samples_is_limited():
     assert all(count == 2 for _, _, count in reader.deliveries.spreads.values())
 
 
-def test_shares_of_the_workers_are_merged():
+def test_results_of_the_workers_are_merged():
     reader = Reader()
     reader.turn(4_000 * MS, *(response(watcher, 2, 3) for watcher in (1, 2, 3)))
-    share = {**share_of(reader.deliveries), "watchers": 3, "streams": 1, "expected": 6, "lost": 0}
+    partial_result = {**partial_result_of(reader.deliveries), "watchers": 3, "streams": 1, "expected": 6, "lost": 0}
     writer = {"puts": 2, "first_put_ns": 2_000 * MS, "last_put_ns": 3_000 * MS}
-    block = merge(json.loads(json.dumps([share, share, writer])))
+    block = merge(json.loads(json.dumps([partial_result, partial_result, writer])))
     assert block == {
         "watchers": 6, "streams": 2, "delivered": 12, "expected": 12, "lost": 0, "duplicates": 0, "out_of_order": 0,
         "puts": 2, "puts_per_s": 2.0, "fan_out": 6.0, "events_per_response": 2.0, "delivering_s": 2.0,
@@ -181,7 +181,7 @@ def test_shares_of_the_workers_are_merged():
 
 
 def test_metrics_without_any_delivery_are_zero():
-    block = merge([share_of(Reader().deliveries)])
+    block = merge([partial_result_of(Reader().deliveries)])
     assert block["fan_out"] == block["events_per_response"] == block["puts_per_s"] == block["delivering_s"] == 0
 
 

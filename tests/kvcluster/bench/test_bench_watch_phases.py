@@ -9,7 +9,16 @@ from itertools import pairwise
 
 from kvcluster.bench import Plan
 from kvcluster.bench.recorder import Recorder
-from kvcluster.bench.watching import Batch, Deliveries, Done, StampedWriter, Watchers, WriteReport, follow, share_of
+from kvcluster.bench.watching import (
+    Batch,
+    Deliveries,
+    Done,
+    StampedWriter,
+    Watchers,
+    WriteReport,
+    follow,
+    partial_result_of,
+)
 from kvcluster.bench.workloads import WorkerContext
 from tests.waiting import WAIT_S
 
@@ -87,9 +96,12 @@ async def test_writer_makes_exactly_the_planned_puts():
     run = Run(PLAN, readers=2)
     assert await run.run() == [WriteReport(20, [], True)] * 2
     assert run.numbers == list(range(20))
-    assert [share_of(deliveries)["delivered"] for deliveries in run.deliveries] == [20, 20]
-    share = run.writer.share()
-    assert share["puts"] == 20 and share["first_put_ns"] == run.stamps[0] <= share["last_put_ns"]
+    assert [partial_result_of(deliveries)["delivered"] for deliveries in run.deliveries] == [20, 20]
+    partial_result = run.writer.partial_result()
+    assert (
+        partial_result["puts"] == 20
+        and partial_result["first_put_ns"] == run.stamps[0] <= partial_result["last_put_ns"]
+    )
 
 
 async def test_warm_up_ends_when_all_readers_have_its_events():
@@ -100,8 +112,8 @@ async def test_warm_up_ends_when_all_readers_have_its_events():
     assert run.resets == [WriteReport(warm_up, [], False)] * 2 and first.puts == warm_up + 20
     assert run.numbers == list(range(warm_up + 20))
     assert [deliveries.events for deliveries in run.deliveries] == [20, 20]
-    assert run.writer.share()["puts"] == 20
-    assert run.writer.share()["first_put_ns"] == run.stamps[warm_up]
+    assert run.writer.partial_result()["puts"] == 20
+    assert run.writer.partial_result()["first_put_ns"] == run.stamps[warm_up]
 
 
 async def test_missing_events_are_lost():
@@ -115,7 +127,7 @@ async def test_events_of_failed_puts_are_not_expected():
     run = Run(PLAN, write=lambda number, done: done("no space" if number in (3, 4) else None))
     assert await run.run() == [WriteReport(20, [3, 4], True)]
     assert run.contexts[-1].recorder.error_messages == {"no space": 2}
-    assert run.writer.share()["puts"] == 18
+    assert run.writer.partial_result()["puts"] == 18
 
 
 async def test_put_without_a_response_stops_the_run():

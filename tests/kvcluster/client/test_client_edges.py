@@ -90,8 +90,8 @@ def test_error_of_a_cancelled_watch():
 @pytest.mark.parametrize(
     ("error", "read", "write"),
     [
-        (errors.ConnectionLostError(maybe_done=False), True, True),
-        (errors.ConnectionLostError(maybe_done=True), True, False),
+        (errors.ConnectionLostError(maybe_sent=False), True, True),
+        (errors.ConnectionLostError(maybe_sent=True), True, False),
         (errors.LeaderChangedError(), True, False),
         (errors.RequestTimeoutError(), True, False),
         (UnavailableError("x", code=14), True, False),

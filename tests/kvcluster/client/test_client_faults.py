@@ -88,7 +88,7 @@ async def test_write_that_may_have_happened_is_not_retried(proxy: Proxy, key: Ke
         proxy.cut()
         with pytest.raises(errors.ConnectionLostError) as lost:
             await writing
-        assert lost.value.maybe_done and isinstance(lost.value, ConnectionError)
+        assert lost.value.maybe_sent and isinstance(lost.value, ConnectionError)
         proxy.is_swallowing = False
         found = await client.get(key("a"))
         assert found.kv is not None and found.kv.version == 1

@@ -13,7 +13,7 @@ from kvcluster import ProcessCluster, connect
 from kvcluster.client import Client, TlsConfig
 from kvcluster.cluster import ClusterError, is_alive
 from kvcluster.errors import TooManyLearnersError
-from kvcluster.security.pki import issue_serving, make_authority, write_pair
+from kvcluster.security.pki import issue_serving, make_ca, write_pair
 
 FAST = ("--heartbeat-interval", "50", "--election-timeout", "500")
 
@@ -156,7 +156,7 @@ async def test_etcdctl_connects_to_members_with_auto_tls(tmp_path: Path):
 
 
 async def test_start_explains_that_the_certificate_must_be_valid_for_clients(tmp_path: Path):
-    authority = make_authority("ca")
+    authority = make_ca("ca")
     (tmp_path / "ca.crt").write_bytes(authority.certificate)
     write_pair(tmp_path, "server", issue_serving(authority, ["127.0.0.1"]))
     files = {"cert-file": "server.crt", "key-file": "server.key", "trusted-ca-file": "ca.crt"}

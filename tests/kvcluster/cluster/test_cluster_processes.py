@@ -30,7 +30,7 @@ from kvcluster.cluster import (
 )
 from kvcluster.cluster.children import Children
 from kvcluster.cluster.links import wait_applied
-from kvcluster.cluster.readiness import PortTaken
+from kvcluster.cluster.readiness import PortInUseError
 from kvcluster.cluster.signals import kill_processes
 from kvcluster.errors import ConfigError, KvClusterError
 from kvcluster.links import Links
@@ -436,7 +436,7 @@ async def test_a_port_that_the_proxy_finds_taken_is_reported_as_such(tmp_path: P
         directory.wanted_links_file.write_text(Links({"m0": (url, url)}).to_json())
         proxy = MemberProcess("proxy", 0, "", "", "", str(tmp_path / "proxy.log"))
         proxy = Children().run(proxy, "kvcluster.peer.proxy", str(tmp_path))
-        with pytest.raises(PortTaken, match="in use"):
+        with pytest.raises(PortInUseError, match="in use"):
             await wait_applied(directory, proxy)
 
 

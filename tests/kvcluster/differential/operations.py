@@ -47,7 +47,7 @@ class Key(NamedTuple):
 
 
 NO_KEY = Key(b"", True)
-TO_THE_END = Key(b"\0", True)
+FROM_KEY = Key(b"\0", True)
 END = Key(b"\xff\xff")
 """Greater than all keys of the sequence."""
 

@@ -32,7 +32,7 @@ class Connection(asyncio.Protocol):
         self._flush()
 
     def connection_lost(self, error: Exception | None) -> None:
-        self._connection.lost("connection lost")
+        self._connection.connection_lost("connection lost")
 
     def _schedule(self) -> None:
         if not self._is_scheduled and self._transport is not None:

@@ -19,7 +19,7 @@ from kvcluster.peer.protocol import (
     encode_hello,
     encode_rejection,
     encode_welcome,
-    lost_memory_message,
+    lost_state_message,
 )
 
 ids = st.integers(0, 2**64 - 1)
@@ -73,5 +73,5 @@ def test_only_the_first_incarnation_of_a_member_is_accepted():
 
 
 def test_the_rejection_names_the_member_and_the_reason():
-    assert "has restarted without its data" in lost_memory_message(0xABC)
-    assert "abc" in lost_memory_message(0xABC)
+    assert "has restarted without its data" in lost_state_message(0xABC)
+    assert "abc" in lost_state_message(0xABC)

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from kvcluster.links import Links, find_sides
+from kvcluster.links import Links, find_partition_sides
 from kvcluster.peer import PeerSecret, TcpPeerTransport
 from kvcluster.peer.proxy import Proxy
 from kvcluster.raft import Message, MessageType
@@ -77,7 +77,7 @@ async def net(tmp_path: Path) -> AsyncIterator[Net]:
 
 
 async def test_a_partition_loses_only_messages_between_its_sides(net: Net):
-    net.links.groups = find_sides(net.links.routes, [["m1"]])
+    net.links.groups = find_partition_sides(net.links.routes, [["m1"]])
     await net.apply()
     net.send(1, 2, 1)
     net.send(3, 2, 2)
@@ -116,10 +116,10 @@ async def test_a_lossy_member_does_not_affect_others(net: Net):
 def test_partitions_accept_only_known_members_in_one_group():
     links = Links({"m0": ("", ""), "m1": ("", ""), "m2": ("", "")})
     with pytest.raises(ValueError, match="there is no member m7; there are: m0, m1, m2"):
-        find_sides(links.routes, [["m7"]])
+        find_partition_sides(links.routes, [["m7"]])
     with pytest.raises(ValueError, match="member m1 is in two groups"):
-        find_sides(links.routes, [["m0", "m1"], ["m1"]])
-    links.groups = find_sides(links.routes, [["m1"]])
+        find_partition_sides(links.routes, [["m0", "m1"], ["m1"]])
+    links.groups = find_partition_sides(links.routes, [["m1"]])
     assert links.is_cut("m0", "m1") and not links.is_cut("m0", "m2")
     links.remove("m1")
     assert not links.is_cut("m0", "m1")

@@ -27,7 +27,7 @@ class FakeCall:
         self.status: tuple[int, str] | None = None
         self._on_cancel: Callable[[], object] = lambda: None
 
-    def when_cancelled(self, callback: Callable[[], object]) -> None:
+    def add_cancel_callback(self, callback: Callable[[], object]) -> None:
         self._on_cancel = callback
 
     def cancel(self) -> None:
@@ -35,7 +35,7 @@ class FakeCall:
         self.is_active = False
         self._on_cancel()
 
-    def reply(self, *chunks: bytes) -> None:
+    def respond(self, *chunks: bytes) -> None:
         self.send(*chunks)
         self.finish()
 

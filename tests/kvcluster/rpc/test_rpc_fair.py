@@ -63,7 +63,7 @@ def test_cancelled_read_is_skipped(bench: Bench, monkeypatch: pytest.MonkeyPatch
     for call in calls:
         call.cancel()
     reads = []
-    monkeypatch.setattr(type(bench.member.applier), "range_pieces", lambda self, request: reads.append(request))
+    monkeypatch.setattr(type(bench.member.applier), "range_chunks", lambda self, request: reads.append(request))
     bench.turn()
     assert reads == []
 
@@ -134,7 +134,7 @@ def test_exception_in_a_later_turn_fails_only_its_call(bench: Bench, monkeypatch
         raise ZeroDivisionError
 
     with monkeypatch.context() as patch:
-        patch.setattr(type(bench.member.applier), "range_pieces", fail)
+        patch.setattr(type(bench.member.applier), "range_chunks", fail)
         bench.turn()
     assert calls[-1].status == (13, "internal error: ZeroDivisionError")
     assert len(bench.call("KV/Range", pb.RangeRequest(**ALL_KEYS)).kvs) == 100

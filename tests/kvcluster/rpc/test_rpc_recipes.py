@@ -76,7 +76,7 @@ def test_exception_in_a_recipe_fails_its_call(bench: Bench, monkeypatch: pytest.
     errors: list[Exception] = []
     bench.member.on_bug = errors.append
     first, second = lock(bench, b"n", 0x1000), lock(bench, b"n", 0x2000)
-    monkeypatch.setattr(second, "reply", lambda: None)  # raises a TypeError, because there are arguments
+    monkeypatch.setattr(second, "respond", lambda: None)  # raises a TypeError, because there are arguments
     unlock(bench, key_of(first))
     assert second.status == (13, "internal error: TypeError")
     assert [type(error) for error in errors] == [TypeError]

@@ -327,7 +327,7 @@ def test_request_that_is_not_protobuf_ends_only_its_stream(bench: Bench) -> None
 def test_keep_alive_stream_that_ends_with_an_invalid_request_is_forgotten(bench: Bench) -> None:
     stream = bench.keep_alive({"hasleader": "true"})
     stream.send(b"\x0a\xff")
-    assert not bench.services._lease._needing_leader
+    assert not bench.services._lease._require_leader_streams
 
 
 def test_streams_with_hasleader_fail_if_there_is_no_leader() -> None:

@@ -7,7 +7,7 @@ import gc
 import itertools
 
 from kvcluster import connect
-from kvcluster.process.gc_tuning import LONG_S, YOUNG, GcTuner
+from kvcluster.process.gc_tuning import SLOW_COLLECTION_S, YOUNG, GcTuner
 from kvcluster.server import Server
 
 
@@ -21,13 +21,15 @@ def test_objects_are_frozen_after_a_long_collection_of_an_older_generation():
         collector.on_collection("stop", {"generation": generation, "collected": 0, "uncollectable": 0})
         return collector.freezes
 
-    assert collect(1, LONG_S / 2) == 0 and collect(2, LONG_S / 2) == 0
-    assert collect(0, LONG_S * 2) == 0, "young objects, which may soon be freed, are frozen"
-    assert collect(1, LONG_S * 2) == 1 and collect(2, LONG_S * 2) == 2 == len(frozen)
+    assert collect(1, SLOW_COLLECTION_S / 2) == 0 and collect(2, SLOW_COLLECTION_S / 2) == 0
+    assert collect(0, SLOW_COLLECTION_S * 2) == 0, "young objects, which may soon be freed, are frozen"
+    assert collect(1, SLOW_COLLECTION_S * 2) == 1 and collect(2, SLOW_COLLECTION_S * 2) == 2 == len(frozen)
 
 
 def test_collections_become_rarer_while_they_are_long_and_find_little():
-    collector = GcTuner(clock=itertools.count(step=2 * LONG_S).__next__, freeze=lambda: None, max_young=4 * YOUNG)
+    collector = GcTuner(
+        clock=itertools.count(step=2 * SLOW_COLLECTION_S).__next__, freeze=lambda: None, max_young=4 * YOUNG
+    )
 
     def collect(garbage: int) -> int:
         for phase in ("start", "stop"):

@@ -210,10 +210,10 @@ async def test_connection_that_closes_before_its_first_request_is_released(serve
     http1 = server.client_port.http1
     _, writer = await dial(server)
     writer.write(b"GET /hea")
-    await server.driver.until(lambda: bool(http1.silent))
-    (timer,) = http1.silent.values()
+    await server.driver.until(lambda: bool(http1.first_request_timers))
+    (timer,) = http1.first_request_timers.values()
     writer.close()
-    await server.driver.until(lambda: not http1.silent)
+    await server.driver.until(lambda: not http1.first_request_timers)
     assert timer.cancelled(), "the connection was released only when its time was up"
 
 

@@ -23,7 +23,7 @@ from kvcluster import pb
 from kvcluster.configuration.config import TlsFiles
 from kvcluster.errors import ConfigError
 from kvcluster.peer import fetch_membership
-from kvcluster.security.pki import load_pair, make_authority, parse_request, sign_request
+from kvcluster.security.pki import load_pair, make_ca, parse_request, sign_request
 from kvcluster.security.tls import (
     RELOAD_TICKS,
     ReloadingTls,
@@ -41,7 +41,7 @@ class Authority:
     """A certificate authority that writes its files to a directory."""
 
     def __init__(self, directory: Path, name: str = "ca") -> None:
-        self._directory, self._pair = directory, make_authority(name)
+        self._directory, self._pair = directory, make_ca(name)
         self.ca_file = self.write(f"{name}.crt", self._pair.certificate)
 
     def write(self, name: str, data: bytes) -> str:

@@ -44,7 +44,7 @@ def build_operation(kind: Kind, revision: int, *, floor: int = 1, key: bytes = b
 def check(operation: Operation) -> None:
     """Checks one operation against the history of `build_history`. Raises Violation."""
     checker = Linearizability(build_history())
-    checker.see_response(operation)
+    checker.observe_response(operation)
     checker.finish()
     assert checker.checked == 1
 
@@ -97,7 +97,7 @@ def test_wrong_responses_are_violations(operation, text):
 def test_a_response_is_checked_once_the_history_contains_its_revision():
     history = build_history()
     checker = Linearizability(history)
-    checker.see_response(build_operation(Kind.PUT, 6, value=b"d"))
+    checker.observe_response(build_operation(Kind.PUT, 6, value=b"d"))
     checker.check()
     assert checker.checked == 0
     history.record("member 1", 6, put(b"r0", b"d"))
@@ -128,11 +128,11 @@ def test_a_watcher_must_get_every_revision_once_and_in_order(revision):
 
 def test_two_leaders_in_one_term_are_a_violation():
     checker = ElectionSafety()
-    checker.see_leader(1, 4)
-    checker.see_leader(1, 4)
-    checker.see_leader(2, 5)
+    checker.observe_leader(1, 4)
+    checker.observe_leader(1, 4)
+    checker.observe_leader(2, 5)
     with pytest.raises(Violation, match="both led term 4"):
-        checker.see_leader(3, 4)
+        checker.observe_leader(3, 4)
     assert checker.elections == 2
 
 
@@ -151,16 +151,16 @@ def test_logs_with_a_common_entry_must_be_equal_before_it():
 
 def test_committed_entries_must_not_change():
     checker = LogMatching()
-    checker.see_committed(1, [Entry(1, 1, 0, b"a"), Entry(1, 2, 0, b"b")])
-    checker.see_committed(2, [Entry(1, 2, 0, b"b")])
+    checker.observe_committed(1, [Entry(1, 1, 0, b"a"), Entry(1, 2, 0, b"b")])
+    checker.observe_committed(2, [Entry(1, 2, 0, b"b")])
     with pytest.raises(Violation, match="member 2 commits"):
-        checker.see_committed(2, [Entry(2, 2, 0, b"b")])
+        checker.observe_committed(2, [Entry(2, 2, 0, b"b")])
 
 
 def test_members_with_the_same_applied_index_must_have_equal_states():
     checker = StateEquality()
-    checker.see_state(1, 7, ("hash", 1))
-    checker.see_state(2, 7, ("hash", 1))
-    checker.see_state(2, 8, ("hash", 2))
+    checker.observe_state(1, 7, ("hash", 1))
+    checker.observe_state(2, 7, ("hash", 1))
+    checker.observe_state(2, 8, ("hash", 2))
     with pytest.raises(Violation, match="applied index 7"):
-        checker.see_state(3, 7, ("hash", 3))
+        checker.observe_state(3, 7, ("hash", 3))

@@ -79,7 +79,7 @@ def test_the_number_of_messages_in_flight_is_limited():
     assert [message.commit for message in deliver(network, 1)] == [0, 1, 2]
 
 
-def test_after_calm_down_all_messages_arrive_in_order():
+def test_after_heal_all_all_messages_arrive_in_order():
     network = build_network(drop=0.9, duplicate=0.9, straggle=0.9)
     network.cut(1, 2)
     network.heal_all()

@@ -116,7 +116,7 @@ def forget_leases_in_snapshots(patch: pytest.MonkeyPatch) -> None:
 
 def respond_for_others_without_what_they_have_seen(patch: pytest.MonkeyPatch) -> None:
     """A leader whose disk is slow reports a lease as ended that a follower has granted."""
-    patch.setattr(LeaderRequests, "on_request", lambda self, request: self._reply(request, None))
+    patch.setattr(LeaderRequests, "on_request", lambda self, request: self._send_response(request, None))
 
 
 BUGS = {

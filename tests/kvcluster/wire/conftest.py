@@ -50,7 +50,7 @@ class Toy:
 
     def echo(self, call: ServiceCall, payload: bytes) -> None:
         self.record(("echo", len(payload)))
-        call.reply(payload[: len(payload) // 2], payload[len(payload) // 2 :])
+        call.respond(payload[: len(payload) // 2], payload[len(payload) // 2 :])
 
     def fail(self, call: ServiceCall, payload: bytes) -> None:
         call.fail(payload[0], payload[1:].decode())
@@ -131,7 +131,7 @@ def request_block(path: str = "/toy/Echo", extra: Iterable[tuple[bytes, bytes]] 
     )
 
 
-def head(stream_id: int, path: str = "/toy/Echo", *extra: tuple[bytes, bytes], flags: int = 0) -> bytes:
+def headers_frame(stream_id: int, path: str = "/toy/Echo", *extra: tuple[bytes, bytes], flags: int = 0) -> bytes:
     """The HEADERS frame that begins a call."""
     return frames.frame(frames.HEADERS, frames.END_HEADERS | flags, stream_id, request_block(path, extra))
 
@@ -167,9 +167,9 @@ class RawClient:
         return parse_frames(b"".join(self.server.take_output()))
 
     @property
-    def fault(self) -> int | None:
+    def error_code(self) -> int | None:
         """The error code that ended the connection."""
-        return self.server.http2.fault.code if self.server.http2.fault is not None else None
+        return self.server.http2.error.code if self.server.http2.error is not None else None
 
 
 NewClient = Callable[..., RawClient]

@@ -8,27 +8,27 @@ from kvcluster.wire import UNARY, RpcMethod, frames
 from kvcluster.wire.stream import Http2Stream
 from tests.call_counter import calls_of
 
-from .conftest import NewClient, RawClient, Toy, head, message
+from .conftest import NewClient, RawClient, Toy, headers_frame, message
 
 
 def test_request_reaches_its_handler_in_six_calls():
     calls: list[Any] = []
     client = RawClient({b"/toy/Put": RpcMethod(UNARY, lambda call, payload: calls.append(call))})
     client.start()
-    client.send(head(1, "/toy/Put"), message(1, b"x" * 256))
-    request = head(3, "/toy/Put") + message(3, b"x" * 256)
+    client.send(headers_frame(1, "/toy/Put"), message(1, b"x" * 256))
+    request = headers_frame(3, "/toy/Put") + message(3, b"x" * 256)
     names = calls_of(lambda: client.server.receive(request), "kvcluster.wire")
     assert len(calls) == 2
     assert len(names) <= 6, names
 
-    names = calls_of(lambda: calls[1].reply(b"header", b"body"), "kvcluster.wire")
+    names = calls_of(lambda: calls[1].respond(b"header", b"body"), "kvcluster.wire")
     assert len(names) <= 9, names
     assert len(client.take()) == 3
 
 
 def test_stream_message_is_sent_in_three_calls_without_copying_large_parts(new_client: NewClient, toy: Toy):
     client = new_client().start({frames.INITIAL_WINDOW_SIZE: 1_000_000})
-    client.send(head(1, "/toy/Chat"))
+    client.send(headers_frame(1, "/toy/Chat"))
     call = toy.calls[0]
     call.send(b"first" * 1000)
     shared = b"event" * 1000
@@ -40,7 +40,7 @@ def test_stream_message_is_sent_in_three_calls_without_copying_large_parts(new_c
 def test_messages_of_a_turn_share_frames(new_client: NewClient, toy: Toy):
     """As when an event is sent to a hundred watchers of a stream. Each message takes two calls."""
     client = new_client().start({frames.INITIAL_WINDOW_SIZE: 1_000_000})
-    client.send(head(1, "/toy/Chat"))
+    client.send(headers_frame(1, "/toy/Chat"))
     call = toy.calls[0]
     call.send(b"first")
     client.take()
@@ -58,7 +58,7 @@ def test_messages_of_a_turn_share_frames(new_client: NewClient, toy: Toy):
 def test_large_message_is_split_without_copying(new_client: NewClient, toy: Toy):
     """With windows of 64 KB, a message of 8 MB is sent in many parts. The queue holds views of it instead of copies."""
     client = new_client().start()
-    client.send(head(1, "/toy/Chat"))
+    client.send(headers_frame(1, "/toy/Chat"))
     toy.calls[0].send(bytes(8_000_000))
     sent = 0
     for _ in range(10):

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from kvcluster.wire import PREFACE, ClientConnection, Outcome, ServerConnection, WireLimits, frames
 from kvcluster.wire.frames import DATA, END_STREAM, GOAWAY, PADDED, frame
 
-from .conftest import Toy, head, message
+from .conftest import Toy, headers_frame, message
 
 LIMITS = WireLimits(max_message_bytes=1000, max_header_list_bytes=4000, max_overhead_frames=50)
 
@@ -29,15 +29,15 @@ CONVERSATION = b"".join(
     (
         PREFACE,
         frames.settings_frame({frames.INITIAL_WINDOW_SIZE: 20}),
-        head(1) + message(1, b"first"),
-        head(3, "/toy/Chat") + message(3, b"a" * 30, 0),
-        head(5, "/toy/Nothing") + message(5, b""),
+        headers_frame(1) + message(1, b"first"),
+        headers_frame(3, "/toy/Chat") + message(3, b"a" * 30, 0),
+        headers_frame(5, "/toy/Nothing") + message(5, b""),
         frame(DATA, PADDED, 3, b"\x03" + b"\x00\x00\x00\x00\x01b" + bytes(3)),
         frames.window_update(3, 100),
         frame(frames.PING, 0, 0, b"pingping"),
-        head(7) + message(7, b"x" * 1001),
+        headers_frame(7) + message(7, b"x" * 1001),
         frame(DATA, END_STREAM, 3),
-        head(9) + message(9, b"last"),
+        headers_frame(9) + message(9, b"last"),
     )
 )
 
@@ -66,7 +66,13 @@ raw_frames = st.builds(frame, st.integers(0, 12), st.integers(0, 255), st.intege
 valid_and_invalid_frames = st.one_of(
     raw_frames,
     st.sampled_from(
-        [head(1), head(3, "/toy/Chat"), message(1, b"hi"), message(3, b"hi", 0), frames.window_update(3, 9)]
+        [
+            headers_frame(1),
+            headers_frame(3, "/toy/Chat"),
+            message(1, b"hi"),
+            message(3, b"hi", 0),
+            frames.window_update(3, 9),
+        ]
     ),
     st.builds(
         lambda settings: frames.settings_frame(settings), st.dictionaries(st.integers(0, 8), st.integers(0, 2**32 - 1))
@@ -101,5 +107,5 @@ def test_client_never_raises_and_ends_every_call_once(sent: list[bytes]):
     client.receive(frames.settings_frame({}))
     for chunk in sent:
         client.receive(chunk)
-    client.lost()
+    client.connection_lost()
     assert len(outcomes) == 4

@@ -130,7 +130,7 @@ def test_invalid_metadata_raises_before_anything_is_sent(toy: Toy):
 
 
 def echo(call: Any, payload: bytes) -> None:
-    call.reply(payload)
+    call.respond(payload)
 
 
 @settings(max_examples=40)
@@ -330,7 +330,7 @@ def test_after_goaway_open_calls_finish_and_new_ones_count_as_not_sent(toy: Toy)
     pair, old, new = Pair(toy.methods), Caller(), Caller()
     pair.client.call_unary("/toy/Never", b"", old.on_end)
     pair.run()
-    pair.server.leave()
+    pair.server.start_draining()
     pair.client.call_unary("/toy/Echo", b"", new.on_end)  # crosses the GOAWAY
     pair.run()
     assert (new.outcome.code, new.outcome.was_sent) == (codes.UNAVAILABLE, False)
@@ -340,7 +340,7 @@ def test_after_goaway_open_calls_finish_and_new_ones_count_as_not_sent(toy: Toy)
     assert (late.outcome.code, late.outcome.was_sent) == (codes.UNAVAILABLE, False)
     with pytest.raises(ConnectionError):
         pair.client.open_stream("/toy/Chat", late.on_message, late.on_end)
-    toy.calls[0].reply(b"at last")
+    toy.calls[0].respond(b"at last")
     pair.run()
     assert old.outcome.payload == b"at last"
 
@@ -351,8 +351,8 @@ def test_lost_connection_ends_every_call_once(toy: Toy):
     pair.client.call_unary("/toy/Never", b"", begun.on_end)
     pair.client.call_unary("/toy/Never", b"", waiting.on_end)
     pair.run()
-    pair.client.lost()
-    pair.client.lost()
+    pair.client.connection_lost()
+    pair.client.connection_lost()
     assert (begun.outcome.code, begun.outcome.was_sent) == (codes.UNAVAILABLE, True)
     assert (waiting.outcome.code, waiting.outcome.was_sent) == (codes.UNAVAILABLE, False)
 

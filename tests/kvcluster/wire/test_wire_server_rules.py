@@ -36,7 +36,7 @@ from kvcluster.wire.frames import (
     frame,
 )
 
-from .conftest import NewClient, RawClient, Toy, head, message, request_block
+from .conftest import NewClient, RawClient, Toy, headers_frame, message, request_block
 
 
 def headers_of(response: Any) -> dict[bytes, bytes]:
@@ -53,7 +53,7 @@ def u32(value: int) -> bytes:
 
 def test_unary_response_is_headers_data_and_trailers(new_client: NewClient):
     client = new_client().start()
-    headers, data, trailers = client.send(head(1), message(1, b"hello"))
+    headers, data, trailers = client.send(headers_frame(1), message(1, b"hello"))
     assert headers_of(headers) == {b":status": b"200", b"content-type": b"application/grpc"}
     assert (data.kind, data.flags, data.payload) == (DATA, 0, b"\x00\x00\x00\x00\x05hello")
     assert trailers.flags == END_HEADERS | END_STREAM
@@ -63,7 +63,7 @@ def test_unary_response_is_headers_data_and_trailers(new_client: NewClient):
 
 def test_failed_call_is_one_frame_with_an_encoded_message(new_client: NewClient):
     client = new_client().start()
-    (response,) = client.send(head(1, "/toy/Fail"), message(1, b"\x05" + "größe: 100%\n".encode()))
+    (response,) = client.send(headers_frame(1, "/toy/Fail"), message(1, b"\x05" + "größe: 100%\n".encode()))
     assert response.flags == END_HEADERS | END_STREAM
     assert headers_of(response)[b"grpc-status"] == b"5"
     assert headers_of(response)[b"grpc-message"] == b"gr%C3%B6%C3%9Fe: 100%25%0A"
@@ -72,7 +72,7 @@ def test_failed_call_is_one_frame_with_an_encoded_message(new_client: NewClient)
 def test_message_may_be_split_and_padded(new_client: NewClient):
     client = new_client().start()
     body = b"\x00\x00\x00\x00\x05hello"
-    assert client.send(head(1), frame(DATA, 0, 1, body[:3])) == []
+    assert client.send(headers_frame(1), frame(DATA, 0, 1, body[:3])) == []
     padded = frame(DATA, PADDED | END_STREAM, 1, b"\x04" + body[3:] + bytes(4))
     assert [response.payload for response in client.send(padded) if response.kind == DATA] == [body]
 
@@ -120,11 +120,11 @@ def test_unknown_method_or_malformed_metadata_fails_the_call(
     new_client: NewClient, path: str, extra: list[Any], status: bytes, text: bytes | None
 ):
     client = new_client().start()
-    response, reset = client.send(head(1, path, *extra), message(1))[:2]
+    response, reset = client.send(headers_frame(1, path, *extra), message(1))[:2]
     assert headers_of(response)[b"grpc-status"] == status
     assert text is None or headers_of(response)[b"grpc-message"] == text
     assert (reset.kind, code_of(reset)) == (RST_STREAM, NO_ERROR)
-    assert client.send(head(3), message(3, b"x"))[1].kind == DATA
+    assert client.send(headers_frame(3), message(3, b"x"))[1].kind == DATA
 
 
 def test_requests_that_are_not_grpc_are_rejected(new_client: NewClient):
@@ -142,10 +142,10 @@ def test_requests_that_are_not_grpc_are_rejected(new_client: NewClient):
 @pytest.mark.parametrize(
     "sent",
     [
-        ("head-ended",),
-        ("head", "message", "message-ended"),
-        ("head", "half-ended"),
-        ("head", "ended"),
+        ("headers-ended",),
+        ("headers", "message", "message-ended"),
+        ("headers", "half-ended"),
+        ("headers", "ended"),
     ],
 )
 def test_request_of_unary_calls_and_server_streams_is_exactly_one_message(
@@ -153,8 +153,8 @@ def test_request_of_unary_calls_and_server_streams_is_exactly_one_message(
 ):
     client = new_client().start()
     parts = {
-        "head": head(1, path),
-        "head-ended": head(1, path, flags=END_STREAM),
+        "headers": headers_frame(1, path),
+        "headers-ended": headers_frame(1, path, flags=END_STREAM),
         "message": message(1, b"x", 0),
         "message-ended": message(1, b"x"),
         "half-ended": frame(DATA, END_STREAM, 1, b"\x00\x00\x00\x00\x05he"),
@@ -162,34 +162,34 @@ def test_request_of_unary_calls_and_server_streams_is_exactly_one_message(
     }
     responses = client.send(*(parts[name] for name in sent))
     assert headers_of(responses[0])[b"grpc-status"] == b"13"
-    assert client.fault is None
+    assert client.error_code is None
 
 
 def test_too_large_or_compressed_message_fails_only_its_call(new_client: NewClient):
     client = new_client(max_message_bytes=100).start()
-    response = client.send(head(1), message(1, bytes(101)))[0]
+    response = client.send(headers_frame(1), message(1, bytes(101)))[0]
     assert headers_of(response)[b"grpc-status"] == b"8"
     assert headers_of(response)[b"grpc-message"] == b"grpc: received message larger than max (101 vs. 100)"
-    response = client.send(head(3, "/toy/Chat"), frame(DATA, 0, 3, b"\x01\x00\x00\x00\x01x"))[0]
+    response = client.send(headers_frame(3, "/toy/Chat"), frame(DATA, 0, 3, b"\x01\x00\x00\x00\x01x"))[0]
     assert headers_of(response)[b"grpc-status"] == b"12"
-    assert client.send(head(5), message(5, bytes(100)))[1].kind == DATA
+    assert client.send(headers_frame(5), message(5, bytes(100)))[1].kind == DATA
 
 
 def test_exception_in_the_service_fails_its_call_and_is_reported(new_client: NewClient, toy: Toy):
     client = new_client().start()
-    response = client.send(head(1, "/toy/Bug"), message(1))[0]
+    response = client.send(headers_frame(1, "/toy/Bug"), message(1))[0]
     assert headers_of(response)[b"grpc-status"] == b"13"
-    client.send(head(3, "/toy/Chat"), message(3, b"bug", 0))
+    client.send(headers_frame(3, "/toy/Chat"), message(3, b"bug", 0))
     assert [type(bug) for bug in client.bugs] == [ZeroDivisionError] * 2
     assert toy.seen[-1] == "cancelled"
-    assert client.send(head(5), message(5, b"x"))[1].kind == DATA
+    assert client.send(headers_frame(5), message(5, b"x"))[1].kind == DATA
 
 
 def test_call_fails_at_its_deadline(new_client: NewClient, toy: Toy):
     """The time counts from the first `expire` after the request. A response after the deadline is dropped."""
     client = new_client().start()
-    client.send(head(1, "/toy/Never", (b"grpc-timeout", b"500m")), message(1))
-    client.send(head(3, "/toy/Chat", (b"grpc-timeout", b"1S")), message(3, b"x", 0))
+    client.send(headers_frame(1, "/toy/Never", (b"grpc-timeout", b"500m")), message(1))
+    client.send(headers_frame(3, "/toy/Chat", (b"grpc-timeout", b"1S")), message(3, b"x", 0))
     for now_s in (10.0, 10.4):
         client.server.expire(now_s)
     assert client.take() == []
@@ -198,7 +198,7 @@ def test_call_fails_at_its_deadline(new_client: NewClient, toy: Toy):
     assert headers_of(response)[b"grpc-status"] == b"4"
     assert headers_of(response)[b"grpc-message"] == b"context deadline exceeded"
     assert not toy.calls[0].is_active
-    toy.calls[0].reply(b"too late")
+    toy.calls[0].respond(b"too late")
     assert client.take() == []
     client.server.expire(11.0)
     assert [response.kind for response in client.take()] == [HEADERS, RST_STREAM]
@@ -207,7 +207,7 @@ def test_call_fails_at_its_deadline(new_client: NewClient, toy: Toy):
 
 def test_response_to_a_cancelled_call_is_dropped(new_client: NewClient, toy: Toy):
     client = new_client().start()
-    client.send(head(1, "/toy/Chat"), head(3, "/toy/Never"), message(3))
+    client.send(headers_frame(1, "/toy/Chat"), headers_frame(3, "/toy/Never"), message(3))
     assert client.send(frames.rst_stream(1, CANCEL), frames.rst_stream(3, CANCEL)) == []
     assert toy.seen[-1] == "cancelled"
     for call in toy.calls:
@@ -220,50 +220,50 @@ def test_response_to_a_cancelled_call_is_dropped(new_client: NewClient, toy: Toy
 
 def test_lost_connection_cancels_every_call_once(new_client: NewClient, toy: Toy):
     client = new_client().start()
-    client.send(head(1, "/toy/Chat"), head(3, "/toy/Chat"))
-    client.server.lost()
-    client.server.lost()
+    client.send(headers_frame(1, "/toy/Chat"), headers_frame(3, "/toy/Chat"))
+    client.server.connection_lost()
+    client.server.connection_lost()
     assert toy.seen.count("cancelled") == 2
 
 
 def test_leaving_server_finishes_open_calls_and_rejects_new_ones(new_client: NewClient, toy: Toy):
     client = new_client().start()
-    client.send(head(1, "/toy/Never"), message(1))
-    client.server.leave()
+    client.send(headers_frame(1, "/toy/Never"), message(1))
+    client.server.start_draining()
     (goaway,) = client.take()
     assert (goaway.kind, goaway.payload[:8]) == (GOAWAY, u32(1) + u32(NO_ERROR))
-    (rejection,) = client.send(head(3), message(3))
+    (rejection,) = client.send(headers_frame(3), message(3))
     assert (rejection.kind, code_of(rejection)) == (RST_STREAM, REFUSED_STREAM)
-    toy.calls[0].reply(b"x")
+    toy.calls[0].respond(b"x")
     assert [response.kind for response in client.take()] == [HEADERS, DATA, HEADERS]
 
 
 def test_streams_over_the_limit_are_rejected(new_client: NewClient):
     client = new_client(max_concurrent_streams=2).start()
-    client.send(head(1, "/toy/Chat"), head(3, "/toy/Chat"))
-    (rejection,) = client.send(head(5, "/toy/Chat"))
+    client.send(headers_frame(1, "/toy/Chat"), headers_frame(3, "/toy/Chat"))
+    (rejection,) = client.send(headers_frame(5, "/toy/Chat"))
     assert (rejection.kind, rejection.stream_id, code_of(rejection)) == (RST_STREAM, 5, REFUSED_STREAM)
     client.send(frames.rst_stream(1, CANCEL))
-    assert client.send(head(7), message(7, b"x"))[1].kind == DATA
+    assert client.send(headers_frame(7), message(7, b"x"))[1].kind == DATA
 
 
 def test_new_streams_are_rejected_while_too_much_is_queued(new_client: NewClient):
     client = new_client(max_queued_bytes=1000).start({frames.INITIAL_WINDOW_SIZE: 0})
-    assert [response.kind for response in client.send(head(1), message(1, bytes(2000)))] == [HEADERS]
-    assert code_of(client.send(head(3))[0]) == REFUSED_STREAM
+    assert [response.kind for response in client.send(headers_frame(1), message(1, bytes(2000)))] == [HEADERS]
+    assert code_of(client.send(headers_frame(3))[0]) == REFUSED_STREAM
     client.send(frames.window_update(1, 5000))
-    assert client.send(head(5), message(5, b"x"))[0].kind == HEADERS
+    assert client.send(headers_frame(5), message(5, b"x"))[0].kind == HEADERS
 
 
 def test_calls_fail_if_too_many_responses_are_queued(new_client: NewClient, toy: Toy):
     """The calls began before the limit was reached, so their streams were not rejected."""
     client = new_client(max_queued_bytes=1000).start({frames.INITIAL_WINDOW_SIZE: 0})
     for number in (1, 3, 5):
-        client.send(head(number, "/toy/Never"), message(number))
+        client.send(headers_frame(number, "/toy/Never"), message(number))
     first, second, third = toy.calls
-    first.reply(bytes(2000))
-    second.reply(bytes(2000))
-    third.reply(b"")
+    first.respond(bytes(2000))
+    second.respond(bytes(2000))
+    third.respond(b"")
     assert client.server.http2.outbox.queued_bytes < 3000
     rejections = [response for response in client.take() if b"does not read" in response.payload]
     assert [rejection.stream_id for rejection in rejections] == [3, 5]
@@ -271,7 +271,7 @@ def test_calls_fail_if_too_many_responses_are_queued(new_client: NewClient, toy:
 
 def test_stream_ends_if_its_client_sends_on_without_reading(new_client: NewClient, toy: Toy):
     client = new_client(max_queued_bytes=HIGH_WATER_BYTES).start({frames.INITIAL_WINDOW_SIZE: 0})
-    client.send(head(1, "/toy/Chat"))
+    client.send(headers_frame(1, "/toy/Chat"))
     for _ in range(100):
         client.send(message(1, bytes(10_000), 0))
     assert client.server.http2.outbox.queued_bytes < 2 * HIGH_WATER_BYTES
@@ -284,16 +284,16 @@ def test_changed_methods_apply_to_open_connections(toy: Toy):
     methods[b"/toy/Echo"] = toy.methods[b"/toy/Fail"]
     client = RawClient(methods)
     client.start()
-    client.send(head(1), message(1, b"\x09learner"))
+    client.send(headers_frame(1), message(1, b"\x09learner"))
     methods[b"/toy/Echo"] = toy.methods[b"/toy/Echo"]
-    client.send(head(3), message(3, b"x"))
+    client.send(headers_frame(3), message(3, b"x"))
     assert toy.seen == [("echo", 1)]
 
 
 def test_smaller_header_table_is_confirmed_in_the_next_block(new_client: NewClient):
     """RFC 7541 §4.2. The server never uses the dynamic table, and announces the size 0 once."""
     client = new_client().start({frames.HEADER_TABLE_SIZE: 0})
-    heads = [client.send(head(number), message(number, b"x"))[0].payload for number in (1, 3)]
+    heads = [client.send(headers_frame(number), message(number, b"x"))[0].payload for number in (1, 3)]
     assert heads[0][:1] == b"\x20"
     assert heads[1] == heads[0][1:]
 
@@ -312,7 +312,7 @@ def test_http1_request_is_a_protocol_error(new_client: NewClient):
     assert goaway.payload[4:8] == u32(PROTOCOL_ERROR)
 
 
-def long_head(size: int) -> bytes:
+def long_headers(size: int) -> bytes:
     """The frames of a header block with four fields of `size` bytes."""
     block = request_block(extra=[(b"a%d" % number, bytes(size)) for number in range(4)])
     pieces = [block[at : at + 16_384] for at in range(0, len(block), 16_384)]
@@ -337,8 +337,8 @@ CONNECTION_ERRORS = {
     "data on an idle stream": (PROTOCOL_ERROR, frame(DATA, 0, 7, b"x")),
     "a reset of an idle stream": (PROTOCOL_ERROR, frames.rst_stream(7, CANCEL)),
     "a window for an idle stream": (PROTOCOL_ERROR, frames.window_update(7, 1)),
-    "headers on stream 0": (PROTOCOL_ERROR, head(0)),
-    "headers on an even stream": (PROTOCOL_ERROR, head(2)),
+    "headers on stream 0": (PROTOCOL_ERROR, headers_frame(0)),
+    "headers on an even stream": (PROTOCOL_ERROR, headers_frame(2)),
     "headers shorter than their priority": (
         FRAME_SIZE_ERROR,
         frame(HEADERS, END_HEADERS | HAS_PRIORITY, 1, bytes(4)),
@@ -351,7 +351,7 @@ CONNECTION_ERRORS = {
         COMPRESSION_ERROR,
         frame(HEADERS, END_HEADERS, 1, b"\xff\xff\xff\xff\xff\xff\xff"),
     ),
-    "headers larger than allowed": (COMPRESSION_ERROR, long_head(14_900)),
+    "headers larger than allowed": (COMPRESSION_ERROR, long_headers(14_900)),
     "an endless block": (
         ENHANCE_YOUR_CALM,
         frame(HEADERS, 0, 1) + frame(CONTINUATION, 0, 1, bytes(16_000)) * 5,
@@ -380,8 +380,8 @@ def test_connection_error_closes_the_connection(new_client: NewClient, name: str
 
 STREAM_ERRORS = {
     "data after the end": (STREAM_CLOSED, message(1) + message(1)),
-    "headers after the end": (STREAM_CLOSED, message(1) + head(1)),
-    "second headers without END_STREAM": (PROTOCOL_ERROR, head(1)),
+    "headers after the end": (STREAM_CLOSED, message(1) + headers_frame(1)),
+    "second headers without END_STREAM": (PROTOCOL_ERROR, headers_frame(1)),
     "no window increment": (PROTOCOL_ERROR, frames.window_update(1, 0)),
     "too large a window": (FLOW_CONTROL_ERROR, frames.window_update(1, 2**31 - 1)),
 }
@@ -392,38 +392,38 @@ def test_stream_error_resets_only_its_stream(new_client: NewClient, name: str, t
     """The server sends RST_STREAM with the error code of the RFC."""
     code, sent = STREAM_ERRORS[name]
     client = new_client().start()
-    responses = client.send(head(1, "/toy/Never"), sent)
+    responses = client.send(headers_frame(1, "/toy/Never"), sent)
     assert [(response.kind, response.stream_id, code_of(response)) for response in responses] == [(RST_STREAM, 1, code)]
     assert all(not call.is_active for call in toy.calls)
-    assert client.send(head(3), message(3, b"x"))[1].kind == DATA
+    assert client.send(headers_frame(3), message(3, b"x"))[1].kind == DATA
 
 
 def test_data_over_the_window_is_an_error(new_client: NewClient):
     """The server enlarges the window while it reads, so only a single larger frame exceeds it."""
     client = new_client(stream_window_bytes=10_000, connection_window_bytes=100_000).start()
-    responses = client.send(head(1, "/toy/Never"), frame(DATA, 0, 1, b"\x00\x00\x10\x00\x00" + bytes(9_996)))
+    responses = client.send(headers_frame(1, "/toy/Never"), frame(DATA, 0, 1, b"\x00\x00\x10\x00\x00" + bytes(9_996)))
     assert (RST_STREAM, FLOW_CONTROL_ERROR) in [(a.kind, code_of(a)) for a in responses]
     client = new_client(stream_window_bytes=70_000, connection_window_bytes=70_000).start()
     client.server.http2._receive_window = 10
-    client.send(head(1, "/toy/Never"), frame(DATA, 0, 1, bytes(11)))
-    assert client.fault == FLOW_CONTROL_ERROR
+    client.send(headers_frame(1, "/toy/Never"), frame(DATA, 0, 1, bytes(11)))
+    assert client.error_code == FLOW_CONTROL_ERROR
 
 
 def test_windows_are_enlarged_when_half_is_used(new_client: NewClient):
     client = new_client(stream_window_bytes=20_000, connection_window_bytes=70_000).start()
-    client.send(head(1, "/toy/Never"))
+    client.send(headers_frame(1, "/toy/Never"))
     updates = client.send(frame(DATA, 0, 1, b"\x00\x00\x10\x00\x00" + bytes(9_995)))
     assert updates == []
     for _ in range(5):
         updates += client.send(frame(DATA, 0, 1, bytes(10_000)))
     increments = [(response.stream_id, code_of(response)) for response in updates if response.kind == WINDOW_UPDATE]
     assert increments == [(1, 20_000), (0, 40_000), (1, 20_000), (1, 20_000)]
-    assert client.fault is None
+    assert client.error_code is None
 
 
 def test_default_window_applies_until_settings_are_acknowledged(new_client: NewClient):
     client = new_client(stream_window_bytes=1000)
-    client.send(PREFACE, frames.settings_frame({}), head(1))
+    client.send(PREFACE, frames.settings_frame({}), headers_frame(1))
     body = b"\x00\x00\x00\xea\x60" + bytes(60_000)
     pieces = [frame(DATA, 0, 1, body[at : at + 10_000]) for at in range(0, 60_000, 10_000)]
     assert not any(response.kind == RST_STREAM for response in client.send(*pieces))
@@ -439,9 +439,9 @@ FLOODS = {
     "PING and WINDOW_UPDATE": lambda n: frame(PING, 0, 0, bytes(8)) + frames.window_update(0, 1),
     "PRIORITY": lambda n: frame(PRIORITY, 0, 5, bytes(5)),
     "frames of unknown kinds": lambda n: frame(0xBE, 0, 0),
-    "empty DATA": lambda n: (head(1, "/toy/Chat") if n == 0 else b"") + frame(DATA, 0, 1),
-    "rapid resets": lambda n: head(2 * n + 1, "/toy/Chat") + frames.rst_stream(2 * n + 1, CANCEL),
-    "broken streams": lambda n: head(2 * n + 1, "/toy/Chat") + frames.window_update(2 * n + 1, 0),
+    "empty DATA": lambda n: (headers_frame(1, "/toy/Chat") if n == 0 else b"") + frame(DATA, 0, 1),
+    "rapid resets": lambda n: headers_frame(2 * n + 1, "/toy/Chat") + frames.rst_stream(2 * n + 1, CANCEL),
+    "broken streams": lambda n: headers_frame(2 * n + 1, "/toy/Chat") + frames.window_update(2 * n + 1, 0),
 }
 
 
@@ -450,32 +450,32 @@ def test_floods_end_the_connection(new_client: NewClient, name: str):
     client = new_client(max_overhead_frames=50).start()
     for number in range(200):
         client.send(FLOODS[name](number))
-    assert client.fault == ENHANCE_YOUR_CALM
+    assert client.error_code == ENHANCE_YOUR_CALM
 
 
 def test_cancelled_calls_are_no_flood_if_as_many_finish(new_client: NewClient):
     client = new_client(max_overhead_frames=50).start()
     for number in range(1, 1000, 4):
-        client.send(head(number, "/toy/Chat"), frames.rst_stream(number, CANCEL))
-        client.send(head(number + 2), message(number + 2))
-    assert client.fault is None
+        client.send(headers_frame(number, "/toy/Chat"), frames.rst_stream(number, CANCEL))
+        client.send(headers_frame(number + 2), message(number + 2))
+    assert client.error_code is None
 
 
 def test_pings_with_data_are_no_flood(new_client: NewClient):
     """gRPC clients send them to measure the bandwidth, also on watch streams, where no call ends."""
     client = new_client(max_overhead_frames=50).start()
-    client.send(head(1, "/toy/Chat"))
+    client.send(headers_frame(1, "/toy/Chat"))
     for _ in range(200):
         client.send(message(1, b"event", 0), frame(PING, 0, 0, bytes(8)), frames.window_update(0, 10))
-    assert client.fault is None
+    assert client.error_code is None
 
 
 def test_low_rate_of_cancelled_calls_is_no_flood(new_client: NewClient):
     client = new_client(max_overhead_frames=50).start()
     for number in range(1, 1000, 2):
-        client.send(head(number, "/toy/Chat"), frames.rst_stream(number, CANCEL))
+        client.send(headers_frame(number, "/toy/Chat"), frames.rst_stream(number, CANCEL))
         client.server.expire(number / 10)
-    assert client.fault is None
+    assert client.error_code is None
 
 
 @pytest.mark.parametrize("kind", ["pings", "requests"])
@@ -483,7 +483,7 @@ def test_client_that_sends_but_never_reads_is_disconnected(new_client: NewClient
     client = new_client(max_unsent_frames=100, max_queued_bytes=100).start()
     client.server.http2.set_writable(False)
     for number in range(1, 400, 2):
-        ping, request = frame(PING, 0, 0, bytes(8)), head(number) + message(number, b"x")
+        ping, request = frame(PING, 0, 0, bytes(8)), headers_frame(number) + message(number, b"x")
         client.server.receive(ping if kind == "pings" else request)
-    assert client.fault == ENHANCE_YOUR_CALM
+    assert client.error_code == ENHANCE_YOUR_CALM
     assert len(client.server.take_output()) < 110

@@ -48,7 +48,7 @@ class Socket(asyncio.Protocol):
         self.flush()
 
     def connection_lost(self, error: Exception | None) -> None:
-        self.end.lost()
+        self.end.connection_lost()
         if not self.lost.done():
             self.lost.set_result(None)
 
@@ -172,7 +172,7 @@ async def test_service_gets_the_metadata(channel: grpc.aio.Channel, toy: Toy):
     call = channel.unary_unary("/toy/Never")(b"", metadata=tuple(sent.items()))
     await until_seen(toy, ("never", sent))
     assert toy.calls[0].peer == "test"
-    toy.calls[0].reply(b"done")
+    toy.calls[0].respond(b"done")
     assert await call == b"done"
 
 

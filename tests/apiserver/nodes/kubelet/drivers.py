@@ -27,11 +27,11 @@ def registration_methods(info: pb.DriverInfo, statuses: list[str]) -> dict[bytes
     def notify(call: ServiceCall, payload: bytes) -> None:
         status = pb.DriverRegistered.FromString(payload)
         statuses.append("registered" if status.plugin_registered else status.error)
-        call.reply(b"")
+        call.respond(b"")
 
     return {
         b"/pluginregistration.Registration/GetInfo": RpcMethod(
-            UNARY, lambda call, payload: call.reply(info.SerializeToString())
+            UNARY, lambda call, payload: call.respond(info.SerializeToString())
         ),
         b"/pluginregistration.Registration/NotifyRegistrationStatus": RpcMethod(UNARY, notify),
     }
@@ -109,12 +109,12 @@ class ClaimDriver:
         if self.fault == "crash":
             call.fail(codes.INTERNAL, "the driver has a bug")
         elif self.fault == "garbage":
-            call.reply(b"\xff")
+            call.respond(b"\xff")
         elif self.fault == "flood":
-            call.reply(bytes(5_000_000))
+            call.respond(bytes(5_000_000))
         elif self.fault != "silence":
             results = {each.uid: result(error=self.error) if self.error else make(each) for each in claims}
-            call.reply(response_type(claims=results).SerializeToString())
+            call.respond(response_type(claims=results).SerializeToString())
 
     def _describe(self, claim: pb.ClaimReference) -> str:
         """Writes a CDI spec for the claim, and returns the ID of the device in it."""
@@ -229,7 +229,7 @@ class DevicePlugin:
 
     def _get_options(self, call: ServiceCall, payload: bytes) -> None:
         options = pb.PluginOptions(pre_start_required=True, get_preferred_allocation_available=True)
-        call.reply(options.SerializeToString())
+        call.respond(options.SerializeToString())
 
     def _watch(self, call: ServiceCall) -> _Watch:
         self._watchers.append(call)
@@ -250,17 +250,17 @@ class DevicePlugin:
             devices=[pb.DeviceNode(container_path="/dev/disk", host_path="/dev/null", permissions="rw")],
             annotations={"disk": "yes"},
         )
-        call.reply(pb.AllocateResponse(container_responses=[given]).SerializeToString())
+        call.respond(pb.AllocateResponse(container_responses=[given]).SerializeToString())
 
     def _pre_start(self, call: ServiceCall, payload: bytes) -> None:
         self.calls.append(" ".join(["start", *pb.DeviceIds.FromString(payload).ids]))
-        call.reply(b"")
+        call.respond(b"")
 
     def _prefer(self, call: ServiceCall, payload: bytes) -> None:
         """Prefers the last devices."""
         (wanted,) = pb.PreferredAllocationRequest.FromString(payload).container_requests
         ids = pb.DeviceIds(ids=wanted.available_ids[-wanted.allocation_size :])
-        call.reply(pb.PreferredAllocationResponse(container_responses=[ids]).SerializeToString())
+        call.respond(pb.PreferredAllocationResponse(container_responses=[ids]).SerializeToString())
 
 
 class _Watch:

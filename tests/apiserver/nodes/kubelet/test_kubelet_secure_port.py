@@ -19,7 +19,7 @@ from apiserver.config import AccessConfig
 from apiserver.nodes.kubelet import Kubelet, NodeIdentity
 from apiserver.protocols.forwarding import POD_CLIENTS
 from apiserver.protocols.kubelet_socket import SOCKET_ANNOTATION, has_kubelet
-from kvcluster.security.pki import issue_client, make_authority
+from kvcluster.security.pki import issue_client, make_ca
 from tests.apiserver.nodes.kubelet.fake_runtime import FakeRuntime
 from tests.processes import kubectl_command
 from tests.waiting import WAIT_S
@@ -128,7 +128,7 @@ async def test_the_api_server_decides_who_may_use_the_port(cluster, tmp_path):
         assert await request_status(f"{url}/pods", "reader", sender=str(POD_CLIENTS[1])) == 403, (
             "a pod has found a token"
         )
-        other = issue_client(make_authority(), "admin", ["system:masters"])
+        other = issue_client(make_ca(), "admin", ["system:masters"])
         (tmp_path / "other.pem").write_bytes(b"".join(other))
         tls = ssl._create_unverified_context()
         tls.load_cert_chain(tmp_path / "other.pem")

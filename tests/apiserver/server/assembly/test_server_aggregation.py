@@ -16,7 +16,7 @@ from apiserver import AsyncLocalCluster
 from apiserver.client import Client, discover
 from apiserver.errors import StatusError
 from apiserver.server.auth import User
-from kvcluster.security.pki import issue_serving, make_authority
+from kvcluster.security.pki import issue_serving, make_ca
 from tests.apiserver.server.assembly.conftest import serving
 from tests.waiting import WAIT_S
 
@@ -135,7 +135,7 @@ async def test_both_servers_authenticate_each_other_with_certificates(shop, tmp_
             "data"
         ]
         assert json.loads(trusted["requestheader-allowed-names"]) == ["front-proxy-client"]
-        authority = make_authority()
+        authority = make_ca()
         issued = issue_serving(authority, ["shop.default.svc"])
         (tmp_path / "shop.pem").write_bytes(issued.certificate + issued.key)
         context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cadata=trusted["requestheader-client-ca-file"])

@@ -8,12 +8,12 @@ import pytest
 
 from apiserver.config import AccessConfig
 from apiserver.server.assembly.tls import ApiServerTls
-from kvcluster.security.pki import PkiError, covers, find_pair, issue_serving, make_authority, write_pair
+from kvcluster.security.pki import PkiError, covers, find_pair, issue_serving, make_ca, write_pair
 from kvcluster.security.trust import build_client_context, load_certificate
 from tests.apiserver.server.assembly.conftest import call_over_socket
 from tests.kvcluster.test_trust import issue
 
-AUTHORITY = make_authority("mine")
+AUTHORITY = make_ca("mine")
 SERVING = issue_serving(AUTHORITY, ["127.0.0.1"])
 PAIR = {"apiserver.crt": SERVING.certificate, "apiserver.key": SERVING.key}
 

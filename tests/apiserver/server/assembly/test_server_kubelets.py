@@ -11,7 +11,7 @@ from aiohttp import web
 from apiserver.config import AccessConfig
 from apiserver.protocols.pod_usage import ContainerUsage, decode_summary
 from apiserver.server.auth import ADMIN_USER
-from kvcluster.security.pki import issue_serving, make_authority
+from kvcluster.security.pki import issue_serving, make_ca
 from tests.apiserver.server.assembly.conftest import call
 
 SECURE = AccessConfig(tls=True, authorization_modes=("Node", "RBAC"))
@@ -41,7 +41,7 @@ async def cluster(start, tmp_path):
         requests.append((dict(part[0] for part in subject), request.path_qs))
         return web.json_response(SUMMARY) if request.path == "/stats/summary" else web.Response(text="hello\n")
 
-    issued = issue_serving(make_authority("kubelet"), ["n1"])
+    issued = issue_serving(make_ca("kubelet"), ["n1"])
     (tmp_path / "kubelet.pem").write_bytes(issued.certificate + issued.key)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(tmp_path / "kubelet.pem")

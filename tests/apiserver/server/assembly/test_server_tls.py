@@ -29,7 +29,7 @@ from kvcluster.security.pki import (
     issue_client,
     issue_serving,
     load_pair,
-    make_authority,
+    make_ca,
     write_pair,
 )
 from tests.apiserver.server.assembly.conftest import call, call_over_socket
@@ -96,7 +96,7 @@ async def test_an_invalid_token_gets_401(secure):
 
 
 async def test_a_certificate_of_another_ca_fails_the_handshake(secure, tmp_path):
-    context = trusting(secure.credentials.ca, issue_client(make_authority(), "root", ["system:masters"]), tmp_path)
+    context = trusting(secure.credentials.ca, issue_client(make_ca(), "root", ["system:masters"]), tmp_path)
     with pytest.raises((aiohttp.ClientError, ConnectionError)):
         await call_over_socket(secure, "GET", "/readyz", context=context)
 
@@ -128,7 +128,7 @@ async def test_generated_certificates_are_reused_and_keys_are_private(start, tmp
 
 
 async def test_certificate_files_are_reloaded_when_they_change(tmp_path):
-    authority = make_authority()
+    authority = make_ca()
     write_pair(tmp_path, "tls", issue_serving(authority, ["127.0.0.1"]))
     files = {"tls_cert_file": str(tmp_path / "tls.crt"), "tls_private_key_file": str(tmp_path / "tls.key")}
     tls = ApiServerTls(AccessConfig(**files), "127.0.0.1")
@@ -359,7 +359,7 @@ def issue_authority(authority, name):
 
 
 async def test_only_an_allowed_proxy_can_name_the_user_in_headers(start, tmp_path):
-    proxies, clients = make_authority("front-proxy"), make_authority("clients")
+    proxies, clients = make_ca("front-proxy"), make_ca("clients")
     (tmp_path / "proxies.crt").write_bytes(proxies.certificate)
     (tmp_path / "clients.crt").write_bytes(clients.certificate)
     files = {

@@ -12,14 +12,14 @@ from aiohttp import web
 from apiserver.nodes.reports import RejectedError
 from apiserver.nodes.streaming import KubeletServer, serve_ports
 from apiserver.protocols.kubelet_socket import KubeletSocket
-from kvcluster.security.pki import KeyPair, issue_serving, make_authority
+from kvcluster.security.pki import KeyPair, issue_serving, make_ca
 
 NAME = "web.shop.svc"
 
 
 @pytest.fixture(scope="session")
 def authority() -> KeyPair:
-    return make_authority()
+    return make_ca()
 
 
 @pytest.fixture

@@ -12,7 +12,7 @@ from pathlib import Path
 from aiohttp import web
 
 from apiserver.client import Object
-from kvcluster.security.pki import issue_serving, make_authority, write_pair
+from kvcluster.security.pki import issue_serving, make_ca, write_pair
 from tests.apiserver.server.assembly.conftest import serving
 
 _RENAMED = (("old", "new"), ("replicas", "count"))
@@ -73,7 +73,7 @@ class Webhook:
 
 @asynccontextmanager
 async def running_webhook() -> AsyncIterator[Webhook]:
-    authority, webhook = make_authority(), Webhook()
+    authority, webhook = make_ca(), Webhook()
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     with tempfile.TemporaryDirectory() as directory:
         write_pair(Path(directory), "hook", issue_serving(authority, ["127.0.0.1"]))

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import json
 
-from kvcluster.security.pki import issue_client, make_authority
+from kvcluster.security.pki import issue_client, make_ca
 from tests.apiserver.objects.kinds.cases import rows, validation
 
-AUTHORITY = make_authority()
+AUTHORITY = make_ca()
 CA = AUTHORITY.certificate.decode()
 WITH_HEADERS = json.dumps(CA.replace("-----\n", "-----\nName: x\n\n", 1))
 WITH_OTHERS = json.dumps(f"{CA}-----BEGIN CERTIFICATE-----\nLQ==\n-----END CERTIFICATE-----\n")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from base64 import b64encode
 
 from apiserver.objects.meta import Object
-from kvcluster.security.pki import make_authority
+from kvcluster.security.pki import make_ca
 from tests.apiserver.objects.kinds.cases import create, find, validation, warnings
 
 test_validation = validation("""
@@ -39,7 +39,7 @@ def test_string_data_is_stored_as_data():
     assert secret["data"] == {"a": "aGk="}
 
 
-OWN, OTHER = make_authority(), make_authority()
+OWN, OTHER = make_ca(), make_ca()
 
 
 def served_with(certificate: bytes, key: bytes) -> Object:

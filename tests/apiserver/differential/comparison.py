@@ -16,9 +16,9 @@ from tests.apiserver.differential.servers import Response, Session
 
 SPOILED_CRDS = 12
 """The number of slightly invalid CRDs in a scenario."""
-OBJECTS = 24
+OBJECTS = 50
 """The number of objects that a scenario tries to create."""
-UPDATES = 60
+UPDATES = 90
 """The number of updates in a scenario, both before and after its schemas are tightened."""
 REPAIRS = 4
 """How often a rejected CRD is repaired before it is given up."""
@@ -87,7 +87,7 @@ class Comparison:
         self.counts[requests[-1].verb + ", tightened" * is_tightened][outcome.real.code] += 1
         if (difference := outcome.difference) is None:
             return
-        if why := difference.explanation:
+        if why := difference.explain(requests[-1]):
             self.explained[why] += 1
         else:
             self.findings[difference.signature].append(Finding(requests, difference))
@@ -130,7 +130,7 @@ class _Run:
 
     async def _update(self, crd: Object) -> None:
         for number in range(min(UPDATES, 10 * len(self._stored))):
-            if names := list(self._stored)[:10]:
+            if names := list(self._stored)[: UPDATES // 6]:
                 name = names[number % len(names)]
                 await self._send(self._scenario.update(crd, name, self._stored[name]))
 

@@ -11,8 +11,16 @@ from typing import Any, NamedTuple
 from tests.apiserver.differential.scenarios import Request
 from tests.apiserver.differential.servers import Cause, Response
 
-EXPLAINED: dict[str, str] = {}
-"""The reasons of known differences, each with a regular expression that matches their details."""
+EXPLAINED = {
+    "version: in 1.34, a write to the status takes the spec from its owners in other versions, or conflicts with them": (
+        r"status (v\d): (only real: \.spec.*FieldManagerConflict|\.metadata\.managedFields\.[^/]*/(?!\1)v\d.*f:spec)"
+    ),
+    "version: in 1.34, a write to the status can own labels": r"status v\d: \.metadata\.managedFields.* status.*f:labels",
+    "version: 1.34 ignores example and externalDocs in the schema of metadata": (
+        r"CRD : only ours: .*properties\[metadata\].*metadata is implicitly specified"
+    ),
+}
+"""The reasons of known differences. Each has a regular expression for "VERB VERSION: DETAIL"."""
 
 _ABSENT = "(absent)"
 _VARIABLE_PARTS = re.compile(r'"(?:[^"\\]|\\.)*"|\'[^\']*\'|\S*[.\[]\S*|-?\d+|(?<=rule:).*|\n.*', re.DOTALL)
@@ -29,10 +37,10 @@ class Difference(NamedTuple):
     signature: str
     details: list[str]
 
-    @property
-    def explanation(self) -> str | None:
-        """The reason of this difference, if it is known."""
-        return next((why for why, pattern in EXPLAINED.items() if re.search(pattern, "\n".join(self.details))), None)
+    def explain(self, request: Request) -> str | None:
+        """Returns the reason of this difference, if it is known."""
+        text = "\n".join(f"{request.verb} {request.version}: {line}" for line in self.details)
+        return next((why for why, pattern in EXPLAINED.items() if re.search(pattern, text)), None)
 
 
 def compare(request: Request, real: Response, ours: Response) -> Difference | None:
@@ -49,6 +57,7 @@ def compare(request: Request, real: Response, ours: Response) -> Difference | No
     if extra:
         side, cause = extra[0]
         details = [f"only {side}: {cause.field}: {cause.reason}: {cause.message}" for side, cause in extra]
+        details += [f"{side}: {each.message}" for side, each in (("real", real), ("ours", ours)) if not each.causes]
         return Difference(f"{summary}, only {side}: {_generalize(cause.message)}", details)
     if real.code != ours.code:
         details = [f"real: {real.message}", f"ours: {ours.message}"]
@@ -71,7 +80,7 @@ def _key(request: Request, cause: Cause) -> tuple[object, ...]:
     """Returns what must be equal. For rules, that includes the message of a probe, and whether the rule was false."""
     if request.name and cause.reason == "FieldValueForbidden":
         return cause
-    return cause.field, cause.reason, "failed rule: " in cause.message
+    return cause.field, cause.reason, bool(request.name) and "failed rule: " in cause.message
 
 
 def _differing_fields(real: Any, ours: Any, path: str) -> Iterator[str]:

@@ -122,7 +122,11 @@ class Scenario:
         for _ in range(choices.choice([0, 1, 1, 1, 1, 2, 3])):
             part = "status" if is_status != choices.chance(0.15) else "spec"
             new[part] = values.edit(new.get(part), field_schema(schema, part))
-        if choices.chance(0.08):
+        if "labels" in stored["metadata"] and verb == "update":
+            new["metadata"] = {"labels": stored["metadata"]["labels"]}
+        if (
+            choices.chance(0.08) and not is_status
+        ):  # in 1.34, but not in 1.37, a write to the status would own the label
             new["metadata"] = {"labels": {"a": choices.choice(["b", "c"])}}
         if verb == "patch":
             new = merge_patch(old, new)

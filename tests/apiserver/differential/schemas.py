@@ -204,7 +204,7 @@ class Schemas:
         if kind in ("integer", "number") or schema.get(INT_OR_STRING):
             offers["minimum"] = choices.choice([0, 1, -1, 0.5, choices.scalar("number")])
             offers["maximum"] = choices.choice([3, 10, 100, 2.5, choices.scalar("integer")])
-            offers["multipleOf"] = choices.choice([1, 2, 5, 0.5, 0.1, 0.01, 1.5])
+            offers["multipleOf"] = choices.choice([1, 1, 2, 2, 5, 0.5, 0.1, 1.5])
         if (kind == "string" and "format" not in schema) or schema.get(INT_OR_STRING):
             offers["minLength"], offers["maxLength"] = choices.randint(0, 2), choices.randint(1, 5)
             offers["pattern"] = choices.choice(list(PATTERNS))

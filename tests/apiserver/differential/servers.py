@@ -74,10 +74,9 @@ class Session:
         return Response(code, None, found, body.get("message", ""))
 
     async def close(self) -> None:
-        """Deletes the CRD. Removing its finalizer saves the server from deleting each object."""
+        """Deletes the CRD."""
         if self._revision:
             await self._call("DELETE", self._crd_path)
-            await self._call("PATCH", self._crd_path, {"metadata": {"finalizers": None}}, MERGE_PATCH)
 
     async def _send_resource(self, request: Request) -> tuple[int, Object]:
         method, content_type = VERBS[request.verb]

@@ -17,7 +17,7 @@ Only `add_zeros`, `decode_typed`, `decode_changed` and `set_field` change their 
 from __future__ import annotations
 
 from apiserver.objects.meta.addresses import INVALID_IP, STRICT_ERRORS, cidr_problem, ip_problem, parse_cidr, parse_ip
-from apiserver.objects.meta.apply_merge import check_typed
+from apiserver.objects.meta.apply_merge import check_typed, find_problems
 from apiserver.objects.meta.causes import (
     RATCHETED,
     at,
@@ -72,6 +72,7 @@ from apiserver.objects.meta.managed_fields import (
     Owned,
     WriteContext,
     apply_configuration,
+    check_live,
     create_entries,
     decode_known,
     encode_managed,

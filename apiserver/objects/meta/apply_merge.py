@@ -15,18 +15,30 @@ from apiserver.errors import StatusError
 from apiserver.objects.meta.causes import MAX_PATH_CHARS
 from apiserver.objects.meta.codec import go_type
 from apiserver.objects.meta.field_set import Node, is_member, render_step
-from apiserver.objects.meta.schema import BOOLEAN, DOUBLE, INT32, INT64, INT_OR_STRING, QUANTITY, Type
+from apiserver.objects.meta.schema import (
+    ANY_SCALAR,
+    BOOLEAN,
+    DOUBLE,
+    INT32,
+    INT64,
+    INT_OR_STRING,
+    QUANTITY,
+    RAW,
+    STRING,
+)
 from apiserver.objects.meta.schema import LIST as LIST_TYPE
 from apiserver.objects.meta.schema import MAP as MAP_TYPE
 from apiserver.objects.meta.schema import STRUCT as STRUCT_TYPE
-from apiserver.objects.meta.shape import DEDUCED, LIST_MAP, SET, STRUCT, Shape
 from apiserver.objects.meta.shape import LEAF as LEAF_SHAPE
+from apiserver.objects.meta.shape import LIST_MAP, SET, STRUCT, UNKNOWN, Shape
 
 MAX_PROBLEMS = 100
 
 _ABSENT: Any = object()
+_Problem = tuple[str, str]
+"""A path and a message."""
 
-_NO_SCALAR = {
+_NO_SCALAR: dict[type, str] = {
     type(None): "associative list without keys has an element that's an explicit null",
     dict: "associative list without keys has an element that's a map type",
     list: "not supported: associative list with lists as elements",
@@ -36,11 +48,10 @@ _NO_SCALAR = {
 # Validation ----------------------------------------------------------------------------------------------------------
 
 
-def find_problems(shape: Shape, obj: Any) -> list[str]:
-    """Validates a configuration. Reports unknown fields, invalid types, duplicate items and items without keys."""
-    problems: list[str] = []
-    _check(shape, obj, "", problems)
-    return problems[:MAX_PROBLEMS]
+def find_problems(shape: Shape, obj: Any, *, allow_duplicates: bool = False) -> list[str]:
+    """Validates an object against its shape. Reports unknown fields, invalid types, duplicate items and items without keys."""
+    problems = _check(shape, obj, allow_duplicates)[:MAX_PROBLEMS]
+    return [f"{path}: {text}" if path else text for path, text in problems]
 
 
 def check_typed(shape: Shape, obj: Any) -> None:
@@ -54,98 +65,86 @@ def render_problems(problems: list[str]) -> str:
     return problems[0] if len(problems) == 1 else "\n".join(["errors:", *(f"  {text}" for text in problems)])
 
 
-def _check(shape: Shape, value: Any, path: str, problems: list[str]) -> None:
-    if value is None or shape.kind == DEDUCED or len(problems) >= MAX_PROBLEMS:
-        return
-    path = path[:MAX_PATH_CHARS]
-    kind = shape.kind
-    if kind == LEAF_SHAPE:
-        _check_atomic(shape.type, value, path, problems)
-    elif kind in (LIST_MAP, SET):
-        if not isinstance(value, list):
-            problems.append(_at(path, f"expected list, got {_format_value(value)}"))
-            return
-        _check_items(shape, value, path, problems)
-    else:
-        if not isinstance(value, dict):
-            problems.append(_at(path, f"expected map, got {_format_value(value)}"))
-            return
-        for key, inner in value.items():
-            if len(problems) >= MAX_PROBLEMS:
-                return
-            if kind == STRUCT and key not in shape.fields and shape.item is None:
-                problems.append(_at(f"{path}.{key}", "field not declared in schema"))
-            else:
-                _check(shape.field(key), inner, f"{path}.{key}", problems)
-
-
-def _check_items(shape: Shape, items: list[Any], path: str, problems: list[str]) -> None:
-    seen: set[str] = set()
-    for index, item in enumerate(items):
-        if shape.kind == LIST_MAP:
-            if not isinstance(item, dict):
-                what = "a null element" if item is None else "non-map elements"
-                why = f"associative list with keys may not have {what}"
-                problems.append(_at(path, f"element {index}: {why}"))
-                continue
-            if all(item.get(key) is None and key not in shape.key_defaults for key in shape.keys):
-                names = " ".join(f'"{key}"' for key in shape.keys)
-                why = f"associative list with keys has an element that omits all key fields [{names}]"
-                where = f"element {index}: {why} (and doesn't have default values for any key fields)"
-                problems.append(_at(path, where))
-                continue
-        elif item is None or isinstance(item, dict | list):
-            problems.append(_at(path, f"element {index}: {_NO_SCALAR[type(item)]}"))
-            continue
-        label = shape.label_of(item)
-        if label in seen:
-            problems.append(_at(path, f"duplicate entries for key {render_step(label)}"))
-            continue
-        seen.add(label)
-        if shape.kind == LIST_MAP and shape.item is not None:
-            _check(shape.item, item, f"{path}{render_step(label)}", problems)
-
-
-def _check_atomic(type_: Type, value: Any, path: str, problems: list[str]) -> None:
-    """Checks a value that has one owner: a scalar, or an atomic list, map or struct with everything in it."""
-    if value is None or len(problems) >= MAX_PROBLEMS:
-        return
-    path = path[:MAX_PATH_CHARS]
-    kind = type_.kind
+def _check(shape: Shape, value: Any, allow_duplicates: bool) -> list[_Problem]:
+    """Checks a value, also inside atomic lists and maps. Paths are built only for problems, because every write is checked."""
+    kind = shape.type.kind
+    if value is None or kind == RAW:
+        return []
     if kind in (STRUCT_TYPE, MAP_TYPE):
-        if not isinstance(value, dict):
-            problems.append(_at(path, f"expected map, got {_format_value(value)}"))
-            return
-        for key, inner in value.items():
-            field = type_.fields.get(key)
-            inner_type = type_.item if field is None else field.type
-            if inner_type is not None:
-                _check_atomic(inner_type, inner, f"{path}.{key}", problems)
-            elif type_.fields:
-                problems.append(_at(f"{path}.{key}", "field not declared in schema"))
-        return
+        if isinstance(value, dict):
+            return _check_fields(shape, value, allow_duplicates)
+        return [("", f"expected map, got {_format_value(value)}")]
     if kind == LIST_TYPE:
-        if not isinstance(value, list):
-            problems.append(_at(path, f"expected list, got {_format_value(value)}"))
-            return
-        for index, inner in enumerate(value):
-            _check_atomic(type_.item or type_, inner, f"{path}[{index}]", problems)
-        return
+        if isinstance(value, list):
+            return _check_items(shape, value, allow_duplicates)
+        return [("", f"expected list, got {_format_value(value)}")]
+    text = _check_scalar(kind, value)
+    return [("", text)] if text else []
+
+
+def _check_fields(shape: Shape, value: dict[str, Any], allow_duplicates: bool) -> list[_Problem]:
+    problems: list[_Problem] = []
+    for key, inner in value.items():
+        below = shape.fields.get(key, shape.item)
+        if below is None:
+            found = [("", "field not declared in schema")] if shape.kind == STRUCT or shape.fields else []
+        elif type(inner) is str and below.type.kind == STRING:
+            continue
+        else:
+            found = _check(below, inner, allow_duplicates)
+        if found:
+            problems += _below(f".{key}", found)
+            if len(problems) >= MAX_PROBLEMS:
+                break
+    return problems
+
+
+def _check_items(shape: Shape, items: list[Any], allow_duplicates: bool) -> list[_Problem]:
+    problems: list[_Problem] = []
+    seen: set[str] = set()
+    is_associative = shape.kind != LEAF_SHAPE
+    for index, item in enumerate(items):
+        if len(problems) >= MAX_PROBLEMS:
+            break
+        if is_associative and (text := _check_identity(shape, item)):
+            return [*problems, ("", f"element {index}: {text}")]
+        if is_associative and not allow_duplicates:
+            label = shape.label_of(item)
+            if label in seen:
+                problems.append(("", f"duplicate entries for key {render_step(label)}"))
+            seen.add(label)
+        if found := _check(shape.item or UNKNOWN, item, allow_duplicates):
+            problems += _below(render_step(shape.label_of(item)) if is_associative else f"[{index}]", found)
+    return problems
+
+
+def _check_identity(shape: Shape, item: Any) -> str:
+    """Returns why an item of a SET or a LIST_MAP has no label, or "" (upstream: listItemToPathElement)."""
+    if shape.kind == SET:
+        return _NO_SCALAR.get(type(item), "")
+    if not isinstance(item, dict):
+        return f"associative list with keys may not have {'a null element' if item is None else 'non-map elements'}"
+    if shape.key_defaults or not item.keys().isdisjoint(shape.keys):
+        return ""
+    names = " ".join(f'"{key}"' for key in shape.keys)
+    why = f"associative list with keys has an element that omits all key fields [{names}]"
+    return f"{why} (and doesn't have default values for any key fields)"
+
+
+def _check_scalar(kind: str, value: Any) -> str:
     if kind in (INT32, INT64, DOUBLE):
-        if isinstance(value, bool) or not isinstance(value, int | float):
-            problems.append(_at(path, f"expected numeric (int or float), got {go_type(value)}"))
-    elif kind == BOOLEAN:
-        if not isinstance(value, bool):
-            problems.append(_at(path, f"expected boolean, got {_go_value(value)}"))
-    elif kind in (QUANTITY, INT_OR_STRING):
-        if isinstance(value, bool | list | dict):
-            problems.append(_at(path, f"expected scalar, got {_go_value(value)}"))
-    elif kind != "raw" and not isinstance(value, str):
-        problems.append(_at(path, f"expected string, got {_go_value(value)}"))
+        return "" if type(value) in (int, float) else f"expected numeric (int or float), got {go_type(value)}"
+    if kind == BOOLEAN:
+        return "" if isinstance(value, bool) else f"expected boolean, got {_go_value(value)}"
+    if kind in (QUANTITY, INT_OR_STRING):
+        return f"expected scalar, got {_go_value(value)}" if isinstance(value, bool | list | dict) else ""
+    if kind == ANY_SCALAR:
+        return f"expected any scalar, got {_format_value(value)}" if isinstance(value, list | dict) else ""
+    return "" if isinstance(value, str) else f"expected string, got {_go_value(value)}"
 
 
-def _at(path: str, text: str) -> str:
-    return f"{path}: {text}" if path else text
+def _below(step: str, problems: list[_Problem]) -> list[_Problem]:
+    return [((step[:MAX_PATH_CHARS] + path)[:MAX_PATH_CHARS], text) for path, text in problems]
 
 
 def _go_value(value: Any) -> str:

@@ -58,7 +58,7 @@ def _compare_values(label: str, shape: Shape, old: Any, new: Any, changed: Node,
     elif isinstance(old, dict) and isinstance(new, dict):
         below = compare(shape, old, new)
     else:  # without a schema, the type of a value may change
-        changed[label] = LEAF
+        changed[label] = added(shape, new)
         gone = added(shape, old)
         if gone:
             removed[label] = {name: node for name, node in gone.items() if name != SELF}

@@ -22,6 +22,9 @@ from typing import Any
 
 import orjson
 
+from apiserver.objects.meta.causes import shown_as_json
+from apiserver.objects.meta.codec import reencode
+
 Node = dict[str, Any]
 
 LEAF: Node = {}
@@ -253,4 +256,9 @@ def _parse_label(label: str) -> str:
     value = orjson.loads(rest)
     if kind == "k" and (not isinstance(value, dict) or not value):
         raise ValueError(f"keys of an item are a map: {label!r}")
-    return f"{kind}:{orjson.dumps(value, option=orjson.OPT_SORT_KEYS).decode()}"
+    return item_label(kind, value)
+
+
+def item_label(kind: str, value: Any) -> str:
+    """Returns the label of a list item, from its keys ("k") or its value ("v"), in JSON as Go writes it."""
+    return f"{kind}:{shown_as_json(reencode([value])[0])}"

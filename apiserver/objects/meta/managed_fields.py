@@ -372,7 +372,7 @@ def apply_configuration(
         raise bad_request("metadata.managedFields must be nil")
     problems = find_problems(shape, config)
     if problems:
-        raise _untyped(config, problems)
+        raise _untyped("patch", config, problems)
     bare = _without_entries(live)
     stored = decode_known((live.get("metadata") or {}).get("managedFields"))
     known, others = _find_others(shape, bare, stored, writer)
@@ -443,13 +443,20 @@ def _prune(shape: Shape, merged: Object, last: Owned, owners: Managed, writer: W
     return prune(merged, versions[last.api_version], last.fields, by_version, versions[writer.api_version])
 
 
-def _untyped(config: Object, problems: list[str]) -> StatusError:
+def check_live(shape: Shape, live: Object) -> None:
+    """Raises a 500 if a stored custom resource does not fit its shape. Nothing can be applied to it then."""
+    problems = find_problems(shape, _without_entries(live), allow_duplicates=True)
+    if problems:
+        raise _untyped("live", live, problems)
+
+
+def _untyped(role: str, config: Object, problems: list[str]) -> StatusError:
     metadata = config.get("metadata")
     metadata = metadata if isinstance(metadata, dict) else {}
     where = f"{metadata.get('namespace') or ''}/{metadata.get('name') or ''}"
     group, _, version = str(config.get("apiVersion", "")).rpartition("/")
     kind = f"{group}/{version}, Kind={config.get('kind', '')}"
-    text = f"failed to create typed patch object ({where}; {kind}): {render_problems(problems)}"
+    text = f"failed to create typed {role} object ({where}; {kind}): {render_problems(problems)}"
     return StatusError(500, "", text)
 
 

@@ -28,15 +28,24 @@ _INDEX = re.compile("[+-]?[0-9]{1,9}")
 
 def merge_patch(target: Any, patch: Any) -> Any:
     """Merges objects; null removes a field, every other value replaces it."""
+    if not isinstance(target, dict):
+        return _without_null_fields(patch)
     if not isinstance(patch, dict):
         return patch
-    merged = dict(target) if isinstance(target, dict) else {}
+    merged = dict(target)
     for key, value in patch.items():
         if value is None:
             merged.pop(key, None)
         else:
             merged[key] = merge_patch(merged.get(key), value)
     return merged
+
+
+def _without_null_fields(value: Any) -> Any:
+    """Removes the null fields of a new value. Unlike in the RFC, that includes the objects in lists (upstream: pruneNulls)."""
+    if isinstance(value, dict):
+        return {key: _without_null_fields(inner) for key, inner in value.items() if inner is not None}
+    return [_without_null_fields(item) for item in value] if isinstance(value, list) else value
 
 
 class _OperationError(Exception):

@@ -41,6 +41,8 @@ TIME = "time"
 MICRO_TIME = "microtime"
 INT_OR_STRING = "int-or-string"
 RAW = "raw"
+ANY_SCALAR = "scalar"
+"""A string with a format in a custom resource, for which server-side apply accepts any scalar."""
 
 PRIMITIVES = (
     STRING, BYTES, INT32, INT64, DOUBLE, BOOLEAN, QUANTITY, TIME, MICRO_TIME, INT_OR_STRING, RAW,

@@ -20,10 +20,10 @@ from typing import Any
 import orjson
 
 from apiserver.objects.meta.field_set import LEAF as LEAF_NODE
-from apiserver.objects.meta.field_set import SELF, Node
+from apiserver.objects.meta.field_set import SELF, Node, item_label
 from apiserver.objects.meta.schema import LIST as LIST_TYPE
 from apiserver.objects.meta.schema import MAP as MAP_TYPE
-from apiserver.objects.meta.schema import RAW, Field, Type
+from apiserver.objects.meta.schema import RAW, STRING, Field, Type
 from apiserver.objects.meta.schema import STRUCT as STRUCT_TYPE
 
 LEAF, STRUCT, MAP, LIST_MAP, SET, DEDUCED = range(6)
@@ -39,7 +39,7 @@ class Shape:
 
     Attributes:
         kind: LEAF, STRUCT, MAP, LIST_MAP, SET or DEDUCED.
-        fields: The shapes of the fields of a STRUCT.
+        fields: The shapes of the fields of a struct. An atomic value has `fields` and `item` only for its validation.
         item: The shape of items, and of fields that a STRUCT does not name.
         steps: The label and the shape of each field.
         present: The fields that are always present.
@@ -82,30 +82,25 @@ class Shape:
     def label_of(self, item: Any) -> str:
         """Returns the label of an item of a SET or a LIST_MAP."""
         if self.kind == SET:
-            known = self.labels.get(item) if type(item) is str else None
-            if known is None:
-                known = f"v:{orjson.dumps(item).decode()}"
-                if type(item) is str and len(self.labels) < MAX_LABELS and len(item) <= MAX_LABEL_CHARS:
-                    self.labels[item] = known
-            return known
+            if type(item) is str:
+                return self.labels.get(item) or self._remember(item, item_label("v", item))
+            return item_label("v", item)
         if not isinstance(item, dict):
-            return f"v:{orjson.dumps(item).decode()}"  # invalid; it is rejected later
+            return item_label("v", item)  # invalid; it is rejected later
         keys = self.keys
         if len(keys) == 1:
             value = item.get(keys[0])
             if type(value) is str:
-                known = self.labels.get(value)
-                if known is None:
-                    known = f"k:{orjson.dumps({keys[0]: value}).decode()}"
-                    if len(self.labels) < MAX_LABELS and len(value) <= MAX_LABEL_CHARS:
-                        self.labels[value] = known
-                return known
-        named = {}
-        for key in keys:
-            value = item.get(key, self.key_defaults.get(key))
-            if value is not None:
-                named[key] = value
-        return f"k:{orjson.dumps(named).decode()}"
+                return self.labels.get(value) or self._remember(value, item_label("k", {keys[0]: value}))
+        defaults = self.key_defaults
+        named = {key: item.get(key, defaults.get(key)) for key in keys if key in item or key in defaults}
+        encoded = orjson.dumps(named)
+        return self.labels.get(encoded) or self._remember(encoded, item_label("k", named))
+
+    def _remember(self, identity: str | bytes, label: str) -> str:
+        if len(self.labels) < MAX_LABELS and len(identity) <= MAX_LABEL_CHARS:
+            self.labels[identity] = label
+        return label
 
 
 UNKNOWN = Shape(DEDUCED, Type(RAW, RAW, RAW))
@@ -139,7 +134,7 @@ def _shape(
     # The shape is cached before its children are built, because they may refer to it. The type is stored, too, so that
     # its id remains unique.
     shapes[identity] = shape, type_
-    if shape.kind == STRUCT:
+    if type_.kind is STRUCT_TYPE:
         for name, inner in type_.fields.items():
             present = root and name in type_.present
             shape.fields[name] = _shape(inner.type, inner, shapes, is_custom=is_custom, root=present)
@@ -147,14 +142,17 @@ def _shape(
                 shape.present[name] = shape.fields[name]
         if type_.item is not None:
             shape.item = _shape(type_.item, None, shapes, is_custom=is_custom)
-    elif shape.kind in (MAP, LIST_MAP, SET):
-        assert type_.item is not None
+    elif type_.item is not None:
         shape.item = _shape(type_.item, None, shapes, is_custom=is_custom)
         shape.keys = tuple(sorted(keys))
         for key in shape.keys:
             field = type_.item.fields.get(key)
             if field is not None and field.default is not None:
                 shape.key_defaults[key] = field.default
+            elif field is not None and shapes is _shapes and key in type_.item.required:
+                shape.key_defaults[key] = (
+                    "" if field.type.kind == STRING else 0
+                )  # openapi-gen makes Go's zero the default
     return shape
 
 

@@ -330,6 +330,10 @@ def _with_integers(value: Any) -> Any:
     return int(value) if isinstance(value, float) and value.is_integer() else value
 
 
+_DIFFERS_IN_YAML = re.compile(rb"\x7f|\xc2[\x80-\x9f]|\xe2\x80[\xa8\xa9]|\xef\xbf[\xbe\xbf]|\\u[dD][89a-fA-F]")
+"""Valid JSON that YAML rejects or reads differently: control characters, Unicode line breaks and escaped surrogates."""
+
+
 async def read_configuration(request: Request, field_validation: str) -> Object:
     """Decodes the YAML or JSON body of a server-side apply. Adds warnings to the request. Raises BadRequest."""
     body = request.body
@@ -339,14 +343,15 @@ async def read_configuration(request: Request, field_validation: str) -> Object:
 
 
 def _read_configuration(body: bytes, field_validation: str) -> tuple[Object, list[str]]:
+    is_json = body[:1] == b"{" and not _DIFFERS_IN_YAML.search(body)
     try:
-        decoded = decode_yaml(body) if body[:1] != b"{" else decode_json(body)
+        decoded = decode_json(body) if is_json else decode_yaml(body)
         if decoded.duplicates:
             decoded = decode_yaml(body)  # its errors have line numbers
     except StatusError as error:
         if error.code != 400:
             raise
-        if body[:1] != b"{":
+        if not is_json:
             raise bad_request(f"error decoding YAML: {error.message}") from None
         try:
             decoded = decode_yaml(body)  # YAML may begin with a brace, too

@@ -11,6 +11,7 @@ from apiserver.objects.meta import (
     LAST_APPLIED,
     Object,
     apply_configuration,
+    check_live,
     deep_copy,
     encode,
     format_time,
@@ -53,6 +54,8 @@ async def apply_object(
     shape = resource.shape
 
     def change(live: Object) -> Object:
+        if resource.is_custom:
+            check_live(shape, live)
         obj, entries = apply_configuration(shape, live, config, writer, force=force)
         obj = deep_copy(obj)
         # Other requests drop nulls from custom resources; here they stay, and the schema rejects them.

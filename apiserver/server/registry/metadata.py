@@ -24,6 +24,7 @@ from apiserver.objects.meta import (
     create_entries,
     deep_copy,
     equal_ignoring_times,
+    find_problems,
     generate_name,
     immutable,
     sorted_json,
@@ -199,7 +200,7 @@ def track_create(resource: Resource, obj: Object, options: WriteOptions, now: st
     Objects with a TTL (events) have none, because managedFields would be nearly half of their size.
     """
     obj["metadata"].pop("managedFields", None)
-    if resource.lifetime_s:
+    if resource.lifetime_s or not _can_track(resource, obj):
         return
     view = resource.from_hub(deep_copy(obj)) if resource.follows_hub else obj
     if resource.has_status:
@@ -214,7 +215,7 @@ def track_update(resource: Resource, obj: Object, old: Object, writer: WriteCont
     metadata = obj["metadata"]
     sent: Any = metadata.get("managedFields")
     entries: list[Object] = []
-    if sent or old["metadata"].get("managedFields"):
+    if (sent or old["metadata"].get("managedFields")) and _can_track(resource, obj, old):
         before, after = old, obj
         if resource.follows_hub:
             before, after = resource.from_hub(deep_copy(old)), resource.from_hub(deep_copy(obj))
@@ -223,6 +224,18 @@ def track_update(resource: Resource, obj: Object, old: Object, writer: WriteCont
         metadata["managedFields"] = entries
     else:
         metadata.pop("managedFields", None)
+
+
+def _can_track(resource: Resource, obj: Object, old: Object | None = None) -> bool:
+    """Returns whether the objects fit their shape. If not, the write drops all managedFields (upstream: UpdateNoErrors).
+
+    Only a custom resource may not fit: it can predate its schema, or have a set of objects.
+    """
+    if not resource.is_custom:
+        return True
+    fields = {key: value for key, value in obj.items() if key != "metadata"}
+    former = {key: value for key, value in (old or {}).items() if key != "metadata" and value is not obj.get(key)}
+    return not any(find_problems(resource.shape, each, allow_duplicates=True) for each in (fields, former))
 
 
 def is_unchanged(obj: Object, old: Object) -> bool:

@@ -40,12 +40,12 @@ def validate_schema(schema: Object, path: str, *, has_status: bool = False) -> l
     causes = _validate_root_with_status(schema, path) if has_status else []
     if schema.get("nullable"):
         causes.append(forbidden(child(path, "nullable"), "nullable cannot be true at the root"))
-    keyword_causes = check_keywords(schema, path)
+    keyword_causes, invalid_paths = check_keywords(schema, path)
     if unsupported := find_unsupported(schema):
         return causes + keyword_causes or [invalid(path, "", unsupported)]
     if blocking := check_structural(schema, path) or _validate_defaults(schema, path):
         return causes + blocking + keyword_causes
-    return causes + keyword_causes + _validate_rules(schema, path, keyword_causes)
+    return causes + keyword_causes + _validate_rules(schema, path, invalid_paths)
 
 
 def _validate_root_with_status(schema: Object, path: str) -> list[Cause]:
@@ -60,18 +60,14 @@ def _validate_root_with_status(schema: Object, path: str) -> list[Cause]:
     return []
 
 
-def _validate_rules(source: Object, path: str, keyword_causes: list[Cause]) -> list[Cause]:
+def _validate_rules(source: Object, path: str, invalid_paths: set[str]) -> list[Cause]:
     """Checks the CEL rules, except those of schemas that contain an invalid keyword."""
     schema = Schema(source)
     if not has_rules(schema):
         return []
     from apiserver.objects.kinds.custom.rule_checks import check_expressions  # noqa: PLC0415 - CEL is slow to load
 
-    def is_reported(cause: Cause) -> bool:
-        owner = cause.field.partition("x-kubernetes-validations[")[0]
-        return not any(each.field.startswith(owner) for each in keyword_causes)
-
-    return [*filter(is_reported, check_expressions(schema, path))]
+    return check_expressions(schema, path, invalid_paths)
 
 
 # Defaults -------------------------------------------------------------------------------------------------------------

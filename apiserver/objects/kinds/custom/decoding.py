@@ -23,6 +23,7 @@ from apiserver.objects.meta import (
     check_dns1035_label,
     child,
     decode_typed,
+    deep_copy,
     invalid,
     missing,
     reencode,
@@ -133,23 +134,32 @@ def has_embedded(schema: Schema) -> bool:
 
 
 def validate_embedded(value: Any, schema: Schema, path: str = "") -> list[Cause]:
-    """Validates decoded embedded objects. They need apiVersion and kind, and valid metadata, which may lack a name."""
+    """Validates embedded objects. They need apiVersion and kind, and valid metadata, which may lack a name."""
     return [cause for where, inner in embedded(value, schema, path) for cause in _validate_resource(inner, where)]
 
 
 def _validate_resource(obj: Object, path: str) -> Causes:
+    """Validates an embedded object. After a server-side apply, it has not been decoded."""
     for key in ("apiVersion", "kind"):
         if key not in obj:
             yield missing(child(path, key))
+        elif not isinstance(obj[key], str):
+            yield invalid(child(path, key), obj[key], "must be a string")
         elif not obj[key]:
             yield invalid(child(path, key), "", "must not be empty")
-    version, kind = obj.get("apiVersion", ""), obj.get("kind", "")
-    if version.count("/") > 1:
+    version, kind = obj.get("apiVersion"), obj.get("kind")
+    if isinstance(version, str) and version.count("/") > 1:
         yield invalid(child(path, "apiVersion"), version, f"unexpected GroupVersion string: {version}")
-    if kind and (errors := check_dns1035_label(kind.lower())):
+    if kind and isinstance(kind, str) and (errors := check_dns1035_label(kind.lower())):
         yield invalid(child(path, "kind"), kind, f"may have mixed case, but should otherwise match: {','.join(errors)}")
     if "metadata" in obj:
-        metadata = {"name": "unnamed", **obj["metadata"]}
+        decoded = {"metadata": deep_copy(obj["metadata"])}
+        try:
+            _decode_metadata(decoded, path, [])
+        except DecodeError as problem:
+            yield invalid(child(path, "metadata"), reencode(obj["metadata"]), str(problem))
+            return
+        metadata = {"name": "unnamed", **decoded["metadata"]}
         yield from validate_metadata(metadata, check_path_segment, "namespace" in metadata, child(path, "metadata"))
         for index, entry in enumerate(metadata.get("managedFields", ())):
             where = at(child(path, "metadata.managedFields"), index)

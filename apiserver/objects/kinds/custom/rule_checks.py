@@ -8,7 +8,7 @@ Upstream: apiextensions-apiserver/pkg/apis/apiextensions/validation.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from typing import NamedTuple
 
 from apiserver.errors import Cause, Causes
@@ -68,10 +68,10 @@ class _Location(NamedTuple):
     is_whole: bool = False
 
 
-def check_expressions(schema: Schema, path: str) -> list[Cause]:
-    """Checks the rules of the schema at `path`."""
+def check_expressions(schema: Schema, path: str, skipped: Container[str] = ()) -> list[Cause]:
+    """Checks the rules of the schema at `path`, except those of the schemas at the `skipped` paths."""
     costs: _Costs = []
-    causes = list(_check(schema, _Location(path, schema, is_whole=True), costs))
+    causes = list(_check(schema, _Location(path, schema, is_whole=True), costs, skipped))
     total = sum(cost for cost, _ in costs)
     if total > MAX_SCHEMA_COST:
         why = "contributed to estimated rule cost total exceeding cost limit for entire OpenAPIv3 schema"
@@ -82,11 +82,11 @@ def check_expressions(schema: Schema, path: str) -> list[Cause]:
     return causes
 
 
-def _check(schema: Schema, location: _Location, costs: _Costs) -> Causes:
+def _check(schema: Schema, location: _Location, costs: _Costs, skipped: Container[str]) -> Causes:
     """Checks the rules of a schema, after those of its nested schemas."""
     for inner, below in _nested(schema, location):
-        yield from _check(inner, below, costs)
-    if not schema.rules:
+        yield from _check(inner, below, costs, skipped)
+    if not schema.rules or location.path in skipped:
         return
     path = child(location.path, "x-kubernetes-validations")
     self_type = None if location.typed is None else type_of(location.typed, is_whole=location.is_whole)

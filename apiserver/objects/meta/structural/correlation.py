@@ -11,16 +11,19 @@ from typing import Any
 
 import orjson
 
+from apiserver.objects.meta.structural.numbers import MAX_INT64
 from apiserver.objects.meta.structural.schema import MAP, Schema
 
 
 def same(left: Any, right: Any) -> bool:
     """Returns whether two values are equal as in Go's reflect.DeepEqual, where 1 is neither true nor 1.0."""
-    if type(left) is not type(right) or left != right:
+    if left != right:
         return False
-    if isinstance(left, dict | list):
-        return orjson.dumps(left, option=orjson.OPT_SORT_KEYS) == orjson.dumps(right, option=orjson.OPT_SORT_KEYS)
-    return True
+    if not isinstance(left, dict | list):
+        return type(left) is type(right) or abs(left) > MAX_INT64  # beyond that, all numbers are floats in Go
+    if orjson.dumps(left, option=orjson.OPT_SORT_KEYS) == orjson.dumps(right, option=orjson.OPT_SORT_KEYS):
+        return True
+    return all(same(left[key], right[key]) for key in (left if isinstance(left, dict) else range(len(left))))
 
 
 def _key_of(item: Any, keys: tuple[str, ...]) -> bytes | None:

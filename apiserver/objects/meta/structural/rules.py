@@ -52,9 +52,10 @@ _EMPTY_TO_BE_STRUCTURAL = {
 }
 
 
-def check_keywords(schema: Object, path: str) -> list[Cause]:
-    """Returns the errors of keywords that Kubernetes does not support, or not in this combination."""
-    return [*_check_node(schema, path, _Place(is_root=True))]
+def check_keywords(schema: Object, path: str) -> tuple[list[Cause], set[str]]:
+    """Returns the errors of keywords that Kubernetes does not support, and the paths of the schemas that contain them."""
+    invalid_paths: set[str] = set()
+    return _check_node(schema, path, _Place(invalid_paths, is_root=True)), invalid_paths
 
 
 def find_unsupported(schema: Object) -> str:
@@ -104,12 +105,20 @@ def _operators(schema: Object) -> Iterable[tuple[str, Object]]:
 class _Place(NamedTuple):
     """The context of a schema. `no_default` is the reason why it may not have a default."""
 
+    invalid_paths: set[str]
     is_root: bool = False
     is_in_metadata: bool = False
     no_default: str = ""
 
 
-def _check_node(schema: Object, path: str, place: _Place) -> Causes:
+def _check_node(schema: Object, path: str, place: _Place) -> list[Cause]:
+    causes = [*_check_keywords(schema, path, place)]
+    if causes:
+        place.invalid_paths.add(path)
+    return causes
+
+
+def _check_keywords(schema: Object, path: str, place: _Place) -> Causes:
     kind = schema.get("type") or ""
     yield from _check_supported(schema, kind, path, place)
     below, additional = place._replace(is_root=False) if place.is_root else place, schema.get("additionalProperties")
@@ -122,7 +131,9 @@ def _check_node(schema: Object, path: str, place: _Place) -> Causes:
     for name, inner in (schema.get("properties") or {}).items():
         inside = below
         if is_resource and name in WHOLE_OBJECT:
-            inside = _Place(False, True, f"in top-level {name}" if place.is_root else place.no_default)
+            inside = _Place(
+                place.invalid_paths, False, True, f"in top-level {name}" if place.is_root else place.no_default
+            )
         yield from _check_node(inner, at(child(path, "properties"), name), inside)
     for name, inner in _operators(schema):
         yield from _check_node(inner, child(path, name), below)

@@ -10,6 +10,7 @@ from __future__ import annotations
 from typing import Any
 
 from apiserver.objects.meta.schema import (
+    ANY_SCALAR,
     BOOLEAN,
     DOUBLE,
     INT64,
@@ -25,7 +26,7 @@ from apiserver.objects.meta.schema import MAP as MAP_TYPE
 from apiserver.objects.meta.structural.schema import ATOMIC, Schema
 
 _SCALARS = {"string": STRING, "integer": INT64, "number": DOUBLE, "boolean": BOOLEAN}
-_PRIMITIVES = {kind: Type(kind, kind, kind) for kind in PRIMITIVES}
+_PRIMITIVES = {kind: Type(kind, kind, kind) for kind in (*PRIMITIVES, ANY_SCALAR)}
 
 
 def build_type(schema: Schema, kind: str, object_meta: Type) -> Type:
@@ -58,12 +59,14 @@ def _options(schema: Schema) -> dict[str, Any]:
         return {"l": schema.list_type or ATOMIC, "m": schema.list_keys}
     if schema.map_type == ATOMIC:
         return {"l": ATOMIC}
-    return {"d": schema.default} if schema.has_default and schema.type in _SCALARS else {}
+    return {"d": schema.default} if schema.has_default and schema.type != "object" else {}
 
 
 def _type(schema: Schema, name: str, object_meta: Type, preserve: bool) -> Type:
     """Builds the type of a value. Unlike in pruning, x-kubernetes-preserve-unknown-fields holds at any depth below it."""
     preserve = preserve or schema.preserve
+    if schema.type == "string" and schema.format not in ("", "byte"):  # upstream: convertPrimitive
+        return _PRIMITIVES[ANY_SCALAR]
     if schema.type in _SCALARS:
         return _PRIMITIVES[_SCALARS[schema.type]]
     if schema.type == "array" and schema.items is not None:
@@ -74,8 +77,6 @@ def _type(schema: Schema, name: str, object_meta: Type, preserve: bool) -> Type:
         return _PRIMITIVES[RAW]
     if schema.properties or schema.embedded or (schema.has_additional and not schema.allows_additional):
         return _struct(schema, name, object_meta, preserve)
-    if schema.preserve and schema.additional is None and schema.map_type != ATOMIC:
-        return _PRIMITIVES[RAW]
     item = (
         _PRIMITIVES[RAW]
         if schema.additional is None

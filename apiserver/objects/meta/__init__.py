@@ -107,7 +107,14 @@ from apiserver.objects.meta.objects import (
     set_field,
     split_api_version,
 )
-from apiserver.objects.meta.offloading import LARGE_BYTES, offload, yaml_weight
+from apiserver.objects.meta.offloading import (
+    LARGE_BYTES,
+    TooSlowError,
+    is_tentative,
+    offload,
+    offload_if_slow,
+    yaml_weight,
+)
 from apiserver.objects.meta.overlay import overlay
 from apiserver.objects.meta.patches import json_patch, merge_patch
 from apiserver.objects.meta.quantity import (

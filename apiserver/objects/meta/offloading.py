@@ -7,10 +7,12 @@ threads run, too (yaml_reader.py). There are only two threads, because they comp
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextvars import ContextVar
 from typing import ParamSpec, TypeVar
 
 from kvcluster.process.thread_pool import TransientThreadPool
 
+A = TypeVar("A")
 P = ParamSpec("P")
 T = TypeVar("T")
 
@@ -18,6 +20,11 @@ LARGE_BYTES = 64 * 1024
 """The size up to which JSON is decoded and validated in a few milliseconds."""
 
 _threads = TransientThreadPool(2, "large-object")
+_is_tentative = ContextVar("is_tentative", default=False)
+
+
+class TooSlowError(Exception):
+    """A function that `offload_if_slow` has called on the event loop needs a thread."""
 
 
 def yaml_weight(body: bytes) -> int:
@@ -30,3 +37,24 @@ async def offload(size_bytes: int, function: Callable[P, T], *arguments: P.args,
     if size_bytes <= LARGE_BYTES:
         return function(*arguments, **named)
     return await _threads.run(lambda: function(*arguments, **named))
+
+
+async def offload_if_slow(size_bytes: int, function: Callable[[A], T], argument: A) -> T:
+    """Works like `offload`, for a function without side effects whose time does not depend on the size alone.
+
+    While `is_tentative`, the function may raise TooSlowError. It is then called again, in a thread.
+    """
+    if size_bytes <= LARGE_BYTES:
+        token = _is_tentative.set(True)
+        try:
+            return function(argument)
+        except TooSlowError:
+            pass
+        finally:
+            _is_tentative.reset(token)
+    return await _threads.run(lambda: function(argument))
+
+
+def is_tentative() -> bool:
+    """Returns whether `offload_if_slow` has called the current function on the event loop."""
+    return _is_tentative.get()

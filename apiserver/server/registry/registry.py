@@ -36,7 +36,16 @@ from apiserver.errors import (
     too_large,
 )
 from apiserver.objects.kinds import Catalog, Resource, Validator
-from apiserver.objects.meta import LARGE_BYTES, RATCHETED, STRICT_ERRORS, Object, deep_copy, format_time, offload
+from apiserver.objects.meta import (
+    LARGE_BYTES,
+    RATCHETED,
+    STRICT_ERRORS,
+    Object,
+    deep_copy,
+    format_time,
+    offload,
+    offload_if_slow,
+)
 from apiserver.server.admission import (
     CREATE,
     DELETE,
@@ -335,7 +344,7 @@ class Registry(ServedResources):
     ) -> Stored | None:
         resource, obj = attributes.resource, attributes.obj
         if resource.effort is not None:  # a schema, which may take long
-            causes = await offload(resource.effort(obj), find_causes, obj)
+            causes = await offload_if_slow(resource.effort(obj), find_causes, obj)
         elif len(obj["metadata"].get("labels") or ()) > MANY_LABELS:
             causes = await offload(LARGE_BYTES + 1, find_causes, obj)
         else:

@@ -4,11 +4,15 @@
 or, with optionalOldSelf, always. If another rule is violated by a value that did not change, that is only a warning
 (ratcheting).
 
+Values that have passed their rules are remembered with the cost, so that the unchanged parts of an update, and the parts that
+many objects have in common, are charged but not evaluated again.
+
 Upstream: apiextensions-apiserver/pkg/apiserver/schema/cel.
 """
 
 from __future__ import annotations
 
+from functools import cached_property
 from typing import Any, NamedTuple
 
 from apiserver.errors import Cause
@@ -18,12 +22,14 @@ from apiserver.objects.kinds.custom.validation_rule import ValidationRule
 from apiserver.objects.meta import (
     RATCHETED,
     Object,
+    TooSlowError,
     at,
     child,
     duplicate,
     forbidden,
     invalid,
     invalid_without_value,
+    is_tentative,
     missing,
     sorted_json,
 )
@@ -37,15 +43,17 @@ from apiserver.objects.meta.cel import (
 )
 from apiserver.objects.meta.cel.functions.strings import trim
 from apiserver.objects.meta.codec import go_quote
-from apiserver.objects.meta.structural import Schema, has_rules, is_unchanged, old_items, same
+from apiserver.objects.meta.structural import Schema, has_rules, is_unchanged, old_items
 
 _ROOT = "<nil>"
 """The path of the whole resource in errors."""
 _NO_BUDGET = "failed due to running out of cost budget, no further validation rules will be run"
 _TOO_EXPENSIVE = "no further validation rules will be run due to call cost exceeds limit for"
 MAX_MESSAGE_BYTES = 5_120
-MAX_KNOWN_VALID = 10_000
-"""How many valid resources a schema remembers. Then it forgets all, and their next updates evaluate every rule."""
+MAX_PASSED = 20_000
+"""The number of valid values that are remembered for one version of a CRD. When it is reached, all are forgotten."""
+QUICK_COST = 10_000
+"""The cost of rules that take a few milliseconds. More expensive ones are evaluated in a thread."""
 
 
 class _Variables(dict[str, Any]):
@@ -74,95 +82,120 @@ class _Variables(dict[str, Any]):
         return value
 
 
-class _Change(NamedTuple):
-    """The nearest value that has an old value, by which errors are ratcheted.
+class _Run(NamedTuple):
+    """The state of one validation.
 
-    `is_old_valid` means that the old resource is known to pass all rules, so that unchanged values can be skipped.
-    `ratchets` is false for defaults.
+    Attributes:
+        passed: The costs of the values that are known to be valid, by their fingerprints.
+        ratchets: Whether violations in unchanged values are only warnings. It is false for defaults.
     """
 
-    value: Any
-    old: Any
-    schema: Schema
-    is_old_valid: bool
+    budget: Budget
+    passed: dict[int, int]
     ratchets: bool = True
 
 
-def _fingerprint(obj: Object) -> int:
-    """Returns a hash of all that rules can read of a resource."""
-    return hash(sorted_json({**obj, "metadata": obj.get("metadata", {}).get("name")}))
+_Change = tuple[Any, Any, Schema]
+"""The nearest value that has an old value, that old value, and their schema. Errors are ratcheted if the two are equal."""
 
 
 class Expressions:
-    """The compiled rules of a schema and of its nested schemas."""
+    """The rules of a schema and of its nested schemas. They are compiled when a value first needs them.
 
-    def __init__(self, schema: Schema, rules: list[ValidationRule], nested: dict[str, Expressions]) -> None:
-        self.is_quick: bool = all(rule.is_quick for rule in rules) and all(each.is_quick for each in nested.values())
-        self._schema = schema
-        self._rules = rules
-        self._uses_old = any(rule.uses_old for rule in rules)
-        self._nested = nested  # by property; "{}" for every value of a map, "[]" for every item of a list
-        self._valid: set[int] = set()  # the fingerprints of resources that passed all rules
+    Args:
+        schema: The schema with the rules.
+        typed: The schema that gives `self` its type.
+        nested: The rules of nested schemas by property; "{}" for every value of a map, "[]" for every item of a list.
+        is_whole: Whether the schema is a resource root.
+    """
+
+    def __init__(self, schema: Schema, typed: Schema, nested: dict[str, Expressions], *, is_whole: bool) -> None:
+        self._declared = schema
+        self._schema = typed
+        self._nested = nested
+        self._is_whole = is_whole
+        self._passed: dict[int, int] = {}
+        self._may_read_old: bool = any("oldSelf" in (rule.get("rule") or "") for rule in schema.rules) or any(
+            each._may_read_old for each in nested.values()
+        )
+
+    @cached_property
+    def _rules(self) -> list[ValidationRule]:
+        sources = self._declared.rules
+        self_type = (type_of(self._schema, is_whole=self._is_whole) if sources else None) or DYN
+        return [ValidationRule(source, self._declared, self_type) for source in sources]
+
+    @cached_property
+    def _uses_old(self) -> bool:
+        return any(rule.uses_old for rule in self._rules)
 
     def validate(self, obj: Object, old: Object | None) -> list[Cause]:
-        """Evaluates the rules for a resource. `old` is the stored object, or None on create."""
-        is_old_valid = old is not None and _fingerprint(old) in self._valid
-        causes = self._validate(obj, old, "", Budget(), _Change(obj, old, self._schema, is_old_valid), is_whole=True)
-        if not causes:
-            if len(self._valid) >= MAX_KNOWN_VALID:
-                self._valid.clear()
-            self._valid.add(_fingerprint(obj))
+        """Evaluates the rules for a resource. `old` is the stored object, or None on create.
+
+        Raises TooSlowError if the call `is_tentative` and the rules cost more than QUICK_COST.
+        """
+        budget = Budget(QUICK_COST, QUICK_COST) if is_tentative() else Budget()
+        causes = self._validate(obj, old, "", _Run(budget, self._passed), (obj, old, self._schema))
+        if budget.left < 0 and is_tentative():
+            raise TooSlowError
         return causes
 
     def validate_default(self, value: Any, path: str) -> list[Cause]:
         """Evaluates the rules for a default, as for an update that keeps it, and then as for a create."""
-        change = _Change(value, None, self._schema, is_old_valid=False, ratchets=False)
-        return self._validate(value, value, path, Budget(), change) or self._validate(
-            value, None, path, Budget(), change
-        )
 
-    def _validate(
-        self, value: Any, old: Any, path: str, budget: Budget, change: _Change, *, is_whole: bool = False
-    ) -> list[Cause]:
-        """Evaluates the rules for a value. `old` is its previous value, or None. Missing values are skipped."""
-        if value is None or (not self._rules and not self._nested) or budget.left < 0:
+        def validate(old: Any) -> list[Cause]:
+            return self._validate_once(value, old, path, _Run(Budget(), {}, ratchets=False), (value, old, self._schema))
+
+        return validate(value) or validate(None)
+
+    def _validate_once(self, value: Any, old: Any, path: str, run: _Run, change: _Change) -> list[Cause]:
+        """Works like `_validate`, but only charges the cost of a value that has passed before. Skips missing values."""
+        budget, passed = run.budget, run.passed
+        before = budget.left
+        if value is None or before < 0:
             return []
-        nested, schema = self._nested, self._schema
-        if old is not None:
-            change = _Change(value, old, schema, change.is_old_valid, change.ratchets)
-        is_valid = change.is_old_valid and old is not None and same(value, old)
-        causes = self._evaluate(value, old, path, budget, change, is_whole, is_valid)
-        if isinstance(value, dict):
-            former = old if isinstance(old, dict) else {}
-            for key, inner in value.items():
-                found = nested.get(key) if key in schema.properties else nested.get("{}")
-                if found is not None:
-                    where = child(path, key) if key in schema.properties else at(path, key)
-                    causes += found._validate(inner, former.get(key), where, budget, change)
-        elif isinstance(value, list) and "[]" in nested:
-            for index, (item, before) in enumerate(zip(value, old_items(value, old, schema), strict=True)):
-                if before is not None or not is_valid:
-                    causes += nested["[]"]._validate(item, before, at(path, index), budget, change)
+        fingerprint = hash((self, sorted_json((value, old) if self._may_read_old else value)))
+        cost = passed.get(fingerprint)
+        if cost is not None and cost <= before:
+            budget.left -= cost
+            return []
+        causes = self._validate(value, old, path, run, change)
+        if not causes:
+            if len(passed) >= MAX_PASSED:
+                passed.clear()
+            passed[fingerprint] = before - budget.left
         return causes
 
-    def _evaluate(
-        self, value: Any, old: Any, path: str, budget: Budget, change: _Change, is_whole: bool, is_valid: bool
-    ) -> list[Cause]:
-        """Evaluates the rules of this schema. `is_valid` means that the value has passed them before."""
+    def _validate(self, value: Any, old: Any, path: str, run: _Run, change: _Change) -> list[Cause]:
+        """Evaluates the rules for a value and for those in it. `old` is its previous value, or None."""
+        nested, schema = self._nested, self._schema
+        if old is not None:
+            change = value, old, schema
+        causes = self._evaluate(value, old, path, run, change) if self._rules else []
+        if nested and type(value) is dict:
+            former = old if type(old) is dict else {}
+            for key, inner in value.items():
+                found = nested.get(key if key in schema.properties else "{}")
+                if found is not None:
+                    where = child(path, key) if key in schema.properties else at(path, key)
+                    causes += found._validate_once(inner, former.get(key), where, run, change)
+        elif "[]" in nested and type(value) is list:
+            for index, before in enumerate(old_items(value, old, schema)):
+                causes += nested["[]"]._validate_once(value[index], before, at(path, index), run, change)
+        return causes
+
+    def _evaluate(self, value: Any, old: Any, path: str, run: _Run, change: _Change) -> list[Cause]:
+        """Evaluates the rules of this schema."""
         causes = []
-        data: _Variables | None = None
+        data = _Variables(value, old if self._uses_old else None, self._schema, self._is_whole)
         for rule in self._rules:
             if rule.uses_old and old is None and not rule.is_optional:
                 continue
-            if is_valid and not rule.uses_old:
-                continue
-            if data is None:
-                data = _Variables(value, old if self._uses_old else None, self._schema, is_whole)
-            cause = _evaluate_rule(rule, data, path, budget, change)
+            cause = _evaluate_rule(rule, data, path, run, change)
             if cause is not None:
                 causes.append(cause)
-            if budget.left < 0:
-                break
+                if run.budget.left < 0:
+                    break
         return causes
 
 
@@ -186,13 +219,12 @@ def compile_rules(schema: Schema, *, is_whole: bool = True, typed: Schema | None
     for name, inner in (("{}", schema.additional), ("[]", schema.items)):
         if inner is not None and has_rules(inner):
             nested[name] = compile_rules(inner, is_whole=False)
-    self_type = (type_of(typed, is_whole=is_whole) if schema.rules else None) or DYN
-    return Expressions(typed, [ValidationRule(source, schema, self_type) for source in schema.rules], nested)
+    return Expressions(schema, typed, nested, is_whole=is_whole)
 
 
-def _evaluate_rule(rule: ValidationRule, data: _Variables, path: str, budget: Budget, change: _Change) -> Cause | None:
+def _evaluate_rule(rule: ValidationRule, data: _Variables, path: str, run: _Run, change: _Change) -> Cause | None:
     """Evaluates a rule. Returns None if it holds, and otherwise the cause. Evaluation errors are never ratcheted."""
-    program = rule.condition.program
+    program, budget = rule.condition.program, run.budget
     if program is None:
         return invalid(path or _ROOT, data.schema.type, f"rule compile error: {rule.condition.error}")
     try:
@@ -201,7 +233,7 @@ def _evaluate_rule(rule: ValidationRule, data: _Variables, path: str, budget: Bu
     except (CostError, EvaluationError) as error:
         return invalid(path or _ROOT, data.schema.type, _describe_error(error, rule, budget))
     cause = _violation(rule, data, (child(path, rule.field_path) if rule.field_path else path) or _ROOT, budget)
-    is_ratcheted = change.ratchets and not rule.uses_old and is_unchanged(change.value, change.old, change.schema)
+    is_ratcheted = run.ratchets and not rule.uses_old and is_unchanged(*change)
     return cause._replace(reason=RATCHETED) if is_ratcheted else cause
 
 

@@ -32,7 +32,6 @@ from apiserver.objects.kinds.metadata import validate_metadata, validate_metadat
 from apiserver.objects.kinds.resource import ALL_VERBS, HubConversion, Resource, ScalePaths, Subresource, field_reader
 from apiserver.objects.kinds.strategy import keep_status, restore
 from apiserver.objects.meta import (
-    LARGE_BYTES,
     Object,
     Type,
     check_dns1123_subdomain,
@@ -266,8 +265,7 @@ class VersionRules:
 
     def effort(self, obj: Object) -> int:
         """Estimates the cost of validating the object, as `Resource.effort` requires."""
-        size = len(encode(obj)) * self._weight
-        return size if self.expressions is None or self.expressions.is_quick else max(size, LARGE_BYTES + 1)
+        return len(encode(obj)) * self._weight
 
     def validate(self, obj: Object, old: Object | None = None) -> list[Cause]:
         """Validates a custom resource. On an update, most invalid values that are unchanged pass (ratcheting)."""
@@ -294,8 +292,8 @@ class VersionRules:
 
     def _validate_lists_and_rules(self, obj: Object, old: Object | None, causes: list[Cause]) -> list[Cause]:
         """Returns `causes`, followed by the errors of duplicate items and of CEL rules."""
-        duplicates = [*find_duplicates(obj, self.schema)]
-        if duplicates and (old is None or not any(find_duplicates(old, self.schema))):
+        duplicates = find_duplicates(obj, self.schema)
+        if duplicates and (old is None or not find_duplicates(old, self.schema)):
             causes += duplicates
         if self.expressions is None:
             return causes

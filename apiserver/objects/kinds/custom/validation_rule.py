@@ -96,12 +96,6 @@ class ValidationRule:
         """The text by which errors refer to the rule."""
         return self.message or self.expression
 
-    @property
-    def is_quick(self) -> bool:
-        """Whether the rule is cheap to evaluate, even for large objects."""
-        programs = (self.condition.program, self.message_expression.program)
-        return all(program is None or program.is_quick for program in programs)
-
 
 def _compile(expression: str, variables: dict[str, CelType], errors: _Errors) -> Compiled:
     """Compiles an expression (compileRule). Its type must be exactly the wanted one; dyn is not accepted."""

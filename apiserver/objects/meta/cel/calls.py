@@ -37,7 +37,7 @@ from apiserver.objects.meta.cel.values import (
     no_overload,
     type_name,
 )
-from apiserver.objects.meta.structural.patterns import compile_pattern
+from apiserver.objects.meta.structural.patterns import compile_pattern, has_match
 
 Step = Callable[[Evaluation], Any]
 """A compiled node: a closure that returns the node's value."""
@@ -267,7 +267,7 @@ def build_constant_match(target: Step, pattern: str, *, is_method: bool) -> Step
         cost = search(text, size)
         run.spend(cost if is_method else 1)
         run.work(cost)
-        return compiled.search(text.encode()) is not None
+        return has_match(compiled, text)
 
     return matches
 

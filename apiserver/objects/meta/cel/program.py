@@ -5,7 +5,6 @@ Upstream: cel-go's cel.Program.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 from typing import Any
 
@@ -30,11 +29,6 @@ MAX_WORK = 20_000_000
 
 An expression that exceeds this limit is cancelled like one that exceeds its cost limit.
 """
-MAX_QUICK = 1_000
-"""Maximum length of an expression that `is_quick`, in characters."""
-
-_SLOW = re.compile(r"\b(distinct|sets|findAll|range)\b")
-"""Functions whose time can grow with the square of the data, or without any data."""
 
 
 class Budget:
@@ -42,9 +36,9 @@ class Budget:
 
     __slots__ = ("left", "work_left")
 
-    def __init__(self, left: int = MAX_TOTAL_COST) -> None:
+    def __init__(self, left: int = MAX_TOTAL_COST, max_work: int = MAX_WORK) -> None:
         self.left = left
-        self.work_left: float = min(left * WORK_FACTOR, MAX_WORK)
+        self.work_left: float = min(left * WORK_FACTOR, max_work)
 
 
 class Program:
@@ -58,11 +52,6 @@ class Program:
         self.type = node.type
         self._run = builder.build(node)
         self._slots = builder.slots
-
-    @property
-    def is_quick(self) -> bool:
-        """Whether evaluation takes at most a few milliseconds: the expression is short, without macros or slow functions."""
-        return not self._slots and len(self.source) <= MAX_QUICK and not _SLOW.search(self.source)
 
     def evaluate(self, data: dict[str, Any], budget: Budget) -> Any:
         """Evaluates the program with the variables in `data`. Raises EvaluationError, or CostError above a cost limit."""

@@ -2,6 +2,7 @@
 
 schema, rules        read a schema, and check the schema itself
 values, lists        validate objects
+screening            recognizes valid values quickly
 numbers              validates the limits of numbers
 correlation          compares updated values with the old ones
 defaulting, pruning  set defaults, and remove unknown fields

@@ -12,6 +12,7 @@ Upstream: apiextensions-apiserver/pkg/apiserver/schema/defaulting.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any
 
 import orjson
@@ -22,22 +23,25 @@ from apiserver.objects.meta.structural.schema import Schema
 
 def set_defaults(value: Any, schema: Schema) -> None:
     """Sets the schema's defaults in the value, in place."""
-    if isinstance(value, dict):
-        for key, field in schema.properties.items():
-            if key not in value and field.has_default:
+    if type(value) is dict:
+        for key, field in schema.defaulted.items():
+            if field.has_default and value.get(key) is None and not (field.nullable and key in value):
                 value[key] = deep_copy(field.default)
-        for key, inner in list(value.items()):
-            found = schema.properties.get(key) or schema.additional
-            if found is None:
-                continue
-            if inner is None and found.has_default and not found.nullable:
-                inner = value[key] = deep_copy(found.default)
-            set_defaults(inner, found)
-    elif isinstance(value, list) and schema.items is not None:
-        for index, item in enumerate(value):
-            if item is None and not schema.items.nullable and schema.items.has_default:
-                item = value[index] = deep_copy(schema.items.default)
-            set_defaults(item, schema.items)
+            if field.holds_defaults and key in value:
+                set_defaults(value[key], field)
+        if schema.additional is not None:
+            _default_elements(value, value.keys() - schema.properties.keys(), schema.additional)
+    elif type(value) is list and schema.items is not None:
+        _default_elements(value, range(len(value)), schema.items)
+
+
+def _default_elements(values: Any, keys: Iterable[str | int], schema: Schema) -> None:
+    """Sets the defaults of the values of a map, or of the items of a list."""
+    for key in keys:
+        if values[key] is None and schema.has_default and not schema.nullable:
+            values[key] = deep_copy(schema.default)
+        if schema.holds_defaults:
+            set_defaults(values[key], schema)
 
 
 def drop_nulls(value: Any, schema: Schema) -> None:

@@ -5,11 +5,10 @@ Upstream: apiextensions-apiserver/pkg/apiserver/schema/listtype.
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Hashable
 from typing import Any
 
-from apiserver.errors import Causes
+from apiserver.errors import Cause, Causes
 from apiserver.objects.meta.causes import at, child, duplicate, invalid
 from apiserver.objects.meta.codec import encode, reencode
 from apiserver.objects.meta.structural.schema import MAP, SET, Schema
@@ -17,39 +16,31 @@ from apiserver.objects.meta.structural.schema import MAP, SET, Schema
 _NO_KEY = object()
 
 
-def find_duplicates(value: Any, schema: Schema, path: str = "") -> Causes:
-    """Yields one cause for each duplicate item, with the path of its second occurrence."""
-    if not _has_unique_lists(schema):
-        return
-    if isinstance(value, dict):
+def find_duplicates(value: Any, schema: Schema, path: str = "") -> list[Cause]:
+    """Returns one cause for each duplicate item, with the path of its second occurrence."""
+    causes: list[Cause] = []
+    if type(value) is dict:
         for key, inner in value.items():
-            if isinstance(inner, dict | list):
-                if key in schema.properties:
-                    yield from find_duplicates(inner, schema.properties[key], child(path, key))
-                elif schema.additional is not None:
-                    yield from find_duplicates(inner, schema.additional, at(path, key))
-    elif isinstance(value, list):
+            found = schema.properties.get(key, schema.additional)
+            if found is not None and found.holds_unique:
+                causes += find_duplicates(inner, found, child(path, key) if key in schema.properties else at(path, key))
+    elif type(value) is list:
         if schema.list_type == SET:
-            yield from _duplicates(value, value, path)
+            causes += _duplicates(value, value, path)
         elif schema.list_type == MAP:
-            yield from _duplicate_keys(value, schema.list_keys, path)
-        if schema.items is not None:
+            causes += _duplicate_keys(value, schema.list_keys, path)
+        if schema.items is not None and schema.items.holds_unique:
             for index, item in enumerate(value):
-                if isinstance(item, dict | list):
-                    yield from find_duplicates(item, schema.items, at(path, index))
-
-
-def _has_unique_lists(schema: Schema) -> bool:
-    """Whether the schema, or one inside it, is for a set or a map."""
-    if schema.holds_unique is None:
-        schema.holds_unique = schema.list_type in (SET, MAP) or any(map(_has_unique_lists, schema.children))
-    return schema.holds_unique
+                causes += find_duplicates(item, schema.items, at(path, index))
+    return causes
 
 
 def _duplicate_keys(items: list[Any], keys: tuple[str, ...], path: str) -> Causes:
     for index, item in enumerate(items):
         if item is not None and not isinstance(item, dict):
             return [invalid(at(path, index), item, "must be an object for an array of list-type map")]
+    if len(items) < 2:
+        return []
     found = [{key: item[key] for key in keys if key in item} if item else {} for item in items]
     # A single key is compared as a scalar.
     return _duplicates(found, [each.get(keys[0], _NO_KEY) for each in found] if len(keys) == 1 else found, path)
@@ -57,9 +48,9 @@ def _duplicate_keys(items: list[Any], keys: tuple[str, ...], path: str) -> Cause
 
 def _duplicates(items: list[Any], compared: list[Any], path: str) -> Causes:
     """Yields the errors for `items`, of which each is represented by the value at the same index of `compared`."""
-    seen: Counter[Hashable] = Counter()
+    seen: dict[Hashable, int] = {}
     for index, identity in enumerate(map(_identity, compared)):
-        seen[identity] += 1
+        seen[identity] = seen.get(identity, 0) + 1
         if seen[identity] == 2:
             yield duplicate(at(path, index), reencode(items[index]))
 

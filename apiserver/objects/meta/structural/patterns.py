@@ -9,10 +9,13 @@ Upstream: Go's package regexp.
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 from typing import Any
 
 MAX_PATTERN = 20_000
 """Maximum length of a pattern, in characters."""
+MAX_CACHED_MATCHES, MAX_CACHED_CHARS = 4096, 128
+"""The number and length of strings whose results `has_match` caches. The least recently used result is evicted."""
 
 # Go's message for each error of RE2.
 _GO_MESSAGES = {
@@ -63,6 +66,19 @@ def compile_pattern(pattern: str) -> Any:
         raise PatternError(f"error parsing regexp: {_GO_MESSAGES.get(message, message)}: `{where}`") from None
     except UnicodeEncodeError:
         raise PatternError("error parsing regexp: invalid UTF-8") from None
+
+
+def has_match(regex: Any, text: str) -> bool:
+    """Returns whether a compiled pattern matches any part of the text."""
+    return _cached_search(regex, text) if len(text) <= MAX_CACHED_CHARS else _search(regex, text)
+
+
+def _search(regex: Any, text: str) -> bool:
+    return regex.search(text.encode()) is not None
+
+
+# Names, kinds and the like recur in most objects, and the Python wrapper of RE2 takes longer than the match itself.
+_cached_search = lru_cache(MAX_CACHED_MATCHES)(_search)
 
 
 def _for_re2(pattern: str) -> str:

@@ -23,42 +23,47 @@ def prune(value: Any, schema: Schema, unknown: list[str], *, is_whole: bool = Fa
 
     `is_whole` means that the value is a resource, with apiVersion, kind and metadata.
     """
-    _prune(value, schema, unknown, path, is_whole=is_whole)
+    if type(value) is dict:
+        _prune_map(value, schema, unknown, path, False, is_whole)
+    elif type(value) is list:
+        _prune_list(value, schema, unknown, path, False)
 
 
-def _prune(
-    value: Any, schema: Schema, unknown: list[str], path: str, *, is_whole: bool = False, preserve: bool = False
-) -> None:
-    """Prunes a value. `preserve` is true for the items of a list that preserves unknown fields (skipPrune)."""
+def _prune_list(value: list[Any], schema: Schema, unknown: list[str], path: str, preserve: bool) -> None:
+    """Prunes a list. `preserve` is true for the items of a list that preserves unknown fields (skipPrune)."""
     preserve, path = preserve or schema.preserve, path[:MAX_PATH_CHARS]
-    if isinstance(value, dict):
-        _prune_map(value, schema, unknown, path, is_whole or schema.embedded, preserve)
-    elif isinstance(value, list):
-        if schema.items is not None:
-            for index, item in enumerate(value):
-                _prune(item, schema.items, unknown, f"{path}[{index}]", preserve=preserve)
-        elif not preserve:
+    if schema.items is None:
+        if not preserve:
             _drop_all(value, unknown, path)
+        return
+    for index, item in enumerate(value):
+        if type(item) is dict:
+            _prune_map(item, schema.items, unknown, f"{path}[{index}]", preserve)
+        elif type(item) is list:
+            _prune_list(item, schema.items, unknown, f"{path}[{index}]", preserve)
 
 
 def _prune_map(
-    value: dict[str, Any], schema: Schema, unknown: list[str], path: str, is_whole: bool, preserve: bool
+    value: dict[str, Any], schema: Schema, unknown: list[str], path: str, preserve: bool, is_whole: bool = False
 ) -> None:
-    properties = schema.properties
-    additional = schema.additional
+    properties, additional = schema.properties, schema.additional
+    is_whole = is_whole or schema.embedded
+    prefix = f"{path[:MAX_PATH_CHARS]}." if path else ""
     dropped = []
     for key, inner in value.items():
         if is_whole and key in WHOLE_OBJECT:
             continue
-        found = properties.get(key) or additional
+        found = properties.get(key, additional)
         if found is not None:
-            if isinstance(inner, dict | list):
-                _prune(inner, found, unknown, f"{path}.{key}" if path else key)
+            if type(inner) is dict:
+                _prune_map(inner, found, unknown, prefix + key, False)
+            elif type(inner) is list:
+                _prune_list(inner, found, unknown, prefix + key, False)
         elif schema.has_additional:
-            _drop_all(inner, unknown, f"{path}.{key}" if path else key)
-        elif not preserve:
+            _drop_all(inner, unknown, prefix + key)
+        elif not preserve and not schema.preserve:
             if len(unknown) < MAX_UNKNOWN:
-                unknown.append(f"{path}.{key}" if path else key)
+                unknown.append(prefix + key)
             dropped.append(key)
     for key in dropped:
         del value[key]

@@ -9,6 +9,7 @@ Upstream: apiextensions-apiserver/pkg/apiserver/schema (Structural).
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from typing import Any
 
@@ -33,16 +34,19 @@ class Schema:
         matches_format: The predicate of a known string format, or None.
         allows_additional: Whether additional properties are allowed.
         holds_embedded: Whether the schema has an embedded resource at any depth. None until it is computed.
-        holds_unique: Whether it has a list of type `set` or `map` at any depth. None until it is computed.
+        holds_unique: Whether it has a list of type `set` or `map` at any depth.
+        holds_defaults: Whether a field or an item has a default, at any depth.
+        defaulted: The properties that have a default, or hold one.
+        screen: The predicate of `screening`. None until it is built.
     """
 
     __slots__ = (
-        "additional", "all_of", "allows_additional", "any_of", "checked_format", "default", "embedded", "enum",
+        "additional", "all_of", "allows_additional", "any_of", "checked_format", "default", "defaulted", "embedded", "enum",
         "exclusive_maximum", "exclusive_minimum", "format", "has_additional", "has_default", "has_operators",
-        "holds_embedded", "holds_unique", "int_or_string", "items", "list_keys", "list_type", "map_type",
+        "holds_defaults", "holds_embedded", "holds_unique", "int_or_string", "items", "list_keys", "list_type", "map_type",
         "matches_format", "max_items", "max_length", "max_properties", "maximum", "min_items", "min_length",
         "min_properties", "minimum", "multiple_of", "not_", "nullable", "one_of", "pattern", "preserve", "properties",
-        "regex", "required", "rules", "source", "type", "types",
+        "regex", "required", "rules", "screen", "source", "type", "types",
     )  # fmt: skip
 
     def __init__(self, source: Object, *, is_for_defaults: bool = False) -> None:
@@ -51,7 +55,7 @@ class Schema:
         parse = partial(Schema, is_for_defaults=is_for_defaults)
         self.source = source
         self.holds_embedded: bool | None = None
-        self.holds_unique: bool | None = None
+        self.screen: Callable[[Any], bool] | None = None
         self.type: str = get("type") or ""
         self.int_or_string = bool(get("x-kubernetes-int-or-string"))
         self.types: tuple[str, ...] = (self.type,) if self.type else ()
@@ -102,6 +106,18 @@ class Schema:
                 self.regex = compile_pattern(self.pattern)
             except PatternError:
                 pass  # reported by `rules`
+        self._summarize_children()
+
+    def _summarize_children(self) -> None:
+        """Records what the nested schemas have, so that walks through a value can skip the other fields."""
+        self.holds_unique: bool = self.list_type in (SET, MAP)
+        self.holds_defaults: bool = False
+        for each in self.children:
+            self.holds_unique |= each.holds_unique
+            self.holds_defaults |= each.has_default or each.holds_defaults
+        self.defaulted = {
+            name: each for name, each in self.properties.items() if each.has_default or each.holds_defaults
+        }
 
     @property
     def children(self) -> list[Schema]:

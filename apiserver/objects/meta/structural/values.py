@@ -29,7 +29,9 @@ from apiserver.objects.meta.causes import (
 from apiserver.objects.meta.codec import reencode
 from apiserver.objects.meta.structural.correlation import is_unchanged, old_items, same
 from apiserver.objects.meta.structural.numbers import MAX_INT64, check_number, is_whole, to_int64
+from apiserver.objects.meta.structural.patterns import has_match
 from apiserver.objects.meta.structural.schema import Schema
+from apiserver.objects.meta.structural.screening import build_screen
 
 NIL_PATH = "<nil>"
 _ABSENT = object()
@@ -40,16 +42,26 @@ _NEVER_RATCHETED = ("apiVersion", "kind")
 
 def find_causes(value: Any, schema: Schema, prefix: str = "") -> list[Cause]:
     """Returns all validation errors of a value. Their fields begin with `prefix`; the paths in their messages do not."""
-    return _with_prefix(_attempt(value, schema, "").causes, prefix)
+    return [] if _passes_screen(value, schema) else _with_prefix(_attempt(value, schema, "").causes, prefix)
 
 
 def find_causes_of_change(value: Any, old: Any, schema: Schema, prefix: str = "") -> list[Cause]:
     """Returns the validation errors of an updated value, without those in unchanged fields (ratcheting)."""
-    if not find_causes(value, schema):  # the usual case, which needs no comparison
+    if _passes_screen(value, schema):
         return []
     causes: list[Cause] = []
     _check(value, schema, "", causes, old)
     return _with_prefix(causes, prefix)
+
+
+def _passes_screen(value: Any, schema: Schema) -> bool:
+    if schema.screen is None:
+        schema.screen = build_screen(schema, _is_valid)
+    return schema.screen(value)
+
+
+def _is_valid(schema: Schema, value: Any) -> bool:
+    return not _attempt(value, schema, "").causes
 
 
 def _with_prefix(causes: list[Cause], prefix: str) -> list[Cause]:
@@ -148,7 +160,7 @@ def _check_string(value: str, schema: Schema, path: str, causes: list[Cause]) ->
         causes.append(too_long(path, schema.max_length))
     elif schema.min_length is not None and len(value) < schema.min_length:
         causes.append(invalid(path, value, f"{path} in body should be at least {schema.min_length} chars long"))
-    elif schema.pattern and (schema.regex is None or not schema.regex.search(value.encode())):
+    elif schema.pattern and (schema.regex is None or not has_match(schema.regex, value)):
         causes.append(invalid(path, value, f"{path} in body should match '{schema.pattern}'"))
     if schema.matches_format is None:
         return 1

@@ -23,7 +23,7 @@ COMPILED = {
     "apiserver/server/registry": "metadata writes",
     "apiserver/server/storage": "interning",
     "apiserver/scheduler": "affinity_terms cache candidates cycle event_handlers uncached_plugins "
-    "framework node_info pod_info profile queue ratings",
+    "framework node_info pod_info profile queue score_cache",
     "apiserver/scheduler/plugins": "balanced_allocation basic image_locality inter_pod_affinity node_affinity "
     "node_resources_fit pod_topology_spread",
 }

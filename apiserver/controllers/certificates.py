@@ -36,12 +36,12 @@ SIGNERS = (CLIENT, KUBELET_CLIENT, KUBELET_SERVING, LEGACY)
 
 MAX_S = 365 * 86_400
 MIN_S = 600
-SHORT_S = 8 * 3600
+SHORT_LIVED_S = 8 * 3600
 """The longest lifetime of a short-lived certificate, in seconds.
 
 All certificates are backdated by 5 minutes. Longer-lived ones also expire 5 minutes earlier.
 """
-KEPT_S, PENDING_S = 3600.0, 86_400.0
+DECIDED_RETENTION_S, PENDING_RETENTION_S = 3600.0, 86_400.0
 """The retention periods of decided and of pending CSRs, in seconds."""
 
 NODE_PREFIX, NODE_GROUP = "system:node:", "system:nodes"
@@ -110,7 +110,7 @@ class CertificateSigner(_RequestController):
         problem = "unable to parse the certificate request" if parsed is None else _validate(request["spec"], parsed)
         if not problem:
             seconds = min(max(float(request["spec"].get("expirationSeconds") or MAX_S), MIN_S), MAX_S)
-            if seconds > SHORT_S:
+            if seconds > SHORT_LIVED_S:
                 seconds -= BACKDATE.total_seconds()
             try:
                 pem = sign_request(KeyPair(*self._signing()), parsed, request["spec"].get("usages") or [], seconds)
@@ -146,7 +146,11 @@ def _condition_types(request: Object) -> set[str]:
 def _expires_s(request: Object) -> float:
     """Returns the time at which the CSR is deleted, in seconds since the epoch."""
     decided = [parse_time(each["lastUpdateTime"]) for each in _conditions(request) if each.get("lastUpdateTime")]
-    return max(decided) + KEPT_S if decided else parse_time(request["metadata"]["creationTimestamp"]) + PENDING_S
+    return (
+        max(decided) + DECIDED_RETENTION_S
+        if decided
+        else parse_time(request["metadata"]["creationTimestamp"]) + PENDING_RETENTION_S
+    )
 
 
 def _with_condition(request: Object, condition_type: str, reason: str, message: str) -> Object:

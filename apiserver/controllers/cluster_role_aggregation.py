@@ -37,7 +37,7 @@ class ClusterRoleAggregationController(ObjectController):
     async def reconcile_object(self, key: str, role: Object) -> None:
         if not role.get("aggregationRule") or is_deleting(role):
             return
-        rules = gather_rules(role, self._objects.list())
+        rules = aggregate_rules(role, self._objects.list())
         if rules == (role.get("rules") or []):
             return
         wanted = {
@@ -50,7 +50,7 @@ class ClusterRoleAggregationController(ObjectController):
             await self._client.apply(CLUSTER_ROLES, wanted, field_manager=MANAGER, force=True)
 
 
-def gather_rules(role: Object, roles: list[Object]) -> list[Any]:
+def aggregate_rules(role: Object, roles: list[Object]) -> list[Any]:
     """Returns the aggregated rules of the role. An empty selector matches every role."""
     others = [other for other in roles if other["metadata"]["name"] != role["metadata"]["name"]]
     others.sort(key=lambda other: str(other["metadata"]["name"]))

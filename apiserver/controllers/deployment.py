@@ -45,7 +45,7 @@ from apiserver.controllers.rollout import (
     resolve_limits,
     same_template,
     scale,
-    shrink_old,
+    scale_down_old,
     template_hash,
     with_hash,
 )
@@ -124,7 +124,7 @@ class DeploymentController(ObjectController):
                 await self._clean_up(deployment, old)
             await self._write_status(deployment, count(deployment, new, old, now_s))
             return
-        advance = self._recreate if is_recreate(deployment) else self._roll
+        advance = self._recreate if is_recreate(deployment) else self._rolling_update
         new, old = await advance(deployment, new, old, now_s)
         status = build_status(deployment, new, old, now_s)
         await self._write_status(deployment, status)
@@ -132,12 +132,14 @@ class DeploymentController(ObjectController):
             await self._clean_up(deployment, old)
         self._requeue_for_deadline(key, deployment, status, now_s)
 
-    async def _roll(self, deployment: Object, new: Object | None, old: Objects, now_s: float) -> tuple[Object, Objects]:
+    async def _rolling_update(
+        self, deployment: Object, new: Object | None, old: Objects, now_s: float
+    ) -> tuple[Object, Objects]:
         new = await self._ensure_new(deployment, new, old, now_s)
         size = next_new_size(deployment, [*old, new], new)
         if size != desired(new):
             return await self._resize(deployment, Resize(new, size)), old
-        _, old = await self._resize_all(deployment, new, old, shrink_old(deployment, [*old, new], old, new))
+        _, old = await self._resize_all(deployment, new, old, scale_down_old(deployment, [*old, new], old, new))
         return new, old
 
     async def _recreate(
@@ -146,14 +148,14 @@ class DeploymentController(ObjectController):
         busy = [replica_set for replica_set in old if desired(replica_set)]
         if busy:
             return await self._resize_all(deployment, new, old, [Resize(replica_set, 0) for replica_set in busy])
-        if any(self._pods_left(replica_set) for replica_set in old):
+        if any(self._has_unfinished_pods(replica_set) for replica_set in old):
             return new, old
         new = await self._ensure_new(deployment, new, old, now_s)
         if desired(new) != desired(deployment):
             new = await self._resize(deployment, Resize(new, desired(deployment)))
         return new, old
 
-    def _pods_left(self, replica_set: Object) -> bool:
+    def _has_unfinished_pods(self, replica_set: Object) -> bool:
         """Returns whether the ReplicaSet has unfinished pods, including terminating ones."""
         pods = self._pods.owned_by(replica_set["metadata"]["uid"])
         return not all(map(is_finished, pods))

@@ -25,7 +25,7 @@ from apiserver.controllers.job_indexes import format_indexes
 from apiserver.controllers.job_plan import TRACKING, JobPlan, JobState, build_pod, count_pods, is_suspended, plan
 from apiserver.controllers.job_status import (
     decide,
-    enact,
+    enact_finished,
     find_true,
     is_finished,
     seconds_until_deadline,
@@ -198,7 +198,7 @@ class JobController(PodOwnerController):
             for name in ("succeeded", "failed"):
                 status[name] = (status.get(name) or 0) + len(uncounted[name])
             status["uncountedTerminatedPods"] = {}
-        event = enact(job, now_s) if is_done else None
+        event = enact_finished(job, now_s) if is_done else None
         await self._write(job, before)
         if event is not None:
             self._recorder.event(job, *event)

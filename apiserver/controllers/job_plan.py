@@ -227,7 +227,7 @@ def plan(job: Object, state: JobState, now_s: float) -> JobPlan:
     else:
         remaining = int(completions) - state.succeeded - len(state.failed_indexes or ())
         wanted = max(min(remaining, parallelism), 0)
-    surplus = _surplus(job, state, max(len(active) - wanted, 0))
+    surplus = _excess_pods(job, state, max(len(active) - wanted, 0))
     if surplus:
         return JobPlan(delete=surplus)
     stopping = state.terminating if replaces_only_failed(job) else 0
@@ -278,7 +278,7 @@ def _restart(job: Object, index: int, last: Object | None) -> PlannedPod:
     return PlannedPod(index, counts + 1, ignored)
 
 
-def _surplus(job: Object, state: JobState, min_count: int) -> Objects:
+def _excess_pods(job: Object, state: JobState, min_count: int) -> Objects:
     """Returns the pods to delete.
 
     For Indexed Jobs, those with an invalid or duplicate index are deleted first. The rest are ranked as for any Job,

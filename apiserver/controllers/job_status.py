@@ -114,7 +114,7 @@ def sync_suspended_condition(job: Object, now_s: float) -> tuple[str, str] | Non
     return "Resumed", "Job resumed"
 
 
-def enact(job: Object, now_s: float) -> Event | None:
+def enact_finished(job: Object, now_s: float) -> Event | None:
     """Sets Failed or Complete, if that was decided, once all pods are gone. Returns the event to record."""
     target = find_true(job, "FailureTarget")
     if target is not None:

@@ -53,7 +53,7 @@ class NamespaceController(ObjectController):
         # Discovery runs each time, because the objects of a new CRD must be deleted too.
         discovery = await discover(self._client)
         found = _Blockers(list(discovery.failed), [], {}, {})
-        for batch in _in_order(discovery.resources):
+        for batch in _deletion_order(discovery.resources):
             for resource in batch:
                 try:
                     await self._delete_content(key, resource, found)
@@ -114,7 +114,7 @@ class NamespaceController(ObjectController):
             await self._client.update_status(NAMESPACES, {**cached, "status": status})
 
 
-def _in_order(resources: Iterable[ServedResource]) -> tuple[list[ServedResource], list[ServedResource]]:
+def _deletion_order(resources: Iterable[ServedResource]) -> tuple[list[ServedResource], list[ServedResource]]:
     """Returns pods, and then every other namespaced resource that can be listed and deleted."""
     deletable = [r for r in resources if r.namespaced and {"list", "delete"} <= r.verbs]
     pods = [r for r in deletable if r.name.plural == "pods" and not r.name.group]

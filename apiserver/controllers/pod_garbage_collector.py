@@ -73,7 +73,7 @@ class PodGarbageCollector(Controller):
 
     async def reconcile(self, key: str) -> None:
         if key == FINISHED:
-            await self._clear_finished()
+            await self._collect_terminated()
             return
         pod = self._pods.store.find(key)
         if pod is None:
@@ -97,7 +97,7 @@ class PodGarbageCollector(Controller):
         elif await find_object(self._client, NODES, node_name) is None:
             await self._fail_and_delete(pod, "PodGC: node no longer exists")
 
-    async def _clear_finished(self) -> None:
+    async def _collect_terminated(self) -> None:
         self.queue.add_after(FINISHED, CHECK_S, is_routine=True)
         if len(self._pods.store) <= THRESHOLD:
             return

@@ -119,7 +119,7 @@ def next_new_size(deployment: Object, replica_sets: Objects, new: Object) -> int
     return desired(new) + max(min(headroom, replicas - desired(new)), 0)
 
 
-def shrink_old(deployment: Object, replica_sets: Objects, old: Objects, new: Object) -> list[Resize]:
+def scale_down_old(deployment: Object, replica_sets: Objects, old: Objects, new: Object) -> list[Resize]:
     """Plans the scale-down of old ReplicaSets: unavailable replicas first, then as far as maxUnavailable allows.
 
     Unavailable replicas of the new ReplicaSet count too, so that a faulty template cannot stop the whole Deployment.

@@ -87,7 +87,7 @@ class StatefulSetController(PodOwnerController):
             await sync.run()
         except StatusError as error:
             failure = error
-        status = _status(owner, sync.pods_now(), current, update, history.collisions, now_s)
+        status = _status(owner, sync.current_pods(), current, update, history.collisions, now_s)
         await self._write_status(owner, status)
         if failure is not None and not is_namespace_terminating(failure):
             raise failure
@@ -214,10 +214,10 @@ class _Sync:
         self._owner = owner
         self._pods = {pod["metadata"]["name"]: pod for pod in pods}
         self._current, self._update = current, update
-        self._in_order = owner["spec"].get("podManagementPolicy") != "Parallel"
+        self._is_ordered = owner["spec"].get("podManagementPolicy") != "Parallel"
         self._now_s = now_s
 
-    def pods_now(self) -> Objects:
+    def current_pods(self) -> Objects:
         """Returns the pods after `run`, for the status."""
         return list(self._pods.values())
 
@@ -234,11 +234,11 @@ class _Sync:
             return
         if await self._for_each(condemned, lambda pod: self._process_condemned(pod, unhealthy)):
             return
-        await self._roll(replicas)
+        await self._rolling_update(replicas)
 
     def _replicas(self) -> Objects:
         """Returns the pods in ordinal order, up to the last missing one that can be created now."""
-        start, missing = first_ordinal(self._owner), 1 if self._in_order else BURST
+        start, missing = first_ordinal(self._owner), 1 if self._is_ordered else BURST
         pods = []
         for ordinal in range(start, start + replicas_of(self._owner)):
             pods.append(self._pod_or_new(ordinal))
@@ -270,7 +270,7 @@ class _Sync:
 
     async def _for_each(self, pods: Objects, act: Callable[[Object], Awaitable[bool]]) -> bool:
         """Calls `act` for each pod. With OrderedReady, it stops and returns True as soon as `act` returns True."""
-        if self._in_order:
+        if self._is_ordered:
             for pod in pods:
                 if await act(pod):
                     return True
@@ -292,7 +292,7 @@ class _Sync:
         if (pod.get("status") or {}).get("phase") == "Pending" and not is_deleting(pod):
             await self._controller.create_claims(self._owner, pod)
             await self._controller.update_claims(self._owner, pod)
-        if self._in_order and (is_deleting(pod) or not self._is_available(pod)):
+        if self._is_ordered and (is_deleting(pod) or not self._is_available(pod)):
             return True
         if not is_deleting(pod):
             await self._controller.update(self._owner, pod)
@@ -300,12 +300,12 @@ class _Sync:
 
     async def _process_condemned(self, pod: Object, unhealthy: Object | None) -> bool:
         """Deletes a pod beyond the last ordinal, unless it has to wait for another pod that is unhealthy. Returns True."""
-        waits = self._in_order and pod is not unhealthy and not self._is_available(pod)
+        waits = self._is_ordered and pod is not unhealthy and not self._is_available(pod)
         if not is_deleting(pod) and not waits:
             await self._controller.delete(self._owner, pod)
         return True
 
-    async def _roll(self, replicas: Objects) -> None:
+    async def _rolling_update(self, replicas: Objects) -> None:
         """Deletes outdated pods, highest ordinal first: all unavailable ones, and available ones within maxUnavailable."""
         strategy = self._owner["spec"].get("updateStrategy") or {}
         if strategy.get("type") == "OnDelete":

@@ -117,7 +117,7 @@ class TaintEvictionController(PodEviction):
 
     def _remaining_s(self, pod: Object, waited_s: float) -> float | None:
         node = self._nodes.get(node_name_of(pod))
-        stay_s = None if node is None else _may_stay_s(pod, no_execute(node))
+        stay_s = None if node is None else _min_toleration_s(pod, no_execute(node))
         return None if stay_s is None else stay_s - waited_s
 
     def _describe(self, action: str, pod: Object) -> str:
@@ -129,7 +129,7 @@ def no_execute(node: Object) -> Objects:
     return [taint for taint in taints if taint.get("effect") == NO_EXECUTE]
 
 
-def _may_stay_s(pod: Object, taints: Objects) -> float | None:
+def _min_toleration_s(pod: Object, taints: Objects) -> float | None:
     """Returns the seconds that the pod may stay: 0 if it does not tolerate a taint, None if there is no limit.
 
     Of several tolerations that match a taint, the first counts.

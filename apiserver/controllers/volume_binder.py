@@ -61,7 +61,7 @@ _LOST = "Data on the volume is lost!"
 _UNBOUND_INDEX = "class of claims without a volume"
 _NAMED_INDEX = "volume that a claim names"
 _REFERENCE_INDEX = "claim that a volume names"
-_WAITS = "waiting for first consumer to be created before binding"
+_WAIT_FOR_CONSUMER_MESSAGE = "waiting for first consumer to be created before binding"
 _REQUESTED = (
     "Waiting for a volume to be created either by the external provisioner '{}' or manually by the system administrator. "
     "If volume creation is delayed, please verify that the provisioner is running and correctly registered."
@@ -259,7 +259,7 @@ class VolumeBinder(Controller):
             message = f"waiting for pod{'s' if names[1:] else ''} {','.join(names)} to be scheduled"
             self._recorder.event(claim, "Normal", "WaitForPodScheduled", message)
         else:
-            self._recorder.event(claim, "Normal", "WaitForFirstConsumer", _WAITS)
+            self._recorder.event(claim, "Normal", "WaitForFirstConsumer", _WAIT_FOR_CONSUMER_MESSAGE)
 
     def _default_class(self) -> str | None:
         """Returns the name of the newest default StorageClass, or None. Of equally old ones, the first name wins."""

@@ -97,7 +97,7 @@ class Cache:
         self._record(NodeChange(name))
         return True
 
-    def renew_node(self, name: str) -> None:
+    def invalidate_node(self, name: str) -> None:
         """Replaces a node with an equal copy, to invalidate the cached plugin results for it."""
         if name in self.nodes:
             self.nodes[name] = self.nodes[name].copy()
@@ -130,7 +130,7 @@ class Cache:
         self._record(NodeChange(node_name, old, new))
 
     def _place(self, pod: PodInfo) -> None:
-        self.withdraw(pod.key)
+        self.clear_nomination(pod.key)
         known = self._pods.get(pod.key)
         self._pods[pod.key] = pod
         self._priorities[pod.priority] += 1
@@ -202,11 +202,11 @@ class Cache:
 
     def nominate(self, pod: PodInfo, node_name: str) -> None:
         """Nominates the pod for a node, which reserves its resources against pods of the same or a lower priority."""
-        self.withdraw(pod.key)
+        self.clear_nomination(pod.key)
         self._nominations[pod.key] = node_name
         self.nominated.setdefault(node_name, {})[pod.key] = pod
 
-    def withdraw(self, key: PodKey) -> None:
+    def clear_nomination(self, key: PodKey) -> None:
         node_name = self._nominations.pop(key, None)
         if node_name is not None:
             del self.nominated[node_name][key]

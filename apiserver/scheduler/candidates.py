@@ -1,7 +1,7 @@
 """Incremental filtering and scoring: caches the feasible nodes of an equivalence class of pods.
 
 Pods from one template have the same requirements, and placing a pod changes one node. So plugin results are cached, and
-recomputed only for nodes that have changed (ratings.py).
+recomputed only for nodes that have changed (score_cache.py).
 
     group    nodes with the same scores before normalization and the same tracker results: {(results…): buckets}
     bucket   the nodes of a group with the same sum of the other scores: {sum: bucket}
@@ -31,7 +31,7 @@ from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.plugin_calls import call_for_status, call_plugin, check_score, rejection_of
 from apiserver.scheduler.pod_info import PodInfo
 from apiserver.scheduler.profile import SchedulingProfile
-from apiserver.scheduler.ratings import Ratings
+from apiserver.scheduler.score_cache import ScoreCache
 
 Group = tuple[Hashable, ...]
 
@@ -74,7 +74,7 @@ class Candidates:
         profile: The plugins.
         pod: Any pod of the class.
         cache: The nodes.
-        ratings: The per-node results for this pod.
+        score_cache: The per-node results for this pod.
         only: The nodes that the pod lists by name, if any. As these are few, preferences that depend on other nodes are
             skipped.
 
@@ -90,7 +90,7 @@ class Candidates:
         profile: SchedulingProfile,
         pod: PodInfo,
         cache: Cache,
-        ratings: Ratings,
+        score_cache: ScoreCache,
         *,
         only: Iterable[str] | None = None,
     ) -> None:
@@ -99,7 +99,7 @@ class Candidates:
         self.with_nominated: dict[str, tuple[NodeInfo, list[PodInfo], Status | None]] = {}
         self._profile = profile
         self._cache = cache
-        self._ratings = ratings
+        self._score_cache = score_cache
         self._results: dict[str, Status | tuple[Group, int]] = {}
         tracked = [
             (name, call_plugin(name, method, pod, cache.topology_keys)) for name, method in profile.cached["track"]
@@ -112,7 +112,7 @@ class Candidates:
         self._trackers = trackers
         self._filtering = [
             (index, name, tracker)
-            for index, (name, tracker) in enumerate(trackers, len(self._ratings.normalized))
+            for index, (name, tracker) in enumerate(trackers, len(self._score_cache.normalized))
             if tracker.filters and self._profile.uses(name, "filter")
         ]
 
@@ -124,7 +124,7 @@ class Candidates:
         trackers: list[tuple[str, Any]] = [*self._trackers]
         if not all(hasattr(tracker, "copy_for") for _, tracker in trackers):
             return None
-        clone = Candidates(self._profile, pod, self._cache, self._ratings)
+        clone = Candidates(self._profile, pod, self._cache, self._score_cache)
         clone.groups = {
             group: {score: Bucket(bucket.names) for score, bucket in buckets.items()}
             for group, buckets in self.groups.items()
@@ -203,11 +203,11 @@ class Candidates:
         node = self._cache.nodes.get(node_name)
         if node is None:
             return None
-        rating = self._ratings.rate(node)
-        if isinstance(rating, Status) or not self._trackers:
-            return rating
+        result = self._score_cache.evaluate(node)
+        if isinstance(result, Status) or not self._trackers:
+            return result
         values = [call_plugin(name, tracker.group, node_name) for name, tracker in self._trackers]
-        return (*rating[0], *values), rating[1]
+        return (*result[0], *values), result[1]
 
     def _remove(self, node_name: str, result: Status | tuple[Group, int]) -> None:
         del self._results[node_name]
@@ -226,7 +226,7 @@ class Candidates:
 
     # ---- results for a group ----
 
-    def fitting(self) -> dict[Group, Buckets]:
+    def feasible(self) -> dict[Group, Buckets]:
         """Returns the groups that pass the filters of the trackers."""
         if self.is_local:
             return self.groups
@@ -248,7 +248,7 @@ class Candidates:
                 return rejection_of(name, status)
         return None
 
-    def rate_groups(self, groups: Mapping[Group, Buckets]) -> dict[Group, int]:
+    def score_groups(self, groups: Mapping[Group, Buckets]) -> dict[Group, int]:
         """Sums the normalized scores of each group. Scores that are equal for all groups are omitted."""
         totals = dict.fromkeys(groups, 0)
         if len(groups) > 1:
@@ -261,11 +261,11 @@ class Candidates:
 
     def _score_column(self, index: int, groups: Mapping[Group, Buckets]) -> tuple[str, dict[Hashable, int]]:
         """Returns the plugin at this index of the group keys, and its weighted scores ({} if all are equal)."""
-        normalized = self._ratings.normalized
+        normalized = self._score_cache.normalized
         if index < len(normalized):
             name = normalized[index]
             scores: dict[Any, Any] = {group[index]: group[index] for group in groups}
-            self._ratings.normalize(name, scores)
+            self._score_cache.normalize(name, scores)
         else:
             name, tracker = self._trackers[index - len(normalized)]
             if not self._profile.uses(name, "score"):
@@ -279,7 +279,7 @@ class Candidates:
 
     def explain(self, node_names: Iterable[str], groups: Mapping[Group, Buckets]) -> dict[str, dict[str, int]]:
         """Returns the weighted scores of these nodes, by plugin. All of the nodes must be feasible."""
-        count = len(self._ratings.normalized) + len(self._trackers)
+        count = len(self._score_cache.normalized) + len(self._trackers)
         by_plugin = [self._score_column(index, groups) for index in range(count)]
         found = {}
         for node_name in node_names:
@@ -287,12 +287,12 @@ class Candidates:
             assert not isinstance(result, Status), "the node fits"
             values = zip(by_plugin, result[0], strict=True)
             found[node_name] = {name: scores[value] for (name, scores), value in values if scores}
-            found[node_name].update(self._ratings.explain(self._cache.nodes[node_name]))
+            found[node_name].update(self._score_cache.explain(self._cache.nodes[node_name]))
         return found
 
     def check(self, node: NodeInfo) -> Status | None:
         """Filters a modified copy of a node. Returns the rejection, or None if pods of this class would fit."""
-        status = self._ratings.rejection(node)
+        status = self._score_cache.rejection(node)
         for _, name, tracker in self._filtering if status is None else ():
             self._replace(name, tracker, node)
             try:

@@ -120,7 +120,7 @@ def _with_finalizers(claim: Object, finalizers: list[str]) -> Object:
     return {**claim, "metadata": {**claim["metadata"], "finalizers": finalizers}}
 
 
-def binding_problem(claim: Object) -> str | None:
+def binding_error(claim: Object) -> str | None:
     """Checks the binding conditions of an allocated claim. Returns the failure, "" if all are met, or None if pending."""
     devices = {_device_id(each): each for each in (claim.get("status") or {}).get("devices") or ()}
     for result in claim_devices(claim):

@@ -16,7 +16,7 @@ from apiserver.scheduler.config_types import raise_for
 from apiserver.scheduler.device_claims import DeviceClaims
 from apiserver.scheduler.extender_config import ExtenderConfig
 from apiserver.scheduler.extension_points import Plugin
-from apiserver.scheduler.plugin_args import VALIDATORS, WITHOUT_EFFECT, decode_args
+from apiserver.scheduler.plugin_args import IGNORED_ARGS, VALIDATORS, decode_args
 from apiserver.scheduler.plugin_sets import POINTS, expand, implements, score_weights
 from apiserver.scheduler.plugins import default_plugins
 from apiserver.scheduler.plugins.missing_state import find_missing_states
@@ -145,7 +145,7 @@ def _arguments(config: ProfileConfig, extenders: Sequence[ExtenderConfig]) -> di
                 raise_for(VALIDATORS[plugin](args, ""))
             except PluginError as cause:
                 raise PluginError(f"pluginConfig of {plugin}: {cause}") from None
-            found[plugin] = {_snake_case(key): value for key, value in args.items() if key not in WITHOUT_EFFECT}
+            found[plugin] = {_snake_case(key): value for key, value in args.items() if key not in IGNORED_ARGS}
     if ignored := [name for extender in extenders for name in extender.ignored_resources]:
         if not _is_enabled("NodeResourcesFit", config):
             raise PluginError("an extender has resources that are ignoredByScheduler, but NodeResourcesFit is disabled")

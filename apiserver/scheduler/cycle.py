@@ -26,7 +26,7 @@ from apiserver.scheduler.node_to_status import NodeToStatus, Nomination
 from apiserver.scheduler.plugin_calls import PluginFailure, call_plugin
 from apiserver.scheduler.pod_info import PodInfo
 from apiserver.scheduler.profile import SchedulingProfile
-from apiserver.scheduler.ratings import Ratings
+from apiserver.scheduler.score_cache import ScoreCache
 from apiserver.scheduler.uncached_plugins import (
     Filters,
     Groups,
@@ -60,7 +60,7 @@ class ScheduleResult(NamedTuple):
     failed: bool = False
     nomination: Nomination = Nomination()
     # The equivalence key, which is equal for pods that fit on the same nodes. None if the pod has no equivalents.
-    alike: Hashable = None
+    equivalence_key: Hashable = None
     # The events that cause a retry, if a plugin named some for this pod.
     queueing_hints: tuple[str, ...] = ()
 
@@ -94,7 +94,7 @@ def _filter_node(
 
 
 class ClassKey(NamedTuple):
-    """Identifies an equivalence class: pods that no plugin distinguishes. Pods with equal `needs` share their Ratings."""
+    """Identifies an equivalence class: pods that no plugin distinguishes. Pods with equal `needs` share a ScoreCache."""
 
     needs: Hashable
     other_signatures: Hashable
@@ -115,10 +115,10 @@ class SchedulingCycle:
         self._cache = cache
         self._pick = pick
         self._classes: OrderedDict[Hashable, Candidates] = OrderedDict()
-        self._ratings: OrderedDict[Hashable, Ratings] = OrderedDict()
-        rating = {name for point in ("filter", "score") for name, _ in profile.cached[point]}
-        self._signs_of_needs = [(name, sign) for name, sign in profile.cached["sign"] if name in rating]
-        self._other_signs = [(name, sign) for name, sign in profile.cached["sign"] if name not in rating]
+        self._score_caches: OrderedDict[Hashable, ScoreCache] = OrderedDict()
+        per_node = {name for point in ("filter", "score") for name, _ in profile.cached[point]}
+        self._cached_signers = [(name, sign) for name, sign in profile.cached["sign"] if name in per_node]
+        self._other_signers = [(name, sign) for name, sign in profile.cached["sign"] if name not in per_node]
 
     def prepare(self, pod: PodInfo) -> Iterator[None]:
         """Precomputes the candidates of a pod with very many rules for `decide`, yielding so that other tasks can run."""
@@ -134,9 +134,9 @@ class SchedulingCycle:
     def decide(self, pod: PodInfo) -> ScheduleResult:
         """Chooses a node for the pod. Never raises."""
         try:
-            gate = self._profile.gate(pod)  # checked again, because the plugin may have failed before
-            if not gate.ok:
-                return ScheduleResult(None, {}, gate.reason, (gate.plugin,), queueing_hints=gate.queueing_hints)
+            status = self._profile.run_pre_enqueue(pod)  # checked again, because the plugin may have failed before
+            if not status.ok:
+                return ScheduleResult(None, {}, status.reason, (status.plugin,), queueing_hints=status.queueing_hints)
             return self._decide(pod)
         except PluginFailure as failure:
             return ScheduleResult(None, {}, str(failure), failed=True)
@@ -148,25 +148,25 @@ class SchedulingCycle:
         nodes = self._cache.nodes
         if not nodes:
             return ScheduleResult(
-                None, {}, "no nodes available to schedule pods", tuple(self._profile.weights), alike=()
+                None, {}, "no nodes available to schedule pods", tuple(self._profile.weights), equivalence_key=()
             )
         state: CycleState = {}
         filters, rejection = prepare_filters(self._profile, state, pod, nodes)
         if rejection is not None:
-            return self._reject(state, pod, self._rejected_everywhere(pod, rejection), is_alone=True)
+            return self._reject(state, pod, self._reject_all_nodes(pod, rejection), is_pod_specific=True)
         candidates, groups, statuses = self._search(state, pod, filters)
         if not groups:
             rejections = self._rejections(state, pod, filters, candidates, statuses)
-            return self._reject(state, pod, rejections, is_alone=bool(filters))
+            return self._reject(state, pod, rejections, is_pod_specific=bool(filters))
         nominated = self._cache.nominated_node(pod.key)
         if nominated and any(nominated in bucket for buckets in groups.values() for bucket in buckets.values()):
             return ScheduleResult(nominated, state)
-        totals = candidates.rate_groups(groups)
+        totals = candidates.score_groups(groups)
         if self._profile.uncached["score"]:
             return ScheduleResult(self._best_of_all(state, pod, groups, totals), state)
         return ScheduleResult(self._best(groups, totals), state)
 
-    def _rejected_everywhere(self, pod: PodInfo, rejection: Status) -> NodeToStatus:
+    def _reject_all_nodes(self, pod: PodInfo, rejection: Status) -> NodeToStatus:
         cache = self._cache
         return NodeToStatus(
             nodes=cache.nodes,
@@ -176,7 +176,7 @@ class SchedulingCycle:
             lowest_priority=cache.lowest_priority,
             nominated=cache.nominated_node(pod.key),
             expected=cache.nominated,
-            everywhere=rejection,
+            pre_filter_status=rejection,
         )
 
     def _search(
@@ -184,7 +184,7 @@ class SchedulingCycle:
     ) -> tuple[Candidates, Groups, dict[str, Status]]:
         """Finds the feasible nodes, and the status of those that only uncached plugins or nominated pods exclude."""
         candidates = self._candidates(pod)
-        groups, statuses = candidates.fitting(), self._filter_with_nominated(state, pod, filters, candidates)
+        groups, statuses = candidates.feasible(), self._filter_with_nominated(state, pod, filters, candidates)
         if statuses:
             groups = without(groups, statuses)
         return candidates, filter_nodes(filters, state, pod, self._cache.nodes, groups, statuses), statuses
@@ -207,7 +207,7 @@ class SchedulingCycle:
             lowest_priority=self._cache.lowest_priority,
             nominated=self._cache.nominated_node(pod.key),
             expected=self._cache.nominated,
-            alike=None if filters or not candidates.is_local else self._class_of(pod),
+            equivalence_key=None if filters or not candidates.is_local else self._class_of(pod),
         )
 
     def explain(self, pod: PodInfo, node_name: str) -> dict[str, dict[str, int]]:
@@ -232,7 +232,7 @@ class SchedulingCycle:
                 found[name][plugin] = score
         return dict(sorted(found.items(), key=lambda item: -sum(item[1].values())))
 
-    def fitting(self, pod: PodInfo) -> list[NodeInfo]:
+    def feasible(self, pod: PodInfo) -> list[NodeInfo]:
         """Returns the nodes that are feasible before the `prepare` methods of plugins run. Raises PluginFailure."""
         state: CycleState = {}
         filters, rejection = prepare_filters(self._profile, state, pod, self._cache.nodes)
@@ -247,11 +247,11 @@ class SchedulingCycle:
     def _candidates(self, pod: PodInfo) -> Candidates:
         names = _names_nodes(pod)
         if names is not None:  # typically a DaemonSet pod, which has no equivalents
-            ratings = Ratings(self._profile, pod, self._cache)
-            return self._scan(Candidates(self._profile, pod, self._cache, ratings, only=names))
+            score_cache = ScoreCache(self._profile, pod, self._cache)
+            return self._scan(Candidates(self._profile, pod, self._cache, score_cache, only=names))
         for name, method in self._profile.points["stale_nodes"]:
             for node_name in call_plugin(name, method):
-                self._cache.renew_node(node_name)
+                self._cache.invalidate_node(node_name)
         return self._candidates_of(self._class_of(pod), pod)
 
     def _candidates_of(self, key: ClassKey, pod: PodInfo) -> Candidates:
@@ -277,9 +277,9 @@ class SchedulingCycle:
         return self._candidates_of(equal_key, equal).copy_for(pod)
 
     def _new_candidates(self, pod: PodInfo, key: ClassKey) -> Candidates:
-        ratings = self._ratings.pop(key.needs, None) or Ratings(self._profile, pod, self._cache)
-        _lru_put(self._ratings, key.needs, ratings)
-        return Candidates(self._profile, pod, self._cache, ratings)
+        score_cache = self._score_caches.pop(key.needs, None) or ScoreCache(self._profile, pod, self._cache)
+        _lru_put(self._score_caches, key.needs, score_cache)
+        return Candidates(self._profile, pod, self._cache, score_cache)
 
     def _scan(self, candidates: Candidates) -> Candidates:
         for _ in candidates.scan():
@@ -292,8 +292,8 @@ class SchedulingCycle:
         self._cache.topology_keys.update(dict.fromkeys(term.topology_key for term in pod.terms))
         selected = self._cache.selected_labels
         labels = frozenset([item for item in pod.labels.items() if item[0] in selected])
-        needs = [call_plugin(name, sign, pod) for name, sign in self._signs_of_needs]
-        rest = [call_plugin(name, sign, pod) for name, sign in self._other_signs]
+        needs = [call_plugin(name, sign, pod) for name, sign in self._cached_signers]
+        rest = [call_plugin(name, sign, pod) for name, sign in self._other_signers]
         return ClassKey((pod.key.namespace, *needs), (len(self._cache.topology_keys), len(selected), labels, *rest))
 
     # ---- the result ----
@@ -322,17 +322,25 @@ class SchedulingCycle:
         nominated = self._cache.nominated.get(node_name, {}).values()
         return [other for other in nominated if other.priority >= pod.priority and other.key != pod.key]
 
-    def _reject(self, state: CycleState, pod: PodInfo, rejections: NodeToStatus, *, is_alone: bool) -> ScheduleResult:
-        """Runs PostFilter and builds the failed result. `is_alone` means that equivalent pods may still fit."""
+    def _reject(
+        self, state: CycleState, pod: PodInfo, rejections: NodeToStatus, *, is_pod_specific: bool
+    ) -> ScheduleResult:
+        """Runs PostFilter and builds the failed result. `is_pod_specific` means that equivalent pods may still fit."""
         nomination, reasons = self._nominate(state, pod, rejections)
         plugins = [status.plugin for status in rejections.counts]
         in_order = tuple(name for name in self._profile.weights if name in plugins)
-        is_alone = is_alone or bool(nomination.node_name) or _names_nodes(pod) is not None
-        alike = None if is_alone else (self._profile.name, self._class_of(pod))
+        is_pod_specific = is_pod_specific or bool(nomination.node_name) or _names_nodes(pod) is not None
+        equivalence_key = None if is_pod_specific else (self._profile.name, self._class_of(pod))
         reason = f"{rejections.message} {', '.join(reasons)}".rstrip()
-        queueing_hints = rejections.everywhere.queueing_hints if rejections.everywhere is not None else ()
+        queueing_hints = rejections.pre_filter_status.queueing_hints if rejections.pre_filter_status is not None else ()
         return ScheduleResult(
-            None, state, reason, in_order, nomination=nomination, alike=alike, queueing_hints=queueing_hints
+            None,
+            state,
+            reason,
+            in_order,
+            nomination=nomination,
+            equivalence_key=equivalence_key,
+            queueing_hints=queueing_hints,
         )
 
     def _nominate(self, state: CycleState, pod: PodInfo, rejections: NodeToStatus) -> tuple[Nomination, list[str]]:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Hashable
 from apiserver.client import Object
 from apiserver.scheduler.device_claims import DeviceClaims, allocation_of
 from apiserver.scheduler.device_errors import DeviceRejection
-from apiserver.scheduler.devices import DeviceChoice, DeviceNeeds, allocate, explain
+from apiserver.scheduler.devices import DeviceChoice, PodDeviceRequests, allocate, explain
 from apiserver.scheduler.extended_resources import ExtendedRequests, extended_claim, extended_requests
 from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.pod_info import PodInfo
@@ -24,7 +24,7 @@ class DeviceSearch:
 
     Attributes:
         claims: The pod's ResourceClaims, in its order.
-        left_over: The extended resource claim of an earlier, failed attempt.
+        stale_claim: The extended resource claim of an earlier, failed attempt.
         scores: The preference score of the subrequests that can be allocated, by node.
         decided: The claims being allocated on the chosen node, with `status.allocation`. The last may be a new extended
             resource claim.
@@ -43,9 +43,9 @@ class DeviceSearch:
         self.written: dict[str, Object] = {}
         self._devices = devices
         self._classes = {name: devices.resources[name] for name in pod.requests.keys() & devices.resources.keys()}
-        self.left_over = devices.find_extended(pod) if self._classes else None
+        self.stale_claim = devices.find_extended(pod) if self._classes else None
         self._unallocated = [claim for claim in claims if allocation_of(claim) is None]
-        self._needs: dict[tuple[str, ...], tuple[DeviceNeeds, ExtendedRequests]] = {}
+        self._needs: dict[tuple[str, ...], tuple[PodDeviceRequests, ExtendedRequests]] = {}
 
     def check_claims(self) -> None:
         """Validates the claims. Raises DeviceAllocationError if no node can serve them, as with a missing DeviceClass."""
@@ -55,7 +55,7 @@ class DeviceSearch:
         """Returns a signature that is equal for pods that can get their devices on the same nodes."""
         selectors = [repr(found.get("nodeSelector")) for found in map(allocation_of, self.claims) if found is not None]
         needs, _ = self._needs_for(tuple(self._classes))
-        return needs.key, self.left_over is None, *selectors
+        return needs.key, self.stale_claim is None, *selectors
 
     def try_allocate(self, node: NodeInfo) -> DeviceChoice | DeviceRejection | None:
         """Tries to allocate on a node. Returns None if the pod needs no further devices there.
@@ -95,13 +95,13 @@ class DeviceSearch:
         """Returns the pod's extended resources that no device plugin provides on the node."""
         return tuple(name for name in self._classes if not node.allocatable.get(name)) if self._classes else NOTHING
 
-    def _needs_for(self, missing: tuple[str, ...]) -> tuple[DeviceNeeds, ExtendedRequests]:
+    def _needs_for(self, missing: tuple[str, ...]) -> tuple[PodDeviceRequests, ExtendedRequests]:
         if missing not in self._needs:
             extended = ExtendedRequests([], [])
             if missing:
                 extended = extended_requests(self.pod, {name: self._classes[name] for name in missing})
             claims = [*self._unallocated, *([self._new_claim(extended, "")] if missing else ())]
-            self._needs[missing] = DeviceNeeds(claims, self._devices.inventory), extended
+            self._needs[missing] = PodDeviceRequests(claims, self._devices.inventory), extended
         return self._needs[missing]
 
     def _new_claim(self, extended: ExtendedRequests, uid: str) -> Object:

@@ -76,7 +76,7 @@ class EventHandlers:
             self.on_event("Pod/Delete" if is_removed else event)
         elif info.is_terminating or info.is_finished:
             self._queue.remove(info.key)  # it may be queued, if a finalizer keeps the pod after its deletion
-            self._cache.withdraw(info.key)
+            self._cache.clear_nomination(info.key)
         elif not self._cache.is_assumed(info.key):
             nominated = (pod.get("status") or {}).get("nominatedNodeName")
             if nominated and info.key not in self._queue:  # nominated before the scheduler was restarted
@@ -102,7 +102,7 @@ class EventHandlers:
     def _on_pod_deleted(self, pod: Object) -> None:
         key = key_of(pod)
         self._queue.remove(key)
-        self._cache.withdraw(key)
+        self._cache.clear_nomination(key)
         self._reporter.forget(key)
         self._permits.resolve(key, Status(Code.UNSCHEDULABLE, "pod was deleted"))
         self._cache.remove_pod(key)

@@ -466,7 +466,7 @@ Plugin = (
 )
 """An object that implements at least one extension point."""
 
-Addition = (
+OptionalExtension = (
     NormalizeScorePlugin
     | QueueingHintPlugin
     | InformerPlugin

@@ -59,8 +59,8 @@ class NodeToStatus(Mapping[str, Status]):
         lowest_priority: The lowest priority of any assigned pod.
         nominated: The node for which the pod is already nominated, or "".
         expected: The nominated pods of each node.
-        everywhere: The status with which `pre_filter` rejected all nodes, or None.
-        alike: A key that is equal for pods with the same statuses. None if these depend on more than each node and
+        pre_filter_status: The status with which `pre_filter` rejected all nodes, or None.
+        equivalence_key: A key that is equal for pods with the same statuses. None if these depend on more than each node and
             its nominated pods.
     """
 
@@ -71,8 +71,8 @@ class NodeToStatus(Mapping[str, Status]):
     lowest_priority: int
     nominated: str
     expected: Mapping[str, Mapping[PodKey, PodInfo]]
-    everywhere: Status | None = None
-    alike: Hashable = None
+    pre_filter_status: Status | None = None
+    equivalence_key: Hashable = None
 
     def __getitem__(self, node_name: str) -> Status:
         status = self.find(node_name)
@@ -89,8 +89,8 @@ class NodeToStatus(Mapping[str, Status]):
     @property
     def message(self) -> str:
         """The summary of the reasons, in kube-scheduler's format."""
-        if self.everywhere is not None:
-            return f"0/{len(self)} nodes are available: {self.everywhere.reason}."
+        if self.pre_filter_status is not None:
+            return f"0/{len(self)} nodes are available: {self.pre_filter_status.reason}."
         return fit_message(len(self), self.counts)
 
 

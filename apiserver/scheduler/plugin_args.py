@@ -206,5 +206,5 @@ VALIDATORS: dict[str, Callable[[Object, str], Causes]] = {
 }
 """The built-in plugins that have arguments. The others ignore whatever `pluginConfig` gives them."""
 
-WITHOUT_EFFECT = ("minCandidateNodesPercentage", "minCandidateNodesAbsolute", "filterTimeout", "shape")
+IGNORED_ARGS = ("minCandidateNodesPercentage", "minCandidateNodesAbsolute", "filterTimeout", "shape")
 """The arguments that are validated but not passed to a plugin. docs/scheduler.md lists the differences."""

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from difflib import get_close_matches
 from typing import Any, get_args
 
-from apiserver.scheduler.extension_points import Addition, Plugin
+from apiserver.scheduler.extension_points import OptionalExtension, Plugin
 
 
 def _declared_methods(protocols: object) -> dict[str, Callable[..., Any]]:
@@ -17,9 +17,9 @@ def _declared_methods(protocols: object) -> dict[str, Callable[..., Any]]:
 
 
 EXTENSION_POINTS = _declared_methods(Plugin)
-METHODS = EXTENSION_POINTS | _declared_methods(Addition)
+METHODS = EXTENSION_POINTS | _declared_methods(OptionalExtension)
 
-NEEDS = {"normalize_scores": "score", "track": "sign", "may_help": "events"}
+PREREQUISITES = {"normalize_scores": "score", "track": "sign", "may_help": "events"}
 """The attribute that a plugin must also have for each of these methods to be called."""
 
 UPSTREAM_NAMES = {"less": "sort_key", "queuesort": "sort_key", "normalize": "normalize_scores", "signpod": "sign"}
@@ -29,7 +29,7 @@ MIN_SIMILARITY = 0.81
 """The similarity cutoff for typos. It is just above the similarity of "store" and "score"."""
 
 
-def find_problems(plugin: object) -> Iterator[str]:
+def find_schema_errors(plugin: object) -> Iterator[str]:
     """Yields the reasons why the scheduler would not call a plugin as its author expects, the most specific first."""
     present = [name for name in METHODS if callable(getattr(plugin, name, None))]
     for name in dir(type(plugin)):
@@ -41,8 +41,8 @@ def find_problems(plugin: object) -> Iterator[str]:
     for name in present:
         if inspect.iscoroutinefunction(getattr(plugin, name)) and not inspect.iscoroutinefunction(METHODS[name]):
             yield f"has an async method {name!r}, which must be a plain one; do I/O in 'prepare'"
-        if name in NEEDS and not hasattr(plugin, NEEDS[name]):
-            yield f"has a method {name!r}, which is never called without {NEEDS[name]!r}"
+        if name in PREREQUISITES and not hasattr(plugin, PREREQUISITES[name]):
+            yield f"has a method {name!r}, which is never called without {PREREQUISITES[name]!r}"
     if EXTENSION_POINTS.keys().isdisjoint(present):
         yield f"implements no extension point; known ones: {', '.join(EXTENSION_POINTS)}"
 

@@ -49,7 +49,7 @@ def implements(plugin: Plugin, method: str) -> bool:
 def expand(
     method: str,
     plugins: Mapping[str, Plugin],
-    everywhere: Sequence[str],
+    multi_point: Sequence[str],
     enabled: Sequence[str],
     disabled: Collection[str],
 ) -> list[str]:
@@ -58,9 +58,9 @@ def expand(
     Args:
         method: The extension point.
         plugins: The plugins by name.
-        everywhere: The plugins of `multiPoint`.
-        enabled: The plugins that are enabled for this point. Those that are also in `everywhere` run first, the others last.
-        disabled: The plugins of `everywhere` that are disabled for this point, or "*".
+        multi_point: The plugins of `multiPoint`.
+        enabled: The plugins that are enabled for this point. Those that are also in `multi_point` run first, the others last.
+        disabled: The plugins of `multi_point` that are disabled for this point, or "*".
 
     Raises:
         PluginError: A plugin is listed twice, or does not implement the point.
@@ -70,7 +70,7 @@ def expand(
     for name in enabled:
         if not implements(plugins[name], method):
             raise PluginError(f'plugin "{name}" does not extend {interface} plugin')
-    shared = [name for name in everywhere if implements(plugins[name], method) and {name, "*"}.isdisjoint(disabled)]
+    shared = [name for name in multi_point if implements(plugins[name], method) and {name, "*"}.isdisjoint(disabled)]
     names = [
         *(name for name in enabled if name in shared),
         *(name for name in shared if name not in enabled),

@@ -33,7 +33,7 @@ def scheduler_of(pod: dict[str, Any]) -> str:
     return (pod.get("spec") or {}).get("schedulerName") or "default-scheduler"
 
 
-ASSUMED_WHEN_UNSET = {"cpu": 100, "memory": 200 * 1024 * 1024}
+NON_ZERO_REQUESTS = {"cpu": 100, "memory": 200 * 1024 * 1024}
 """The requests that scores assume for a container without requests, as in Kubernetes, so that such pods are spread too."""
 
 
@@ -100,7 +100,7 @@ class PodInfo:
             self.priority: int = spec.get("priority") or 0
             self.scheduler_name: str = scheduler_of(pod)
             self.requests = reserved_requests(pod)
-            scored = reserved_requests(pod, ASSUMED_WHEN_UNSET)
+            scored = reserved_requests(pod, NON_ZERO_REQUESTS)
             self.scored = self.requests if scored == self.requests else scored
             self.tolerations: list[dict[str, Any]] = spec.get("tolerations") or []
             self.host_ports = host_ports(spec)

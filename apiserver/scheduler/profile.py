@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 from apiserver.scheduler.extension_points import Plugin
 from apiserver.scheduler.framework import SUCCESS, Status
 from apiserver.scheduler.plugin_calls import call_for_status, call_plugin, rejection_of
-from apiserver.scheduler.plugin_checks import METHODS, find_problems
+from apiserver.scheduler.plugin_checks import METHODS, find_schema_errors
 
 BUILT_IN = "apiserver.scheduler.plugins."
 
@@ -99,7 +99,7 @@ class SchedulingProfile:
         name = name_of(plugin)
         if name in self.weights:
             raise PluginError(f"plugin {name} is listed twice in profile {self.name}")
-        problem = None if is_built_in(plugin) else next(find_problems(plugin), None)
+        problem = None if is_built_in(plugin) else next(find_schema_errors(plugin), None)
         if problem is not None:
             raise PluginError(f"plugin {name} {problem}")
         methods = {point: getattr(plugin, point) for point in METHODS if callable(getattr(plugin, point, None))}
@@ -119,7 +119,7 @@ class SchedulingProfile:
         names = self.order.get("reserve" if point == "unreserve" else point)
         return names is None or name in names
 
-    def gate(self, pod: Any) -> Status:
+    def run_pre_enqueue(self, pod: Any) -> Status:
         """Calls the pre_enqueue methods. Returns the first rejection, or SUCCESS. Raises PluginFailure."""
         for name, method in self.points["pre_enqueue"]:
             status = call_for_status(name, method, pod)

@@ -60,21 +60,31 @@ class QueuedPod:
     """A pod and its scheduling history (upstream: QueuedPodInfo).
 
     Attributes:
-        alike: A key that is equal for pods that fit on the same nodes.
+        equivalence_key: A key that is equal for pods that fit on the same nodes.
         rejections: The number of attempts in which the pod was unschedulable.
         errors: The number of consecutive errors since the last rejection.
         ungated_by: The events after which a gated pod is checked again.
     """
 
-    __slots__ = ("info", "added_s", "parked_s", "attempts", "rejections", "errors", "due_s", "alike", "ungated_by")
+    __slots__ = (
+        "info",
+        "added_s",
+        "unschedulable_since_s",
+        "attempts",
+        "rejections",
+        "errors",
+        "due_s",
+        "equivalence_key",
+        "ungated_by",
+    )
 
     def __init__(self, info: PodInfo, now_s: float) -> None:
         self.info = info
         self.added_s = now_s
-        self.parked_s = now_s
+        self.unschedulable_since_s = now_s
         self.attempts = self.rejections = self.errors = 0
         self.due_s = 0.0
-        self.alike: Hashable = None
+        self.equivalence_key: Hashable = None
         self.ungated_by: Collection[str] = ()
 
 
@@ -103,7 +113,7 @@ class SchedulingQueue:
     Args:
         clock: The clock for backoffs and timeouts.
         sort_key: Returns the sort key of an active pod, given the pod and the time at which it was added.
-        gate: Returns None to admit a pod, or else the events after which it is checked again.
+        pre_enqueue: Returns None to admit a pod, or else the events after which it is checked again.
         initial_backoff_s: The backoff after the first failed attempt. It doubles with each further one.
         max_backoff_s: The maximum backoff.
         max_unschedulable_s: The time after which a pod is retried even without an event.
@@ -113,7 +123,7 @@ class SchedulingQueue:
         self,
         clock: Clock,
         sort_key: Callable[[PodInfo, float], tuple[Any, ...]],
-        gate: Callable[[PodInfo], Collection[str] | None],
+        pre_enqueue: Callable[[PodInfo], Collection[str] | None],
         *,
         initial_backoff_s: float = 1.0,
         max_backoff_s: float = 10.0,
@@ -121,7 +131,7 @@ class SchedulingQueue:
     ) -> None:
         self._clock = clock
         self._sort_key = sort_key
-        self._gate = gate
+        self._pre_enqueue = pre_enqueue
         self._initial_backoff_s = initial_backoff_s
         self._max_backoff_s = max_backoff_s
         self._max_unschedulable_s = max_unschedulable_s
@@ -170,7 +180,7 @@ class SchedulingQueue:
         self._admit(queued)
 
     def _admit(self, queued: QueuedPod) -> None:
-        events = self._gate(queued.info)
+        events = self._pre_enqueue(queued.info)
         if events is None:
             self._activate(queued)
             return
@@ -193,7 +203,7 @@ class SchedulingQueue:
             self._admit(queued)
         elif spec_changed and key in self._in_flight:
             self._in_flight[key] = -1
-        elif spec_changed and key in self._waiting.get(queued.alike, UnschedulableGroup()).pods:
+        elif spec_changed and key in self._waiting.get(queued.equivalence_key, UnschedulableGroup()).pods:
             self._leave(queued)
             self._activate_after_backoff(queued)
 
@@ -205,7 +215,7 @@ class SchedulingQueue:
         self._ungate(key)
         self._in_flight.pop(key, None)
         if queued is not None and self._leave(queued):
-            self._activate_probe(queued.alike)
+            self._activate_probe(queued.equivalence_key)
 
     # ---- active pods ----
 
@@ -217,7 +227,7 @@ class SchedulingQueue:
 
     def _activate_after_backoff(self, queued: QueuedPod) -> None:
         """Moves the pod to `active`, or to the backoff queue if its backoff has not expired."""
-        queued.due_s = queued.parked_s + self.backoff_s(queued.errors or queued.rejections)
+        queued.due_s = queued.unschedulable_since_s + self.backoff_s(queued.errors or queued.rejections)
         if queued.due_s <= self._clock.monotonic_s():
             self._activate(queued)
             return
@@ -230,7 +240,7 @@ class SchedulingQueue:
         return backoff_s(failures, self._initial_backoff_s, self._max_backoff_s)
 
     def pop(self) -> QueuedPod | None:
-        """Returns the next pod, which is then in flight until `remove` or `park`; None if no pod is ready."""
+        """Returns the next pod, which is then in flight until `remove` or `add_unschedulable`; None if no pod is ready."""
         self._flush()
         while self._active:
             _, sequence, key = heapq.heappop(self._active)
@@ -250,25 +260,27 @@ class SchedulingQueue:
                 del self._backoff_keys[key]
                 self._activate(self._pods[key])
         while self._waiting:
-            alike, waiting = next(iter(self._waiting.items()))
+            equivalence_key, waiting = next(iter(self._waiting.items()))
             if now_s < self._retry_s(waiting):
                 break
-            self._wait_for_event(alike)
-            self._activate_probe(alike)
+            self._wait_for_event(equivalence_key)
+            self._activate_probe(equivalence_key)
 
     # ---- unschedulable pods ----
 
-    def park(self, queued: QueuedPod, queueing_hints: Collection[str], alike: Hashable = None) -> bool:
+    def add_unschedulable(
+        self, queued: QueuedPod, queueing_hints: Collection[str], equivalence_key: Hashable = None
+    ) -> bool:
         """Requeues an in-flight pod that could not be placed. Returns False if the pod was removed meanwhile.
 
-        It is retried after one of the `queueing_hints`, or for {"*"} after its backoff. `alike` is equal for pods that
+        It is retried after one of the `queueing_hints`, or for {"*"} after its backoff. `equivalence_key` is equal for pods that
         fit on the same nodes, and None for a pod without equivalents.
         """
         key = queued.info.key
         popped = self._in_flight.pop(key, None)
         if popped is None:
             return False
-        queued.parked_s = self._clock.monotonic_s()
+        queued.unschedulable_since_s = self._clock.monotonic_s()
         if ANY_EVENT in queueing_hints:
             queued.errors += 1
         else:
@@ -277,16 +289,16 @@ class SchedulingQueue:
         if missed or ANY_EVENT in queueing_hints:
             self._activate_after_backoff(queued)
             if ANY_EVENT in queueing_hints and self._leave(queued):
-                self._activate_probe(queued.alike)  # the error may concern this pod only
+                self._activate_probe(queued.equivalence_key)  # the error may concern this pod only
             return True
         if self._leave(queued):
-            self._wait_for_event(queued.alike)
-        queued.alike = key if alike is None else (alike, queued.info.priority)
-        waiting = self._waiting.setdefault(queued.alike, UnschedulableGroup())
+            self._wait_for_event(queued.equivalence_key)
+        queued.equivalence_key = key if equivalence_key is None else (equivalence_key, queued.info.priority)
+        waiting = self._waiting.setdefault(queued.equivalence_key, UnschedulableGroup())
         waiting.pods[key] = queued
         waiting.queueing_hints = queueing_hints
         if waiting.probe is None:
-            self._wait_for_event(queued.alike)
+            self._wait_for_event(queued.equivalence_key)
         return True
 
     def should_report(self, queued: QueuedPod) -> bool:
@@ -295,7 +307,7 @@ class SchedulingQueue:
         A new reason applies to all equivalent pods, but writing it for each of them after every event would be too
         expensive. So it is reported for only one of them, every REPORT_EVERY_S.
         """
-        waiting = self._waiting.get(queued.alike)
+        waiting = self._waiting.get(queued.equivalence_key)
         if waiting is None or not waiting.pods:
             return True
         now_s = self._clock.monotonic_s()
@@ -308,38 +320,38 @@ class SchedulingQueue:
         """Handles a cluster event such as "Node/Add": retries the pods that it may help."""
         self._events += 1
         self._last_events[_event_type(event)] = self._events
-        for alike in list(self._waiting_by_event.get(event, ())):
-            self._activate_probe(alike)
+        for equivalence_key in list(self._waiting_by_event.get(event, ())):
+            self._activate_probe(equivalence_key)
         for key in list(self._gated_by_event.get(event, ())):
             gated = self._ungate(key)
             if gated is not None:
                 self._admit(gated)
 
-    def _wait_for_event(self, alike: Hashable) -> None:
+    def _wait_for_event(self, equivalence_key: Hashable) -> None:
         """Makes a group of equivalent pods wait for the next event."""
-        waiting = self._waiting.get(alike)
+        waiting = self._waiting.get(equivalence_key)
         if waiting is not None:
             waiting.tried_s = self._clock.monotonic_s()
-            self._waiting.move_to_end(alike)
+            self._waiting.move_to_end(equivalence_key)
             for event in waiting.queueing_hints:
-                self._waiting_by_event.setdefault(event, {})[alike] = None
+                self._waiting_by_event.setdefault(event, {})[equivalence_key] = None
 
-    def _activate_probe(self, alike: Hashable) -> None:
+    def _activate_probe(self, equivalence_key: Hashable) -> None:
         """Activates the longest-waiting of these equivalent pods."""
-        waiting = self._waiting.get(alike)
+        waiting = self._waiting.get(equivalence_key)
         if waiting is None or waiting.probe is not None:
             return
         for event in waiting.queueing_hints:
-            _discard(self._waiting_by_event, event, alike)
+            _discard(self._waiting_by_event, event, equivalence_key)
         if not waiting.pods:
-            del self._waiting[alike]
+            del self._waiting[equivalence_key]
             return
         waiting.probe = next(iter(waiting.pods))
         self._activate_after_backoff(waiting.pods.pop(waiting.probe))
 
     def _leave(self, queued: QueuedPod) -> bool:
         """Removes the pod from its unschedulable group. Returns True if it was the group's probe."""
-        waiting = self._waiting.get(queued.alike)
+        waiting = self._waiting.get(queued.equivalence_key)
         if waiting is None:
             return False
         waiting.pods.pop(queued.info.key, None)

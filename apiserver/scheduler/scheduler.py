@@ -5,7 +5,7 @@ bound by a task of its own, so that the next pod does not wait for the API serve
 
     informers ─▶ queue ─pop▶ schedule ─▶ assume ─▶ reserve ─▶ permit ─▶ task: pre_bind ─▶ bind ─▶ post_bind
                    ▲            │ no node                                 │ rejected
-                   └── park ◀───┴──────────────────◀── forget, unreserve ─┘
+                   └─ requeue ◀─┴──────────────────◀── forget, unreserve ─┘
 
 event_handlers.py fills the queue and the cache. reports.py reports unschedulable pods.
 
@@ -84,7 +84,7 @@ class Scheduler:
         self.queue = SchedulingQueue(
             self._clock,
             self._sort_key,
-            self._gate,
+            self._pre_enqueue,
             initial_backoff_s=config.initial_backoff_s,
             max_backoff_s=config.max_backoff_s,
             max_unschedulable_s=config.max_unschedulable_s,
@@ -115,10 +115,10 @@ class Scheduler:
             return function(*args)
         return self._watchdog.call(info.key, function, *args)
 
-    def _gate(self, info: PodInfo) -> Collection[str] | None:
+    def _pre_enqueue(self, info: PodInfo) -> Collection[str] | None:
         """Runs PreEnqueue. If a plugin fails, the pod is admitted: its scheduling cycle reports the error and retries."""
         try:
-            status: Status = self._call(info, self._profile(info).gate, info)
+            status: Status = self._call(info, self._profile(info).run_pre_enqueue, info)
         except PluginFailure:
             return None
         return None if status.ok else status.queueing_hints
@@ -184,7 +184,7 @@ class Scheduler:
                     await asyncio.sleep(0)
         for name, method in profile.points["prepare"]:
             try:
-                nodes = self._call(info, self._cycles[profile.name].fitting, info)
+                nodes = self._call(info, self._cycles[profile.name].feasible, info)
             except (PluginFailure, TypeError):  # TypeError: a result that is not hashable
                 break  # the decision will report the error
             if not nodes:
@@ -357,10 +357,10 @@ class Scheduler:
         reason = "SchedulerError" if decision.failed else "Unschedulable"
         if decision.failed:
             log.warning("pod %s: %s", queued.info.name, decision.reason)
-        if queued.info.key in self.queue and (decision.alike is None or self.queue.should_report(queued)):
+        if queued.info.key in self.queue and (decision.equivalence_key is None or self.queue.should_report(queued)):
             self._reporter.report(queued.info, FailureReport(reason, decision.reason, nomination.node_name))
         if nomination.node_name is None:
-            self.cache.withdraw(queued.info.key)
+            self.cache.clear_nomination(queued.info.key)
         else:
             self.cache.nominate(queued.info, nomination.node_name)
         events = decision.queueing_hints or tuple(profile.events_of(decision.rejected_by))
@@ -368,7 +368,7 @@ class Scheduler:
         if nomination.victims:
             self._preemptions.start(self._preempt(queued, nomination, queueing_hints))
         else:
-            self.queue.park(queued, queueing_hints, decision.alike)
+            self.queue.add_unschedulable(queued, queueing_hints, decision.equivalence_key)
 
     async def _run_preempt_plugins(
         self, queued: QueuedPod, profile: SchedulingProfile, decision: ScheduleResult
@@ -398,5 +398,5 @@ class Scheduler:
                 context = self._client, self._recorder, self._clock
                 evictions.append(evict(*context, victim, queued.info, nomination.node_name or ""))
         are_all_evicted = all(await asyncio.gather(*evictions))
-        self.queue.park(queued, queueing_hints if are_all_evicted else (ANY_EVENT,))
+        self.queue.add_unschedulable(queued, queueing_hints if are_all_evicted else (ANY_EVENT,))
         self._wake.set()

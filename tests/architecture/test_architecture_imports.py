@@ -78,7 +78,7 @@ def test_a_cluster_does_not_load_rarely_needed_modules():
 
 def test_the_process_that_starts_containers_loads_few_modules():
     """Each node has one, and forks it for each container, so every module that it loads costs memory and time."""
-    found = list_modules("from apiserver.nodes.runtimes.sandbox import keeper; import sys; print(*sys.modules)")
+    found = list_modules("from apiserver.nodes.runtimes.sandbox import node_init; import sys; print(*sys.modules)")
     ours = {name for name in found if name.startswith("apiserver.nodes.runtimes.")}
     assert all(name.startswith("apiserver.nodes.runtimes.sandbox") for name in ours)
     assert "asyncio" not in found

@@ -42,7 +42,7 @@ def _is_scaled_to_zero(status: Object) -> bool:
     return any(each["type"] == ZERO and each["status"] == "True" for each in status["conditions"])
 
 
-def _works_without_pods(spec: Object) -> bool:
+def _can_scale_to_zero(spec: Object) -> bool:
     """Returns whether the HPA has an Object or External metric, which can be read without any pods."""
     return any(metric["type"] in ("Object", "External") for metric in spec["metrics"])
 
@@ -120,7 +120,7 @@ class HorizontalPodAutoscalerController(Controller):
         message = f"the HPA controller was able to update the target scale to {wanted.replicas}"
         self._set_condition(status, "AbleToScale", "True", "SucceededRescale", message)
         self._recorder.event(autoscaler, "Normal", "SuccessfulRescale", change)
-        if not wanted.replicas and _works_without_pods(spec):
+        if not wanted.replicas and _can_scale_to_zero(spec):
             self._set_condition(status, ZERO, "True", ZERO, "the HPA controller scaled the workload to zero")
         else:
             self._set_condition(
@@ -136,7 +136,7 @@ class HorizontalPodAutoscalerController(Controller):
         spec, current = autoscaler["spec"], scale["spec"].get("replicas", 0)
         min_replicas, max_replicas = spec.get("minReplicas", 1), spec["maxReplicas"]
         too_few = "Current number of replicas below Spec.MinReplicas"
-        if not current and not (_is_scaled_to_zero(status) and (min_replicas or _works_without_pods(spec))):
+        if not current and not (_is_scaled_to_zero(status) and (min_replicas or _can_scale_to_zero(spec))):
             message = "scaling is disabled since the replica count of the target is zero"
             self._set_condition(status, "ScalingActive", "False", "ScalingDisabled", message)
             return _Desired(0)

@@ -30,7 +30,9 @@ class MetricsClient:
     def __init__(self, client: Client) -> None:
         self._client = client
 
-    async def of_resource(self, namespace: str, selector: str, resource: str, container: str = "") -> dict[str, Sample]:
+    async def get_resource_metric(
+        self, namespace: str, selector: str, resource: str, container: str = ""
+    ) -> dict[str, Sample]:
         """Returns the "cpu" or "memory" usage by pod name, optionally of one container.
 
         Pods without a value are omitted.
@@ -50,7 +52,9 @@ class MetricsClient:
         except MetricError as error:
             raise MetricError(f"unable to get metrics for resource {resource}: {error}") from error
 
-    async def of_pods(self, namespace: str, selector: str, metric: str, metric_selector: str) -> dict[str, Sample]:
+    async def get_pods_metric(
+        self, namespace: str, selector: str, metric: str, metric_selector: str
+    ) -> dict[str, Sample]:
         """Returns a custom metric of the pods, by pod name."""
         try:
             found = await self._custom(f"namespaces/{quote(namespace)}/pods/*", metric, selector, metric_selector)
@@ -63,7 +67,7 @@ class MetricsClient:
             for each in found
         }
 
-    async def of_object(
+    async def get_object_metric(
         self, namespace: str, resource: ResourceName, reference: Object, metric: str, metric_selector: str
     ) -> int:
         """Returns a custom metric of the object with the kind and name in `reference`."""
@@ -80,7 +84,7 @@ class MetricsClient:
             raise MetricError(f"unable to get metric {metric}: {error} on {where}") from error
         return milli_value(found[0]["value"])
 
-    async def of_external(self, namespace: str, metric: str, selector: str) -> int:
+    async def get_external_metric(self, namespace: str, metric: str, selector: str) -> int:
         """Returns the sum of the values of an external metric."""
         path = f"{EXTERNAL}/namespaces/{quote(namespace)}/{quote(metric)}"
         found = await self._items("external", self._client.raw(path, query={"labelSelector": selector}))

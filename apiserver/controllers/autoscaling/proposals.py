@@ -16,7 +16,7 @@ from apiserver.controllers.autoscaling.replicas import (
     Proposal,
     ScaledWorkload,
     by_average,
-    by_share,
+    by_per_pod_average,
     by_total,
     by_utilization,
 )
@@ -89,7 +89,9 @@ async def _propose_resource(target: ScaleTarget, source: Object) -> _Proposed:
     identity = {"name": resource, **({"container": container} if container else {})}
     measure = "usage" if "averageValue" in wanted else "utilization"
     try:
-        samples = await target.metrics_client.of_resource(target.namespace, target.selector, resource, container)
+        samples = await target.metrics_client.get_resource_metric(
+            target.namespace, target.selector, resource, container
+        )
         if measure == "usage":
             average = milli_value(wanted["averageValue"])
             proposal = by_average(target.load, samples, average, is_cpu=resource == "cpu")
@@ -104,7 +106,7 @@ async def _propose_resource(target: ScaleTarget, source: Object) -> _Proposed:
 
 async def _propose_pods(target: ScaleTarget, source: Object) -> _Proposed:
     metric = source["metric"]
-    samples = await target.metrics_client.of_pods(
+    samples = await target.metrics_client.get_pods_metric(
         target.namespace, target.selector, metric["name"], _selector_query(metric.get("selector"))
     )
     proposal = by_average(target.load, samples, milli_value(source["target"]["averageValue"]))
@@ -117,7 +119,7 @@ async def _propose_object(target: ScaleTarget, source: Object) -> _Proposed:
     wanted = source["target"]
     try:
         resource = await target.find_resource(described.get("apiVersion", "v1"), described["kind"])
-        usage = await target.metrics_client.of_object(
+        usage = await target.metrics_client.get_object_metric(
             target.namespace, resource, described, metric["name"], _selector_query(metric.get("selector"))
         )
     except MetricError as error:
@@ -130,7 +132,9 @@ async def _propose_object(target: ScaleTarget, source: Object) -> _Proposed:
 async def _propose_external(target: ScaleTarget, source: Object) -> _Proposed:
     metric, selector = source["metric"], source["metric"].get("selector")
     try:
-        usage = await target.metrics_client.of_external(target.namespace, metric["name"], _selector_query(selector))
+        usage = await target.metrics_client.get_external_metric(
+            target.namespace, metric["name"], _selector_query(selector)
+        )
     except MetricError as error:
         where = f"{target.namespace}/{metric['name']}/{go_label_selector(selector)}"
         message = f"failed to get {metric['name']} external metric: unable to get external metric {where}: {error}"
@@ -159,7 +163,7 @@ def _is_total(wanted: Object) -> bool:
 def _propose_value(target: ScaleTarget, wanted: Object, usage: int) -> Proposal:
     if _is_total(wanted):
         return by_total(target.load, usage, milli_value(wanted["value"]))
-    return by_share(target.load._replace(replicas=target.current), usage, milli_value(wanted["averageValue"]))
+    return by_per_pod_average(target.load._replace(replicas=target.current), usage, milli_value(wanted["averageValue"]))
 
 
 def _selector_query(selector: Object | None) -> str:

@@ -112,7 +112,7 @@ def by_total(load: ScaledWorkload, usage: int, target: int) -> Proposal:
     return Proposal(math.ceil(ratio * ready), usage)
 
 
-def by_share(load: ScaledWorkload, usage: int, target: int) -> Proposal:
+def by_per_pod_average(load: ScaledWorkload, usage: int, target: int) -> Proposal:
     """Proposes replicas so that each pod has a share `target` of the total. `load.replicas` is the current count."""
     if not load.replicas:
         return Proposal(math.ceil(usage / target), usage)

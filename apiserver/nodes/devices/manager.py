@@ -107,7 +107,7 @@ class DeviceManager:
             await self.drivers.wipe()  # No pod may be scheduled for a driver until it registers again.
             await self._registry.run()
 
-    async def keep_clean(self) -> None:
+    async def cleanup_loop(self) -> None:
         """Releases the devices of terminated pods, until cancelled. All pods of the node must be known."""
         while True:
             running = {pod["metadata"]["uid"] for pod in self._pods()}

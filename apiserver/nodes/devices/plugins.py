@@ -36,7 +36,7 @@ VERSION = "v1beta1"
 SOCKET = "kubelet.sock"
 STATE = "kubelet_internal_checkpoint"
 MAX_STATE_BYTES = 64 * 1024 * 1024
-GONE_S = 300.0
+STOP_GRACE_S = 300.0
 """The grace period during which the node keeps the resource of a stopped plugin."""
 CONNECT_S = 10.0
 """How long to wait for a registered plugin to start listening."""
@@ -170,10 +170,10 @@ class DevicePlugins:
     # ------------------------------------------------------------------------------------------------ the node
 
     def capacity(self) -> dict[str, tuple[int, int]]:
-        """Returns the total and healthy device counts by resource. Both are 0 once a plugin has been down for GONE_S."""
+        """Returns the total and healthy device counts by resource. Both are 0 once a plugin has been down for STOP_GRACE_S."""
         found = {}
         for resource in self._resources.values():
-            is_gone = resource.stopped_s is not None and self._clock.monotonic_s() - resource.stopped_s >= GONE_S
+            is_gone = resource.stopped_s is not None and self._clock.monotonic_s() - resource.stopped_s >= STOP_GRACE_S
             found[resource.name] = (0, 0) if is_gone else (len(resource.healthy), sum(resource.healthy.values()))
         return found
 

@@ -90,7 +90,7 @@ class DriverSocket:
 
         Raises DriverError.
         """
-        newest = _Newest()
+        newest = _LatestMessage()
         try:
             stream = (await self._connect()).open_stream(method, newest, {})
         except KvClusterError as error:
@@ -149,7 +149,7 @@ class DriverSocket:
             return self._channel
 
 
-class _Newest:
+class _LatestMessage:
     """A buffer for the newest unread message of a stream."""
 
     def __init__(self) -> None:

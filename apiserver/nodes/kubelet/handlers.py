@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from apiserver.client import Object, TimerClock
 from apiserver.config import KUBERNETES_VERSION
-from apiserver.nodes.pods import NOT_DONE, ActionFailure, find_port
+from apiserver.nodes.pods import PROBE_ERROR, ActionFailure, find_port
 from apiserver.nodes.reports import format_os_error
 from apiserver.nodes.runtimes import Runtime, RuntimeFailure
 from kvcluster.security.trust import build_client_context
@@ -73,7 +73,7 @@ async def run_handler(
         dial = f"dial tcp {address.partition('/')[0]}: connect: {cause}"
         return ActionFailure("", f"{_destination(target, handler)}: {dial}" if "httpGet" in handler else dial)
     except (RuntimeFailure, ValueError) as error:
-        return ActionFailure(NOT_DONE, str(error))
+        return ActionFailure(PROBE_ERROR, str(error))
 
 
 async def _sleep(clock: TimerClock, seconds: float, timeout_s: float) -> ActionFailure | None:

@@ -106,7 +106,7 @@ class Kubelet:
 
     def _build_server(self, check: Check | None = None) -> ConnectionServer:
         from apiserver.nodes.kubelet.monitoring import Monitoring
-        from apiserver.nodes.kubelet.pod_access import RealPods
+        from apiserver.nodes.kubelet.pod_access import KubeletPodAccess
         from apiserver.nodes.streaming import KubeletServer
 
         settings = {
@@ -115,7 +115,7 @@ class Kubelet:
             "containerLogMaxSize": str(self._max_log_bytes),
             "maxPods": MAX_PODS,
         }
-        pods = RealPods(self.runtime, self.workers, self._clock)
+        pods = KubeletPodAccess(self.runtime, self.workers, self._clock)
         monitoring = Monitoring(self._identity.name, self.runtime, self.workers, settings)
         return KubeletServer(pods, self.find_pod, monitoring.pages(), check)
 
@@ -162,7 +162,7 @@ class Kubelet:
                 await view.refresh()
                 self._pods.add_handler(on_change=self._pod_changed, on_delete=self._pod_deleted)
                 self._remove_orphans()
-                group.create_task(devices.keep_clean())
+                group.create_task(devices.cleanup_loop())
                 await asyncio.Event().wait()
             finally:
                 await asyncio.gather(*(worker.close() for worker in self.workers.values()))
@@ -205,7 +205,7 @@ class Kubelet:
     def _other_pods(self, uid: str) -> list[Object]:
         """Returns the other pods that use resources of the node."""
         machines = [worker.state_machine for worker in self.workers.values() if worker.uid != uid]
-        others = [machine.size.granted_pod for machine in machines if not machine.is_over and not machine.is_deleted]
+        others = [machine.size.allocated_pod for machine in machines if not machine.is_over and not machine.is_deleted]
         without_worker = self._contents.keys() - self.workers.keys() - {uid}
         if without_worker:  # after a restart of the kubelet, some pods that run have no worker yet
             found = [each for each in self._pods.list() if each["metadata"]["uid"] in without_worker]

@@ -55,7 +55,7 @@ def measured_containers(
 
 
 class Monitoring:
-    """The monitoring endpoints of a node. `workers` is as in RealPods; `settings` are fields of a KubeletConfiguration."""
+    """The monitoring endpoints of a node. `workers` is as in KubeletPodAccess; `settings` are KubeletConfiguration fields."""
 
     def __init__(self, node: str, runtime: Runtime, workers: Mapping[str, PodWorker], settings: Object) -> None:
         self._node = node

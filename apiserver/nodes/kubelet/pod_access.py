@@ -19,7 +19,7 @@ from apiserver.nodes.kubelet.log_files import read_log
 from apiserver.nodes.kubelet.monitoring import measured_containers
 from apiserver.nodes.kubelet.pod_worker import PodWorker
 from apiserver.nodes.reports import RejectedError, read_log_query, reject_waiting
-from apiserver.nodes.runtimes import Attached, ResourceUsage, Runtime, RuntimeFailure
+from apiserver.nodes.runtimes import AttachedStreams, ResourceUsage, Runtime, RuntimeFailure
 from apiserver.nodes.streaming import send_text, serve_attached, serve_command, serve_ports
 from apiserver.protocols.pod_usage import ContainerUsage, PodUsage
 
@@ -36,7 +36,7 @@ class UsageSample(NamedTuple):
     usage: Mapping[str, ResourceUsage]
 
 
-class RealPods:
+class KubeletPodAccess:
     """Serves requests for a kubelet's pods. `workers` is the kubelet's live mapping of pod workers by UID."""
 
     def __init__(self, runtime: Runtime, workers: Mapping[str, PodWorker], clock: TimerClock) -> None:
@@ -65,7 +65,7 @@ class RealPods:
         if self._commands[id] >= MAX_COMMANDS:
             raise RejectedError(500, f'{MAX_COMMANDS} commands run in container "{container}" already')
 
-        async def start() -> Attached:
+        async def start() -> AttachedStreams:
             return await self._runtime.exec(id, command, tty="tty" in flags, stdin="input" in flags)
 
         self._commands[id] += 1

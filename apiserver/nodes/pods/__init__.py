@@ -22,7 +22,7 @@ from apiserver.nodes.pods.container_tracker import IMAGE, POD, RESOURCES
 from apiserver.nodes.pods.environment import CONFIG_ERROR, Find, build_environment, expand, expand_sub_path
 from apiserver.nodes.pods.pod_fields import DownwardApiSource
 from apiserver.nodes.pods.pod_report import HostInfo, build_status
-from apiserver.nodes.pods.probing import NOT_DONE, find_port
+from apiserver.nodes.pods.probing import PROBE_ERROR, find_port
 from apiserver.nodes.pods.running_containers import MIN_GRACE_S
 from apiserver.nodes.pods.state_machine import CANCELLABLE, PodStateMachine
 from apiserver.nodes.pods.status_writer import StatusWriter

@@ -55,7 +55,7 @@ class ActionFailure(NamedTuple):
     message: str
 
 
-class Agenda:
+class StepContext:
     """The state that the state machine's components share: the current time, the next deadline and the pending events.
 
     `due_s` is the latest time at which to continue, or None to wait for a change.
@@ -72,7 +72,7 @@ class Agenda:
         """Begins a step of the state machine."""
         self.now_s, self.due_s = now_s, None
 
-    def is_time(self, at_s: float) -> bool:
+    def is_due(self, at_s: float) -> bool:
         """Returns whether `at_s` has been reached. If not, sets `due_s` so that the state machine continues then."""
         if self.now_s >= at_s:
             return True

@@ -74,7 +74,7 @@ def build_status(machine: PodStateMachine, host: HostInfo, now_s: float) -> Obje
         trackers = machine.of_role(*roles)
         if trackers:
             status[field] = [_container_status(machine, tracker, host.runtime) for tracker in trackers]
-    status |= total_resources(machine.size.granted_pod["spec"])
+    status |= total_resources(machine.size.allocated_pod["spec"])
     keep_times(status, pod.get("status") or {})
     return status
 

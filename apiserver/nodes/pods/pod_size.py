@@ -43,7 +43,7 @@ class PodSize:
         )
 
     @property
-    def granted_pod(self) -> Object:
+    def allocated_pod(self) -> Object:
         """The pod with its allocated resources."""
         if self.rejection is None:
             return self.pod

@@ -12,7 +12,7 @@ from apiserver.client import Object
 ProbeKind = Literal["startup", "readiness", "liveness"]
 PROBE_KINDS: tuple[ProbeKind, ...] = ("startup", "readiness", "liveness")
 FIRST_EXTRA_S = 0.1
-NOT_DONE = "Error"
+PROBE_ERROR = "Error"
 """The reason of an ActionFailure if the probe could not be run, so that the container's state is unknown."""
 
 

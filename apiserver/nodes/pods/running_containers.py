@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable, Iterator
 
-from apiserver.nodes.pods.actions import RETRY_S, ActionFailure, Agenda, PodAction
+from apiserver.nodes.pods.actions import RETRY_S, ActionFailure, PodAction, StepContext
 from apiserver.nodes.pods.container_tracker import IMAGE, ContainerTracker, Termination
 from apiserver.nodes.pods.pod_size import PodSize
 from apiserver.nodes.reports import needs_restart
@@ -20,10 +20,10 @@ RESTARTING_POLICIES = ("Always", "OnFailure")
 
 
 class RunningContainers:
-    """Handles the running containers of a PodStateMachine, whose `agenda` it shares. `size` has the pod's latest spec."""
+    """Handles the running containers of a PodStateMachine, whose `context` it shares. `size` has the pod's latest spec."""
 
-    def __init__(self, agenda: Agenda, size: PodSize) -> None:
-        self._agenda = agenda
+    def __init__(self, context: StepContext, size: PodSize) -> None:
+        self._context = context
         self._size = size
 
     @property
@@ -43,27 +43,27 @@ class RunningContainers:
         if tracker.kill_deadline_s is not None:
             yield from self.stop(tracker, tracker.kill_deadline_s)
 
-    def stop(self, tracker: ContainerTracker, deadline_s: float, *, is_its_turn: bool = True) -> Iterator[PodAction]:
+    def stop(self, tracker: ContainerTracker, deadline_s: float, *, may_signal: bool = True) -> Iterator[PodAction]:
         """Yields the next action to stop a container within its grace period: the preStop hook, then SIGTERM in turn."""
         if not tracker.is_running or tracker.current is None:
             return
         termination = tracker.termination
-        now_s = self._agenda.now_s
+        now_s = self._context.now_s
         id = tracker.current.id
         if termination is None:
             termination = tracker.termination = Termination(deadline_s)
             if tracker.kill_deadline_s is None:
-                self._agenda.record("Normal", "Killing", f"Stopping container {tracker.name}", tracker)
+                self._context.record("Normal", "Killing", f"Stopping container {tracker.name}", tracker)
             if "preStop" in (tracker.spec.get("lifecycle") or {}) and deadline_s > now_s:
                 termination.step = "hook"
                 yield PodAction("hook", tracker.name, id, detail="preStop", time_s=deadline_s - now_s)
         termination.deadline_s = min(deadline_s, termination.deadline_s)
-        is_late = self._agenda.is_time(termination.deadline_s)
+        is_late = self._context.is_due(termination.deadline_s)
         if termination.step == "sent":
             if termination.deadline_s >= termination.sent_deadline_s:
                 return
         elif not is_late and (
-            termination.step == "hook" or not is_its_turn or not self._agenda.is_time(tracker.not_before_s)
+            termination.step == "hook" or not may_signal or not self._context.is_due(tracker.not_before_s)
         ):
             return
         termination.step, termination.sent_deadline_s = "sent", termination.deadline_s
@@ -82,8 +82,8 @@ class RunningContainers:
             has_started = tracker.result("startup", default=True)
             for probe in tracker.probes:
                 is_wanted = probe.kind == "readiness" if is_terminating else (probe.kind == "startup") != has_started
-                if is_wanted and not probe.is_over and not probe.is_running and self._agenda.is_time(probe.next_s):
-                    probe.begin(self._agenda.now_s)
+                if is_wanted and not probe.is_over and not probe.is_running and self._context.is_due(probe.next_s):
+                    probe.begin(self._context.now_s)
                     yield PodAction(
                         "probe", tracker.name, tracker.current.id, detail=probe.kind, time_s=probe.timeout_s
                     )
@@ -117,7 +117,7 @@ class RunningContainers:
         wanted = self._size.granted(tracker)
         if wanted == tracker.resources or tracker.current is None:
             return
-        if tracker.resize_s is None or not self._agenda.is_time(tracker.resize_s):
+        if tracker.resize_s is None or not self._context.is_due(tracker.resize_s):
             return
         if needs_restart(tracker.spec, tracker.resources):
             self._kill(tracker, f"Container {tracker.name} resize requires restart", self.grace_s)
@@ -127,8 +127,8 @@ class RunningContainers:
 
     def _kill(self, tracker: ContainerTracker, cause: str, grace_s: float) -> None:
         """Stops a container while its pod keeps running."""
-        tracker.kill_deadline_s = self._agenda.now_s + grace_s
-        self._agenda.record("Normal", "Killing", cause, tracker)
+        tracker.kill_deadline_s = self._context.now_s + grace_s
+        self._context.record("Normal", "Killing", cause, tracker)
 
     def _finish_probe(
         self, tracker: ContainerTracker, action: PodAction, failure: ActionFailure | None, now_s: float
@@ -141,20 +141,20 @@ class RunningContainers:
         counts = probe.end(None if failure is not None and failure.reason else failure is None, now_s)
         if failure is not None and counts:
             outcome = "errored and resulted in unknown state" if failure.reason else "failed"
-            self._agenda.record(
+            self._context.record(
                 "Warning", "Unhealthy", f"{probe.kind.capitalize()} probe {outcome}: {failure.message}", tracker
             )
 
     def _finish_hook(self, tracker: ContainerTracker, action: PodAction, failure: ActionFailure | None) -> None:
         if action.detail == "preStop":
             if failure is not None:
-                self._agenda.record("Warning", "FailedPreStopHook", "PreStopHook failed", tracker)
+                self._context.record("Warning", "FailedPreStopHook", "PreStopHook failed", tracker)
             if tracker.termination is not None and tracker.termination.step == "hook":
                 tracker.termination.step = "ready"
             return
         tracker.post_start = ""
         if failure is not None:
-            self._agenda.record("Warning", "FailedPostStartHook", "PostStartHook failed", tracker)
+            self._context.record("Warning", "FailedPostStartHook", "PostStartHook failed", tracker)
             self._kill(tracker, "FailedPostStartHook", self.grace_s)
 
     def _finish_resize(
@@ -165,4 +165,4 @@ class RunningContainers:
             tracker.resources = json.loads(action.detail)
         else:
             tracker.resize_s += RETRY_S
-            self._agenda.events.append(self._size.fail(failure.message))
+            self._context.events.append(self._size.fail(failure.message))

@@ -20,7 +20,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from apiserver.client import Object, is_finished
-from apiserver.nodes.pods.actions import RETRY_S, ActionFailure, Agenda, PodAction, PodEvent, Verb
+from apiserver.nodes.pods.actions import RETRY_S, ActionFailure, PodAction, PodEvent, StepContext, Verb
 from apiserver.nodes.pods.container_tracker import ContainerTracker, Role, WaitingState
 from apiserver.nodes.pods.pod_size import PodSize, adopt_size
 from apiserver.nodes.pods.running_containers import RunningContainers
@@ -65,7 +65,7 @@ class PodStateMachine:
         self.pod = pod
         self.trackers: dict[str, ContainerTracker] = {}
         self.sandboxes: Sequence[Sandbox] = ()
-        self._agenda = Agenda(now_s)
+        self._context = StepContext(now_s)
         status = pod.get("status") or {}
         self.reason: str = status.get("reason") or ""
         self.message: str = status.get("message") or ""
@@ -83,7 +83,7 @@ class PodStateMachine:
         self._removed: set[PodAction] = set()
         self._not_before_s: dict[Verb, float] = {}
         self._mount_failures = 0
-        self._running = RunningContainers(self._agenda, self.size)
+        self._running = RunningContainers(self._context, self.size)
         self._restarts = BackOff()  # for restarts of all containers
         self._add_containers()
 
@@ -98,9 +98,9 @@ class PodStateMachine:
     def reject(self, rejection: ActionFailure) -> None:
         """Fails the pod because it cannot run on this node."""
         self.is_rejected = self.is_over = True
-        self._stop_deadline_s = self._agenda.now_s
+        self._stop_deadline_s = self._context.now_s
         self.reason, self.message = rejection.reason, f"Pod was rejected: {rejection.message}"
-        self._agenda.record("Warning", rejection.reason, rejection.message)
+        self._context.record("Warning", rejection.reason, rejection.message)
 
     def retry(self) -> None:
         """Cancels all backoffs. Called after a change that may have removed the cause of earlier failures."""
@@ -155,12 +155,12 @@ class PodStateMachine:
 
     def advance(self, now_s: float) -> list[PodAction]:
         """Returns the actions to run now. Sets `due_s`."""
-        self._agenda.begin(now_s)
+        self._context.begin(now_s)
         actions: list[PodAction] = []
         self._check_termination()
         if self._stop_deadline_s is None:
             actions += self._run()
-            self._agenda.events += self.size.follow()
+            self._context.events += self.size.follow()
         if self._stop_deadline_s is not None:
             actions += self._stop_all(self._stop_deadline_s)
         actions += self._running.probe(self.trackers.values(), is_terminating=self.is_terminating)
@@ -170,11 +170,11 @@ class PodStateMachine:
 
     @property
     def due_s(self) -> float | None:
-        return self._agenda.due_s
+        return self._context.due_s
 
     @property
     def events(self) -> list[PodEvent]:
-        return self._agenda.events
+        return self._context.events
 
     @property
     def is_terminating(self) -> bool:
@@ -206,7 +206,7 @@ class PodStateMachine:
             and any(tracker.has_exited for tracker in main)
             and not any(tracker.is_restarted for tracker in main)
         ):
-            self._terminate(self._agenda.now_s)
+            self._terminate(self._context.now_s)
             return
         if not self.has_volumes:
             yield from self._once(PodAction("mount"))
@@ -234,7 +234,7 @@ class PodStateMachine:
         attempt = self.sandboxes[-1].attempt + 1 if self.sandboxes else 0
         for action in self._once(PodAction("run_sandbox", attempt=attempt)):
             if attempt:
-                self._agenda.record(
+                self._context.record(
                     "Normal", "SandboxChanged", "Pod sandbox changed, it will be killed and re-created."
                 )
             self.is_initialized = False
@@ -246,12 +246,12 @@ class PodStateMachine:
         alive = [tracker for tracker in trackers if tracker.is_running or tracker.is_busy]
         self.is_restarting = bool(alive)
         for tracker in alive:
-            tracker.kill_deadline_s = self._agenda.now_s
-            yield from self._running.stop(tracker, self._agenda.now_s)
+            tracker.kill_deadline_s = self._context.now_s
+            yield from self._running.stop(tracker, self._context.now_s)
         if not alive:
             self.is_initialized, self.was_initialized = False, True
-            next_s = self._restarts.ready_s(self._agenda.now_s)
-            self._restarts.next(self._agenda.now_s, next_s)
+            next_s = self._restarts.ready_s(self._context.now_s)
+            self._restarts.next(self._context.now_s, next_s)
             for tracker in trackers:
                 tracker.restart(next_s)
 
@@ -264,7 +264,7 @@ class PodStateMachine:
                     return
             elif not (_is_in(tracker, sandbox) and tracker.has_succeeded):
                 if _is_in(tracker, sandbox) and tracker.has_exited and not tracker.is_restarted:
-                    self._terminate(self._agenda.now_s + self._running.grace_s)
+                    self._terminate(self._context.now_s + self._running.grace_s)
                 elif not tracker.is_running:
                     yield from self._start(tracker)
                 return
@@ -276,7 +276,7 @@ class PodStateMachine:
             if tracker.is_running or tracker.is_restarted:
                 yield from self._keep_running(tracker)
         if all(tracker.has_exited and not tracker.is_restarted and not tracker.is_busy for tracker in main):
-            self._terminate(self._agenda.now_s + self._running.grace_s)
+            self._terminate(self._context.now_s + self._running.grace_s)
 
     def _keep_running(self, tracker: ContainerTracker) -> Iterator[PodAction]:
         """Starts a container, or stops it so that it can be started again."""
@@ -294,27 +294,27 @@ class PodStateMachine:
             yield PodAction("pull", tracker.name)
             return
         if tracker.has_exited and tracker.current is not None:
-            tracker.starts.next(tracker.current.finished_s, self._agenda.now_s)
+            tracker.starts.next(tracker.current.finished_s, self._context.now_s)
         yield PodAction("start", tracker.name, attempt=tracker.next_attempt, detail=tracker.image)
 
     def _is_in_back_off(self, tracker: ContainerTracker) -> bool:
         previous = tracker.current
-        if previous is not None and not self._agenda.is_time(tracker.starts.ready_s(previous.finished_s)):
+        if previous is not None and not self._context.is_due(tracker.starts.ready_s(previous.finished_s)):
             delay, pod = format_delay(tracker.starts.delay_s), format_pod(self.pod)
             description = f"back-off {delay} restarting failed container={tracker.name} pod={pod}"
             if tracker.wait("CrashLoopBackOff", description):
-                self._agenda.record(
+                self._context.record(
                     "Warning", "BackOff", f"Back-off restarting failed container {tracker.name} in pod {pod}", tracker
                 )
             return True
-        if self._agenda.is_time(tracker.not_before_s):
+        if self._context.is_due(tracker.not_before_s):
             return False
-        if tracker.pull_failure is not None and self._agenda.is_time(tracker.pull_failure[0] + SHOW_PULL_FAILURE_S):
+        if tracker.pull_failure is not None and self._context.is_due(tracker.pull_failure[0] + SHOW_PULL_FAILURE_S):
             reason, message = tracker.pull_failure[1]
             description = f'Back-off pulling image "{tracker.spec.get("image", "")}"'
             if tracker.wait("ImagePullBackOff", f"{description}: {reason}: {message}"):
-                self._agenda.record("Normal", "BackOff", description, tracker)
-                self._agenda.record("Warning", "Failed", "Error: ImagePullBackOff", tracker)
+                self._context.record("Normal", "BackOff", description, tracker)
+                self._context.record("Warning", "Failed", "Error: ImagePullBackOff", tracker)
         return True
 
     # ------------------------------------------------------------------------------------------------ termination
@@ -324,19 +324,19 @@ class PodStateMachine:
         if self.is_over:
             return
         if self._is_removed:
-            self._terminate(self._agenda.now_s)
+            self._terminate(self._context.now_s)
         elif self.is_deleted:
-            self._terminate(self._agenda.now_s + (self.pod["metadata"].get("deletionGracePeriodSeconds") or 0))
+            self._terminate(self._context.now_s + (self.pod["metadata"].get("deletionGracePeriodSeconds") or 0))
         active_deadline_s = self.pod["spec"].get("activeDeadlineSeconds")
         if (
             active_deadline_s is not None
             and self._stop_deadline_s is None
-            and self._agenda.is_time(self.started_s + active_deadline_s)
+            and self._context.is_due(self.started_s + active_deadline_s)
         ):
             self.reason = "DeadlineExceeded"
             self.message = "Pod was active on the node longer than the specified deadline"
-            self._agenda.record("Normal", self.reason, self.message)
-            self._terminate(self._agenda.now_s + self._running.grace_s)
+            self._context.record("Normal", self.reason, self.message)
+            self._terminate(self._context.now_s + self._running.grace_s)
 
     def _terminate(self, deadline_s: float) -> None:
         self._stop_deadline_s = deadline_s if self._stop_deadline_s is None else min(deadline_s, self._stop_deadline_s)
@@ -345,7 +345,7 @@ class PodStateMachine:
         alive = [tracker for tracker in self.trackers.values() if tracker.is_running or tracker.is_busy]
         for position, tracker in enumerate(alive):
             others = [other for other in alive if other.role != "sidecar"] + alive[position + 1 :]
-            yield from self._running.stop(tracker, deadline_s, is_its_turn=tracker.role != "sidecar" or not others)
+            yield from self._running.stop(tracker, deadline_s, may_signal=tracker.role != "sidecar" or not others)
         if alive or self._busy & {"mount", "run_sandbox"}:
             return
         for sandbox in self.sandboxes:
@@ -373,7 +373,7 @@ class PodStateMachine:
 
     def _fail(self, tracker: ContainerTracker, reason: str, message: str, *, reports_reason: bool = False) -> None:
         tracker.waiting = WaitingState(reason, message)
-        self._agenda.record("Warning", "Failed", f"Error: {reason if reports_reason else message}", tracker)
+        self._context.record("Warning", "Failed", f"Error: {reason if reports_reason else message}", tracker)
 
     def _finish_pod_action(self, action: PodAction, failure: ActionFailure | None, now_s: float) -> None:
         self._busy.discard(action.verb)
@@ -389,7 +389,7 @@ class PodStateMachine:
         if action.verb == "run_sandbox":
             failure = ActionFailure("FailedCreatePodSandBox", f"Failed to create pod sandbox: {failure.message}")
         if not self.is_terminating:
-            self._agenda.record("Warning", failure.reason or "FailedSync", failure.message)
+            self._context.record("Warning", failure.reason or "FailedSync", failure.message)
 
     # ------------------------------------------------------------------------------------------------ helpers
 
@@ -411,7 +411,7 @@ class PodStateMachine:
 
     def _once(self, action: PodAction) -> Iterator[PodAction]:
         """Yields a pod-level action, unless it is in progress or in backoff."""
-        if action.verb not in self._busy and self._agenda.is_time(self._not_before_s.get(action.verb, 0.0)):
+        if action.verb not in self._busy and self._context.is_due(self._not_before_s.get(action.verb, 0.0)):
             self._busy.add(action.verb)
             yield action
 

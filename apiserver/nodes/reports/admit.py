@@ -13,7 +13,7 @@ from apiserver.objects.placement import (
     DEFERRED,
     INFEASIBLE,
     POD_RESOURCES,
-    PORTS_TAKEN,
+    PORT_CONFLICT,
     count_resources,
     have_conflict,
     host_ports,
@@ -49,7 +49,7 @@ def find_rejection(pod: Object, others: Iterable[Object], allocatable: Mapping[s
     """
     others = list(others)
     if any(have_conflict(host_ports(pod["spec"]), host_ports(other["spec"])) for other in others):
-        return Rejection(*PORTS_TAKEN)
+        return Rejection(*PORT_CONFLICT)
     available, used = count_resources(dict(allocatable)), {"pods": len(others)}
     for other in others:
         for resource, amount in pod_requests(other["spec"]).items():

@@ -13,12 +13,12 @@ from typing import Literal, NamedTuple
 
 from apiserver.nodes.reports.admit import ResizeRejection
 from apiserver.nodes.reports.pod_conditions import RESIZE_IN_PROGRESS, Readiness
-from apiserver.objects.meta import Object, encode, format_quantity, parse_quantity, quantity_family
+from apiserver.objects.meta import Object, encode, format_quantity, parse_quantity, quantity_format
 from apiserver.objects.placement import (
     RESIZE_PENDING,
     add_usage,
     allocated_spec,
-    pod_amounts,
+    pod_quantities,
     pod_requests,
     qos_class,
     resource_list_of,
@@ -101,7 +101,7 @@ def total_resources(spec: Object) -> Object:
     if len(containers) == 1 and not (spec.get("resources") or spec.get("initContainers") or overhead):
         current = {field: resource_list_of(containers[0], field) for field in ("limits", "requests")}
     else:
-        current = {field: pod_amounts(spec, field) for field in ("limits", "requests")}
+        current = {field: pod_quantities(spec, field) for field in ("limits", "requests")}
         current["requests"] = add_usage(current["requests"], overhead or {})
         limited = {name: amount for name, amount in (overhead or {}).items() if name in current["limits"]}
         current["limits"] = add_usage(current["limits"], limited)
@@ -122,7 +122,7 @@ def reported_resources(pod: Object) -> Object:
         if current is None or extra is None:
             return current
         rest = parse_quantity(current) - parse_quantity(extra)
-        return desired if rest == parse_quantity(desired) else format_quantity(rest, quantity_family(current))
+        return desired if rest == parse_quantity(desired) else format_quantity(rest, quantity_format(current))
 
     return {
         field: {name: find(field, name, desired) for name, desired in quantities.items()}

@@ -20,7 +20,7 @@ from kvcluster.lazy import lazy_getattr
 if TYPE_CHECKING:
     from apiserver.nodes.runtimes.host import architecture, read_resolver
     from apiserver.nodes.runtimes.interface import (
-        Attached,
+        AttachedStreams,
         Container,
         ContainerConfig,
         DeviceNode,

@@ -65,8 +65,8 @@ class SandboxConfig(NamedTuple):
         host_network: The pod has the node's addresses and hostname.
         host_pid: The pod shares the node's PID namespace.
         host_ipc: The pod shares the node's IPC namespace.
-        shares_processes: Its containers share one PID namespace.
-        needs_own_users: Root in the pod must not be root on the host.
+        shares_pid_namespace: Its containers share one PID namespace.
+        needs_user_namespace: Root in the pod must not be root on the host.
         is_privileged: One of its containers is privileged.
         labels: Returned by `list_sandboxes`, also after a restart.
         annotations: Returned like the labels.
@@ -81,8 +81,8 @@ class SandboxConfig(NamedTuple):
     host_network: bool = False
     host_pid: bool = False
     host_ipc: bool = False
-    shares_processes: bool = False
-    needs_own_users: bool = False
+    shares_pid_namespace: bool = False
+    needs_user_namespace: bool = False
     is_privileged: bool = False
     dns: DnsConfig = DnsConfig()
     ports: Sequence[PortMapping] = ()
@@ -164,7 +164,7 @@ class Security(NamedTuple):
     groups: Sequence[int] = ()
     is_privileged: bool = False
     has_read_only_root: bool = False
-    allows_more_privileges: bool = True
+    allows_privilege_escalation: bool = True
     added_capabilities: Sequence[str] = ()
     dropped_capabilities: Sequence[str] = ()
     masked_paths: Sequence[str] = MASKED_PATHS
@@ -237,7 +237,7 @@ class ResourceUsage(NamedTuple):
     memory_bytes: int
 
 
-class Attached(Protocol):
+class AttachedStreams(Protocol):
     """The streams of an exec command, or of a container's main process.
 
     `stdout` and `stderr` reach EOF when the process closes them. With a terminal, both share one stream and `stderr` is
@@ -377,10 +377,10 @@ class Runtime(Protocol):
 
     async def exec(
         self, container_id: str, command: Sequence[str], *, tty: bool = False, stdin: bool = False
-    ) -> Attached:
+    ) -> AttachedStreams:
         """Runs a command in the container. With `stdin`, it can receive input."""
 
-    async def attach(self, container_id: str) -> Attached: ...
+    async def attach(self, container_id: str) -> AttachedStreams: ...
 
     async def connect(
         self, sandbox_id: str, port: int, host: str = "", *, from_inside: bool = False

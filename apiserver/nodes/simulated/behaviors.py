@@ -31,7 +31,7 @@ from apiserver.nodes.simulated.command_outcomes import ENDLESS, Exit, predict_ex
 from apiserver.nodes.simulated.image_names import is_missing, not_found
 
 SUCCESS = Exit(0.0)
-SOON = Exit(1.0)
+QUICK_EXIT = Exit(1.0)
 TERMINATED = Exit(0.0, 143)
 """The exit of a process that does not handle SIGTERM."""
 
@@ -113,7 +113,7 @@ def find_behaviors(pod: Object, rules: Iterable[ScopedOverride], done: Container
     `rules` are ordered oldest first. `done` has the (rule, container) pairs whose one-time exit has happened.
     """
     spec = pod["spec"]
-    unknown = ENDLESS if (spec.get("restartPolicy") or "Always") == "Always" else SOON
+    unknown = ENDLESS if (spec.get("restartPolicy") or "Always") == "Always" else QUICK_EXIT
     behaviors = {each["name"]: _behavior_of(each, unknown) for each in spec["containers"]}
     main = tuple(behaviors)
     for each in spec.get("initContainers") or ():

@@ -26,7 +26,7 @@ _SERVERS = frozenset(
         "postgres", "mysql", "mysqld", "mariadb", "mongo", "mongod", "rabbitmq", "registry",
     )
 )  # fmt: skip
-_SHORT = frozenset(
+_SHORT_LIVED_COMMANDS = frozenset(
     (
         "true", ":", "echo", "printf", "date", "hostname", "id", "ls", "pwd", "uname", "whoami", "touch", "mkdir", "rm",
         "cp", "mv", "ln", "chmod", "chown", "cd", "export", "set", "trap", "wait",
@@ -38,7 +38,7 @@ _DURATION = re.compile(r"(\d+\.?\d*|\.\d+)([smhd]?)")
 _ASSIGNMENT = re.compile(r"[A-Za-z_]\w*=")
 _IGNORED = re.compile(r"(?m)(?:^|(?<=\s))#.*$|\\\n|\d*(?:>>?|<)(?:&\d|\s*[^\s;|&]+)")
 """Matches comments, line continuations and redirections in a script."""
-_ENDLESS = re.compile(r"while\s+(true|:|\[\s*1\s*\])|until\s+false")
+_INFINITE_LOOP = re.compile(r"while\s+(true|:|\[\s*1\s*\])|until\s+false")
 
 
 class Exit(NamedTuple):
@@ -64,7 +64,7 @@ def _exit_of(words: tuple[str, ...]) -> Exit | None:
     binary, arguments = words[0].rpartition("/")[2], words[1:]
     if binary in _SERVERS:
         return ENDLESS
-    if binary in _SHORT or (binary == "env" and not arguments):
+    if binary in _SHORT_LIVED_COMMANDS or (binary == "env" and not arguments):
         return Exit(0.0)
     if binary == "false":
         return Exit(0.0, 1)
@@ -99,7 +99,7 @@ def _run_script(script: str) -> Exit | None:
             continue
         if words == ["exit"]:
             break
-        if _ENDLESS.match(" ".join(words)):
+        if _INFINITE_LOOP.match(" ".join(words)):
             return ENDLESS
         outcome = _exit_of(tuple(words[1:] if words[0] == "exec" and len(words) > 1 else words))
         if outcome is None:

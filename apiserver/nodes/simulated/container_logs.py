@@ -29,11 +29,11 @@ MAX_LOGS = 1_000
 
 class LogLine(NamedTuple):
     time_s: float
-    text: str
+    message: str
 
     def encode(self, timestamps: bool) -> bytes:
         stamp = f"{format_micro_time(self.time_s).replace('Z', '000Z')} " if timestamps else ""
-        return f"{stamp}{self.text}\n".encode()
+        return f"{stamp}{self.message}\n".encode()
 
 
 class Log:
@@ -80,7 +80,7 @@ class ContainerLogs:
             if log is not None:
                 self._update(log, pod, name, self._now_s())
 
-    def pod_gone(self, pod: Object) -> None:
+    def on_pod_deleted(self, pod: Object) -> None:
         """Closes the pod's logs, and finishes the requests that follow them."""
         for name in _container_names(pod):
             log = self._logs.pop((pod["metadata"]["uid"], name), None)
@@ -138,8 +138,8 @@ class ContainerLogs:
         annotated = _annotated(pod, container)
         if annotated != log.annotated:
             fresh = annotated.removeprefix(log.annotated) if annotated.startswith(log.annotated) else annotated
-            for text in fresh.removeprefix("\n").split("\n"):
-                log.append(LogLine(max(now_s, parse_time(started)), text))
+            for message in fresh.removeprefix("\n").split("\n"):
+                log.append(LogLine(max(now_s, parse_time(started)), message))
             log.annotated = annotated
         log.is_closed = terminated is not None
         log.wake()

@@ -38,7 +38,7 @@ from apiserver.nodes.simulated.container_logs import ContainerLogs
 from apiserver.nodes.simulated.devices import DeviceSource
 from apiserver.nodes.simulated.node_handle import NodeHandle
 from apiserver.nodes.simulated.nodes import NodeSpec, RenewLeases, SimulatedNodes, renew_none
-from apiserver.nodes.simulated.pod_needs import PodNeeds
+from apiserver.nodes.simulated.pod_references import PodReferenceChecker
 from apiserver.nodes.simulated.pod_rules import PodRule, PodRules, PodSelection
 from apiserver.nodes.simulated.pod_run import RunContext
 from apiserver.nodes.simulated.pod_runs import PodRuns
@@ -110,7 +110,7 @@ class Fleet:
         self._sizes = PodSizes(self._pods_on, self._nodes.allocatable_of, self._resume)
         self._sources = Sources(client, self._clock)
         context = RunContext(
-            client, self._clock, self._recorder, PodNeeds(client, self._sources), asyncio.Semaphore(MAX_REQUESTS),
+            client, self._clock, self._recorder, PodReferenceChecker(client, self._sources), asyncio.Semaphore(MAX_REQUESTS),
             self._sizes.find_rejection, self._find_rejection,
         )  # fmt: skip
         self._runs = PodRuns(context, Random(seed).random, self._rules.find_behaviors)
@@ -286,7 +286,7 @@ class Fleet:
             self._runs.restore(pod, node)
 
     def _pod_deleted(self, pod: Object) -> None:
-        self._logs.pod_gone(pod)
+        self._logs.on_pod_deleted(pod)
         self._runs.remove(pod)
         self._sizes.remove(pod)
         node = self._nodes.find_present(pod["spec"].get("nodeName") or "")

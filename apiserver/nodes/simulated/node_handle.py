@@ -62,7 +62,7 @@ class NodeHandle:
         """
         self._node.failed = True
         # This timer keeps the cluster from counting as idle before any component has detected the failure.
-        self._node.notice = self._clock.call_later(DETECTION_S, lambda: None)
+        self._node.detection_timer = self._clock.call_later(DETECTION_S, lambda: None)
         self._on_switch(self.name)
 
     def recover(self) -> None:

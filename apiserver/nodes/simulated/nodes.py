@@ -88,12 +88,12 @@ class SimulatedNode:
         uid: The UID of that object.
         failed: Whether its kubelet is down.
         group: The group with which it renews its lease next.
-        notice: A timer that fires when the control plane has noticed the failure.
+        detection_timer: A timer that fires when the control plane has noticed the failure.
     """
 
     __slots__ = (
-        "address", "capacity", "devices", "failed", "group", "index", "labels", "name", "notice", "pods", "present", "published",
-        "registration", "uid",
+        "address", "capacity", "detection_timer", "devices", "failed", "group", "index", "labels", "name", "pods", "present",
+        "published", "registration", "uid",
     )  # fmt: skip
 
     def __init__(self, spec: NodeSpec, registration: NodeRegistration) -> None:
@@ -108,7 +108,7 @@ class SimulatedNode:
         self.present = False
         self.failed = False
         self.group = 0
-        self.notice: TimerHandle | None = None
+        self.detection_timer: TimerHandle | None = None
         self.uid = ""
 
 
@@ -207,8 +207,8 @@ class SimulatedNodes:
         for _, timer in self._groups.values():
             timer.cancel()
         for node in self._nodes.values():
-            if node.notice is not None:
-                node.notice.cancel()
+            if node.detection_timer is not None:
+                node.detection_timer.cancel()
 
     async def add(self, name: str, labels: Mapping[str, str], capacity: Mapping[str, str]) -> None:
         """Registers another node. Raises ValueError if there is one of this name, or too many."""

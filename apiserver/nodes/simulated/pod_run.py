@@ -30,7 +30,7 @@ from apiserver.client import (
 from apiserver.errors import StatusError
 from apiserver.nodes.pods import (
     IMAGE,
-    NOT_DONE,
+    PROBE_ERROR,
     RESOURCES,
     ActionFailure,
     HostInfo,
@@ -49,13 +49,13 @@ from apiserver.nodes.simulated.behaviors import SUCCESS, Behavior, validate_anno
 from apiserver.nodes.simulated.command_outcomes import Exit, predict_exit
 from apiserver.nodes.simulated.image_names import not_found
 from apiserver.nodes.simulated.nodes import SimulatedNode
-from apiserver.nodes.simulated.pod_needs import PodNeeds
+from apiserver.nodes.simulated.pod_references import PodReferenceChecker
 from apiserver.objects.meta import is_condition_true
 from apiserver.objects.placement import should_restart
 
 RUNTIME = "simulated"
 STATUS_FIELDS = ("containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses")
-NOTICE_S = 0.1
+EXIT_VISIBLE_S = 0.1
 """How long a container's exit is visible before the container is restarted."""
 SHORT_S = 1.0
 LONG_S = 3600.0
@@ -71,7 +71,7 @@ class RunContext(NamedTuple):
     client: Client
     clock: TimerClock
     recorder: EventRecorder
-    needs: PodNeeds
+    references: PodReferenceChecker
     # Limits the number of concurrent requests.
     requests: asyncio.Semaphore
     # Returns why a pod cannot be resized now.
@@ -142,7 +142,7 @@ class PodRun:
         rejection = self._context.find_rejection(pod)
         if rejection is not None:
             self.state_machine.reject(rejection)
-        self.state_machine.has_volumes = not (self._start_s or self._context.needs.has_volumes(pod))
+        self.state_machine.has_volumes = not (self._start_s or self._context.references.has_volumes(pod))
 
     def _restore(self, pod: Object) -> None:
         """Restores the containers from the status that an earlier run has written."""
@@ -218,7 +218,7 @@ class PodRun:
         self._is_closed = True
         for timer in self._timers:
             timer.cancel()
-        self._context.needs.leave(self.state_machine.pod["metadata"]["uid"])
+        self._context.references.leave(self.state_machine.pod["metadata"]["uid"])
 
     async def close(self, *, is_gone: bool) -> None:
         """Waits for the requests of a stopped simulation if the pod `is_gone`, and cancels them otherwise.
@@ -321,7 +321,7 @@ class PodRun:
             self._behaviors = self._find_behaviors(self.state_machine.pod)
             self._report_containers(now_s)
             if any(self.state_machine.trackers[each.name].is_restarted for each, _, _ in exited):
-                self._restart_not_before_s = now_s + NOTICE_S
+                self._restart_not_before_s = now_s + EXIT_VISIBLE_S
         return bool(exited)
 
     def _report_containers(self, now_s: float) -> None:
@@ -356,8 +356,10 @@ class PodRun:
                 except RuntimeFailure as error:
                     self.state_machine.finish(action, now_s, ActionFailure(error.reason, error.message))
                     return
-                if self._context.needs.has_variables(spec):
-                    self._spawn(action, self._context.needs.check_variables(self.state_machine.pod, spec, self.retry))
+                if self._context.references.has_variables(spec):
+                    self._spawn(
+                        action, self._context.references.check_variables(self.state_machine.pod, spec, self.retry)
+                    )
                     return
                 self._start(action, now_s)
             case "probe":
@@ -387,13 +389,13 @@ class PodRun:
 
     def _prepare(self, mount: PodAction, now_s: float) -> None:
         """Makes volumes and devices available, if the pod has some."""
-        machine, needs = self.state_machine, self._context.needs
-        if machine.is_deleted or not needs.has_volumes(machine.pod):
+        machine, references = self.state_machine, self._context.references
+        if machine.is_deleted or not references.has_volumes(machine.pod):
             machine.finish(mount, now_s)
             return
 
         async def check() -> None:
-            self._devices = await needs.check_volumes(machine.pod, self._node, self.retry)
+            self._devices = await references.check_volumes(machine.pod, self._node, self.retry)
 
         self._spawn(mount, check())
 
@@ -508,5 +510,5 @@ def _find_unknown_port(container: Object, kind: str) -> ActionFailure | None:
             if action is not None:
                 find_port(container, action)
     except ValueError as error:
-        return ActionFailure(NOT_DONE, str(error))
+        return ActionFailure(PROBE_ERROR, str(error))
     return None

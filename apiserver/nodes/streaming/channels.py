@@ -37,12 +37,12 @@ class ChannelSession:
         self._socket = socket
         self._is_text = "base64" in protocol
         self._can_close = protocol == V5
-        self.hung_up = asyncio.Event()
+        self.disconnected = asyncio.Event()
         self.streams: Sequence[Stream] = [
-            Stream({}, partial(self._send, number), self.hung_up) for number in range(count)
+            Stream({}, partial(self._send, number), self.disconnected) for number in range(count)
         ]
 
-    async def greet(self, number: int) -> None:
+    async def send_ready(self, number: int) -> None:
         """Sends an empty message, which signals to the client that it is connected."""
         with suppress(OSError):  # it has disconnected already
             await self._socket.write(self._encode(number, b""), is_text=self._is_text)

@@ -20,10 +20,10 @@ from typing import Any
 
 from aiohttp import web
 
-from apiserver.nodes.runtimes import Attached, RuntimeFailure
+from apiserver.nodes.runtimes import AttachedStreams, RuntimeFailure
 from apiserver.nodes.streaming.channels import V5, ChannelSession
 from apiserver.nodes.streaming.spdy_streams import SpdySession
-from apiserver.nodes.streaming.streams import Stream, work_for
+from apiserver.nodes.streaming.streams import Stream, run_while_reading
 from apiserver.protocols.upgrading import choose_protocol, reject_protocol, upgrade_to_spdy
 from apiserver.protocols.web_sockets import upgrade_to_websocket
 from kvcluster.process.tasks import cancel_tasks
@@ -38,7 +38,7 @@ READ_BYTES = 32 * 1024
 DROP_S = 0.01
 """The delay after each discarded chunk of output. Without it, a command that writes forever would hog this process."""
 
-Start = Callable[[], Awaitable[Attached]]
+Start = Callable[[], Awaitable[AttachedStreams]]
 Status = dict[str, Any]
 
 
@@ -65,10 +65,10 @@ async def _serve(request: web.BaseRequest, start: Start, *, is_command: bool) ->
                 return reject_protocol(request, SOCKET_PROTOCOLS)
             socket = await upgrade_to_websocket(request, protocol)
             channels = ChannelSession(socket, protocol, len(CHANNELS))
-            await channels.greet(min(CHANNELS.index(name) for name in wanted & {"stdout", "stderr", "error"}))
+            await channels.send_ready(min(CHANNELS.index(name) for name in wanted & {"stdout", "stderr", "error"}))
             streams = {name: stream for name, stream in zip(CHANNELS, channels.streams, strict=True) if name in wanted}
             encode = encode_status if protocol.startswith("v") else encode_message
-            await work_for(channels, _connect(streams, start, encode, is_command=is_command))
+            await run_while_reading(channels, _connect(streams, start, encode, is_command=is_command))
             await socket.close()
             return socket.response
         case "spdy/3.1":
@@ -76,7 +76,7 @@ async def _serve(request: web.BaseRequest, start: Start, *, is_command: bool) ->
                 return reject_protocol(request, SPDY_PROTOCOLS)
             connection = await upgrade_to_spdy(request, protocol)
             session = SpdySession(connection)
-            await work_for(session, _connect_opened(wanted, session, start, is_command=is_command))
+            await run_while_reading(session, _connect_opened(wanted, session, start, is_command=is_command))
             await connection.close_gracefully()
             return connection.response
     return web.Response(status=400, text="the client has to upgrade the connection to a WebSocket or to SPDY/3.1")
@@ -119,7 +119,7 @@ async def _connect(
         await stream.close()
 
 
-async def _copy(streams: Mapping[str, Stream], process: Attached, *, stops_on_disconnect: bool) -> int:
+async def _copy(streams: Mapping[str, Stream], process: AttachedStreams, *, stops_on_disconnect: bool) -> int:
     """Copies the streams until the process exits, and returns its exit code.
 
     With `stops_on_disconnect`, it also returns 0 once the client has disconnected and its input is delivered.
@@ -128,7 +128,7 @@ async def _copy(streams: Mapping[str, Stream], process: Attached, *, stops_on_di
     feeding = asyncio.gather(*(feed(streams[name], process) for name, feed in inputs if name in streams))
 
     async def wait_for_disconnect() -> None:
-        await streams["error"].hung_up.wait()
+        await streams["error"].disconnected.wait()
         await feeding
 
     reading, disconnecting = (
@@ -144,7 +144,7 @@ async def _copy(streams: Mapping[str, Stream], process: Attached, *, stops_on_di
         await cancel_tasks((reading, disconnecting, feeding))
 
 
-async def _write_input(stream: Stream, process: Attached) -> None:
+async def _write_input(stream: Stream, process: AttachedStreams) -> None:
     try:
         async for data in stream:
             await process.write(data)
@@ -154,7 +154,7 @@ async def _write_input(stream: Stream, process: Attached) -> None:
             pass
 
 
-async def _resize(stream: Stream, process: Attached) -> None:
+async def _resize(stream: Stream, process: AttachedStreams) -> None:
     async for data in stream:
         try:
             size = json.loads(data)
@@ -163,7 +163,7 @@ async def _resize(stream: Stream, process: Attached) -> None:
             continue  # the terminal keeps its size
 
 
-async def _read_outputs(streams: Mapping[str, Stream], process: Attached) -> int:
+async def _read_outputs(streams: Mapping[str, Stream], process: AttachedStreams) -> int:
     """Sends all output, and then returns the exit code."""
     async with asyncio.TaskGroup() as group:
         for name, output in (("stdout", process.stdout), ("stderr", process.stderr)):
@@ -175,7 +175,7 @@ async def _read_outputs(streams: Mapping[str, Stream], process: Attached) -> int
 async def _read_output(output: asyncio.StreamReader, stream: Stream | None) -> None:
     """Sends output to the client. Drops it if `stream` is None, and after the client has disconnected."""
     while data := await output.read(READ_BYTES):
-        if stream is None or stream.hung_up.is_set():
+        if stream is None or stream.disconnected.is_set():
             await asyncio.sleep(DROP_S)
         else:
             await stream.write(data)

@@ -19,7 +19,7 @@ from aiohttp import web
 
 from apiserver.nodes.streaming.channels import ChannelSession
 from apiserver.nodes.streaming.spdy_streams import SpdySession
-from apiserver.nodes.streaming.streams import Link, SocketLink, Stream, work_for
+from apiserver.nodes.streaming.streams import Link, SocketLink, Stream, run_while_reading
 from apiserver.protocols.upgrading import choose_protocol, join, reject_protocol, upgrade_to_spdy
 from apiserver.protocols.web_sockets import upgrade_to_websocket
 
@@ -50,7 +50,7 @@ async def serve_ports(request: web.BaseRequest, connect: Connect) -> web.StreamR
                 await _serve_spdy(SocketLink(socket), connect)
             else:
                 session = ChannelSession(socket, protocol, 2 * len(ports[:MAX_PORTS]))
-                await work_for(session, _forward_channels(session, ports, connect))
+                await run_while_reading(session, _forward_channels(session, ports, connect))
             await socket.close()
             return socket.response
         case "spdy/3.1":
@@ -81,7 +81,7 @@ def _parse_port(value: str) -> int:
 
 async def _serve_spdy(link: Link, connect: Connect) -> None:
     session = SpdySession(link)
-    await work_for(session, _forward_opened(session, connect))
+    await run_while_reading(session, _forward_opened(session, connect))
 
 
 async def _forward_opened(session: SpdySession, connect: Connect) -> None:
@@ -130,7 +130,7 @@ async def _send(data: Stream, writer: asyncio.StreamWriter) -> None:
         async for chunk in data:
             writer.write(chunk)
             await writer.drain()
-        if data.hung_up.is_set():
+        if data.disconnected.is_set():
             writer.close()  # The client is gone. The pod still gets the buffered data.
         else:
             writer.write_eof()

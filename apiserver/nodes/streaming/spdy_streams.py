@@ -20,7 +20,7 @@ class SpdySession:
     """The server's side of a SPDY connection."""
 
     def __init__(self, link: Link) -> None:
-        self.hung_up = asyncio.Event()
+        self.disconnected = asyncio.Event()
         self._link = link
         self._opened: asyncio.Queue[Stream | None] = asyncio.Queue()
         self._connection = SpdyConnection()
@@ -50,7 +50,9 @@ class SpdySession:
     async def _open(self, event: Opened) -> None:
         if len(self._streams) >= MAX_STREAMS:
             raise SpdyError(f"more than {MAX_STREAMS} streams at once")
-        stream = self._streams[event.stream] = Stream(event.headers, partial(self._send, event.stream), self.hung_up)
+        stream = self._streams[event.stream] = Stream(
+            event.headers, partial(self._send, event.stream), self.disconnected
+        )
         await stream.receive(b"", is_last=event.is_last)
         self._connection.accept(event.stream)
         self._opened.put_nowait(stream)

@@ -25,14 +25,14 @@ class Stream:
     Args:
         headers: The stream's headers, by lower-case name.
         send: Sends (data, is_last) to the client, and waits under backpressure.
-        hung_up: Set when the client has disconnected and all its data is in its streams.
+        disconnected: Set when the client has disconnected and all its data is in its streams.
     """
 
     def __init__(
-        self, headers: Mapping[str, str], send: Callable[[bytes, bool], Awaitable[None]], hung_up: asyncio.Event
+        self, headers: Mapping[str, str], send: Callable[[bytes, bool], Awaitable[None]], disconnected: asyncio.Event
     ) -> None:
         self.headers = headers
-        self.hung_up = hung_up
+        self.disconnected = disconnected
         self._send = send
         self._received: asyncio.Queue[bytes] = asyncio.Queue(MAX_CHUNKS)
         self._is_remote_closed = self._is_closed = False
@@ -100,9 +100,9 @@ class SocketLink:
 
 
 class StreamSession(Protocol):
-    """A multiplexed connection. `streams` are those that the client has opened; see Stream for `hung_up`."""
+    """A multiplexed connection. `streams` are those that the client has opened; see Stream for `disconnected`."""
 
-    hung_up: asyncio.Event
+    disconnected: asyncio.Event
 
     @property
     def streams(self) -> Collection[Stream]: ...
@@ -111,7 +111,7 @@ class StreamSession(Protocol):
         """Reads from the client until it disconnects."""
 
 
-async def work_for(session: StreamSession, work: Coroutine[Any, Any, None]) -> None:
+async def run_while_reading(session: StreamSession, work: Coroutine[Any, Any, None]) -> None:
     """Runs `work` while reading from the session, and returns when it is done.
 
     The work is cancelled if the client sends invalid data, but not if it disconnects. After a disconnect, the work gets
@@ -138,5 +138,5 @@ async def _read(session: StreamSession) -> None:
         await session.run()
     except OSError:
         pass  # the client has disconnected
-    session.hung_up.set()
+    session.disconnected.set()
     await asyncio.gather(*(stream.receive(b"", is_last=True) for stream in session.streams))

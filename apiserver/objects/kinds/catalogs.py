@@ -75,7 +75,7 @@ class Catalog:
             self._by_group_version[resource.group, resource.version].append(resource)
         self.documents: dict[str, object] = {}  # the cache of discovery and OpenAPI documents
 
-    def joined_by(self, custom_resources: Iterable[Resource]) -> Catalog:
+    def with_custom_resources(self, custom_resources: Iterable[Resource]) -> Catalog:
         """Returns a catalog that also has these custom resources, except those in a group version of this catalog.
 
         If two have the same name, the first wins: two API servers can accept conflicting CRDs concurrently.

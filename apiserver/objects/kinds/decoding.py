@@ -145,11 +145,11 @@ def _problems(unknown: list[str], parsed: Decoded | tuple[str, ...], *, is_custo
     if not isinstance(parsed, Decoded) or is_custom or not parsed.duplicates:
         duplicates = parsed.duplicates if isinstance(parsed, Decoded) else parsed
         return [f'duplicate field "{path}"' for path in duplicates] + [f'unknown field "{path}"' for path in unknown]
-    places = parsed.places
-    found = [(places.get(path, 0), f'unknown field "{path}"') for path in unknown]
+    key_positions = parsed.key_positions
+    found = [(key_positions.get(path, 0), f'unknown field "{path}"') for path in unknown]
     for path in parsed.duplicates:
         if not any(path == each or path.startswith((f"{each}.", f"{each}[")) for each in unknown):
-            found.append((places[f"{path} again"], f'duplicate field "{path}"'))
+            found.append((key_positions[f"{path} again"], f'duplicate field "{path}"'))
     return [message for _, message in sorted(found)]
 
 

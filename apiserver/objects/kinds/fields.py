@@ -21,12 +21,12 @@ from apiserver.objects.meta import (
     check_label_value,
     check_port_name,
     check_qualified_name,
-    cidr_problem,
+    cidr_error,
     duplicate,
     find_field,
     forbidden,
     invalid,
-    ip_problem,
+    ip_error,
     missing,
     not_supported,
     parse_cidr,
@@ -200,9 +200,9 @@ def percent_value(value: int | str | None) -> int:
 def ip(value: str, path: str, *, special: bool = True, is_canonical: bool = False) -> list[Cause]:
     """Validates an IP address.
 
-    `special` allows loopback, link-local and unspecified addresses. `is_canonical` is passed to `ip_problem`.
+    `special` allows loopback, link-local and unspecified addresses. `is_canonical` is passed to `ip_error`.
     """
-    problem = ip_problem(value, is_canonical=is_canonical)
+    problem = ip_error(value, is_canonical=is_canonical)
     if problem:
         return [invalid(path, value, problem)]
     if special:
@@ -220,7 +220,7 @@ def ip(value: str, path: str, *, special: bool = True, is_canonical: bool = Fals
 
 
 def no_ip(host: str, path: str) -> list[Cause]:
-    is_ip = ip_problem(host) != INVALID_IP  # includes addresses that strict validation rejects
+    is_ip = ip_error(host) != INVALID_IP  # includes addresses that strict validation rejects
     return [invalid(path, host, "must be a DNS name, not an IP address")] if is_ip else []
 
 
@@ -231,7 +231,7 @@ _LINK_LOCAL_MULTICAST: dict[int, Any] = {
 
 
 def cidr(value: str, path: str) -> list[Cause]:
-    problem = cidr_problem(value)
+    problem = cidr_error(value)
     return [invalid(path, value, problem)] if problem else []
 
 
@@ -273,7 +273,7 @@ def unchanged(new: Any, path: str, old: Any) -> list[Cause]:
     return [] if new == old else [invalid(path, new, "field is immutable")]
 
 
-def never_change(*paths: str) -> Callable[[Object, Object], list[Cause]]:
+def immutable_fields(*paths: str) -> Callable[[Object, Object], list[Cause]]:
     """Returns a validate_update hook that rejects changes of these fields."""
 
     def validate(obj: Object, old: Object) -> list[Cause]:
@@ -282,7 +282,7 @@ def never_change(*paths: str) -> Callable[[Object, Object], list[Cause]]:
     return validate
 
 
-def frozen(new: Any, path: str, old: Any, why: str) -> list[Cause]:
+def forbid_change(new: Any, path: str, old: Any, why: str) -> list[Cause]:
     """Rejects a change like `unchanged`, but with a Forbidden cause and the message `why`."""
     return [] if new == old else [forbidden(path, why)]
 

@@ -46,4 +46,4 @@ METRICS = tuple(
         ),
     )
 )
-"""The resources of metrics.k8s.io, which `Catalog.joined_by` adds to a catalog."""
+"""The resources of metrics.k8s.io, which `Catalog.with_custom_resources` adds to a catalog."""

@@ -31,7 +31,7 @@ and events.k8s.io a view of core events. A view has its own names, schema, colum
 lifetime_s of its hub. All other hooks are the hub's, and field_labels read the hub's objects. to_hub and from_hub get a
 private copy and return the object in the other version.
 
-A view can have hooks of its own (`HubConversion.has_own_rules`), which receive objects of its own version. The versions
+A view can have hooks of its own (`HubConversion.has_own_strategy`), which receive objects of its own version. The versions
 of a custom resource are such views, because their schemas differ. Their to_hub and from_hub also prune and set defaults
 (custom/resources.py). If the CRD has a conversion webhook, the registry calls it, and then `prune`. Their
 field_labels read objects of their own version.
@@ -95,7 +95,7 @@ class HubConversion(NamedTuple):
     resource: Resource
     to_hub: Callable[[Object], Object]
     from_hub: Callable[[Object], Object]
-    has_own_rules: bool = False
+    has_own_strategy: bool = False
 
 
 def field_reader(*path: str, default: str = "") -> Callable[[Object], str]:
@@ -173,7 +173,7 @@ class Resource:
     subresource_strategies: Mapping[str, SubresourceStrategy] = field(
         default_factory=dict
     )  # subresources other than status, by name
-    own_list_kind: str = ""  # the list kind, if it is not the kind with the suffix "List"
+    custom_list_kind: str = ""  # the list kind, if it is not the kind with the suffix "List"
     own_type: Callable[[], Type] | None = None  # builds the type, if schemas.json does not have it
     openapi_schema: Mapping[str, Any] | None = None  # the openAPIV3Schema of a custom resource
     # Estimates an object's validation time, in bytes of JSON that take as long to decode. None means it is negligible.
@@ -195,7 +195,7 @@ class Resource:
     @cached_property
     def follows_hub(self) -> bool:
         """Whether this is a view whose hooks are those of its hub."""
-        return self.hub is not None and not self.hub.has_own_rules
+        return self.hub is not None and not self.hub.has_own_strategy
 
     @property
     def rules(self) -> Resource:
@@ -229,7 +229,7 @@ class Resource:
 
     @property
     def list_kind(self) -> str:
-        return self.own_list_kind or f"{self.kind}List"
+        return self.custom_list_kind or f"{self.kind}List"
 
     def find_subresource(self, name: str) -> Subresource | None:
         return next((subresource for subresource in self.subresources if subresource.name == name), None)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.fields import conditions, never_change, unchanged
+from apiserver.objects.kinds.fields import conditions, immutable_fields, unchanged
 from apiserver.objects.kinds.strategy import empty_status, replace_only_status
 from apiserver.objects.kinds.tables import nested
 from apiserver.objects.meta import Object, check_dns1035_label, check_dns1123_subdomain, invalid, missing
@@ -52,6 +52,6 @@ RESOURCE = declare(
     prepare_create=empty_status,
     prepare_status_update=replace_only_status,
     validate=_validate,
-    validate_update=never_change("spec"),
+    validate_update=immutable_fields("spec"),
     validate_status=_validate_status,
 )

@@ -120,7 +120,7 @@ def format_selector(selector: Object | None) -> str:
         return "<error>"
 
 
-def shortened(items: list[str], empty: str = NONE, shown: int = SHOWN, separator: str = ",") -> str:
+def truncated_list(items: list[str], empty: str = NONE, shown: int = SHOWN, separator: str = ",") -> str:
     head = separator.join(items[:shown]) or empty
     return f"{head} + {len(items) - shown} more..." if len(items) > shown else head
 
@@ -130,7 +130,7 @@ def joined(field: str) -> Callable[[Iterable[Object]], str]:
     return lambda objects: ",".join(obj.get(field, "") for obj in objects)
 
 
-def slashed(*fields: str, missing: str = "") -> Callable[[Object | None], str]:
+def join_with_slashes(*fields: str, missing: str = "") -> Callable[[Object | None], str]:
     """Returns a `show` function that joins fields of an object with slashes, or gives `missing` for None."""
     return lambda obj: missing if obj is None else "/".join(obj.get(field, "") for field in fields)
 

@@ -11,17 +11,18 @@ structural/                                                  structural schemas 
 cel/                                                         the Common Expression Language
 lines, offloading, result_cache                              split streams into lines, run long work in threads, cache results
 
-Only `add_zeros`, `decode_typed`, `decode_changed` and `set_field` change their arguments.
+Only `add_zero_values`, `decode_typed`, `decode_changed` and `set_field` change their arguments.
 """
 
 from __future__ import annotations
 
-from apiserver.objects.meta.addresses import INVALID_IP, STRICT_ERRORS, cidr_problem, ip_problem, parse_cidr, parse_ip
-from apiserver.objects.meta.apply_merge import check_typed, find_problems
+from apiserver.objects.meta.addresses import INVALID_IP, STRICT_ERRORS, cidr_error, ip_error, parse_cidr, parse_ip
+from apiserver.objects.meta.apply_merge import check_typed, find_schema_errors
 from apiserver.objects.meta.causes import (
     RATCHETED,
     at,
     child,
+    compile_failure,
     duplicate,
     forbidden,
     immutable,
@@ -29,7 +30,6 @@ from apiserver.objects.meta.causes import (
     invalid,
     invalid_without_value,
     missing,
-    not_compiled,
     not_found_value,
     not_supported,
     shown,
@@ -123,7 +123,7 @@ from apiserver.objects.meta.quantity import (
     int_value,
     milli_value,
     parse_quantity,
-    quantity_family,
+    quantity_format,
     sum_quantities,
 )
 from apiserver.objects.meta.result_cache import ResultCache
@@ -161,4 +161,4 @@ from apiserver.objects.meta.times import (
     parse_duration,
     parse_time,
 )
-from apiserver.objects.meta.typed import DecodeError, add_zeros, decode_changed, decode_typed
+from apiserver.objects.meta.typed import DecodeError, add_zero_values, decode_changed, decode_typed

@@ -1,7 +1,7 @@
 """Parses IP addresses and CIDRs as Kubernetes does. Python's `ipaddress` also accepts zones and netmasks.
 
     parse_ip("10.9.8.7")    parse_cidr("10.9.8.7/24")      raise ValueError, also for "fe80::1%eth0" and "10.9.8.0/255.255.255.0"
-    ip_problem("010.9.8.7") → "must not have leading 0s"   the error of a field value; "" if it is valid
+    ip_error("010.9.8.7") → "must not have leading 0s"   the error of a field value; "" if it is valid
 
 Upstream: apimachinery pkg/util/validation/ip.go, with the feature gate StrictIPCIDRValidation, which is on since 1.36.
 """
@@ -46,7 +46,7 @@ def parse_cidr(text: str) -> IPv4Interface | IPv6Interface:
     return ip_interface(text)
 
 
-def ip_problem(text: str, *, is_canonical: bool = False) -> str:
+def ip_error(text: str, *, is_canonical: bool = False) -> str:
     """Returns the validation error of an IP address, or "". `is_canonical` requires canonical form, as newer kinds do."""
     try:
         found = parse_ip(text)
@@ -57,7 +57,7 @@ def ip_problem(text: str, *, is_canonical: bool = False) -> str:
     return f'must be in canonical form ("{found}")' if is_canonical and str(found) != text else ""
 
 
-def cidr_problem(text: str, *, is_canonical: bool = False) -> str:
+def cidr_error(text: str, *, is_canonical: bool = False) -> str:
     try:
         found = parse_cidr(text)
     except ValueError:
@@ -90,9 +90,9 @@ def parse_address(text: str) -> IPv4Address | IPv6Address:
     if separator is None or separator[0] == "%":
         why = "unable to parse IP" if separator is None else "missing IPv6 address"
     elif separator[0] == ".":
-        why = _ipv4_problem(text)
+        why = _ipv4_error(text)
     else:
-        why = "zone must be a non-empty string" if has_zone and not zone else _ipv6_problem(address)
+        why = "zone must be a non-empty string" if has_zone and not zone else _ipv6_error(address)
     if why:
         raise ValueError(f"ParseAddr({go_quote(text)}): {why}")
     return ip_address(address)
@@ -102,7 +102,7 @@ def _at(problem: str, rest: str) -> str:
     return f"{problem} (at {go_quote(rest)})" if rest else problem
 
 
-def _ipv4_problem(text: str) -> str:
+def _ipv4_error(text: str) -> str:
     """Returns the first syntax error of an IPv4 address, or ""."""
     rest = text
     for count in range(1, 5):
@@ -122,7 +122,7 @@ def _ipv4_problem(text: str) -> str:
     return "IPv4 address too long"
 
 
-def _ipv6_problem(text: str) -> str:
+def _ipv6_error(text: str) -> str:
     """Returns the first syntax error of an IPv6 address without a zone, or ""."""
     is_shortened, rest, groups = text.startswith("::"), text.removeprefix("::"), 0
     while rest and groups < 8:
@@ -133,7 +133,7 @@ def _ipv6_problem(text: str) -> str:
         if not digits:
             return _at("each colon-separated field must have at least one digit", rest)
         if after.startswith("."):
-            return _embedded_problem(rest, groups, is_shortened) or _length_problem(groups + 2, is_shortened)
+            return _embedded_ipv4_error(rest, groups, is_shortened) or _length_error(groups + 2, is_shortened)
         if after == ":" or after[:1] not in ("", ":"):
             return _at(
                 "colon must be followed by more characters" if after == ":" else "unexpected character, want colon",
@@ -144,18 +144,18 @@ def _ipv6_problem(text: str) -> str:
             if is_shortened:
                 return _at("multiple :: in address", rest)
             is_shortened, rest = True, rest[1:]
-    return _at("trailing garbage after address", rest) if rest else _length_problem(groups, is_shortened)
+    return _at("trailing garbage after address", rest) if rest else _length_error(groups, is_shortened)
 
 
-def _embedded_problem(rest: str, groups: int, is_shortened: bool) -> str:
+def _embedded_ipv4_error(rest: str, groups: int, is_shortened: bool) -> str:
     if not is_shortened and groups != 6:
         return _at("embedded IPv4 address must replace the final 2 fields of the address", rest)
     if groups > 6:
         return _at("too many hex fields to fit an embedded IPv4 at the end of the address", rest)
-    return _ipv4_problem(rest)
+    return _ipv4_error(rest)
 
 
-def _length_problem(groups: int, is_shortened: bool) -> str:
+def _length_error(groups: int, is_shortened: bool) -> str:
     if is_shortened:
         return "the :: must expand to at least one field of zeros" if groups == 8 else ""
     return "address string too short" if groups < 8 else ""

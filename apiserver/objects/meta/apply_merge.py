@@ -32,10 +32,10 @@ from apiserver.objects.meta.schema import STRUCT as STRUCT_TYPE
 from apiserver.objects.meta.shape import LEAF as LEAF_SHAPE
 from apiserver.objects.meta.shape import LIST_MAP, SET, STRUCT, UNKNOWN, Shape
 
-MAX_PROBLEMS = 100
+MAX_ERRORS = 100
 
 _ABSENT: Any = object()
-_Problem = tuple[str, str]
+_FieldError = tuple[str, str]
 """A path and a message."""
 
 _NO_SCALAR: dict[type, str] = {
@@ -48,25 +48,25 @@ _NO_SCALAR: dict[type, str] = {
 # Validation ----------------------------------------------------------------------------------------------------------
 
 
-def find_problems(shape: Shape, obj: Any, *, allow_duplicates: bool = False) -> list[str]:
+def find_schema_errors(shape: Shape, obj: Any, *, allow_duplicates: bool = False) -> list[str]:
     """Validates an object against its shape. Reports unknown fields, invalid types, duplicate items and items without keys."""
-    problems = _check(shape, obj, allow_duplicates)[:MAX_PROBLEMS]
-    return [f"{path}: {text}" if path else text for path, text in problems]
+    errors = _check(shape, obj, allow_duplicates)[:MAX_ERRORS]
+    return [f"{path}: {message}" if path else message for path, message in errors]
 
 
 def check_typed(shape: Shape, obj: Any) -> None:
-    """Raises a 500 with the errors of `find_problems`, if there are any."""
-    problems = find_problems(shape, obj)
-    if problems:
-        raise StatusError(500, "", render_problems(problems))
+    """Raises a 500 with the errors of `find_schema_errors`, if there are any."""
+    errors = find_schema_errors(shape, obj)
+    if errors:
+        raise StatusError(500, "", format_errors(errors))
 
 
-def render_problems(problems: list[str]) -> str:
-    return problems[0] if len(problems) == 1 else "\n".join(["errors:", *(f"  {text}" for text in problems)])
+def format_errors(errors: list[str]) -> str:
+    return errors[0] if len(errors) == 1 else "\n".join(["errors:", *(f"  {message}" for message in errors)])
 
 
-def _check(shape: Shape, value: Any, allow_duplicates: bool) -> list[_Problem]:
-    """Checks a value, also inside atomic lists and maps. Paths are built only for problems, because every write is checked."""
+def _check(shape: Shape, value: Any, allow_duplicates: bool) -> list[_FieldError]:
+    """Checks a value, also inside atomic lists and maps. Paths are built only for errors, because every write is checked."""
     kind = shape.type.kind
     if value is None or kind == RAW:
         return []
@@ -78,12 +78,12 @@ def _check(shape: Shape, value: Any, allow_duplicates: bool) -> list[_Problem]:
         if isinstance(value, list):
             return _check_items(shape, value, allow_duplicates)
         return [("", f"expected list, got {_format_value(value)}")]
-    text = _check_scalar(kind, value)
-    return [("", text)] if text else []
+    message = _check_scalar(kind, value)
+    return [("", message)] if message else []
 
 
-def _check_fields(shape: Shape, value: dict[str, Any], allow_duplicates: bool) -> list[_Problem]:
-    problems: list[_Problem] = []
+def _check_fields(shape: Shape, value: dict[str, Any], allow_duplicates: bool) -> list[_FieldError]:
+    errors: list[_FieldError] = []
     for key, inner in value.items():
         below = shape.fields.get(key, shape.item)
         if below is None:
@@ -93,29 +93,29 @@ def _check_fields(shape: Shape, value: dict[str, Any], allow_duplicates: bool) -
         else:
             found = _check(below, inner, allow_duplicates)
         if found:
-            problems += _below(f".{key}", found)
-            if len(problems) >= MAX_PROBLEMS:
+            errors += _below(f".{key}", found)
+            if len(errors) >= MAX_ERRORS:
                 break
-    return problems
+    return errors
 
 
-def _check_items(shape: Shape, items: list[Any], allow_duplicates: bool) -> list[_Problem]:
-    problems: list[_Problem] = []
+def _check_items(shape: Shape, items: list[Any], allow_duplicates: bool) -> list[_FieldError]:
+    errors: list[_FieldError] = []
     seen: set[str] = set()
     is_associative = shape.kind != LEAF_SHAPE
     for index, item in enumerate(items):
-        if len(problems) >= MAX_PROBLEMS:
+        if len(errors) >= MAX_ERRORS:
             break
-        if is_associative and (text := _check_identity(shape, item)):
-            return [*problems, ("", f"element {index}: {text}")]
+        if is_associative and (message := _check_identity(shape, item)):
+            return [*errors, ("", f"element {index}: {message}")]
         if is_associative and not allow_duplicates:
             label = shape.label_of(item)
             if label in seen:
-                problems.append(("", f"duplicate entries for key {render_step(label)}"))
+                errors.append(("", f"duplicate entries for key {render_step(label)}"))
             seen.add(label)
         if found := _check(shape.item or UNKNOWN, item, allow_duplicates):
-            problems += _below(render_step(shape.label_of(item)) if is_associative else f"[{index}]", found)
-    return problems
+            errors += _below(render_step(shape.label_of(item)) if is_associative else f"[{index}]", found)
+    return errors
 
 
 def _check_identity(shape: Shape, item: Any) -> str:
@@ -143,8 +143,8 @@ def _check_scalar(kind: str, value: Any) -> str:
     return "" if isinstance(value, str) else f"expected string, got {_go_value(value)}"
 
 
-def _below(step: str, problems: list[_Problem]) -> list[_Problem]:
-    return [((step[:MAX_PATH_CHARS] + path)[:MAX_PATH_CHARS], text) for path, text in problems]
+def _below(step: str, errors: list[_FieldError]) -> list[_FieldError]:
+    return [((step[:MAX_PATH_CHARS] + path)[:MAX_PATH_CHARS], message) for path, message in errors]
 
 
 def _go_value(value: Any) -> str:

@@ -72,7 +72,7 @@ def internal(path: str, detail: str) -> Cause:
     return Cause("InternalError", f"Internal error: {detail}", path)
 
 
-def not_compiled(path: str, expression: str, problem: str) -> Cause:
+def compile_failure(path: str, expression: str, problem: str) -> Cause:
     """Returns the cause for a CEL expression of a built-in kind. An invalid constant counts as an internal error."""
     return (
         internal(path, problem) if problem.startswith("program instantiation") else invalid(path, expression, problem)

@@ -37,14 +37,14 @@ class Decoded(NamedTuple):
 
     Attributes:
         duplicates: The paths of duplicate keys in JSON, such as "metadata.name", in order.
-        places: If there are duplicates, the position of each key among all keys, by path. A duplicate is under "PATH
+        key_positions: If there are duplicates, the position of each key among all keys, by path. A duplicate is under "PATH
             again".
         lines: The errors for duplicate keys in YAML, such as `line 4: key "name" already set in map`.
     """
 
     obj: dict[str, Any]
     duplicates: tuple[str, ...] = ()
-    places: Mapping[str, int] = MappingProxyType({})
+    key_positions: Mapping[str, int] = MappingProxyType({})
     lines: tuple[str, ...] = ()
 
 
@@ -337,16 +337,16 @@ def _with_duplicates(body: bytes, value: dict[str, Any]) -> Decoded:
     if not _may_have_duplicates(body, value):
         return Decoded(value)
     try:
-        found, places = _find_duplicates(body)
+        found, key_positions = _find_duplicates(body)
     except RecursionError:  # in a value that a later key replaces
         raise bad_request("json: exceeded max depth") from None
-    return Decoded(value, tuple(found), places)
+    return Decoded(value, tuple(found), key_positions)
 
 
 def _find_duplicates(body: bytes) -> tuple[list[str], dict[str, int]]:
-    """Returns `Decoded.duplicates` and `Decoded.places`. Reads each object as a tuple of (key, value) pairs."""
+    """Returns `Decoded.duplicates` and `Decoded.key_positions`. Reads each object as a tuple of (key, value) pairs."""
     found: list[str] = []
-    places: dict[str, int] = {}
+    key_positions: dict[str, int] = {}
     chars = 0  # the total length of the paths
 
     def walk(value: list[Any] | tuple[Any, ...], path: str) -> None:
@@ -360,9 +360,9 @@ def _find_duplicates(body: bytes) -> tuple[list[str], dict[str, int]]:
                 chars += len(inner_path)
                 if key in seen and inner_path not in found and len(found) < MAX_DUPLICATES:
                     found.append(inner_path)
-                    places[f"{inner_path} again"] = len(places)
+                    key_positions[f"{inner_path} again"] = len(key_positions)
                 seen.add(key)
-                places.setdefault(inner_path, len(places))
+                key_positions.setdefault(inner_path, len(key_positions))
                 if isinstance(inner, (list, tuple)):
                     walk(inner, inner_path)
         else:
@@ -372,4 +372,4 @@ def _find_duplicates(body: bytes) -> tuple[list[str], dict[str, int]]:
                     walk(inner, f"{path}[{index}]")
 
     walk(json.loads(body, object_pairs_hook=tuple), "")
-    return found, places
+    return found, key_positions

@@ -45,7 +45,7 @@ FindVersion = Callable[[str], FieldVersion | None]
 
 
 @contextmanager
-def failing_as(prefix: str) -> Iterator[None]:
+def wrap_errors(prefix: str) -> Iterator[None]:
     """Turns a StatusError into a 500 whose message has this prefix."""
     try:
         yield
@@ -68,21 +68,21 @@ def prune(
         result: The version to return the object in.
     """
     shape = version.shape
-    with failing_as("failed to convert merged object to last applied version"):
+    with wrap_errors("failed to convert merged object to last applied version"):
         whole = start = version.convert(merged)
     last = named_parents(shape, last)
     all_fields = _fields_in(shape, start)
     pruned = remove(shape, start, last)
     # Kubernetes visits the other versions in random order. The order here is the one that fails most often.
     for other, owned in sorted(held, key=lambda each: (each[0].name != version.name, each[0].name == result.name)):
-        with failing_as(f"failed add back owned items: failed to convert merged object at version {other.name}"):
+        with wrap_errors(f"failed add back owned items: failed to convert merged object at version {other.name}"):
             whole = other.convert(whole)
-        with failing_as(f"failed add back owned items: failed to convert pruned object at version {other.name}"):
+        with wrap_errors(f"failed add back owned items: failed to convert pruned object at version {other.name}"):
             pruned = other.convert(pruned)
         present = all_fields if whole is start else _fields_in(other.shape, whole)
         kept = union(_fields_in(other.shape, pruned), named_parents(other.shape, owned))
         pruned = remove(other.shape, whole, difference(present, kept))
-    with failing_as("failed add back dangling items: failed to convert pruned object to last applied version"):
+    with wrap_errors("failed add back dangling items: failed to convert pruned object to last applied version"):
         left = _fields_in(shape, version.convert(pruned))
     return result.convert(remove(shape, start, intersection(difference(all_fields, left), last)))
 

@@ -17,7 +17,7 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from apiserver.errors import StatusError, bad_request
-from apiserver.objects.meta.apply_merge import find_problems, merge, render_problems
+from apiserver.objects.meta.apply_merge import find_schema_errors, format_errors, merge
 from apiserver.objects.meta.codec import parse_json
 from apiserver.objects.meta.compare import by_current_schema, compare, fields_of
 from apiserver.objects.meta.field_set import (
@@ -33,7 +33,7 @@ from apiserver.objects.meta.field_set import (
     within_prefixes,
     without_prefixes,
 )
-from apiserver.objects.meta.field_versions import FieldVersion, FindVersion, failing_as, prune
+from apiserver.objects.meta.field_versions import FieldVersion, FindVersion, prune, wrap_errors
 from apiserver.objects.meta.objects import Object
 from apiserver.objects.meta.result_cache import ResultCache
 from apiserver.objects.meta.shape import Shape, fields_of_new
@@ -174,11 +174,11 @@ def _without_time(entry: Object) -> Object:
 
 # Fields without an owner ----------------------------------------------------------------------------------------------
 
-_SERVERS_METADATA = (
+_STRIPPED_METADATA = (
     SELF, "f:name", "f:namespace", "f:creationTimestamp", "f:selfLink", "f:uid", "f:clusterName", "f:generation",
     "f:managedFields", "f:resourceVersion",
 )  # fmt: skip
-_SERVERS_ROOT = ("f:apiVersion", "f:kind")
+_STRIPPED_ROOT = ("f:apiVersion", "f:kind")
 
 
 def _strip(fields: Node) -> Node:
@@ -187,9 +187,9 @@ def _strip(fields: Node) -> Node:
     if metadata is None:
         if "f:apiVersion" not in fields and "f:kind" not in fields:
             return fields
-        return {label: node for label, node in fields.items() if label not in _SERVERS_ROOT}
-    left = {label: node for label, node in fields.items() if label not in _SERVERS_ROOT}
-    inner = {label: node for label, node in metadata.items() if label not in _SERVERS_METADATA}
+        return {label: node for label, node in fields.items() if label not in _STRIPPED_ROOT}
+    left = {label: node for label, node in fields.items() if label not in _STRIPPED_ROOT}
+    inner = {label: node for label, node in metadata.items() if label not in _STRIPPED_METADATA}
     if inner:
         left["f:metadata"] = inner
     else:
@@ -199,7 +199,7 @@ def _strip(fields: Node) -> Node:
 
 # Other versions -------------------------------------------------------------------------------------------------------
 
-Others = dict[str, tuple[FieldVersion, Object]]
+OtherVersions = dict[str, tuple[FieldVersion, Object]]
 """The versions of managers, except that of the write, each with the live object in that version."""
 
 
@@ -207,9 +207,9 @@ def _find_version(shape: Shape, writer: WriteContext, api_version: str) -> Field
     return FieldVersion(api_version, shape) if writer.find_version is None else writer.find_version(api_version)
 
 
-def _find_others(shape: Shape, live: Object, managed: Managed, writer: WriteContext) -> tuple[Managed, Others]:
+def _find_others(shape: Shape, live: Object, managed: Managed, writer: WriteContext) -> tuple[Managed, OtherVersions]:
     """Returns the managers without the obsolete ones, and their other versions. Raises the errors of conversions."""
-    others: Others = {}
+    others: OtherVersions = {}
     for manager, owned in managed.items():
         if owned.api_version != writer.api_version and owned.api_version not in others:
             version = _find_version(shape, writer, owned.api_version)
@@ -221,13 +221,13 @@ def _find_others(shape: Shape, live: Object, managed: Managed, writer: WriteCont
 
 
 def _compare_others(
-    others: Others, new: Object, managed: Managed, writer: WriteContext
+    others: OtherVersions, new: Object, managed: Managed, writer: WriteContext
 ) -> dict[str, tuple[Node, Node]]:
     """Returns the changed and the removed fields in each of the other versions that still has a manager."""
     changes = {}
     for api_version, (version, old) in others.items():
         if any(owned.api_version == api_version for owned in managed.values()):
-            with failing_as("failed to convert new object"):
+            with wrap_errors("failed to convert new object"):
                 changed, removed = compare(version.shape, old, version.convert(new))
             if version.is_reset:
                 changed, removed = writer.reached(changed), writer.reached(removed)
@@ -301,14 +301,14 @@ def _update(shape: Shape, old: Object, new: Object, managed: Managed, writer: Wr
     managed, others = _find_others(shape, old, managed, writer)
     if others:
         for api_version, (changed, removed) in _compare_others(others, new, managed, writer).items():
-            managed = _disown(managed, union(changed, removed), api_version)
+            managed = _remove_ownership(managed, union(changed, removed), api_version)
     changed, removed = compare(shape, old, new)
     changed, removed = _strip(writer.reached(changed)), _strip(writer.reached(removed))
     if removed:
-        managed = _disown(managed, removed, writer.api_version)
+        managed = _remove_ownership(managed, removed, writer.api_version)
     if changed:
         manager = writer.manager(UPDATE)
-        managed = _disown(managed, changed, writer.api_version, keep=manager)
+        managed = _remove_ownership(managed, changed, writer.api_version, keep=manager)
         previous = managed.get(manager)
         fields = changed if previous is None else union(previous.fields, changed)
         if previous is None or fields is not previous.fields:  # it has new fields
@@ -317,7 +317,7 @@ def _update(shape: Shape, old: Object, new: Object, managed: Managed, writer: Wr
     return managed
 
 
-def _disown(managed: Managed, fields: Node, api_version: str, keep: Manager | None = None) -> Managed:
+def _remove_ownership(managed: Managed, fields: Node, api_version: str, keep: Manager | None = None) -> Managed:
     """Removes fields from all managers of a version but one, and the entries of managers without fields."""
     left: Managed = {}
     for manager, owned in managed.items():
@@ -370,7 +370,7 @@ def apply_configuration(
     requested = (config.get("metadata") or {}).get("managedFields")
     if requested is not None:
         raise bad_request("metadata.managedFields must be nil")
-    problems = find_problems(shape, config)
+    problems = find_schema_errors(shape, config)
     if problems:
         raise _untyped("patch", config, problems)
     bare = _without_entries(live)
@@ -401,7 +401,13 @@ def _without_entries(live: Object) -> Object:
 
 
 def _apply(
-    shape: Shape, live: Object, config: Object, managed: Managed, others: Others, writer: WriteContext, force: bool
+    shape: Shape,
+    live: Object,
+    config: Object,
+    managed: Managed,
+    others: OtherVersions,
+    writer: WriteContext,
+    force: bool,
 ) -> tuple[Object, Managed]:
     manager = writer.manager(APPLY)
     last = managed.get(manager)
@@ -411,7 +417,7 @@ def _apply(
     fields = in_order(_strip(writer.reached(named)))
     owners[manager] = Owned(fields, last.time if last is not None else "", writer.api_version)
     if last is not None and last.fields and (others or difference(last.fields, named)):
-        with failing_as("failed to prune fields"):
+        with wrap_errors("failed to prune fields"):
             merged = _prune(shape, merged, last, {**owners, manager: owners[manager]._replace(fields=named)}, writer)
     changed, removed = compare(shape, live, merged)
     has_changes = bool(changed or removed)
@@ -427,7 +433,7 @@ def _apply(
         raise _ConflictsError(conflicts)
     left = owners
     for api_version, (changed, removed) in changes.items():
-        left = _disown(left, union(changed, removed), api_version, keep=manager)
+        left = _remove_ownership(left, union(changed, removed), api_version, keep=manager)
     if manager in left and has_changes:
         left[manager] = left[manager]._replace(time=writer.now)
     return merged, left
@@ -445,7 +451,7 @@ def _prune(shape: Shape, merged: Object, last: Owned, owners: Managed, writer: W
 
 def check_live(shape: Shape, live: Object) -> None:
     """Raises a 500 if a stored custom resource does not fit its shape. Nothing can be applied to it then."""
-    problems = find_problems(shape, _without_entries(live), allow_duplicates=True)
+    problems = find_schema_errors(shape, _without_entries(live), allow_duplicates=True)
     if problems:
         raise _untyped("live", live, problems)
 
@@ -456,8 +462,8 @@ def _untyped(role: str, config: Object, problems: list[str]) -> StatusError:
     where = f"{metadata.get('namespace') or ''}/{metadata.get('name') or ''}"
     group, _, version = str(config.get("apiVersion", "")).rpartition("/")
     kind = f"{group}/{version}, Kind={config.get('kind', '')}"
-    text = f"failed to create typed {role} object ({where}; {kind}): {render_problems(problems)}"
-    return StatusError(500, "", text)
+    message = f"failed to create typed {role} object ({where}; {kind}): {format_errors(problems)}"
+    return StatusError(500, "", message)
 
 
 class _ConflictsError(Exception):
@@ -487,14 +493,14 @@ class _ConflictsError(Exception):
             for manager, path in found
         ]
         if len(found) == 1:
-            text = f"Apply failed with 1 conflict: conflict with {format_manager(found[0][0])}: {found[0][1]}"
+            message = f"Apply failed with 1 conflict: conflict with {format_manager(found[0][0])}: {found[0][1]}"
         else:
             lines: list[str] = []
             for manager in dict.fromkeys(manager for manager, _ in found):
                 lines.append(f"conflicts with {format_manager(manager)}:")
                 lines += [f"- {path}" for other, path in found if other == manager]
-            text = f"Apply failed with {len(found)} conflicts: " + "\n".join(lines)
-        return StatusError(409, "Conflict", text, {"causes": causes})
+            message = f"Apply failed with {len(found)} conflicts: " + "\n".join(lines)
+        return StatusError(409, "Conflict", message, {"causes": causes})
 
 
 def format_manager(manager: Manager) -> str:
@@ -520,7 +526,7 @@ def allowed_by_last_applied(shape: Shape, live: Object, writer: WriteContext) ->
         return None
     if not isinstance(applied, dict) or applied.get("apiVersion") != writer.api_version:
         return None
-    if find_problems(shape, applied):
+    if find_schema_errors(shape, applied):
         return None
     changed, removed = compare(shape, applied, live)
     return difference(fields_of(shape, applied), union(changed, removed))

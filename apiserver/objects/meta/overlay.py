@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from apiserver.objects.meta.apply_merge import find_problems, merge, render_problems
+from apiserver.objects.meta.apply_merge import find_schema_errors, format_errors, merge
 from apiserver.objects.meta.shape import LEAF, Shape
 
 
@@ -17,9 +17,9 @@ def overlay(shape: Shape, obj: dict[str, Any], fields: dict[str, Any]) -> dict[s
 
     Raises ValueError for unknown fields, and for atomic lists, maps and structs, which would be replaced completely.
     """
-    problems = find_problems(shape, fields)
+    problems = find_schema_errors(shape, fields)
     if problems:
-        raise ValueError(f"failed to convert patch object to typed object: {render_problems(problems)}")
+        raise ValueError(f"failed to convert patch object to typed object: {format_errors(problems)}")
     atomics = list(_find_atomics(shape, fields, ""))
     if atomics:
         why = f"may not mutate atomic arrays, maps or structs: {', '.join(atomics)}"

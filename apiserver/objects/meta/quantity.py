@@ -107,14 +107,14 @@ def format_quantity(value: Decimal | int, family: str = DECIMAL_SI) -> str:
     return f"{mantissa}{_DECIMAL_BY_POWER[power]}"
 
 
-def quantity_family(text: Quantity) -> str:
+def quantity_format(text: Quantity) -> str:
     """Returns the family of suffixes that a quantity is written in. Raises ValueError with Kubernetes' message."""
     return _parse(text if isinstance(text, str) else _format_number(text))[1]
 
 
 def sum_quantities(*quantities: Quantity) -> str:
     """Returns the canonical form of a sum, in the family of the first quantity that is not 0."""
-    family = next((quantity_family(text) for text in quantities if parse_quantity(text)), DECIMAL_SI)
+    family = next((quantity_format(text) for text in quantities if parse_quantity(text)), DECIMAL_SI)
     return format_quantity(sum((parse_quantity(text) for text in quantities), Decimal(0)), family)
 
 

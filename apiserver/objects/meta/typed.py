@@ -291,11 +291,11 @@ def _decode_map(value: Any, type_: Type, path: _Path, owner: Type, unknown: list
     return value
 
 
-def add_zeros(obj: dict[str, Any], type_: Type) -> None:
+def add_zero_values(obj: dict[str, Any], type_: Type) -> None:
     """Adds the structs and required scalars that Go encodes even if they have their zero value, in place."""
     for name, field in type_.fields.items():
         if name in type_.present and field.type.kind is STRUCT:
-            add_zeros(obj.setdefault(name, {}), field.type)
+            add_zero_values(obj.setdefault(name, {}), field.type)
         elif name in type_.required and name not in type_.drops_zero and field.type.kind in (STRING, INT32, INT64):
             obj.setdefault(name, _zero(field.type))
 

@@ -19,7 +19,7 @@ They expect valid objects; validation is in objects/kinds. Upstream: mostly k8s.
 from __future__ import annotations
 
 from apiserver.objects.placement.devices import MAX_SELECTOR_COST, device_selector, device_taints, rule_selects
-from apiserver.objects.placement.host_ports import PORTS_TAKEN, have_conflict, host_ports
+from apiserver.objects.placement.host_ports import PORT_CONFLICT, have_conflict, host_ports
 from apiserver.objects.placement.node_features import (
     DECLARED_FEATURES,
     features_to_resize,
@@ -47,7 +47,7 @@ from apiserver.objects.placement.quotas import (
     add_usage,
     counted_resources,
     is_in_scope,
-    missing_amounts,
+    missing_quantities,
     usage_of,
 )
 from apiserver.objects.placement.references import (
@@ -81,11 +81,11 @@ from apiserver.objects.placement.resources import (
     count_resources,
     default_requests,
     is_native,
-    pod_amounts,
+    pod_quantities,
     pod_requests,
     qos_class,
     resource_list_of,
-    sum_amounts,
+    sum_container_quantities,
 )
 from apiserver.objects.placement.restarts import RESTART_ALL, can_restart_all, find_rule, should_restart
 from apiserver.objects.placement.services import (

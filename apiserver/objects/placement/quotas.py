@@ -37,7 +37,7 @@ from apiserver.objects.placement.resources import (
     CLASS_RESOURCES,
     HUGE_PAGES,
     is_extended_resource,
-    pod_amounts,
+    pod_quantities,
     qos_class,
 )
 from apiserver.objects.placement.volumes import storage_class_of
@@ -108,8 +108,8 @@ def _is_running(pod: Object, now_s: float) -> bool:
 def _pod_usage(pod: Object) -> Object:
     spec = pod["spec"]
     overhead = spec.get("overhead") or {}
-    requests = add_usage(pod_amounts(spec, "requests"), overhead)
-    limits = pod_amounts(spec, "limits")
+    requests = add_usage(pod_quantities(spec, "requests"), overhead)
+    limits = pod_quantities(spec, "limits")
     limits = add_usage(limits, {name: amount for name, amount in overhead.items() if name in limits})
     return {"pods": "1"} | _quota_names(requests, limits)
 
@@ -191,7 +191,7 @@ def _by_age(obj: Object) -> tuple[str, str]:
     return obj["metadata"].get("creationTimestamp") or "", obj["metadata"]["name"]
 
 
-def missing_amounts(pod: Object, names: Iterable[str]) -> dict[str, list[str]]:
+def missing_quantities(pod: Object, names: Iterable[str]) -> dict[str, list[str]]:
     """Returns the cpu and memory requests and limits that a quota requires, each with the containers that lack it."""
     spec = pod["spec"]
     needed = [name for name in names if name in _REQUIRED]

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from decimal import Decimal
 from typing import Any
 
-from apiserver.objects.meta import Object, format_quantity, int_value, milli_value, parse_quantity, quantity_family
+from apiserver.objects.meta import Object, format_quantity, int_value, milli_value, parse_quantity, quantity_format
 
 Resources = dict[str, int]
 """Amounts by resource name: CPU in millicores, everything else in whole units, such as bytes."""
@@ -100,7 +100,7 @@ def resource_list_of(container: Object, field: str) -> Object:
     return (container.get("resources") or {}).get(field) or {}
 
 
-def sum_amounts(spec: Object, field: str) -> dict[str, Decimal]:
+def sum_container_quantities(spec: Object, field: str) -> dict[str, Decimal]:
     """Returns the sum of the containers' "requests" or "limits" (`field`)."""
     return sum_containers(
         spec,
@@ -110,15 +110,16 @@ def sum_amounts(spec: Object, field: str) -> dict[str, Decimal]:
     )
 
 
-def pod_amounts(spec: Object, field: str) -> Object:
+def pod_quantities(spec: Object, field: str) -> Object:
     """Returns the "requests" or "limits" (`field`) of a pod as quantities, without its overhead."""
     families: dict[str, str] = {}
     for container in (*(spec.get("containers") or ()), *(spec.get("initContainers") or ())):
         for name, quantity in resource_list_of(container, field).items():
             if name not in families and parse_quantity(quantity):
-                families[name] = quantity_family(quantity)
+                families[name] = quantity_format(quantity)
     total: Object = {
-        name: format_quantity(amount, families.get(name, "")) for name, amount in sum_amounts(spec, field).items()
+        name: format_quantity(amount, families.get(name, ""))
+        for name, amount in sum_container_quantities(spec, field).items()
     }
     return total | {name: quantity for name, quantity in resource_list_of(spec, field).items() if name in POD_RESOURCES}
 

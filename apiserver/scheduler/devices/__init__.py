@@ -2,7 +2,7 @@
 
     inventory.set_slice(slice)                    the inventory: ResourceSlices, DeviceClasses, DeviceTaintRules
     in_use.add(claim)                             the usage: the devices of all allocated claims
-    needs = DeviceNeeds(claims, inventory)        once per pod: its unallocated claims, in the pod's order
+    needs = PodDeviceRequests(claims, inventory)        once per pod: its unallocated claims, in the pod's order
     found = allocate(needs, node, inventory, in_use)      per node: a DeviceChoice, or a DeviceRejection
     found.allocations(new_uid)                    for the chosen node: the `status.allocation` of each claim
     explain(needs, node, inventory, in_use)       diagnostics: what each request finds on a node
@@ -17,6 +17,6 @@ from __future__ import annotations
 from apiserver.scheduler.devices.explain import explain
 from apiserver.scheduler.devices.in_use import DevicesInUse
 from apiserver.scheduler.devices.inventory import DeviceInventory
-from apiserver.scheduler.devices.needs import DeviceNeeds
+from apiserver.scheduler.devices.needs import PodDeviceRequests
 from apiserver.scheduler.devices.results import DeviceChoice
 from apiserver.scheduler.devices.search import allocate

@@ -15,7 +15,7 @@ from collections.abc import Mapping
 from decimal import Decimal
 from functools import lru_cache
 
-from apiserver.objects.meta import Object, canonical_quantity, format_quantity, parse_quantity, quantity_family
+from apiserver.objects.meta import Object, canonical_quantity, format_quantity, parse_quantity, quantity_format
 
 Quantity = str | int | float
 Amounts = dict[str, int]
@@ -30,7 +30,7 @@ class CapacityError(Exception):
 
 
 @lru_cache(maxsize=4096, typed=True)
-def billionths(quantity: Quantity) -> int:
+def nano_value(quantity: Quantity) -> int:
     return int(parse_quantity(quantity).scaleb(9))
 
 
@@ -43,7 +43,7 @@ def consume(requests: Mapping[str, Quantity], capacity: Mapping[str, Object]) ->
         return None
     consumed = {name: _round_up(name, requests.get(name), capacity[name]) for name in sorted(capacity)}
     fits = all(
-        billionths(amount) <= billionths(capacity[name]["value"])
+        nano_value(amount) <= nano_value(capacity[name]["value"])
         and _allows(capacity[name].get("requestPolicy"), amount)
         for name, amount in consumed.items()
     )
@@ -59,20 +59,20 @@ def _round_up(name: str, request: Quantity | None, capacity: Object) -> str:
             return _round_up_in_range(request, policy["validRange"])
         except CapacityError as error:
             raise CapacityError(f'capacity "{name}": {error}') from None
-    larger = [value for value in policy.get("validValues") or () if billionths(request) <= billionths(value)]
+    larger = [value for value in policy.get("validValues") or () if nano_value(request) <= nano_value(value)]
     return canonical_quantity(larger[0] if larger else request)
 
 
 def _unit_of(valid_range: Object) -> int:
     """Returns the unit of a range: thousandths, or whole units if it has smaller fractions or is very large."""
-    limits = [billionths(valid_range[name]) for name in ("min", "max", "step") if valid_range.get(name) is not None]
+    limits = [nano_value(valid_range[name]) for name in ("min", "max", "step") if valid_range.get(name) is not None]
     exact = all(limit % _MILLI == 0 and limit // _MILLI <= _MAX for limit in limits)
-    return _MILLI if exact and billionths(valid_range["step"]) else _UNIT
+    return _MILLI if exact and nano_value(valid_range["step"]) else _UNIT
 
 
 def _round_up_in_range(request: Quantity, valid_range: Object) -> str:
-    amount = billionths(request)
-    lowest = billionths(valid_range["min"])
+    amount = nano_value(request)
+    lowest = nano_value(valid_range["min"])
     step = valid_range.get("step")
     if amount < lowest:
         return canonical_quantity(valid_range["min"])
@@ -82,28 +82,28 @@ def _round_up_in_range(request: Quantity, valid_range: Object) -> str:
     problem = "capacity request cannot be represented in the device's range arithmetic"
     if unit == _MILLI and (amount % unit or amount // unit > _MAX):
         raise CapacityError(f"{problem}: request {canonical_quantity(request)} is not a representable milli value")
-    amount, lowest, size = (-(-each // unit) for each in (amount, lowest, billionths(step)))
+    amount, lowest, size = (-(-each // unit) for each in (amount, lowest, nano_value(step)))
     rounded = lowest + -(-(amount - lowest) // max(size, 1)) * size
     if rounded > _MAX:
         limit = "the milli-value range" if unit == _MILLI else "MaxInt64"
         raise CapacityError(
             f"{problem}: rounding request {canonical_quantity(request)} up to the next step passes {limit}"
         )
-    return format_quantity(Decimal(rounded * unit).scaleb(-9), quantity_family(step))
+    return format_quantity(Decimal(rounded * unit).scaleb(-9), quantity_format(step))
 
 
 def _allows(policy: Object | None, quantity: str) -> bool:
     """Returns whether a policy accepts an amount that was rounded up."""
     if not policy:
         return True
-    amount = billionths(quantity)
-    if policy.get("default") is not None and amount == billionths(policy["default"]):
+    amount = nano_value(quantity)
+    if policy.get("default") is not None and amount == nano_value(policy["default"]):
         return True
     valid_range = policy.get("validRange")
     if not valid_range:
         values = policy.get("validValues") or ()
-        return not values or any(amount == billionths(value) for value in values)
-    if valid_range.get("max") is not None and amount > billionths(valid_range["max"]):
+        return not values or any(amount == nano_value(value) for value in values)
+    if valid_range.get("max") is not None and amount > nano_value(valid_range["max"]):
         return False
     if valid_range.get("step") is None:
         return True
@@ -111,6 +111,6 @@ def _allows(policy: Object | None, quantity: str) -> bool:
     if unit == _MILLI and amount % unit:
         return False
     amount, lowest, size = (
-        -(-each // unit) for each in (amount, billionths(valid_range["min"]), billionths(valid_range["step"]))
+        -(-each // unit) for each in (amount, nano_value(valid_range["min"]), nano_value(valid_range["step"]))
     )
     return (amount - lowest) % max(size, 1) == 0

@@ -36,10 +36,10 @@ class DeviceMatch(NamedTuple):
 
 
 class MatchingDevices(NamedTuple):
-    """The matching devices of a pool, including those for which a selector fails. `may_fail` says whether any does."""
+    """The matching devices of a pool, including those for which a selector fails. `has_errors` says whether any does."""
 
     devices: list[PoolDevice]
-    may_fail: bool
+    has_errors: bool
 
 
 class Criteria:
@@ -66,15 +66,15 @@ class Criteria:
         found: MatchingDevices | None = pool.matching.get(self)
         if found is None:
             devices = []
-            may_fail = False
+            has_errors = False
             for device in pool.devices:
                 consumed, _, error = self.match(device)
-                may_fail |= error is not None
+                has_errors |= error is not None
                 if error is not None or (consumed is not None and self.tolerates(device)):
                     devices.append(device)
             if len(pool.matching) >= MAX_CACHED_MATCHES:
                 pool.matching.clear()
-            found = pool.matching[self] = MatchingDevices(devices, may_fail)
+            found = pool.matching[self] = MatchingDevices(devices, has_errors)
         return found
 
     def tolerates(self, device: PoolDevice) -> bool:

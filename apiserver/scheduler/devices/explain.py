@@ -7,12 +7,12 @@ from collections import Counter
 from apiserver.scheduler.device_errors import DeviceAllocationError
 from apiserver.scheduler.devices.in_use import DevicesInUse
 from apiserver.scheduler.devices.inventory import DeviceInventory
-from apiserver.scheduler.devices.needs import DeviceNeeds, DeviceRequest
+from apiserver.scheduler.devices.needs import DeviceRequest, PodDeviceRequests
 from apiserver.scheduler.devices.pools import NodeLike, PoolDevice
 from apiserver.scheduler.devices.usage import PartialAllocation
 
 
-def explain(needs: DeviceNeeds, node: NodeLike, inventory: DeviceInventory, in_use: DevicesInUse) -> list[str]:
+def explain(needs: PodDeviceRequests, node: NodeLike, inventory: DeviceInventory, in_use: DevicesInUse) -> list[str]:
     """Describes invalid pools, how many devices each request could get on its own, and why the rest are excluded.
 
     For example "claim default/c, request gpu: 4 devices needed, 2 of 8 fit; 5 in use, 1 tainted".
@@ -24,7 +24,7 @@ def explain(needs: DeviceNeeds, node: NodeLike, inventory: DeviceInventory, in_u
         found: list[PoolDevice] = []
         obstacles: Counter[str] = Counter()
         for device in [device for pool in pools for device in pool.devices]:
-            obstacle = _find_obstacle(usage, request, device)
+            obstacle = _find_rejection_reason(usage, request, device)
             if obstacle:
                 obstacles[obstacle] += 1
             else:
@@ -37,7 +37,7 @@ def explain(needs: DeviceNeeds, node: NodeLike, inventory: DeviceInventory, in_u
     return lines
 
 
-def _find_obstacle(usage: PartialAllocation, request: DeviceRequest, device: PoolDevice) -> str:
+def _find_rejection_reason(usage: PartialAllocation, request: DeviceRequest, device: PoolDevice) -> str:
     """Returns the reason why the request cannot get the device, or ""."""
     _, reason, error = request.criteria.match(device)
     if reason or error:
@@ -51,7 +51,7 @@ def _find_obstacle(usage: PartialAllocation, request: DeviceRequest, device: Poo
     return obstacle
 
 
-def _groups(needs: DeviceNeeds, request: DeviceRequest, devices: list[PoolDevice]) -> list[str]:
+def _groups(needs: PodDeviceRequests, request: DeviceRequest, devices: list[PoolDevice]) -> list[str]:
     """Describes, for each constraint, how many of the devices can be allocated together."""
     found = []
     for constraint in [needs.constraints[number] for number in request.constraints] if devices else ():

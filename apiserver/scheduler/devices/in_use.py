@@ -10,7 +10,7 @@ from collections.abc import Iterable
 
 from apiserver.objects.meta import Object
 from apiserver.objects.placement import claim_devices
-from apiserver.scheduler.devices.capacity import billionths
+from apiserver.scheduler.devices.capacity import nano_value
 from apiserver.scheduler.devices.pools import PoolId
 
 
@@ -40,7 +40,7 @@ class PoolUse:
         if result.get("shareID"):
             amounts = self.amounts.setdefault(name, Counter())
             for capacity, quantity in (result.get("consumedCapacity") or {}).items():
-                amounts[capacity] += delta * billionths(quantity)
+                amounts[capacity] += delta * nano_value(quantity)
             if name not in self.shares:
                 del self.amounts[name]
 

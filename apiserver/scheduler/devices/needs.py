@@ -26,14 +26,14 @@ class DeviceRequest:
     Attributes:
         claim: The index of the claim.
         name: "request", or "request/subrequest".
-        own_name: The last segment of `name`.
+        short_name: The last segment of `name`.
         number: The number of devices, or None for all.
         constraints: The indexes of the constraints that apply.
     """
 
     claim: int
     name: str
-    own_name: str
+    short_name: str
     criteria: Criteria
     number: int | None
     is_admin: bool
@@ -47,7 +47,7 @@ class DeviceConstraint(NamedTuple):
     is_distinct: bool
 
 
-class DeviceNeeds:
+class PodDeviceRequests:
     """The device requests of one pod. It is built once per scheduling attempt.
 
     Attributes:
@@ -106,7 +106,9 @@ class DeviceNeeds:
         consumed, _, error = request.criteria.match(device)
         if error is not None:
             prefix, message = error
-            raise DeviceAllocationError(prefix.format(claim=self.name_of(request), request=request.own_name) + message)
+            raise DeviceAllocationError(
+                prefix.format(claim=self.name_of(request), request=request.short_name) + message
+            )
         return consumed
 
 
@@ -114,15 +116,15 @@ def _parse_request(
     claim: int, parent: str, alternative: Object, scopes: Scopes, inventory: DeviceInventory
 ) -> DeviceRequest:
     """Parses `exactly` or one subrequest of the request named `parent`."""
-    own_name = alternative.get("name") or parent
-    name = f"{parent}/{own_name}" if "name" in alternative else parent
+    short_name = alternative.get("name") or parent
+    name = f"{parent}/{short_name}" if "name" in alternative else parent
     criteria = inventory.find_criteria(alternative)
     if criteria is None:
         raise MissingClassError(f"request {name}: device class {alternative['deviceClassName']} does not exist")
     return DeviceRequest(
         claim,
         name,
-        own_name,
+        short_name,
         criteria,
         number=None if alternative.get("allocationMode") == "All" else alternative.get("count", 1),
         is_admin=bool(alternative.get("adminAccess")),

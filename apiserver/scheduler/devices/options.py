@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from apiserver.scheduler.device_errors import DeviceAllocationError
 from apiserver.scheduler.devices.in_use import DevicesInUse
-from apiserver.scheduler.devices.needs import DeviceNeeds, DeviceRequest
+from apiserver.scheduler.devices.needs import DeviceRequest, PodDeviceRequests
 from apiserver.scheduler.devices.pools import DeviceId, Pool, PoolDevice
 
 MAX_DEVICES = 32
@@ -31,16 +31,16 @@ class Options:
     Attributes:
         of_requests: The options of each request.
         min_sizes: The smallest size among the options of each request.
-        may_fail: Whether trying some device is an error, because a selector fails for it or a constraint excludes it
+        has_errors: Whether trying some device is an error, because a selector fails for it or a constraint excludes it
             from "All". Other devices may be chosen first.
-        are_enough: False if the search can find neither a solution nor an error.
+        has_enough_devices: False if the search can find neither a solution nor an error.
     """
 
-    def __init__(self, needs: DeviceNeeds, pools: list[Pool], in_use: DevicesInUse) -> None:
+    def __init__(self, needs: PodDeviceRequests, pools: list[Pool], in_use: DevicesInUse) -> None:
         self.of_requests: list[list[Option]] = []
         self.min_sizes: list[int] = []
-        self.may_fail = False
-        self.are_enough = True
+        self.has_errors = False
+        self.has_enough_devices = True
         self._needs = needs
         self._pools = pools
         self._in_use = in_use
@@ -51,15 +51,15 @@ class Options:
             self.of_requests.append(options)
             self.min_sizes.append(min(option.size for option in options))
             self._check_limit(requests[0], totals)
-            self.are_enough &= any(0 < size <= len(devices) for _, devices, size in options)
+            self.has_enough_devices &= any(0 < size <= len(devices) for _, devices, size in options)
             request, devices, size = options[0]
             if len(options) == 1 and not request.is_admin:
                 wanted[request.criteria] += size
                 if wanted[request.criteria] > len(devices) and not any(device.is_shared for device in devices):
-                    self.are_enough = False
-        if self.may_fail:
-            self.are_enough = True
-        for number in range(len(needs.constraints)) if self.are_enough and not self.may_fail else ():
+                    self.has_enough_devices = False
+        if self.has_errors:
+            self.has_enough_devices = True
+        for number in range(len(needs.constraints)) if self.has_enough_devices and not self.has_errors else ():
             self._apply_constraint(number)
 
     def _apply_constraint(self, number: int) -> None:
@@ -77,7 +77,7 @@ class Options:
                 groups.setdefault(str(device.attribute(constraint.attribute)), {})[device.id] = None
         groups.pop("None", None)
         if constraint.is_distinct:
-            self.are_enough &= total <= len(groups)
+            self.has_enough_devices &= total <= len(groups)
             return
         for options in affected:
             request, devices, size = options[0]
@@ -85,7 +85,7 @@ class Options:
                 each for each in devices if len(groups.get(str(each.attribute(constraint.attribute)), ())) >= total
             ]
             options[0] = Option(request, devices, size)
-            self.are_enough &= size <= len(devices)
+            self.has_enough_devices &= size <= len(devices)
 
     def _check_limit(self, request: DeviceRequest, totals: Counter[int]) -> None:
         """Enforces MAX_DEVICES. `totals` has the minimum number of devices of the earlier requests, by claim."""
@@ -100,15 +100,15 @@ class Options:
     def _option(self, request: DeviceRequest) -> Option:
         if request.number is None:
             devices = self._all_devices(request)
-            self.may_fail |= bool(request.constraints)
+            self.has_errors |= bool(request.constraints)
             return Option(request, devices, len(devices))
         return Option(request, self._free_devices(request), request.number)
 
     def _free_devices(self, request: DeviceRequest) -> list[PoolDevice]:
         found: list[PoolDevice] = []
         for pool in self._pools:
-            devices, may_fail = request.criteria.choose(pool)
-            self.may_fail |= may_fail
+            devices, has_errors = request.criteria.choose(pool)
+            self.has_errors |= has_errors
             taken = self._in_use.of_pool(pool.id).whole
             if taken and not request.is_admin:
                 devices = [device for device in devices if device.id[2] not in taken]
@@ -122,7 +122,7 @@ class Options:
             if pool.problem:
                 problem = "being updated" if pool.is_incomplete else "invalid"
                 raise DeviceAllocationError(
-                    f"claim {self._needs.name_of(request)}, request {request.own_name}: asks for all devices, but resource "
+                    f"claim {self._needs.name_of(request)}, request {request.short_name}: asks for all devices, but resource "
                     f"pool {'/'.join(pool.id)} is currently {problem}"
                 )
             found += [device for device in pool.devices if self._needs.consumption(request, device) is not None]

@@ -13,7 +13,7 @@ from typing import Any, Protocol
 
 from apiserver.objects.meta import Object
 from apiserver.objects.placement import HARD_EFFECTS, device_taints, selector_matches
-from apiserver.scheduler.devices.capacity import billionths
+from apiserver.scheduler.devices.capacity import nano_value
 
 PoolId = tuple[str, str]
 """The names of the driver and the pool."""
@@ -52,7 +52,7 @@ class PoolDevice:
         self.slice = slice
         self.is_shared = bool(body.get("allowMultipleAllocations"))
         self.consumes: list[tuple[CounterName, int]] = [
-            ((used["counterSet"], name), billionths(counter["value"]))
+            ((used["counterSet"], name), nano_value(counter["value"]))
             for used in body.get("consumesCounters") or ()
             for name, counter in (used.get("counters") or {}).items()
         ]
@@ -65,9 +65,9 @@ class PoolDevice:
         A slice may omit the driver's own domain from the name.
         """
         attributes = self.body.get("attributes") or {}
-        domain, _, own_name = name.partition("/")
+        domain, _, short_name = name.partition("/")
         found = attributes.get(name)
-        return attributes.get(own_name) if found is None and domain == self.id[0] else found
+        return attributes.get(short_name) if found is None and domain == self.id[0] else found
 
 
 class Slice:
@@ -178,7 +178,7 @@ def _has_counters(slice: Slice) -> bool:
 
 def _counters(slices: Iterable[Slice]) -> dict[CounterName, int]:
     return {
-        (counter_set["name"], name): billionths(counter["value"])
+        (counter_set["name"], name): nano_value(counter["value"])
         for each in slices
         for counter_set in each.spec.get("sharedCounters") or ()
         for name, counter in (counter_set.get("counters") or {}).items()

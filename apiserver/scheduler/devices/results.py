@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 
 from apiserver.objects.meta import Object
 from apiserver.scheduler.device_errors import DeviceAllocationError
-from apiserver.scheduler.devices.needs import DeviceNeeds, DeviceRequest
+from apiserver.scheduler.devices.needs import DeviceRequest, PodDeviceRequests
 from apiserver.scheduler.devices.usage import Pick
 
 MAX_ALTERNATIVES = 8
@@ -26,7 +26,7 @@ class DeviceChoice:
 
     __slots__ = ("score", "_needs", "_picks", "_node_name")
 
-    def __init__(self, needs: DeviceNeeds, picks: list[Pick], node_name: str) -> None:
+    def __init__(self, needs: PodDeviceRequests, picks: list[Pick], node_name: str) -> None:
         self._needs = needs
         self._picks = picks
         self._node_name = node_name

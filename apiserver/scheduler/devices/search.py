@@ -15,7 +15,7 @@ from typing import NamedTuple
 from apiserver.scheduler.device_errors import DeviceAllocationError, DeviceRejection
 from apiserver.scheduler.devices.in_use import DevicesInUse
 from apiserver.scheduler.devices.inventory import DeviceInventory
-from apiserver.scheduler.devices.needs import DeviceNeeds
+from apiserver.scheduler.devices.needs import PodDeviceRequests
 from apiserver.scheduler.devices.options import MAX_DEVICES, Option, Options
 from apiserver.scheduler.devices.pools import NodeLike
 from apiserver.scheduler.devices.results import DeviceChoice
@@ -88,7 +88,7 @@ class Search:
     def _choose_device(self, step: SearchStep) -> Iterator[SearchStep]:
         position, option, missing, start = step
         request, devices, _ = option
-        end = len(devices) if self._options.may_fail else len(devices) - missing + 1
+        end = len(devices) if self._options.has_errors else len(devices) - missing + 1
         for index in range(start, start + 1 if request.number is None else end):
             self._steps += 1
             if self._steps > MAX_STEPS:
@@ -99,7 +99,7 @@ class Search:
 
 
 def allocate(
-    needs: DeviceNeeds, node: NodeLike, inventory: DeviceInventory, in_use: DevicesInUse
+    needs: PodDeviceRequests, node: NodeLike, inventory: DeviceInventory, in_use: DevicesInUse
 ) -> DeviceChoice | DeviceRejection:
     """Allocates the devices on one node. Raises DeviceAllocationError if a claim, DeviceClass or pool is invalid.
 
@@ -108,7 +108,7 @@ def allocate(
     """
     pools = inventory.pools_for(node)
     options = Options(needs, pools, in_use)
-    if options.are_enough:
+    if options.has_enough_devices:
         usage = PartialAllocation(needs, pools, in_use)
         try:
             if Search(options, usage).run():

@@ -11,9 +11,9 @@ from typing import NamedTuple
 
 from apiserver.objects.meta import Object
 from apiserver.scheduler.device_errors import DeviceAllocationError
-from apiserver.scheduler.devices.capacity import billionths
+from apiserver.scheduler.devices.capacity import nano_value
 from apiserver.scheduler.devices.in_use import DevicesInUse
-from apiserver.scheduler.devices.needs import DeviceNeeds, DeviceRequest
+from apiserver.scheduler.devices.needs import DeviceRequest, PodDeviceRequests
 from apiserver.scheduler.devices.pools import CounterName, DeviceId, Pool, PoolDevice, PoolId
 
 IN_USE, TAINTED, NO_COUNTERS, NO_CAPACITY = "in use", "tainted", "without free counters", "without free capacity"
@@ -32,7 +32,7 @@ class Pick(NamedTuple):
 class PartialAllocation:
     """The devices that are picked so far (`picks`), in the order of the requests."""
 
-    def __init__(self, needs: DeviceNeeds, pools: list[Pool], in_use: DevicesInUse) -> None:
+    def __init__(self, needs: PodDeviceRequests, pools: list[Pool], in_use: DevicesInUse) -> None:
         self.picks: list[Pick] = []
         self._needs = needs
         self._pools = pools
@@ -89,7 +89,7 @@ class PartialAllocation:
             self._shares[device.id] += delta
             amounts = self._amounts.setdefault(device.id, Counter())
             for name, amount in pick.consumed.items():
-                amounts[name] += delta * billionths(amount)
+                amounts[name] += delta * nano_value(amount)
         elif delta > 0:
             self._holders.setdefault(device.id, []).append(pick.request.claim)
         else:
@@ -112,7 +112,7 @@ class PartialAllocation:
     def _reject(self, request: DeviceRequest, device: PoolDevice, number: int) -> str:
         if request.number is None:
             raise DeviceAllocationError(
-                f"claim {self._needs.name_of(request)}, request {request.own_name}: cannot add device "
+                f"claim {self._needs.name_of(request)}, request {request.short_name}: cannot add device "
                 f"{'/'.join(device.id)} because a claim constraint would not be satisfied"
             )
         return f"excluded by the constraint for {self._needs.constraints[number].attribute}"
@@ -124,7 +124,7 @@ class PartialAllocation:
         used, chosen = used or Counter(), chosen or Counter()
         capacity = device.body.get("capacity") or {}
         return all(
-            used[name] + chosen[name] + billionths(amount) <= billionths(capacity[name]["value"])
+            used[name] + chosen[name] + nano_value(amount) <= nano_value(capacity[name]["value"])
             for name, amount in consumed.items()
         )
 

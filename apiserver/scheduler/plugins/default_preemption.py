@@ -135,8 +135,8 @@ class DefaultPreemption:
         """Finds candidates on 10 % of the nodes, but at least 100, as upstream. Counts rejected nodes in `counts`."""
         pdbs = list(self._pdbs())
         versions = [pdb["metadata"].get("resourceVersion") for pdb in pdbs]
-        preemptors = (rejections.alike, pod.priority, *versions)
-        if rejections.alike is None or preemptors != self._class:
+        preemptors = (rejections.equivalence_key, pod.priority, *versions)
+        if rejections.equivalence_key is None or preemptors != self._class:
             self._class, self._results = preemptors, {}
         limit = max(MIN_CANDIDATES, len(rejections) * MIN_CANDIDATES_PERCENT // 100)
         candidates: list[Candidate] = []

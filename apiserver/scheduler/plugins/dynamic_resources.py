@@ -25,7 +25,7 @@ from apiserver.client import Client, EventRecorder, InformerFactory, LoopClock, 
 from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.objects.meta import parse_duration, parse_time
 from apiserver.objects.placement import is_owned_by_pod, is_reserved_for, pod_claims, selector_matches
-from apiserver.scheduler.claim_writer import BindingError, ClaimWriter, binding_problem
+from apiserver.scheduler.claim_writer import BindingError, ClaimWriter, binding_error
 from apiserver.scheduler.device_claims import CLAIMS, CLASSES, RULES, SLICES, DeviceClaims, allocation_of
 from apiserver.scheduler.device_errors import DeviceAllocationError, DeviceRejection, MissingClassError
 from apiserver.scheduler.extended_resources import extended_claim
@@ -42,7 +42,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 NOT_AVAILABLE = unresolvable("resourceclaim not available on the node")
-LEFT_OVER = unresolvable("cannot schedule extended resource claim")
+STALE_CLAIM = unresolvable("cannot schedule extended resource claim")
 RULES_OF_CONSTRAINTS = 100
 """The cost of each constraint between the devices of a claim, as a number of rules."""
 TIMEOUT_MARGIN_S = 60.0
@@ -179,7 +179,7 @@ class DynamicResources:
     def _is_usable(self, claim: Object) -> bool:
         """Returns False if preparing the devices of an allocated claim has failed or timed out."""
         allocation = allocation_of(claim)
-        problem = binding_problem(claim) if allocation is not None else ""
+        problem = binding_error(claim) if allocation is not None else ""
         return problem == "" or (problem is None and self._remaining_s(claim) > 0)
 
     def _remaining_s(self, claim: Object) -> float:
@@ -194,8 +194,8 @@ class DynamicResources:
         search: DeviceSearch | None = state[self.name]
         if search is None:
             return SUCCESS
-        if search.left_over is not None:
-            return LEFT_OVER
+        if search.stale_claim is not None:
+            return STALE_CLAIM
         try:
             found = search.try_allocate(node)
         except DeviceAllocationError as problem:
@@ -226,9 +226,9 @@ class DynamicResources:
         search: DeviceSearch | None = state[self.name]
         if search is None:
             return Nomination(reason="no new claims to deallocate")
-        left_over = search.left_over
-        if left_over is not None:
-            self._start(ClaimWriter.delete, left_over)
+        stale_claim = search.stale_claim
+        if stale_claim is not None:
+            self._start(ClaimWriter.delete, stale_claim)
             return Nomination(reason="deletion of ResourceClaim completed")
         rejected = [node for node in rejections.nodes.values() if rejections[node.name].reason == NOT_AVAILABLE.reason]
         for claim in search.claims if rejected else ():
@@ -300,14 +300,14 @@ class DynamicResources:
     async def _wait_for_drivers(self, search: DeviceSearch, pod: PodInfo, node_name: str) -> Status:
         """Waits until the drivers report that all devices with binding conditions are ready, or that one has failed."""
         claims = [*search.latest(), *([search.extended] if search.extended is not None else ())]
-        keys = [key_of(claim) for claim in claims if binding_problem(claim) != ""]
+        keys = [key_of(claim) for claim in claims if binding_error(claim) != ""]
         if keys and self._recorder is not None:
             message = f"waiting for binding conditions for device on node {node_name}"
             self._recorder.event(pod.pod, "Normal", "BindingConditionsPending", message, action="Scheduling")
         for key in keys:
             while True:
                 claim = self._devices.find(key)
-                problem = f'could not find ResourceClaim "{key}"' if claim is None else binding_problem(claim)
+                problem = f'could not find ResourceClaim "{key}"' if claim is None else binding_error(claim)
                 if problem is None and claim is not None and self._remaining_s(claim) <= 0:
                     problem = f"claim {claim['metadata']['name']} binding timeout"
                 if problem:

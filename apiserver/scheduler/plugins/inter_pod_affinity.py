@@ -24,9 +24,9 @@ from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.pod_info import PodInfo
 
 HOSTNAME = "kubernetes.io/hostname"
-AFFINITY_UNMET = unresolvable("node(s) didn't match pod affinity rules")
-ANTI_AFFINITY_UNMET = unschedulable("node(s) didn't match pod anti-affinity rules")
-EXCLUDED_BY_PODS = unschedulable("node(s) didn't satisfy existing pods anti-affinity rules")
+AFFINITY_MISMATCH = unresolvable("node(s) didn't match pod affinity rules")
+ANTI_AFFINITY_MISMATCH = unschedulable("node(s) didn't match pod anti-affinity rules")
+EXISTING_ANTI_AFFINITY_MISMATCH = unschedulable("node(s) didn't satisfy existing pods anti-affinity rules")
 
 AFFINITY, ANTI_AFFINITY, EXCLUDED, PREFERRED = range(4)
 """The indexes of the per-domain sums.
@@ -140,11 +140,11 @@ class AffinityTracker:
         domains = dict(group)
         if self._required:
             if any(term.topology_key not in domains for term in self._required):
-                return AFFINITY_UNMET
+                return AFFINITY_MISMATCH
             is_near = all(self._sum(AFFINITY, term.topology_key, domains[term.topology_key]) for term in self._required)
             if not is_near and (self._sums[AFFINITY] or not self._matches_itself):
-                return AFFINITY_UNMET
-        for index, rejection in ((ANTI_AFFINITY, ANTI_AFFINITY_UNMET), (EXCLUDED, EXCLUDED_BY_PODS)):
+                return AFFINITY_MISMATCH
+        for index, rejection in ((ANTI_AFFINITY, ANTI_AFFINITY_MISMATCH), (EXCLUDED, EXISTING_ANTI_AFFINITY_MISMATCH)):
             if self._sums[index] and any(self._sum(index, key, domain) for key, domain in group):
                 return rejection
         return SUCCESS

@@ -24,7 +24,7 @@ from apiserver.scheduler.pod_info import PodInfo
 SCORED_RESOURCES = ("cpu", "memory")
 ALWAYS_SCORED = (*SCORED_RESOURCES, "ephemeral-storage")
 """The resources that count for a score even if the pod does not request them."""
-MAX_CURVE_SCORE = 10
+MAX_SHAPE_SCORE = 10
 
 
 def _least_allocated(requested: int, capacity: int) -> int:
@@ -35,8 +35,8 @@ def _most_allocated(requested: int, capacity: int) -> int:
     return min(requested, capacity) * MAX_NODE_SCORE // capacity
 
 
-def _by_curve(shape: list[dict[str, int]]) -> Callable[[int, int], int]:
-    points = [(p.get("utilization", 0), p.get("score", 0) * (MAX_NODE_SCORE // MAX_CURVE_SCORE)) for p in shape]
+def _requested_to_capacity_ratio(shape: list[dict[str, int]]) -> Callable[[int, int], int]:
+    points = [(p.get("utilization", 0), p.get("score", 0) * (MAX_NODE_SCORE // MAX_SHAPE_SCORE)) for p in shape]
 
     def score(requested: int, capacity: int) -> int:
         used = min(requested * 100 // capacity, 100)
@@ -70,11 +70,11 @@ class NodeResourcesFit:
         self._ignored = ignored_resources or []
         self._ignored_groups = ignored_resource_groups or []
         self._devices = devices or DeviceClaims()
-        self._has_curve = strategy_type == "RequestedToCapacityRatio"
-        if self._has_curve:
-            self._rate = _by_curve(strategy["requestedToCapacityRatio"]["shape"])
+        self._has_shape = strategy_type == "RequestedToCapacityRatio"
+        if self._has_shape:
+            self._scorer = _requested_to_capacity_ratio(strategy["requestedToCapacityRatio"]["shape"])
         else:
-            self._rate = _least_allocated if strategy_type == "LeastAllocated" else _most_allocated
+            self._scorer = _least_allocated if strategy_type == "LeastAllocated" else _most_allocated
 
     def sign(self, pod: PodInfo) -> Hashable:
         provided = pod.requests.keys() & self._devices.resources.keys()
@@ -107,10 +107,10 @@ class NodeResourcesFit:
         for resource, weight in self._weights:
             capacity = node.allocatable.get(resource, 0)
             if capacity and (resource in ALWAYS_SCORED or pod.requests.get(resource)):
-                score = self._rate(node.scored.get(resource, 0) + pod.scored.get(resource, 0), capacity)
-                if score or not self._has_curve:  # upstream's buildRequestedToCapacityRatioScorerFunction skips zeros
+                score = self._scorer(node.scored.get(resource, 0) + pod.scored.get(resource, 0), capacity)
+                if score or not self._has_shape:  # upstream's buildRequestedToCapacityRatioScorerFunction skips zeros
                     total += score * weight
                     weights += weight
         if not weights:
             return 0
-        return (2 * total + weights) // (2 * weights) if self._has_curve else total // weights  # only curves round
+        return (2 * total + weights) // (2 * weights) if self._has_shape else total // weights  # only curves round

@@ -14,7 +14,7 @@ from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.pod_info import PodInfo
 from apiserver.scheduler.storage import CLAIM_EVENTS, CSI_NODES, Storage
 
-FULL = unschedulable("node(s) exceed max volume count")
+MAX_VOLUME_COUNT_EXCEEDED = unschedulable("node(s) exceed max volume count")
 
 
 class NodeVolumeLimits:
@@ -58,4 +58,4 @@ class NodeVolumeLimits:
         counts = Counter(driver for driver, _ in attached | wanted)
         added = {driver: limits.get(driver) for driver, name in wanted if (driver, name) not in attached}
         is_full = any(limit is not None and counts[driver] > limit for driver, limit in added.items())
-        return FULL if is_full else SUCCESS
+        return MAX_VOLUME_COUNT_EXCEEDED if is_full else SUCCESS

@@ -29,7 +29,7 @@ HOSTNAME, ZONE = "kubernetes.io/hostname", "topology.kubernetes.io/zone"
 MAX_SELECTORS = 1000
 SPREAD_OWNERS = ("ReplicaSet", "StatefulSet", "ReplicationController")
 NO_LABEL = unresolvable("node(s) didn't match pod topology spread constraints (missing required label)")
-TOO_SKEWED = unschedulable("node(s) didn't match pod topology spread constraints")
+MAX_SKEW_EXCEEDED = unschedulable("node(s) didn't match pod topology spread constraints")
 
 
 class SpreadConstraint(NamedTuple):
@@ -231,7 +231,7 @@ class SpreadTracker:
                     return NO_LABEL
                 lowest = self._domains[index].lowest(constraint.min_domains)
                 if self._pods(index, domain_or_count) + self._counts_itself[index] - lowest > constraint.max_skew:
-                    return TOO_SKEWED
+                    return MAX_SKEW_EXCEEDED
         return SUCCESS
 
     def score(self, groups: Mapping[tuple[str | int | None, ...], int]) -> dict[Any, int]:

@@ -42,8 +42,8 @@ from apiserver.scheduler.storage import CAPACITIES, CLAIM_EVENTS, CLAIMS, DRIVER
 
 HOSTNAME = "kubernetes.io/hostname"
 UNBOUND = unresolvable("pod has unbound immediate PersistentVolumeClaims")
-VOLUME_GONE = unresolvable("node(s) unavailable due to one or more pvc(s) bound to non-existent pv(s)")
-VOLUME_ELSEWHERE = unresolvable("node(s) didn't match PersistentVolume's node affinity")
+PV_NOT_FOUND = unresolvable("node(s) unavailable due to one or more pvc(s) bound to non-existent pv(s)")
+NODE_AFFINITY_CONFLICT = unresolvable("node(s) didn't match PersistentVolume's node affinity")
 NO_VOLUME = unresolvable("node(s) didn't find available persistent volumes to bind")
 NO_CAPACITY = unresolvable("node(s) did not have enough free storage")
 
@@ -170,9 +170,9 @@ class VolumeBinding:
     def filter(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> Status:
         needs: PodVolumes = state[self.name]
         if None in needs.bound:
-            return VOLUME_GONE
+            return PV_NOT_FOUND
         if not all(volume_fits_node(volume, node.name, node.labels) for volume in needs.bound if volume is not None):
-            return VOLUME_ELSEWHERE
+            return NODE_AFFINITY_CONFLICT
         chosen: list[tuple[Object, Object | None]] = []
         for unbound in needs.unbound:
             found = None if unbound.selected else _choose(unbound.volumes, node, [volume for _, volume in chosen])

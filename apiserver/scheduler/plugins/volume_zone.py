@@ -21,7 +21,7 @@ TOPOLOGY_LABELS = (
 )  # fmt: skip
 SEPARATOR = "__"
 """The separator of the zones in the label of a multi-zone volume."""
-ELSEWHERE = unresolvable("node(s) had no available volume zone")
+ZONE_CONFLICT = unresolvable("node(s) had no available volume zone")
 
 
 class VolumeZone:
@@ -51,4 +51,4 @@ class VolumeZone:
         if not any(label in node.labels for label in TOPOLOGY_LABELS):
             return SUCCESS
         fits = all(node.labels.get(label) in values for label, values in state[self.name])
-        return SUCCESS if fits else ELSEWHERE
+        return SUCCESS if fits else ZONE_CONFLICT

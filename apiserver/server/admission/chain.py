@@ -128,14 +128,14 @@ class PluginStep(NamedTuple):
         resources: Names such as "pods", "pods/binding" or "ingresses.networking.k8s.io". Empty means all resources and
             subresources.
         applies_to: A predicate on (operation, resource, subresource) that replaces `resources`.
-        if_any: A resource, such as "limitranges". The step is skipped while it has no objects.
+        only_if_exists: A resource, such as "limitranges". The step is skipped while it has no objects.
     """
 
     step: Step
     operations: tuple[str, ...]
     resources: tuple[str, ...] = ()
     applies_to: Callable[[str, Resource, str], bool] | None = None
-    if_any: str = ""
+    only_if_exists: str = ""
 
     def is_for(self, operation: str, resource: Resource, subresource: str) -> bool:
         if operation not in self.operations:
@@ -180,7 +180,7 @@ class Chain(dict[tuple[str, Resource, str], Steps]):
     def __missing__(self, key: tuple[str, Resource, str]) -> Steps:
         def select(phase: str) -> tuple[Step, ...]:
             steps = [each for plugin in self._plugins for each in getattr(plugin, phase)]
-            return tuple(each.step for each in steps if each.is_for(*key) and not self._lacks(each.if_any))
+            return tuple(each.step for each in steps if each.is_for(*key) and not self._lacks(each.only_if_exists))
 
         steps = self[key] = Steps(*map(select, Steps._fields))
         return steps

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from apiserver.objects.meta import Object, canonical_quantity, parse_quantity
-from apiserver.objects.placement import pod_amounts
+from apiserver.objects.placement import pod_quantities
 from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, reject
 
 RANGES = "limitranges"
@@ -74,7 +74,7 @@ async def _check_pod(attributes: Attributes) -> None:
     consumers = {"Container": [each.get("resources") or {} for _, each in _containers(pod)]}
     for limits in await _limits(attributes):
         if any(limit.get("type") == "Pod" for limit in limits):
-            consumers["Pod"] = [{field: pod_amounts(pod["spec"], field) for field in ("requests", "limits")}]
+            consumers["Pod"] = [{field: pod_quantities(pod["spec"], field) for field in ("requests", "limits")}]
         pairs = [(limit, consumer) for limit in limits for consumer in consumers.get(limit["type"], ())]
         _reject_any(attributes, [message for limit, consumer in pairs for message in _violations(limit, consumer)])
 
@@ -149,12 +149,12 @@ def _ratio_violations(kind: str, name: str, ratio: str, request: str | None, lim
 LIMIT_RANGER = Plugin(
     "LimitRanger",
     mutate=(
-        PluginStep(_set_defaults, (CREATE,), ("pods",), if_any=RANGES),
-        PluginStep(_set_defaults, (UPDATE,), ("pods/resize",), if_any=RANGES),
+        PluginStep(_set_defaults, (CREATE,), ("pods",), only_if_exists=RANGES),
+        PluginStep(_set_defaults, (UPDATE,), ("pods/resize",), only_if_exists=RANGES),
     ),
     validate=(
-        PluginStep(_check_pod, (CREATE,), ("pods",), if_any=RANGES),
-        PluginStep(_check_pod, (UPDATE,), ("pods/resize",), if_any=RANGES),
-        PluginStep(_check_pvc, (CREATE, UPDATE), ("persistentvolumeclaims",), if_any=RANGES),
+        PluginStep(_check_pod, (CREATE,), ("pods",), only_if_exists=RANGES),
+        PluginStep(_check_pod, (UPDATE,), ("pods/resize",), only_if_exists=RANGES),
+        PluginStep(_check_pvc, (CREATE, UPDATE), ("persistentvolumeclaims",), only_if_exists=RANGES),
     ),
 )

@@ -172,18 +172,18 @@ class MatchConditionError(Exception):
 
 T = TypeVar("T")
 
-QUICK_COST = 50_000
+MAX_INLINE_COST = 50_000
 """The maximum CEL cost that is evaluated in the event loop: a few milliseconds."""
 
 
-async def within_limits(evaluate: Callable[[Any], T]) -> T:
+async def evaluate_with_budget(evaluate: Callable[[Any], T]) -> T:
     """Calls a function that evaluates CEL expressions with a cost Budget.
 
     If it is too expensive for the event loop, it is rerun in a thread.
     """
     from apiserver.objects.meta.cel import Budget
 
-    quick = Budget(QUICK_COST)
+    quick = Budget(MAX_INLINE_COST)
     try:
         found = evaluate(quick)
     except Exception:
@@ -208,7 +208,7 @@ class Conditions:
         `namespaceObject` is always null, as in Kubernetes (webhook/matchconditions). Raises MatchConditionError if a
         condition fails to evaluate and none is false.
         """
-        return not self._expressions or await within_limits(
+        return not self._expressions or await evaluate_with_budget(
             partial(self._evaluate, {**variables, "namespaceObject": None})
         )
 

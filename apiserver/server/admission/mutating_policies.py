@@ -19,9 +19,15 @@ from apiserver.objects.kinds import Resource
 from apiserver.objects.kinds.admissionregistration.mutating_admission_policy import PATCHES
 from apiserver.objects.meta import DecodeError, Object, deep_copy, json_patch, overlay
 from apiserver.server.admission.chain import CREATE, DELETE, UPDATE, Attributes, Plugin, PluginStep, Reinvoke, reject
-from apiserver.server.admission.matching import MatchConditionError, objects_in, within_limits
+from apiserver.server.admission.matching import MatchConditionError, evaluate_with_budget, objects_in
 from apiserver.server.admission.mutating import Reinvocation, decode_patched, replace, run_reinvocable
-from apiserver.server.admission.policies import AdmissionPolicy, Case, Policies, build_activation, with_variables
+from apiserver.server.admission.policies import (
+    AdmissionPolicy,
+    Policies,
+    PolicyInvocation,
+    build_activation,
+    with_variables,
+)
 from apiserver.server.admission.reviews import show
 
 
@@ -42,31 +48,31 @@ class MutatingPolicies(Policies):
     ) -> None:
         """Applies the policies. Raises the first error that is not ignored, with all errors as its causes."""
         errors: list[str] = []
-        for case in await self.find_cases(attributes):
-            policy, binding = case.policy, case.binding
-            params = (case.params or {}).get("metadata") or {}
+        for invocation in await self.find_invocations(attributes):
+            policy, binding = invocation.policy, invocation.binding
+            params = (invocation.params or {}).get("metadata") or {}
             key = policy.name, binding and binding.name, params.get("namespace"), params.get("name")
             if not is_wanted(key):
                 continue
             subject = f"policy '{policy.name}' with binding '{binding.name}'" if binding else f'policy "{policy.name}"'
-            is_changed, failures = await self._apply(case, attributes)
-            if not policy.may_fail:
+            is_changed, failures = await self._apply(invocation, attributes)
+            if not policy.ignores_failures:
                 errors += [f"{subject} denied request: {failure}" for failure in failures]
             reinvocation.note(key, policy.spec.get("reinvocationPolicy") == "IfNeeded", is_changed)
         if errors:
             raise _denial(attributes, errors)
 
-    async def _apply(self, case: Case, attributes: Attributes) -> tuple[bool, list[str]]:
+    async def _apply(self, invocation: PolicyInvocation, attributes: Attributes) -> tuple[bool, list[str]]:
         """Applies one policy. Returns whether it has changed the object, and the errors that its failurePolicy covers.
 
         A mutation that fails is skipped, and the next one still runs.
         """
-        if case.error:
-            return False, [case.error]
+        if invocation.error:
+            return False, [invocation.error]
         if attributes.obj is None:
             return False, []
-        policy, version = case.policy, case.version
-        data = {**await build_activation(attributes, version, self._decide), "params": case.params}
+        policy, version = invocation.policy, invocation.version
+        data = {**await build_activation(attributes, version, self._decide), "params": invocation.params}
         try:
             if not await policy.conditions.hold(data):
                 return False, []
@@ -75,7 +81,7 @@ class MutatingPolicies(Policies):
         is_changed, errors = False, []
         for mutation in policy.spec["mutations"]:
             try:
-                patched = await within_limits(partial(patch, policy, mutation, version, data))
+                patched = await evaluate_with_budget(partial(patch, policy, mutation, version, data))
                 if patched == data["object"]:
                     continue
                 _decode(attributes, version, patched, mutation["patchType"])

@@ -53,7 +53,7 @@ class AdmissionPolicy:
         self.spec: Object = source["spec"]
         self.name: str = source["metadata"]["name"]
         self.matcher = AdmissionMatcher(self.spec.get("matchConstraints") or {})
-        self.may_fail = self.spec.get("failurePolicy") == "Ignore"
+        self.ignores_failures = self.spec.get("failurePolicy") == "Ignore"
         self.parameter_kind: Object | None = self.spec.get("paramKind")
         self.conditions = Conditions(self.spec.get("matchConditions"), has_params=self.parameter_kind is not None)
         self._compiled: dict[str, Any] = {}
@@ -73,7 +73,7 @@ class AdmissionPolicy:
         return compiled
 
 
-class Case(NamedTuple):
+class PolicyInvocation(NamedTuple):
     """One evaluation of a policy for a request.
 
     Attributes:
@@ -120,8 +120,8 @@ class Policies:
         versions = self._versions_of(resource)
         return any(policy.matcher.may_match(operation, versions, subresource) for policy in self._policies)
 
-    async def find_cases(self, attributes: Attributes) -> list[Case]:
-        found: list[Case] = []
+    async def find_invocations(self, attributes: Attributes) -> list[PolicyInvocation]:
+        found: list[PolicyInvocation] = []
         for policy in self._policies:
             version = await policy.matcher.find_version(attributes)
             if version is None:
@@ -129,7 +129,7 @@ class Policies:
             try:
                 kind = _find_kind(policy, attributes)
             except ConfigurationError as error:
-                found.append(Case(policy, version, None, error=f"failed to configure policy: {error}"))
+                found.append(PolicyInvocation(policy, version, None, error=f"failed to configure policy: {error}"))
                 continue
             for binding in policy.bindings:
                 if binding.matcher is not None and await binding.matcher.find_version(attributes) is None:
@@ -137,9 +137,11 @@ class Policies:
                 try:
                     params = await _find_params(binding, kind, attributes)
                 except ConfigurationError as error:
-                    found.append(Case(policy, version, binding, error=f"failed to configure binding: {error}"))
+                    found.append(
+                        PolicyInvocation(policy, version, binding, error=f"failed to configure binding: {error}")
+                    )
                     continue
-                found += [Case(policy, version, binding, each) for each in params]
+                found += [PolicyInvocation(policy, version, binding, each) for each in params]
         return found
 
 

@@ -9,7 +9,7 @@ Upstream: apiserver/pkg/admission/plugin/resourcequota.
 
 from __future__ import annotations
 
-from apiserver.objects.meta import Object, format_quantity, parse_quantity, quantity_family
+from apiserver.objects.meta import Object, format_quantity, parse_quantity, quantity_format
 from apiserver.objects.placement import (
     QUOTAS_IGNORE,
     RESOURCE_CLAIMS,
@@ -17,7 +17,7 @@ from apiserver.objects.placement import (
     add_usage,
     counted_resources,
     is_in_scope,
-    missing_amounts,
+    missing_quantities,
     usage_of,
 )
 from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Companion, Plugin, PluginStep, reject
@@ -70,7 +70,7 @@ def _applies_to(quota: Object, name: str, attributes: Attributes) -> bool:
     if name == "pods" and not attributes.subresource and _was_in_scope(quota, name, attributes):
         return False  # only a resize changes what a pod uses
     quota_name = quota["metadata"]["name"]
-    missing = missing_amounts(attributes.obj, limited) if name == "pods" else {}
+    missing = missing_quantities(attributes.obj, limited) if name == "pods" else {}
     if missing:
         details = "; ".join(f"{each} for: {','.join(sorted(names))}" for each, names in sorted(missing.items()))
         raise reject(attributes, f"failed quota: {quota_name}: must specify {details}")
@@ -92,7 +92,7 @@ def _added(usage: Object, before: Object) -> Object:
     """Returns the increase in usage."""
     delta = {each: parse_quantity(quantity) - parse_quantity(before.get(each, "0")) for each, quantity in usage.items()}
     return {
-        each: format_quantity(quantity, quantity_family(usage[each]))
+        each: format_quantity(quantity, quantity_format(usage[each]))
         for each, quantity in delta.items()
         if quantity > 0
     }
@@ -130,8 +130,8 @@ def _charged(attributes: Attributes, quota: Object, delta: Object) -> Object:
 RESOURCE_QUOTA = Plugin(
     "ResourceQuota",
     account=(
-        PluginStep(_charge, (CREATE,), if_any=QUOTAS),
-        PluginStep(_charge, (UPDATE,), _CHARGED_ON_UPDATE, if_any=QUOTAS),
-        PluginStep(_charge_moved_pod, (UPDATE,), ("pods",), if_any=QUOTAS),
+        PluginStep(_charge, (CREATE,), only_if_exists=QUOTAS),
+        PluginStep(_charge, (UPDATE,), _CHARGED_ON_UPDATE, only_if_exists=QUOTAS),
+        PluginStep(_charge_moved_pod, (UPDATE,), ("pods",), only_if_exists=QUOTAS),
     ),
 )

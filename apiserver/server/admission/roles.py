@@ -20,7 +20,7 @@ from apiserver.errors import not_found
 from apiserver.objects.meta import Object
 from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, reject
 from apiserver.server.auth import (
-    FULL_AUTHORITY,
+    SUPERUSER_RULES,
     AuthorizationRequest,
     ResolvedRules,
     User,
@@ -55,7 +55,7 @@ def build_plugin(
         held = rules_of(attributes.options.user, attributes.namespace)
         message = escalation_message(attributes.options.user, held, rules)
         is_aggregated = aggregation is not None or before[1] is not None
-        if not message and is_aggregated and escalation_message(attributes.options.user, held, FULL_AUTHORITY):
+        if not message and is_aggregated and escalation_message(attributes.options.user, held, SUPERUSER_RULES):
             message = "must have cluster-admin privileges to use the aggregationRule"
         if message:
             raise reject(attributes, message)

@@ -15,8 +15,14 @@ from apiserver.errors import StatusError
 from apiserver.objects.kinds import Resource
 from apiserver.objects.meta import Object
 from apiserver.server.admission.chain import CONNECT, CREATE, DELETE, UPDATE, Attributes, Plugin, PluginStep, reject
-from apiserver.server.admission.matching import MatchConditionError, within_limits
-from apiserver.server.admission.policies import AdmissionPolicy, Case, Policies, build_activation, with_variables
+from apiserver.server.admission.matching import MatchConditionError, evaluate_with_budget
+from apiserver.server.admission.policies import (
+    AdmissionPolicy,
+    Policies,
+    PolicyInvocation,
+    build_activation,
+    with_variables,
+)
 
 OUT_OF_BUDGET = "validation failed due to running out of cost budget, no further validation rules will be run"
 MAX_MESSAGE = 5 * 1024
@@ -62,11 +68,11 @@ class ValidatingPolicies(Policies):
         audited_failures: list[Object] = []
         audit_annotations: dict[str, list[str]] = {}
         activations: dict[Resource, Object] = {}
-        for case in await self.find_cases(attributes):
-            policy, binding = case.policy, case.binding
-            if case.version not in activations and not case.error:
-                activations[case.version] = await build_activation(attributes, case.version, self._decide)
-            result = await _evaluate_case(case, activations.get(case.version, {}))
+        for invocation in await self.find_invocations(attributes):
+            policy, binding = invocation.policy, invocation.binding
+            if invocation.version not in activations and not invocation.error:
+                activations[invocation.version] = await build_activation(attributes, invocation.version, self._decide)
+            result = await _evaluate_invocation(invocation, activations.get(invocation.version, {}))
             for key, value in result.audit_annotations.items():
                 values = audit_annotations.setdefault(f"{policy.name}/{key}", [])
                 values += [] if value in values else [value]
@@ -96,18 +102,20 @@ class ValidatingPolicies(Policies):
             raise _denial(attributes, denials)
 
 
-async def _evaluate_case(case: Case, activation: Object) -> PolicyResult:
+async def _evaluate_invocation(invocation: PolicyInvocation, activation: Object) -> PolicyResult:
     """Evaluates one policy and binding. `activation` has the CEL variables that every expression can use."""
-    policy = case.policy
-    if case.error:
-        return PolicyResult([] if policy.may_fail else [ValidationFailure(case.error, always_denies=True)], {})
-    data = {**activation, "params": case.params}
+    policy = invocation.policy
+    if invocation.error:
+        return PolicyResult(
+            [] if policy.ignores_failures else [ValidationFailure(invocation.error, always_denies=True)], {}
+        )
+    data = {**activation, "params": invocation.params}
     try:
         if not await policy.conditions.hold(data):
             return PolicyResult([], {})
     except MatchConditionError as error:
-        return PolicyResult([] if policy.may_fail else [ValidationFailure(str(error))], {})
-    return await within_limits(partial(evaluate_policy, policy, data))
+        return PolicyResult([] if policy.ignores_failures else [ValidationFailure(str(error))], {})
+    return await evaluate_with_budget(partial(evaluate_policy, policy, data))
 
 
 def _denial(attributes: Attributes, denials: list[tuple[str, str]]) -> StatusError:
@@ -126,9 +134,9 @@ def evaluate_policy(policy: AdmissionPolicy, data: Object, budget: Any) -> Polic
         expression = rule["expression"]
         holds, error = _evaluate(policy, expression, activation, budget)
         if budget.left < 0:
-            return PolicyResult([] if policy.may_fail else [ValidationFailure(OUT_OF_BUDGET)], {})
+            return PolicyResult([] if policy.ignores_failures else [ValidationFailure(OUT_OF_BUDGET)], {})
         if error:
-            failures += [] if policy.may_fail else [ValidationFailure(error, expression_index=index)]
+            failures += [] if policy.ignores_failures else [ValidationFailure(error, expression_index=index)]
         elif holds is not True:
             message = _message(policy, rule, activation, budget) or (rule.get("message") or "").strip()
             failures.append(
@@ -140,7 +148,7 @@ def evaluate_policy(policy: AdmissionPolicy, data: Object, budget: Any) -> Polic
     for annotation in policy.spec.get("auditAnnotations") or ():
         value, error = _evaluate(policy, annotation["valueExpression"], activation, budget)
         if error:
-            failures += [] if policy.may_fail else [ValidationFailure(error, always_denies=True)]
+            failures += [] if policy.ignores_failures else [ValidationFailure(error, always_denies=True)]
         elif isinstance(value, str) and value.strip():
             audit_annotations[annotation["key"]] = value.strip()[:MAX_ANNOTATION]
     return PolicyResult(failures, audit_annotations)

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from apiserver.errors import internal_error
 from apiserver.objects.kinds import Resource
-from apiserver.objects.meta import Object, find_condition, format_time, ip_problem, parse_ip, parse_time
+from apiserver.objects.meta import Object, find_condition, format_time, ip_error, parse_ip, parse_time
 from apiserver.objects.placement import (
     IP_ALLOCATOR,
     IP_MANAGED_BY,
@@ -40,7 +40,7 @@ MIN_STATIC, MAX_STATIC = 16, 256
 MIN_IPV6_PREFIX = 64
 """Kubernetes stores a ServiceCIDR with a shorter IPv6 prefix, but allocates nothing from it."""
 
-Holdings = Mapping[tuple[str, str], Sequence[str]]
+ClusterIpsByService = Mapping[tuple[str, str], Sequence[str]]
 """The cluster IPs of all Services, by namespace and name."""
 
 
@@ -57,7 +57,7 @@ class AddressTakenError(Exception):
 
 def ip_version(ip: str) -> int:
     """Returns 4 or 6, or 0 for a string that is not a valid IP address."""
-    return 0 if ip_problem(ip) else parse_ip(ip).version
+    return 0 if ip_error(ip) else parse_ip(ip).version
 
 
 class ClusterIpAllocator:
@@ -142,7 +142,7 @@ class ClusterIpAllocator:
         if not stored.obj["metadata"].get("finalizers"):
             await store.remove(stored)
 
-    def plan_repairs(self, addresses: Iterable[Stored], holdings: Holdings) -> Repairs:
+    def plan_repairs(self, addresses: Iterable[Stored], holdings: ClusterIpsByService) -> Repairs:
         """Compares the IPAddress objects with the cluster IPs of the Services."""
         missing = {ip: service for service, ips in holdings.items() for ip in ips}
         stale = []

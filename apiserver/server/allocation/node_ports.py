@@ -28,7 +28,7 @@ KEY = b"/registry/ranges/servicenodeports"
 MAX_ATTEMPTS = 100
 
 OUT_OF_RANGE = "provided port is not in the valid range. The range of valid ports is {0}-{1}"
-TAKEN = "provided port is already allocated"
+ALREADY_ALLOCATED = "provided port is already allocated"
 
 FindUsed = Callable[[], Awaitable[Iterable[int]]]
 """A callback that returns the node ports of all stored Services. It is called if the store has no bitmap."""
@@ -67,7 +67,7 @@ class NodePortAllocator:
         def change(bits: int) -> tuple[int, list[int]]:
             for port in wanted:
                 if bits >> self._offset(port) & 1:
-                    raise PortTakenError(port, TAKEN)
+                    raise PortTakenError(port, ALREADY_ALLOCATED)
                 bits |= 1 << self._offset(port)
             free_ports = self._choose(bits, count, seed)
             for port in free_ports:
@@ -82,7 +82,7 @@ class NodePortAllocator:
         for port in wanted:
             self.check_range(port)
             if self._bits >> self._offset(port) & 1:
-                raise PortTakenError(port, TAKEN)
+                raise PortTakenError(port, ALREADY_ALLOCATED)
 
     async def mark_allocated(self, ports: Iterable[int]) -> None:
         """Marks the ports of existing services as allocated."""

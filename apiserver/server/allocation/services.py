@@ -35,7 +35,7 @@ from apiserver.server.allocation.cluster_ips import (
     GROUP,
     AddressTakenError,
     ClusterIpAllocator,
-    Holdings,
+    ClusterIpsByService,
     ip_version,
     service_key,
 )
@@ -132,14 +132,14 @@ class ServiceAllocator:
     async def needs_repair(self) -> bool:
         """Returns whether the watch caches show missing or stale IPAddress objects. A pending write may cause that."""
         addresses, services = [await self._registry.cache(self._resource(*each)) for each in (_ADDRESSES, _SERVICES)]
-        return any(self._addresses.plan_repairs(addresses.page().items, _holdings(services.objects())))
+        return any(self._addresses.plan_repairs(addresses.page().items, _cluster_ips_by_service(services.objects())))
 
     async def repair_addresses(self) -> None:
         """Creates the missing IPAddress objects, and deletes those that no Service uses."""
         # IPAddresses are read first. Otherwise a Service that is deleted in between would get its address back.
         addresses = await self._registry.store(self._resource(*_ADDRESSES)).list()
         await self._addresses.repair(
-            self._addresses.plan_repairs(addresses.items, _holdings(await self._list_services()))
+            self._addresses.plan_repairs(addresses.items, _cluster_ips_by_service(await self._list_services()))
         )
 
     def _resource(self, group: str, plural: str) -> Resource:
@@ -290,7 +290,7 @@ def _addresses(spec: Object) -> list[str]:
     return [address for address in addresses_of(spec) if address and address != HEADLESS]
 
 
-def _holdings(services: Iterable[Object]) -> Holdings:
+def _cluster_ips_by_service(services: Iterable[Object]) -> ClusterIpsByService:
     return {
         service_key(service): [str(parse_ip(ip)) for ip in _addresses(service.get("spec") or {}) if ip_version(ip)]
         for service in services

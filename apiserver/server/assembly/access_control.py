@@ -27,7 +27,7 @@ from apiserver.server.assembly.identity import (
     ServerIdentity,
 )
 from apiserver.server.assembly.initial_objects import InitialObject, ServerNetwork, initial_roles
-from apiserver.server.assembly.kubeadm_join import joining_objects
+from apiserver.server.assembly.kubeadm_join import node_join_objects
 from apiserver.server.auth import (
     ALWAYS_ALLOW,
     AuthChain,
@@ -115,7 +115,7 @@ class AccessControl:
             proxies=self._proxies,
             bootstrap=BootstrapTokens(registry.find_cached, registry.clock.now_s) if self._allows_node_join else None,
         )
-        self.gate = AuthChain(authenticator, self.authorizer, accounts, config.is_open and not config.is_exposed)
+        self.auth = AuthChain(authenticator, self.authorizer, accounts, config.is_open and not config.is_exposed)
 
     async def _label_secret(self, secret: Object, labels: dict[str, str]) -> None:
         """Adds labels to a Secret, unless it was replaced. An error is only logged: it must not fail authentication."""
@@ -185,7 +185,7 @@ class AccessControl:
         if self._has_roles:
             yield from initial_roles(for_node_join=self._allows_node_join)
         if self._allows_node_join and identity.ca:
-            yield from joining_objects(network, identity.ca)
+            yield from node_join_objects(network, identity.ca)
 
     def authentication_data(self, identity: ServerIdentity) -> dict[str, str]:
         """Returns the client certificate settings that kube-controller-manager and extension API servers read."""

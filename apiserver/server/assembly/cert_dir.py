@@ -51,7 +51,7 @@ class CertDir:
         """Returns a CA, which is generated if it is missing."""
         return self.find_ca(name) or self._write(self._ca_name(name), generate_ca(name))
 
-    def users_serving_files(self, ca: KeyPair) -> tuple[Path, Path] | None:
+    def supplied_serving_files(self, ca: KeyPair) -> tuple[Path, Path] | None:
         """Returns the paths of the serving certificate and its key, if the user has supplied them."""
         found = self._find(SERVING)
         return None if found is None or is_generated(found, ca) else self._files(SERVING)
@@ -74,7 +74,7 @@ class CertDir:
     def ca_bundle(self, ca: KeyPair) -> bytes:
         """Returns the certificates that clients have to trust, in PEM: the cluster CA, and those that the user has supplied."""
         certificates = [ca.certificate]
-        if files := self.users_serving_files(ca):
+        if files := self.supplied_serving_files(ca):
             certificates += (read_file(path) for path in (self._files(CLUSTER_CA)[0], files[0]) if path.exists())
         return b"".join(dict.fromkeys(pem for bundle in certificates for pem in split_certificates(bundle)))
 

@@ -20,8 +20,8 @@ from apiserver.server.http import (
     SWEEP_S,
     Pipeline,
     Request,
+    RequestTimeout,
     Response,
-    TimeLimit,
     error_response,
     read_stream,
     request_timeout_s,
@@ -99,7 +99,7 @@ class InProcessTransport:
     _: KW_ONLY
     shares_objects: bool = False
     running: asyncio.Event | None = None
-    _limits: dict[TimeLimit, None] = field(default_factory=dict, init=False)
+    _limits: dict[RequestTimeout, None] = field(default_factory=dict, init=False)
     _sweeper: asyncio.TimerHandle | None = field(default=None, init=False)
 
     async def _handle(
@@ -116,7 +116,7 @@ class InProcessTransport:
         request = Request(method, unquote(path), values, named, body, self.user)
         request.shares_objects = shares_objects
         try:
-            limit = TimeLimit(request_timeout_s(values))
+            limit = RequestTimeout(request_timeout_s(values))
         except StatusError as error:
             return error_response(error)
         self._limits[limit] = None

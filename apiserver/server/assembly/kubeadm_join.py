@@ -22,7 +22,7 @@ from apiserver.server.assembly.initial_objects import InitialObject, ServerNetwo
 POD_NETWORK = "10.128.0.0/9"
 
 
-def joining_objects(network: ServerNetwork, ca: bytes) -> Iterator[InitialObject]:
+def node_join_objects(network: ServerNetwork, ca: bytes) -> Iterator[InitialObject]:
     """Yields the objects. `ca` is the CA that signed the serving certificate, in PEM."""
     host = f"[{network.host}]" if ":" in network.host else network.host
     server = {"certificate-authority-data": b64encode(ca).decode(), "server": f"https://{host}:{network.port}"}

@@ -76,7 +76,7 @@ class ApiServer:
     def __init__(
         self, config: ApiServerConfig, kv: Client, clock: Clock | None = None, *, kinds: Catalog = catalog
     ) -> None:
-        kinds = kinds.joined_by(METRICS) if config.has_own_nodes else kinds
+        kinds = kinds.with_custom_resources(METRICS) if config.has_own_nodes else kinds
         self._config = config
         self._kv = kv
         self._catalog = kinds
@@ -169,7 +169,7 @@ class ApiServer:
                 self.registry, config.kubelets, partial(self._access.kubelet_certificate, self._identity)
             )
             self._pipeline = Pipeline(
-                self.registry, f"{host}:{port}", self._check_store, self._access.gate, scheme=scheme,
+                self.registry, f"{host}:{port}", self._check_store, self._access.auth, scheme=scheme,
                 handlers=build_handlers(kubelets, self.service_addresses),
                 in_flight=InFlight(config.max_requests_in_flight, config.max_mutating_in_flight),
                 interceptor=self._interceptor, auditor=self._auditor, extension=self._serve_extensions,
@@ -227,7 +227,7 @@ class ApiServer:
 
     def sign_account_token(self, account: dict[str, Any], secret_name: str) -> str:
         """Returns the token for a secret of type kubernetes.io/service-account-token."""
-        return issue_for_secret(self._access.gate.accounts.keys, account, secret_name)
+        return issue_for_secret(self._access.auth.accounts.keys, account, secret_name)
 
     def signing(self) -> tuple[bytes, bytes]:
         """Returns the (certificate, private key) of the CA that signs CSRs, in PEM.

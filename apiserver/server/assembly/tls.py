@@ -59,7 +59,7 @@ class ApiServerTls:
             ca, serving = authority.certificate, issue_serving(authority, _serving_names(host, service_address))
         else:
             authority = cert_dir.ensure_ca()
-            self._files = cert_dir.users_serving_files(authority)
+            self._files = cert_dir.supplied_serving_files(authority)
             if self._files is None:
                 serving = cert_dir.ensure_serving(authority, _serving_names(host, service_address))
             ca = cert_dir.ca_bundle(authority)

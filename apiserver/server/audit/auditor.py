@@ -102,7 +102,7 @@ async def _find_user(request: Request) -> User:
     """
     if request.user is ANONYMOUS_USER:
         try:
-            request.user = await request.gate.authenticator.authenticate(
+            request.user = await request.auth.authenticator.authenticate(
                 request.headers, request.certificate, request.warnings.append
             )
         except StatusError:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from apiserver.server.auth.authentication import UNSECURED_USER, AuthChain, Authenticator, without_bearer
 from apiserver.server.auth.authorization import (
     ALWAYS_ALLOW,
-    FULL_AUTHORITY,
+    SUPERUSER_RULES,
     AuthorizationRequest,
     Authorizer,
     Decision,

@@ -62,7 +62,7 @@ class Authorizer(NamedTuple):
     rules: Callable[[User, str], ResolvedRules]
 
 
-FULL_AUTHORITY: list[dict[str, list[str]]] = [
+SUPERUSER_RULES: list[dict[str, list[str]]] = [
     {"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]},
     {"verbs": ["*"], "nonResourceURLs": ["*"]},
 ]
@@ -70,7 +70,7 @@ FULL_AUTHORITY: list[dict[str, list[str]]] = [
 ALWAYS_ALLOW = Authorizer(
     allows=lambda access: True,
     decide=lambda access: Decision(True),
-    rules=lambda user, namespace: ResolvedRules(FULL_AUTHORITY),
+    rules=lambda user, namespace: ResolvedRules(SUPERUSER_RULES),
 )
 
 

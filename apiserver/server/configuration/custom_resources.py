@@ -194,7 +194,7 @@ class CustomResources:
         if declared.keys() == self._declared.keys() and all(declared[uid] is self._declared[uid] for uid in declared):
             return False
         served = [resource for _, resources in declared.values() for resource in resources]
-        removed_caches = self._registry.serve(self._builtin.joined_by(served))
+        removed_caches = self._registry.serve(self._builtin.with_custom_resources(served))
         self._declared = declared
         for cache in removed_caches:
             await cache.stop()

@@ -31,7 +31,7 @@ PROPAGATION_TIMEOUT_S = 1.0
 OnChange = Callable[[list[Object]], object]
 
 
-class _NoLines:
+class _NullRenderer:
     """An event renderer that produces no output, because subscribers only need the notification."""
 
     key: Hashable = "no lines"
@@ -61,15 +61,15 @@ class ConfigurationWatch:
         if self._task is not None:
             await cancel_tasks([self._task])
 
-    async def reach(self, revision: int) -> None:
+    async def wait_for_revision(self, revision: int) -> None:
         """Waits until `on_change` was called with the state at this revision, or PROPAGATION_TIMEOUT_S has passed."""
         cache = await self._registry.cache(self.resource)
-        if await cache.store_watch.reach(revision, PROPAGATION_TIMEOUT_S):
+        if await cache.store_watch.wait_for_revision(revision, PROPAGATION_TIMEOUT_S):
             self._call_if_changed(cache)
 
     async def _subscribe(self) -> None:
         cache = await self._registry.cache(self.resource)
-        subscriber = cache.subscribe(cache.revision, _NoLines.key, None, _NoLines(), is_first=False)
+        subscriber = cache.subscribe(cache.revision, _NullRenderer.key, None, _NullRenderer(), is_first=False)
         self._is_closed = False
         subscriber.attach(self._on_event, self._on_close)
         self._call_if_changed(cache)
@@ -119,10 +119,10 @@ class _PropagationHook:
         write = Reservation()
         yield write
         if write.stored_at:
-            await self._watch.reach(write.stored_at)
+            await self._watch.wait_for_revision(write.stored_at)
 
     async def release(self, obj: Object, revision: int) -> None:
-        await self._watch.reach(revision)
+        await self._watch.wait_for_revision(revision)
 
 
 class ConfigurationWatches:

@@ -18,7 +18,7 @@ from typing import Unpack
 from apiserver.errors import StatusError
 from apiserver.server.fault_injection.contents import read_body
 from apiserver.server.fault_injection.rejections import build_rejection
-from apiserver.server.fault_injection.rules import Act, FaultClock, FaultMatch, FaultRule, RequestRule
+from apiserver.server.fault_injection.rules import FaultAction, FaultClock, FaultMatch, FaultRule, RequestRule
 from apiserver.server.fault_injection.streams import CutBody
 from apiserver.server.fault_injection.watches import WatchFaults, WatchMatch
 from apiserver.server.http import Request, Response, Serve, error_response
@@ -60,7 +60,7 @@ class ApiFaults:
             return error_response(error, request.headers.get("accept", ""))
         return await serve(request)
 
-    def _add(self, title: str, act: Act, requests: FaultMatch) -> FaultRule:
+    def _add(self, title: str, act: FaultAction, requests: FaultMatch) -> FaultRule:
         rule = RequestRule(title, act, self._remove_rule, self._random, self._registry.catalog, **requests)
         self._rules = (*self._rules, rule)
         return rule

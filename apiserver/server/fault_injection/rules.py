@@ -101,7 +101,7 @@ class FaultRule:
         return f"<{self.title}({self.matcher.description}): {state}, {self.hits} hits>"
 
 
-Act = Callable[["RequestRule", Request, Serve], Awaitable[Response]]
+FaultAction = Callable[["RequestRule", Request, Serve], Awaitable[Response]]
 
 
 class RequestRule(FaultRule):
@@ -121,7 +121,7 @@ class RequestRule(FaultRule):
     def __init__(
         self,
         title: str,
-        act: Act,
+        act: FaultAction,
         on_end: Callable[[FaultRule], object],
         random: Random,
         catalog: Catalog,

@@ -7,7 +7,7 @@ timeouts                 request timeouts
 pipeline                 the handler chain that every request passes through
 routes                   finds the handler of a request
 requests, responses      Request and RequestInfo; responses with objects, lists and errors
-long_lists               streaming encoding of large lists
+chunked_lists            streaming encoding of large lists
 access                   authentication, authorization and origin checks
 in_flight                max-in-flight limits, and the seats reserved for Leases and system components
 objects                  the handlers of stored objects
@@ -63,7 +63,7 @@ from apiserver.server.http.responses import (
     warning_values,
 )
 from apiserver.server.http.sandbox import cors_headers, is_navigation, key_of, without_origin
-from apiserver.server.http.timeouts import SWEEP_S, TimeLimit
+from apiserver.server.http.timeouts import SWEEP_S, RequestTimeout
 from apiserver.server.http.watch_events import encode_error
 from apiserver.server.http.watching import read_stream
 from kvcluster.lazy import lazy_getattr

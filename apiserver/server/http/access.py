@@ -27,7 +27,7 @@ from apiserver.server.auth import (
 from apiserver.server.http.requests import Request
 from apiserver.server.http.sandbox import has_key
 
-NOT_FROM_PODS = (
+ADMIN_FROM_POD_MESSAGE = (
     "the credentials of an administrator are not valid in a pod: it could take them from a file on the host. Give the pod a "
     "service account with the roles that it needs"
 )
@@ -35,44 +35,44 @@ NOT_FROM_PODS = (
 # Users ----------------------------------------------------------------------------------------------------------------
 
 
-async def admit(request: Request, gate: AuthChain) -> None:
+async def admit(request: Request, auth: AuthChain) -> None:
     """Authenticates and authorizes a request, and sets its user. Raises Unauthorized or Forbidden."""
-    if not try_admit(request, gate):
-        request.user = await gate.authenticator.authenticate(
+    if not try_admit(request, auth):
+        request.user = await auth.authenticator.authenticate(
             request.headers, request.certificate, request.warnings.append
         )
-        _check_user(request, gate)
+        _check_user(request, auth)
 
 
-def try_admit(request: Request, gate: AuthChain) -> bool:
+def try_admit(request: Request, auth: AuthChain) -> bool:
     """Works like `admit`, but returns False if a token needs asynchronous verification."""
-    request.gate = gate
+    request.auth = auth
     if request.user is ANONYMOUS_USER:  # a caller in the same process has set the user already
-        check_origin(request.headers, is_open=gate.is_open, may_be_sandboxed=has_key(request.info))
-        user = gate.authenticator.find_user(request.headers, request.certificate)
+        check_origin(request.headers, is_open=auth.is_open, may_be_sandboxed=has_key(request.info))
+        user = auth.authenticator.find_user(request.headers, request.certificate)
         if user is None:
             return False
         request.user = user
-    _check_user(request, gate)
+    _check_user(request, auth)
     return True
 
 
-def _check_user(request: Request, gate: AuthChain) -> None:
+def _check_user(request: Request, auth: AuthChain) -> None:
     """Applies impersonation, and authorizes the request."""
     if request.is_from_pod and is_superuser(request.user) and request.user is not UNSECURED_USER:
-        raise StatusError(403, "Forbidden", NOT_FROM_PODS)
+        raise StatusError(403, "Forbidden", ADMIN_FROM_POD_MESSAGE)
     if "sec-websocket-protocol" in request.headers:
         request.headers = without_bearer(request.headers)
     if IMPERSONATION in " ".join(request.headers):
         access = authorization_request(request)
-        request.user, request.impersonation_constraint = impersonate(access, request.headers, gate.authorizer.decide)
-    if gate.authorizer is not ALWAYS_ALLOW and not is_superuser(request.user):
+        request.user, request.impersonation_constraint = impersonate(access, request.headers, auth.authorizer.decide)
+    if auth.authorizer is not ALWAYS_ALLOW and not is_superuser(request.user):
         authorize(request)
 
 
 def authorize(request: Request, verb: str = "") -> None:
     """Raises Forbidden if the authorizer denies the request. `verb` overrides the request's own."""
-    authorizer = request.gate.authorizer
+    authorizer = request.auth.authorizer
     attributes = authorization_request(request, verb)
     if not authorizer.allows(attributes):
         raise rejection(attributes, authorizer.decide(attributes).reason)

@@ -93,7 +93,7 @@ def write_options(request: Request, kind: str, causes: Sequence[Cause] = ()) -> 
         found.append(not_supported("fieldValidation", field_validation, FIELD_VALIDATIONS))
     if found:
         raise invalid("meta.k8s.io", kind, "", found)
-    needs_authorization = request.gate.authorizer is not ALWAYS_ALLOW
+    needs_authorization = request.auth.authorizer is not ALWAYS_ALLOW
     # A PUT or an apply of a missing object creates it, which requires the `create` permission.
     may_create = partial(authorize, request, "create") if needs_authorization and request.method != "POST" else None
     options = WriteOptions(

@@ -26,7 +26,7 @@ from apiserver.errors import StatusError
 from apiserver.protocols.forwarding import is_pod
 from apiserver.protocols.upgrading import join
 from apiserver.server.auth import without_bearer
-from apiserver.server.http.exchanges import Exchange, Shared
+from apiserver.server.http.exchanges import Exchange, ServerState
 from apiserver.server.http.pipeline import Pipeline
 from apiserver.server.http.responses import status_response
 from apiserver.server.http.timeouts import SWEEP_S
@@ -64,7 +64,7 @@ class HttpConnection(web.RequestHandler):
 
     __slots__ = ("expires_s", "certificate", "is_from_pod", "exchange", "_task", "_shared")
 
-    def __init__(self, shared: Shared, manager: web.Server) -> None:
+    def __init__(self, shared: ServerState, manager: web.Server) -> None:
         loop = asyncio.get_running_loop()
         super().__init__(
             manager,
@@ -193,7 +193,7 @@ class HttpServer:
     """The protocol factory for `create_server`. It also closes connections that time out."""
 
     def __init__(self, pipeline: Pipeline) -> None:
-        self._shared = Shared(pipeline)
+        self._shared = ServerState(pipeline)
         self._web = web.Server(self._handle, handler_cancellation=True)
         self._sweeper: asyncio.TimerHandle | None = None
 

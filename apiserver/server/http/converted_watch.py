@@ -44,7 +44,7 @@ async def open_converted_watch(
     if accepts is not None and revision and not parse_bool(query, "sendInitialEvents"):
         request = PageRequest(revision, is_exact=True)
         found = await registry.list(
-            resource, selection.key[0], request, accepts=selection.accepts_inside, accepts_view=accepts
+            resource, selection.key[0], request, accepts=selection.namespace_filter, accepts_view=accepts
         )
         known = found.items
     response = await open_watch(registry, resource.stored, selection, query, ResponseFormat(OBJECT, JSON))
@@ -92,9 +92,9 @@ class _Translator:
             return encode_error(error, self.format)
         if type == BOOKMARK:
             metadata = obj["metadata"]
-            ends_initial = INITIAL_EVENTS_END in (metadata.get("annotations") or {})
+            sends_initial_events_end = INITIAL_EVENTS_END in (metadata.get("annotations") or {})
             revision = int(metadata["resourceVersion"])
-            return encode_bookmark(self._resource, revision, self.format, ends_initial_events=ends_initial)
+            return encode_bookmark(self._resource, revision, self.format, ends_initial_events=sends_initial_events_end)
         view = next(views)
         if self._accepts is not None:
             selected = self._select(type, view, self._accepts)

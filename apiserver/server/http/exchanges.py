@@ -27,7 +27,7 @@ from apiserver.server.http.parsing import ParsedUrl, RequestConnection, Uploads,
 from apiserver.server.http.pipeline import Pipeline
 from apiserver.server.http.requests import REQUEST_TIMEOUT_S, Request, request_timeout_s
 from apiserver.server.http.responses import WATCH_BUFFER_BYTES, BodyStream, Response, status_response, warning_values
-from apiserver.server.http.timeouts import TimeLimit
+from apiserver.server.http.timeouts import RequestTimeout
 from apiserver.server.storage import EncodedLines
 
 LINGER_S = 10.0
@@ -54,7 +54,7 @@ def _chunk(data: bytes) -> tuple[bytes, bytes, bytes]:
     return b"%x\r\n" % len(data), data, b"\r\n"
 
 
-class Shared:
+class ServerState:
     """State shared by the exchanges of one server.
 
     Attributes:
@@ -92,14 +92,14 @@ class Exchange:
     )
 
     def __init__(
-        self, shared: Shared, connection: RequestConnection, message: RawRequestMessage, content: StreamReader
+        self, shared: ServerState, connection: RequestConnection, message: RawRequestMessage, content: StreamReader
     ) -> None:
         self.headers = read_headers(message.raw_headers)
         self._shared = shared
         self._connection = connection
         self._message = message
         self._content = content
-        self._limit: TimeLimit | None = None
+        self._limit: RequestTimeout | None = None
         self._has_responded = False
         self._is_long_running = False  # a watch, or another request that may take hours
 
@@ -131,7 +131,7 @@ class Exchange:
         """Returns the server's response; status 504 if it takes too long."""
         try:
             url = read_url(self._message.path)
-            self._limit = limit = TimeLimit(request_timeout_s(url.query))
+            self._limit = limit = RequestTimeout(request_timeout_s(url.query))
         except ValueError:
             return status_response(bad_request("too many query parameters"))
         except StatusError as error:

@@ -32,8 +32,8 @@ from apiserver.server.http.requests import Request
 from apiserver.server.http.responses import Response
 
 DEFAULTS = ApiServerConfig()
-READING, WRITING = "readOnly", "mutating"
-READING_METHODS = ("GET", "HEAD")
+READ_ONLY, MUTATING = "readOnly", "mutating"
+READ_ONLY_METHODS = ("GET", "HEAD")
 
 LEVEL_SEATS = 200
 """Reserved seats of each priority level. Requests beyond them get status 429."""
@@ -55,15 +55,15 @@ class Flow(NamedTuple):
 
 
 Seat = str | Flow
-"""The seat that a request occupies: READING, WRITING, a reserved seat of a flow, or "" for none."""
+"""The seat that a request occupies: READ_ONLY, MUTATING, a reserved seat of a flow, or "" for none."""
 
 
 class InFlight:
     """The seats of one server.
 
     Attributes:
-        now: Requests being served, by READING or WRITING, without those in reserved seats.
-        dropped: Requests that were rejected, by READING or WRITING.
+        now: Requests being served, by READ_ONLY or MUTATING, without those in reserved seats.
+        dropped: Requests that were rejected, by READ_ONLY or MUTATING.
     """
 
     def __init__(
@@ -71,15 +71,15 @@ class InFlight:
         max_reading: int = DEFAULTS.max_requests_in_flight,
         max_writing: int = DEFAULTS.max_mutating_in_flight,
     ) -> None:
-        self.limits = {READING: max_reading, WRITING: max_writing}
-        self.now = {READING: 0, WRITING: 0}
-        self.dropped = {READING: 0, WRITING: 0}
+        self.limits = {READ_ONLY: max_reading, MUTATING: max_writing}
+        self.now = {READ_ONLY: 0, MUTATING: 0}
+        self.dropped = {READ_ONLY: 0, MUTATING: 0}
         self._by_level: Counter[str] = Counter()
         self._by_flow: Counter[Flow] = Counter()
 
     def try_enter(self, request: Request) -> Seat | None:
         """Counts an authorized request. Returns its seat, for `leave`, or None if there is none for it."""
-        kind = READING if request.method in READING_METHODS else WRITING
+        kind = READ_ONLY if request.method in READ_ONLY_METHODS else MUTATING
         if request.info.is_long_running:
             return ""
         if self.now[kind] < self.limits[kind]:
@@ -109,7 +109,7 @@ class InFlight:
 
 
 def _is_exempt(request: Request) -> bool:
-    return request.user is LOOPBACK_USER or (MASTERS in request.user.groups and not request.gate.is_open)
+    return request.user is LOOPBACK_USER or (MASTERS in request.user.groups and not request.auth.is_open)
 
 
 def _find_flow(request: Request) -> Flow | None:

@@ -83,7 +83,7 @@ async def get(registry: Registry, request: Request, target: RequestTarget) -> Re
     revision = requested_revision(request.query) if request.query.get("resourceVersion") else None
     stored = await registry.get(target.resource, target.namespace, target.name, revision)
     if responder.format.media == YAML:
-        return await offload(responder.weigh((stored,)), responder.object, stored)
+        return await offload(responder.encoding_cost((stored,)), responder.object, stored)
     return responder.object(stored)
 
 
@@ -94,7 +94,7 @@ async def list_objects(registry: Registry, request: Request, target: RequestTarg
     selection = parse_selection(target.resource, target.namespace, "", query)
     page = await registry.list(
         target.resource, target.namespace, parse_page_request(query),
-        accepts=selection.accepts_inside, accepts_view=selection.accepts_view,
+        accepts=selection.namespace_filter, accepts_view=selection.accepts_view,
     )  # fmt: skip
     return await responder.page(page)
 
@@ -244,7 +244,12 @@ async def delete_collection(registry: Registry, request: Request, target: Reques
     check_list_options(query, is_watch=False)
     selection = parse_selection(resource, target.namespace, "", query)
     page = await registry.delete_collection(
-        resource, target.namespace, options, selection.accepts_inside, parse_page_request(query), selection.accepts_view
+        resource,
+        target.namespace,
+        options,
+        selection.namespace_filter,
+        parse_page_request(query),
+        selection.accepts_view,
     )
     return await responder.page(page)
 

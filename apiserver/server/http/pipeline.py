@@ -30,7 +30,7 @@ from apiserver.server.http.discovery import (
     find_root,
 )
 from apiserver.server.http.health import HealthChecks, StoreHealth
-from apiserver.server.http.in_flight import READING, READING_METHODS, InFlight, Seat, too_many_requests
+from apiserver.server.http.in_flight import READ_ONLY, READ_ONLY_METHODS, InFlight, Seat, too_many_requests
 from apiserver.server.http.objects import OBJECT_HANDLERS, Handler, Handlers, find_object
 from apiserver.server.http.request_counts import (
     PLAIN,
@@ -42,7 +42,7 @@ from apiserver.server.http.request_counts import (
     resource_labels,
 )
 from apiserver.server.http.requests import Request, RequestTarget
-from apiserver.server.http.responses import Response, error_response, indented, text_response, wants_indented
+from apiserver.server.http.responses import Response, error_response, indented, text_response, wants_pretty
 from apiserver.server.http.routes import find_handler, find_target
 from apiserver.server.registry import Registry, write_as
 from kvcluster.process.tasks import cancel_tasks
@@ -68,7 +68,7 @@ class Pipeline:
         registry: The registry that reads and writes the objects.
         address: HOST:PORT, as shown in discovery.
         check_store: The health check of the store.
-        gate: The authenticator and authorizer.
+        auth: The authenticator and authorizer.
         handlers: The handlers of subresources that are not fields of their object, and of resources that are not
             stored.
         extension: The handler for API groups of extension servers.
@@ -83,7 +83,7 @@ class Pipeline:
         registry: Registry,
         address: str,
         check_store: Callable[[], Awaitable[StoreHealth]],
-        gate: AuthChain,
+        auth: AuthChain,
         *,
         handlers: Handlers,
         extension: Extension,
@@ -98,7 +98,7 @@ class Pipeline:
         self._extension = extension
         self._counts = RequestCounts()
         self._url = f"{scheme}://{address}"
-        self._gate = gate
+        self._auth = auth
         self._registry = registry
         self._handlers = handlers
         self._address = address
@@ -112,7 +112,7 @@ class Pipeline:
         intercept = self.interceptor
         serve = self._handle if self.auditor is None else self._audit
         response = await (serve(request) if intercept is None else intercept(request, serve))
-        return indented(response) if wants_indented(request) else response
+        return indented(response) if wants_pretty(request) else response
 
     def find(self, request: Request, max_bytes: int) -> Response | None:
         """Serves a GET without parameters for a cached object, on a synchronous fast path.
@@ -120,11 +120,11 @@ class Pipeline:
         Returns None if the request would have to wait, or the response is an error or larger than `max_bytes`. Then
         `handle` must serve a fresh copy of the request.
         """
-        if self.interceptor is not None or self.auditor is not None or wants_indented(request):
+        if self.interceptor is not None or self.auditor is not None or wants_pretty(request):
             return None
         started_s = perf_counter()
         try:
-            if not try_admit(request, self._gate) or not self.in_flight.has_capacity(READING):
+            if not try_admit(request, self._auth) or not self.in_flight.has_capacity(READ_ONLY):
                 return None
             found = self._route(request)
             if found is None or found[0] is not OBJECT_HANDLERS["get"]:
@@ -140,16 +140,16 @@ class Pipeline:
 
     async def _audit(self, request: Request) -> Response:
         assert self.auditor is not None
-        request.gate = self._gate
+        request.auth = self._auth
         return await self.auditor(request, self._handle)
 
     async def _handle(self, request: Request) -> Response:
         try:
             if len(request.body) > MAX_BODY_BYTES:
                 raise too_large(f"Request entity too large: limit is {MAX_BODY_BYTES}")
-            await admit(request, self._gate)
+            await admit(request, self._auth)
             seat = self.in_flight.try_enter(request)
-            if seat is not None and request.unread is not None and request.method not in READING_METHODS:
+            if seat is not None and request.unread is not None and request.method not in READ_ONLY_METHODS:
                 self.in_flight.leave(seat)  # a request is not counted while its body arrives
                 request.body = await request.unread()
                 seat = self.in_flight.try_enter(request)
@@ -157,7 +157,7 @@ class Pipeline:
             return error_response(error, request.headers.get("accept", ""))
         if seat is None:
             return too_many_requests()
-        if request.method in READING_METHODS:
+        if request.method in READ_ONLY_METHODS:
             return await self._dispatch(request, seat)
         return await self._finish(request, seat)
 
@@ -264,7 +264,7 @@ class Pipeline:
             or await self._serve_health(request)
             or find_document(request, catalog, self._address)
             or find_openapi_document(request, catalog, self._registry.clock.now_s)
-            or find_openid_document(request, self._gate.accounts, self._url)
+            or find_openid_document(request, self._auth.accounts, self._url)
             or text_response("404 page not found\n", 404)
         )
 

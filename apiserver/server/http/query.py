@@ -44,7 +44,7 @@ class SelectionPredicate(NamedTuple):
     accepts_view: Callable[[Stored], bool] | None = None
 
     @property
-    def accepts_inside(self) -> Callable[[Stored], bool] | None:
+    def namespace_filter(self) -> Callable[[Stored], bool] | None:
         """The filter for a caller that reads only this namespace; None if it selects all objects there."""
         return self.accepts if self.key[1] or self.key[2] else None
 

@@ -108,7 +108,7 @@ class Request:
         impersonation_constraint: The verb that has allowed a constrained impersonation, for the audit log; or "".
         certificate: The client certificate (DER), verified by TLS; b"" without one.
         is_from_pod: Whether a process in a pod on this host sent the request.
-        gate: The server's authenticator and authorizer, set by the pipeline.
+        auth: The server's authenticator and authorizer, set by the pipeline.
         info: The parsed verb, resource and object.
         faults: The faults that an interceptor has injected, for the request log.
         warnings: The warnings for the client.
@@ -118,7 +118,7 @@ class Request:
     """
 
     __slots__ = (
-        "method", "path", "query", "headers", "body", "unread", "user", "certificate", "is_from_pod", "gate", "info", "faults",
+        "method", "path", "query", "headers", "body", "unread", "user", "certificate", "is_from_pod", "auth", "info", "faults",
         "warnings", "annotations", "address", "shares_objects", "impersonation_constraint", "_url",
     )  # fmt: skip
 
@@ -144,7 +144,7 @@ class Request:
         self.certificate = certificate
         self.is_from_pod = False
         self.unread = unread
-        self.gate: AuthChain
+        self.auth: AuthChain
         self.info = read_request_info(method, path, query)
         self.faults: list[str] = []
         self.warnings: list[str] = []

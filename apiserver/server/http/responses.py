@@ -44,7 +44,7 @@ from apiserver.objects.protobuf import (
     open_envelope,
     wrap,
 )
-from apiserver.server.http.long_lists import LONG_BYTES, CompressedList, Encoding, LongList
+from apiserver.server.http.chunked_lists import CHUNKED_LIST_BYTES, ChunkedList, CompressedList, Encoding
 from apiserver.server.http.media import (
     JSON,
     OBJECT,
@@ -69,7 +69,7 @@ YAML_FACTOR = 8
 """The cost of encoding an object in YAML, relative to JSON."""
 ENCODE_BATCH_SIZE = 200
 """The number of objects of a list that are encoded in protobuf before other requests are served."""
-SHARED_CHUNK_BYTES, CHUNK_BYTES, SLOW_CHUNK_BYTES = 4 * LONG_BYTES, LONG_BYTES, LONG_BYTES // 8
+SHARED_CHUNK_BYTES, CHUNK_BYTES, SLOW_CHUNK_BYTES = 4 * CHUNKED_LIST_BYTES, CHUNKED_LIST_BYTES, CHUNKED_LIST_BYTES // 8
 """Chunk sizes of a long list: for encoded objects, with shared chunks and without; and for other objects."""
 META_VERSION, PARTIAL_MESSAGE = "meta.k8s.io/v1", "meta.v1.PartialObjectMetadata"
 
@@ -245,7 +245,7 @@ class Responder:
             body = encode(_list_head(resource, metadata))[:-1] + _list_tail(resource, items)
         return Response(200, self._headers, body)
 
-    def weigh(self, items: Sequence[Stored]) -> int:
+    def encoding_cost(self, items: Sequence[Stored]) -> int:
         """Returns the cost of encoding these objects, for `offload`. Whole objects in JSON and protobuf cost nothing."""
         form, media = self.format
         if form == OBJECT and media != YAML:
@@ -263,20 +263,20 @@ class Responder:
         shared = page.shared if form == OBJECT and media == JSON else None
         cached = None if shared is None else shared.find(resource)
         if cached is None:
-            if size_of_page(page) > LONG_BYTES:
-                return await self._long_list(page, metadata)
+            if size_of_page(page) > CHUNKED_LIST_BYTES:
+                return await self._chunked_list(page, metadata)
             if shared is None:
                 if form == OBJECT and media == PROTOBUF:
                     await encode_messages(resource, page.items)
-                return await offload(self.weigh(page.items), self.list, page.items, metadata)
+                return await offload(self.encoding_cost(page.items), self.list, page.items, metadata)
             cached = _list_tail(resource, page.items), len(page.items)
             shared.keep(resource, *cached)
         head = encode(_list_head(resource, metadata))[:-1]
         return Response(200, self._headers, head, rest=cached[0])
 
-    async def _long_list(self, page: Page, metadata: Object) -> Response:
+    async def _chunked_list(self, page: Page, metadata: Object) -> Response:
         request, (form, media) = self._request, self.format
-        is_indented = media == JSON and wants_indented(request)
+        is_indented = media == JSON and wants_pretty(request)
         if media == PROTOBUF:
             encoding = await self._frame_protobuf(page.items, metadata)
         else:
@@ -288,7 +288,7 @@ class Responder:
             ):
                 encoding = encoding._replace(chunk_bytes=SHARED_CHUNK_BYTES)
         shared = page.shared if form == OBJECT else None  # tables contain ages
-        headers, kind = self._headers, LongList
+        headers, kind = self._headers, ChunkedList
         if accepts_gzip(request.headers.get("accept-encoding", "")):
             headers, kind = {**headers, "Content-Encoding": "gzip", "Vary": "Accept-Encoding"}, CompressedList
         body = kind(page.items, encoding, shared, (self._resource, media, is_indented))
@@ -324,15 +324,15 @@ class Responder:
 
         The messages of whole objects are cached. Metadata is encoded again when it is sent.
         """
-        resource, is_whole = self._resource, self.format.form == OBJECT
+        resource, is_full_object = self._resource, self.format.form == OBJECT
 
         def write(batch: Sequence[Stored]) -> bytes:
-            if is_whole:
+            if is_full_object:
                 return encode_items([message_of(resource, stored) for stored in batch])
             return encode_items([encode_message(PARTIAL_MESSAGE, partial_object(stored.obj)) for stored in batch])
 
         async def encode_batch(batch: Sequence[Stored]) -> bytes:
-            return await offload(self.weigh(batch), write, batch)
+            return await offload(self.encoding_cost(batch), write, batch)
 
         size = start = 0
         while start < len(items):
@@ -340,7 +340,9 @@ class Responder:
             size += len(await encode_batch(items[start:end]))
             start = end
             await asyncio.sleep(0)
-        api_version, kind = (resource.api_version, resource.list_kind) if is_whole else (META_VERSION, PARTIAL_LIST)
+        api_version, kind = (
+            (resource.api_version, resource.list_kind) if is_full_object else (META_VERSION, PARTIAL_LIST)
+        )
         head, tail = frame_list(api_version, kind, metadata, size)
         return Encoding(head, encode_batch, b"", tail, SLOW_CHUNK_BYTES)
 
@@ -487,14 +489,14 @@ def status_response(error: StatusError, accept: str = "") -> Response:
 
 _INTERACTIVE_CLIENTS = ("curl", "Wget", "Mozilla/5.0")
 _TRUE = ("1", "t", "T", "true", "TRUE", "True")
-MAX_INDENTED_BYTES = 2 * LONG_BYTES
+MAX_INDENTED_BYTES = 2 * CHUNKED_LIST_BYTES
 """The maximum size of a body that is indented as a whole.
 
 Larger ones are long lists, which are indented chunk by chunk, or documents that kube-apiserver does not indent either.
 """
 
 
-def wants_indented(request: Request) -> bool:
+def wants_pretty(request: Request) -> bool:
     """Returns true for `?pretty=true`, and for curl, wget and browsers unless they send `?pretty=false`."""
     pretty = request.query.get("pretty")
     if pretty:

@@ -19,7 +19,7 @@ from yarl import URL
 
 from apiserver.server.http.requests import REQUEST_TIMEOUT_S, Request
 from apiserver.server.http.responses import Response, StreamSink, Tunnel, text_response
-from apiserver.server.http.sandbox import confine
+from apiserver.server.http.sandbox import sandbox_headers
 from apiserver.server.storage import EncodedLines
 from apiserver.server.upstreams import Upstream, open_session, upgrade
 
@@ -151,7 +151,9 @@ async def _send(
 
 def _forwarded_headers(headers: Iterable[tuple[str, str]]) -> CIMultiDict[str]:
     """Returns the response headers to forward."""
-    return CIMultiDict(confine((name, value) for name, value in headers if name.lower() not in _HOP_BY_HOP_HEADERS))
+    return CIMultiDict(
+        sandbox_headers((name, value) for name, value in headers if name.lower() not in _HOP_BY_HOP_HEADERS)
+    )
 
 
 # Upgraded connections -------------------------------------------------------------------------------------------------

@@ -30,7 +30,7 @@ _PER_RESPONSE_PREFIXES = ("content-", "x-", "grpc-", "sec-websocket-")
 _SECRET = secrets.token_bytes(32)
 
 
-def confine(headers: Iterable[tuple[str, str]]) -> list[tuple[str, str]]:
+def sandbox_headers(headers: Iterable[tuple[str, str]]) -> list[tuple[str, str]]:
     """Returns the response headers to forward, plus the sandbox policy. Names may be repeated."""
     kept = [
         (name, value)

@@ -15,7 +15,7 @@ from apiserver.server.http.requests import REQUEST_TIMEOUT_S
 SWEEP_S = 1.0
 
 
-class TimeLimit:
+class RequestTimeout:
     """A context manager that raises TimeoutError if `expire` is called while it is active.
 
     `expires_s` is the deadline, on the clock of the event loop. Short timeouts have their own timer.

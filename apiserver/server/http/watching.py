@@ -66,8 +66,8 @@ class WatchBodyStream:
         render: The encoder of events in that format.
         revision: The revision after which changes are sent.
         page: The objects to send first, or None.
-        awaits: The revision that the store must reach before the objects are read, or 0.
-        ends_initial: Whether a bookmark follows the initial objects.
+        min_revision: The revision that the store must reach before the objects are read, or 0.
+        sends_initial_events_end: Whether a bookmark follows the initial objects.
         wants_bookmarks: Whether the client receives bookmarks between the events.
         timeout_s: The timeout of the watch, in seconds.
     """
@@ -80,8 +80,8 @@ class WatchBodyStream:
     _: KW_ONLY
     revision: int
     page: Page | None
-    awaits: int
-    ends_initial: bool
+    min_revision: int
+    sends_initial_events_end: bool
     wants_bookmarks: bool
     timeout_s: float
     _subscriber: Subscriber | None = field(default=None, init=False)
@@ -91,7 +91,7 @@ class WatchBodyStream:
 
     def __post_init__(self) -> None:
         self._deadline_s = asyncio.get_running_loop().time() + self.timeout_s
-        if not self.awaits:
+        if not self.min_revision:
             self._subscribe()
 
     def _subscribe(self) -> None:
@@ -110,9 +110,11 @@ class WatchBodyStream:
     async def initial(self) -> AsyncIterator[EncodedLines]:
         """Yields the existing objects, or only an ERROR event if the watch cannot start."""
         try:
-            if self.awaits:
+            if self.min_revision:
                 loop = asyncio.get_running_loop()
-                if not await self.cache.store_watch.reach(self.awaits, max(self._deadline_s - loop.time(), 0)):
+                if not await self.cache.store_watch.wait_for_revision(
+                    self.min_revision, max(self._deadline_s - loop.time(), 0)
+                ):
                     return
                 self.page = await self.cache.read_page(self.selection.key[0], self.selection.accepts, PageRequest(0))
                 self._subscribe()
@@ -124,7 +126,7 @@ class WatchBodyStream:
             self.close()
             yield EncodedLines(0, encode_error(error, self.format), 1)
             return
-        if self.ends_initial:
+        if self.sends_initial_events_end:
             line = encode_bookmark(self.resource, self.revision, self.format, ends_initial_events=True)
             yield EncodedLines(self.revision, line, 1)
 
@@ -316,9 +318,9 @@ async def open_watch(
     timeout_s = _timeout_s(query)
     wants_bookmarks = parse_bool(query, "allowWatchBookmarks")
     wants_initial = parse_bool(query, "sendInitialEvents")
-    awaits, page = 0, None
+    min_revision, page = 0, None
     if wants_initial and revision > cache.revision:
-        awaits = revision
+        min_revision = revision
     elif wants_initial or (revision == 0 and not query.get("sendInitialEvents")):
         request = PageRequest(revision if query.get("resourceVersion") else None)
         page = await cache.read_page(selection.key[0], selection.accepts, request)
@@ -331,8 +333,8 @@ async def open_watch(
     headers = {"Content-Type": watch_content_type(format)}
     try:
         watch = WatchBodyStream(
-            cache, resource, selection, format, render, revision=revision, page=page, awaits=awaits,
-            ends_initial=wants_initial and wants_bookmarks, wants_bookmarks=wants_bookmarks, timeout_s=timeout_s,
+            cache, resource, selection, format, render, revision=revision, page=page, min_revision=min_revision,
+            sends_initial_events_end=wants_initial and wants_bookmarks, wants_bookmarks=wants_bookmarks, timeout_s=timeout_s,
         )  # fmt: skip
     except StatusError as error:
         return Response(200, headers, encode_error(error, format), is_upgradable=True)

@@ -14,7 +14,7 @@ from typing import ParamSpec, TypeVar
 
 from apiserver.errors import StatusError
 from apiserver.objects.kinds import Resource, decode_object
-from apiserver.objects.meta import FieldVersion, Object, add_zeros, check_typed, deep_copy, offload, sorted_json
+from apiserver.objects.meta import FieldVersion, Object, add_zero_values, check_typed, deep_copy, offload, sorted_json
 from apiserver.server.registry.resources import ServedResources
 
 P = ParamSpec("P")
@@ -108,5 +108,5 @@ async def run_converting(size_bytes: int, function: Callable[P, T], *arguments: 
 def _decoded(resource: Resource, obj: Object) -> Object:
     """Returns an incomplete object as Kubernetes' Go type has it. Pruning keeps a field that has a zero value here."""
     decode_object(obj, resource.schema, resource.version, resource.kind, field_validation="Ignore")
-    add_zeros(obj, resource.schema)
+    add_zero_values(obj, resource.schema)
     return obj

@@ -24,7 +24,7 @@ from apiserver.objects.meta import (
     create_entries,
     deep_copy,
     equal_ignoring_times,
-    find_problems,
+    find_schema_errors,
     generate_name,
     immutable,
     sorted_json,
@@ -235,7 +235,7 @@ def _can_track(resource: Resource, obj: Object, old: Object | None = None) -> bo
         return True
     fields = {key: value for key, value in obj.items() if key != "metadata"}
     former = {key: value for key, value in (old or {}).items() if key != "metadata" and value is not obj.get(key)}
-    return not any(find_problems(resource.shape, each, allow_duplicates=True) for each in (fields, former))
+    return not any(find_schema_errors(resource.shape, each, allow_duplicates=True) for each in (fields, former))
 
 
 def is_unchanged(obj: Object, old: Object) -> bool:

@@ -272,7 +272,7 @@ class ServedResources:
         """Increases the store's revision without changing an object. Returns it when all watch caches have reached it."""
         await self._kv.put(_TOUCHED, b"")
         revision = (await self._kv.delete(_TOUCHED)).revision
-        await self._store_watch.reach(revision)
+        await self._store_watch.wait_for_revision(revision)
         return revision
 
 

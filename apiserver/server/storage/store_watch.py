@@ -232,7 +232,7 @@ class StoreWatch:
                 self._next_request = asyncio.get_running_loop().create_task(
                     self._query_revision_after(self._pending_query)
                 )
-                self._next_request.add_done_callback(_retrieve)
+                self._next_request.add_done_callback(_retrieve_exception)
             response = self._next_request
             await asyncio.wait({response})
             if not response.cancelled():  # by `stop`
@@ -265,7 +265,7 @@ class StoreWatch:
             self._reset()
             self._closing = asyncio.get_running_loop().create_task(self._watcher.close())  # `_run` opens another
 
-    async def reach(self, revision: int, timeout_s: float | None = None) -> bool:
+    async def wait_for_revision(self, revision: int, timeout_s: float | None = None) -> bool:
         """Waits until the receivers have every change up to `revision`. Returns False after the timeout."""
         loop = asyncio.get_running_loop()
         deadline_s = None if timeout_s is None else loop.time() + timeout_s
@@ -308,7 +308,7 @@ class StoreWatch:
         revision = await self.newest()
         if revision <= self.revision and self.is_open:
             return True
-        return await self.reach(revision, None if self._has_exact_progress else PROGRESS_INTERVAL_S)
+        return await self.wait_for_revision(revision, None if self._has_exact_progress else PROGRESS_INTERVAL_S)
 
     def _on_progress_timer(self) -> None:
         if not self._waiting:
@@ -335,7 +335,7 @@ def _share(share_packed: Callable[[bytes, int, bytes, Packed], None], stored: St
     share_packed(stored.key, stored.revision, stored.value, packed)
 
 
-def _retrieve(task: asyncio.Task[int]) -> None:
+def _retrieve_exception(task: asyncio.Task[int]) -> None:
     """Retrieves the error of a request whose callers were all cancelled, so that asyncio does not log it."""
     if not task.cancelled():
         task.exception()

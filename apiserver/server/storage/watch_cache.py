@@ -265,7 +265,7 @@ class WatchCache:
         elif revision <= self.revision:
             is_fresh = True
         else:
-            is_fresh = await self.store_watch.reach(revision, WAIT_S)
+            is_fresh = await self.store_watch.wait_for_revision(revision, WAIT_S)
             if not is_fresh:
                 newest = await self.store_watch.newest()
                 if newest < revision:
@@ -294,8 +294,8 @@ class WatchCache:
         """Returns a page of the cached objects. The arguments are as in `ObjectStore.list`; `revision` labels the page."""
         objects = self._objects
         revision = revision or self.revision
-        is_whole = not limit and position is None
-        if is_whole:
+        is_unpaginated = not limit and position is None
+        if is_unpaginated:
             cached = self._pages.get(namespace)
             if cached is not None:
                 return cached._replace(revision=revision)
@@ -306,7 +306,7 @@ class WatchCache:
             all_items = list(objects.values()) if range_start == self._prefix else [objects[key] for key in keys]
             return (
                 self._cache_page(namespace, Page(all_items, revision, shared=SharedChunks()))
-                if is_whole
+                if is_unpaginated
                 else Page(all_items, revision)
             )
         first = list(islice(keys, limit))

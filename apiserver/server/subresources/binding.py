@@ -10,7 +10,7 @@ from apiserver.objects.meta import Object, check_dns1123_subdomain, format_time,
 from apiserver.objects.meta import invalid as invalid_value
 from apiserver.server.http import Handlers, Request, RequestTarget, Response, read_object_of, write_options
 from apiserver.server.registry import Registry, Write, check_identity, check_namespace
-from apiserver.server.subresources.shared import created_response, set_true
+from apiserver.server.subresources.shared import created_response, set_condition_true
 
 
 async def post_binding_by_name(registry: Registry, request: Request, target: RequestTarget) -> Response:
@@ -58,7 +58,7 @@ async def post_binding(registry: Registry, request: Request, target: RequestTarg
                 metadata[field] = {**(metadata.get(field) or {}), **sent[field]}
         status = {field: value for field, value in (pod.get("status") or {}).items() if field != "nominatedNodeName"}
         bound = {**pod, "metadata": metadata, "spec": {**spec, "nodeName": node["name"]}, "status": status}
-        set_true(bound, "PodScheduled", format_time(registry.clock.now_s()))
+        set_condition_true(bound, "PodScheduled", format_time(registry.clock.now_s()))
         return bound
 
     await registry.update(

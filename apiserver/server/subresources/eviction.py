@@ -33,7 +33,7 @@ from apiserver.server.registry import (
     edited,
     parse_delete_options,
 )
-from apiserver.server.subresources.shared import created_response, set_true
+from apiserver.server.subresources.shared import created_response, set_condition_true
 
 MAX_DISRUPTED_PODS = 2000
 EVICTION_RETRIES = 20
@@ -66,7 +66,7 @@ async def _evict(registry: Registry, target: RequestTarget, eviction: Object, wr
             break
         guarded = options
         if (pod.get("status") or {}).get("phase") == "Pending" and not pod["metadata"].get("deletionTimestamp"):
-            guarded = _at_version(options, pod)
+            guarded = _with_version_precondition(options, pod)
         try:
             await _delete(registry, target, guarded)
             return
@@ -82,7 +82,7 @@ async def _evict(registry: Registry, target: RequestTarget, eviction: Object, wr
         return
     if _may_evict_unhealthy(pod, pdb):
         try:
-            await _delete(registry, target, _at_version(options, pod))
+            await _delete(registry, target, _with_version_precondition(options, pod))
             return
         except StatusError as error:
             if error.reason == "Conflict" and not options.resource_version:
@@ -106,7 +106,7 @@ def _ignores_pdbs(pod: Object) -> bool:
     return phase in ("Succeeded", "Failed", "Pending") or bool(pod["metadata"].get("deletionTimestamp"))
 
 
-def _at_version(options: DeleteOptions, pod: Object) -> DeleteOptions:
+def _with_version_precondition(options: DeleteOptions, pod: Object) -> DeleteOptions:
     if options.resource_version:
         return options
     return options._replace(resource_version=pod["metadata"]["resourceVersion"])
@@ -119,7 +119,9 @@ async def _delete(registry: Registry, target: RequestTarget, options: DeleteOpti
         def disrupt(pod: Object) -> None:
             if options.resource_version:
                 pod["metadata"]["resourceVersion"] = options.resource_version
-            set_true(pod, "DisruptionTarget", now, reason="EvictionByEvictionAPI", message="Eviction API: evicting")
+            set_condition_true(
+                pod, "DisruptionTarget", now, reason="EvictionByEvictionAPI", message="Eviction API: evicting"
+            )
 
         write = WriteOptions(user=options.user)
         stored = await registry.update(

@@ -89,7 +89,7 @@ async def _find_upstream(
     scheme, name, port = _split(target)
     if target.resource.plural == "services":
         number = int(port) if re.fullmatch("[0-9]{1,5}", port) else port
-        return await addresses.resolve(target.namespace, name, number, scheme or "http", only_inside=True)
+        return await addresses.resolve(target.namespace, name, number, scheme or "http", only_in_cluster=True)
     if target.resource.plural == "nodes":
         if "upgrade" in request.headers and not is_superuser(request.user):
             authorize(request, "create")  # the kubelet may run a command, see pod_streams.py

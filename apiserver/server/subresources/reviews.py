@@ -69,7 +69,7 @@ async def review_token(registry: Registry, request: Request, target: RequestTarg
     spec = review.get("spec") or {}
     if not spec.get("token"):
         raise bad_request("token is required for TokenReview in authentication")
-    result = await request.gate.authenticator.review(spec["token"], spec.get("audiences") or ())
+    result = await request.auth.authenticator.review(spec["token"], spec.get("audiences") or ())
     status: Object = {}
     if result.user is not None:
         status = {"authenticated": True, "user": result.user.to_info()}
@@ -146,7 +146,7 @@ async def _review(
     causes = _check_metadata(obj, namespaced=target.resource.namespaced) + check(spec)
     if causes:
         raise invalid(target.resource.group, "", "", causes)  # without a kind, as in kube-apiserver
-    decision = request.gate.authorizer.decide(_authorization_request(get_user(spec), spec))
+    decision = request.auth.authorizer.decide(_authorization_request(get_user(spec), spec))
     status = {"allowed": decision.allowed, **({"reason": decision.reason} if decision.reason else {})}
     return _respond(registry, request, target, {**obj, "status": status})
 
@@ -187,7 +187,7 @@ async def review_rules(registry: Registry, request: Request, target: RequestTarg
     namespace = (review.get("spec") or {}).get("namespace") or ""
     if not namespace:
         raise bad_request("no namespace on request")
-    found = request.gate.authorizer.rules(request.user, namespace)
+    found = request.auth.authorizer.rules(request.user, namespace)
     status: Object = {
         "resourceRules": [_pick(rule, ("verbs", "apiGroups", "resources", "resourceNames")) for rule in found.rules
                           if rule.get("resources")],

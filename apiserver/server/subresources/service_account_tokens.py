@@ -29,7 +29,7 @@ _BINDABLE = {"Pod": "pods", "Secret": "secrets", "Node": "nodes"}
 
 
 async def post_token(registry: Registry, request: Request, target: RequestTarget) -> Response:
-    accounts = request.gate.accounts
+    accounts = request.auth.accounts
     if not accounts.keys.can_sign:
         raise no_such_resource()
     options = write_options(request, "CreateOptions")

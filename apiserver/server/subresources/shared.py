@@ -13,7 +13,7 @@ def created_response(request: Request) -> Response:
     return object_response(request, status, 201)
 
 
-def set_true(pod: Object, condition_type: str, now: str, *, reason: str = "", message: str = "") -> None:
+def set_condition_true(pod: Object, condition_type: str, now: str, *, reason: str = "", message: str = "") -> None:
     """Sets a condition of the pod's status to True."""
     status = pod.setdefault("status", {})
     condition: Object = {"type": condition_type, "status": "True", "lastProbeTime": None}

@@ -77,13 +77,13 @@ class ServiceAddresses:
         return None if url is None else Upstream(url, f"{name}.{namespace}.svc")
 
     async def resolve(
-        self, namespace: str, name: str, port: int | str = 443, scheme: str = "https", *, only_inside: bool = False
+        self, namespace: str, name: str, port: int | str = 443, scheme: str = "https", *, only_in_cluster: bool = False
     ) -> Upstream:
         """Finds a server behind a Service. Raises NotFound or ServiceUnavailable.
 
         `port` is a port number or name of the Service, or "" for the unnamed port.
 
-        `only_inside` ignores the type ExternalName, and endpoints with a host name. Use it for requests of users, who
+        `only_in_cluster` ignores the type ExternalName, and endpoints with a host name. Use it for requests of users, who
         must not reach every host that the API server can.
         """
         named = self.find_named(namespace, name)
@@ -93,14 +93,14 @@ class ServiceAddresses:
         if service is None:
             raise not_found("", "service", name)
         spec = service["spec"]
-        if spec.get("type") == "ExternalName" and not only_inside:
+        if spec.get("type") == "ExternalName" and not only_in_cluster:
             return Upstream(f"{scheme}://{spec['externalName']}:{port or 443}", f"{name}.{namespace}.svc")
         ports = [each for each in spec.get("ports") or () if port in (each["port"], each.get("name", ""))]
         if not ports and isinstance(port, int):
             raise service_unavailable(f'no service port {port} found for service "{name}"')
         slices = await self._objects.list_cached("endpointslices.discovery.k8s.io", namespace)
         own = [each for each in slices if (each["metadata"].get("labels") or {}).get(SERVICE_LABEL) == name]
-        if only_inside:
+        if only_in_cluster:
             own = [each for each in own if each.get("addressType") != "FQDN"]
         ready = list(_ready(own, ports[0].get("name", ""))) if ports else []
         if not ready:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from apiserver.controllers.cluster_role_aggregation import gather_rules
+from apiserver.controllers.cluster_role_aggregation import aggregate_rules
 from tests.apiserver.changes import changed
 
 CLUSTER_ROLES = "rbac.authorization.k8s.io/v1/clusterroles"
@@ -31,7 +31,7 @@ def test_rules_are_combined_by_role_name_without_duplicates():
         role("other", may_read("events")),
     ]
     view = role("view", labels=chosen, combines=chosen)
-    assert gather_rules(view, [*roles, view]) == [may_read("nodes"), may_read("secrets"), may_read("pods")]
+    assert aggregate_rules(view, [*roles, view]) == [may_read("nodes"), may_read("secrets"), may_read("pods")]
 
 
 async def test_an_aggregated_role_is_updated_when_other_roles_change(client, run):

@@ -11,7 +11,7 @@ from apiserver.controllers.autoscaling.replicas import (
     ScaledWorkload,
     Tolerance,
     by_average,
-    by_share,
+    by_per_pod_average,
     by_total,
     by_utilization,
 )
@@ -89,7 +89,7 @@ def test_utilization_of_a_single_container():
 def test_object_and_external_metrics():
     assert by_total(_load(A, B), 3000, 1000).replicas == 6  # three times the target, with two pods
     assert by_total(_load(A, B), 1050, 1000).replicas == 2
-    assert by_share(_load(A, B), 5000, 1000) == (5, 2500, None)
+    assert by_per_pod_average(_load(A, B), 5000, 1000) == (5, 2500, None)
 
 
 def test_the_tolerance_for_scaling_up_can_be_set():

@@ -13,7 +13,7 @@ from apiserver.controllers.rollout import (
     resolve_limits,
     same_template,
     scale,
-    shrink_old,
+    scale_down_old,
     template_hash,
     with_hash,
 )
@@ -59,14 +59,14 @@ def test_the_new_replica_set_grows_up_to_the_surge():
 
 def test_old_replica_sets_shrink_while_enough_pods_are_available():
     old, new = replica_set("rs1", 10, 10), replica_set("rs2", 3, 0)
-    (resize,) = shrink_old(rolling_deployment(10, 3, 2), [old, new], [old], new)
+    (resize,) = scale_down_old(rolling_deployment(10, 3, 2), [old, new], [old], new)
     assert resize.replicas == 8
-    assert shrink_old(rolling_deployment(10, 3, 0), [old, new], [old], new) == []
+    assert scale_down_old(rolling_deployment(10, 3, 0), [old, new], [old], new) == []
 
 
 def test_unavailable_old_replicas_are_removed_first():
     older, old, new = replica_set("rs1", 8, 8), replica_set("rs2", 2, 0), replica_set("rs3", 2, 2)
-    resizes = shrink_old(rolling_deployment(10, 2, 2), [older, old, new], [older, old], new)
+    resizes = scale_down_old(rolling_deployment(10, 2, 2), [older, old, new], [older, old], new)
     assert {r.replica_set["metadata"]["name"]: r.replicas for r in resizes} == {"rs1": 6, "rs2": 0}
 
 

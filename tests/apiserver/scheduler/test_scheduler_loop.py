@@ -116,7 +116,7 @@ async def test_pods_being_bound_already_use_resources(api, client, run, eventual
 
 
 async def test_a_binding_brings_nothing_that_was_not_assumed(api, client, run, eventually):
-    """Otherwise each node would be rated twice for each pod: when it is assumed there, and when it is bound."""
+    """Otherwise each node would be scored twice for each pod: when it is assumed there, and when it is bound."""
     await add_node(client, "n1")
     await client.patch("nodes", "n1", {"metadata": {"labels": {"topology.kubernetes.io/zone": "a"}}})
     scheduler = run()

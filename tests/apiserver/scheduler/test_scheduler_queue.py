@@ -52,7 +52,7 @@ def test_an_event_that_can_help_readies_a_pod_after_its_backoff():
     queue = make_queue(clock)
     queue.add(queued_pod("a"))
     queued = queue.pop()
-    queue.park(queued, ("Node/Add",))
+    queue.add_unschedulable(queued, ("Node/Add",))
     queue.on_event("Pod/Delete")
     assert queue.counts()["unschedulable"] == 1
     queue.on_event("Node/Add")
@@ -60,7 +60,7 @@ def test_an_event_that_can_help_readies_a_pod_after_its_backoff():
     assert queue.next_due_s() == 1.0
     clock.advance(1)
     assert queue.pop() is queued
-    queue.park(queued, ("Node/Add",))
+    queue.add_unschedulable(queued, ("Node/Add",))
     queue.on_event("Node/Add")
     assert queue.next_due_s() == 2.0, "the backoff did not double"
 
@@ -75,13 +75,13 @@ def test_an_error_does_not_delay_a_pod_that_has_long_been_unschedulable():
     queue = make_queue(clock)
     queue.add(queued_pod("a"))
     for _ in range(4):
-        queue.park(queue.pop(), ("Node/Add",))
+        queue.add_unschedulable(queue.pop(), ("Node/Add",))
         queue.on_event("Node/Add")
         clock.advance(10)
-    queue.park(queue.pop(), ("*",))
+    queue.add_unschedulable(queue.pop(), ("*",))
     assert queue.next_due_s() == 1.0
     clock.advance(1)
-    queue.park(queue.pop(), ("*",))
+    queue.add_unschedulable(queue.pop(), ("*",))
     assert queue.next_due_s() == 2.0
 
 
@@ -91,7 +91,7 @@ def test_an_event_while_a_pod_is_in_flight_is_not_missed():
     queue.add(queued_pod("a"))
     queued = queue.pop()
     queue.on_event("Node/Add")
-    queue.park(queued, ("Node/Add",))
+    queue.add_unschedulable(queued, ("Node/Add",))
     assert queue.counts()["unschedulable"] == 0
     clock.advance(1)
     assert queue.pop() is queued
@@ -101,7 +101,7 @@ def test_an_unschedulable_pod_is_retried_after_five_minutes():
     clock = ManualClock()
     queue = make_queue(clock)
     queue.add(queued_pod("a"))
-    queue.park(queue.pop(), ())
+    queue.add_unschedulable(queue.pop(), ())
     assert queue.next_due_s() == 300.0
     clock.advance(300)
     assert pop_all(queue) == ["a"]
@@ -114,7 +114,7 @@ def test_a_pod_is_ready_at_its_due_time():
         clock.advance(number * 7.7)
         queue = make_queue(clock)
         queue.add(queued_pod("a"))
-        queue.park(queue.pop(), ())
+        queue.add_unschedulable(queue.pop(), ())
         while (left_s := queue.next_due_s()) != 0:
             clock.advance(left_s)
         assert pop_all(queue) == ["a"]
@@ -134,7 +134,7 @@ def test_a_pod_removed_in_flight_cannot_be_parked():
     queue.add(queued_pod("a"))
     queued = queue.pop()
     queue.remove(queued.info.key)
-    queue.park(queued, ("*",))
+    queue.add_unschedulable(queued, ("*",))
     assert len(queue) == 0
     assert queue.next_due_s() is None
 
@@ -148,8 +148,8 @@ def test_a_recreated_pod_is_independent_of_the_old_one():
     queue.add(queued_pod("a", uid="new"))
     new = queue.pop()
     assert new is not old and new.attempts == 1
-    assert not queue.park(old, ("*",)), "the deleted pod was put back"
-    assert queue.park(new, ("*",))
+    assert not queue.add_unschedulable(old, ("*",)), "the deleted pod was put back"
+    assert queue.add_unschedulable(new, ("*",))
     clock.advance(1)
     assert queue.pop() is new
     queue.remove(old.info.key)
@@ -214,7 +214,7 @@ def park_all(queue: SchedulingQueue, *queueing_hints: str) -> list[str]:
     failed = []
     while (queued := queue.pop()) is not None:
         failed.append(queued.info.key.name)
-        queue.park(queued, queueing_hints, alike="equal")
+        queue.add_unschedulable(queued, queueing_hints, equivalence_key="equal")
     return failed
 
 
@@ -246,7 +246,7 @@ def test_an_error_of_one_pod_does_not_stop_equal_ones():
     queue.on_event("Node/Add")
     tried = queue.pop()
     assert tried is not None and tried.info.key.name == "a"
-    queue.park(tried, ("*",))  # it has a node, but the server rejects the binding
+    queue.add_unschedulable(tried, ("*",))  # it has a node, but the server rejects the binding
     assert pop_all(queue) == ["b"]
 
 
@@ -259,7 +259,7 @@ def test_new_reasons_are_reported_for_one_of_many_equal_pods():
         while (queued := queue.pop()) is not None:
             if queue.should_report(queued):
                 reported.append(queued.info.key.name)
-            queue.park(queued, ("Node/Add",), alike="equal")
+            queue.add_unschedulable(queued, ("Node/Add",), equivalence_key="equal")
 
     for name in "abcd":
         queue.add(queued_pod(name))
@@ -302,7 +302,9 @@ def test_no_pod_is_lost(steps: list[tuple[str, int]]):
                 queue.remove(queued.info.key)
                 waiting.discard(queued.info.key.name)
             else:
-                queue.park(queued, ("*",) if action == "error" else ("Node/Add",), alike=number % 2)
+                queue.add_unschedulable(
+                    queued, ("*",) if action == "error" else ("Node/Add",), equivalence_key=number % 2
+                )
         assert sum(queue.counts().values()) == len(queue) == len(waiting)
     queue.on_event("Node/Add")
     placed = []

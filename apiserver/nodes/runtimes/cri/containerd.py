@@ -148,7 +148,7 @@ class Containerd:
         except TimeoutError:
             raise RuntimeFailure("", f"containerd does not respond after {START_S:g} s: {self._last_line()}") from None
         await self._load_pause(busybox)
-        self._keeping = asyncio.create_task(self._keep_running(running, proxy))
+        self._supervisor_task = asyncio.create_task(self._keep_running(running, proxy))
 
     async def _keep_running(self, running: RunningProcess, proxy: str) -> None:
         """Restarts containerd if it exits before the node. Its containers keep running, because they are not its children."""

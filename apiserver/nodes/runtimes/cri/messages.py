@@ -72,7 +72,7 @@ def build_sandbox(config: SandboxConfig, node: str) -> pb.PodSandboxConfig:
 
 
 def _namespaces(config: SandboxConfig) -> pb.NamespaceOption:
-    own_processes = _POD if config.shares_processes else _CONTAINER
+    own_processes = _POD if config.shares_pid_namespace else _CONTAINER
     return pb.NamespaceOption(
         network=_NODE if config.host_network else _POD,
         pid=_NODE if config.host_pid else own_processes,
@@ -160,7 +160,7 @@ def _security(security: Security, namespaces: pb.NamespaceOption, image_user: st
         namespace_options=namespaces,
         readonly_rootfs=security.has_read_only_root,
         supplemental_groups=security.groups,
-        no_new_privs=not security.allows_more_privileges,
+        no_new_privs=not security.allows_privilege_escalation,
         masked_paths=security.masked_paths,
         readonly_paths=security.read_only_paths,
         seccomp=_profile(security.seccomp),

@@ -18,7 +18,7 @@ from apiserver.nodes.runtimes.cri import messages
 from apiserver.nodes.runtimes.cri.streams import COMMANDS, PORTS, CommandStreams, forward_port, open_session
 from apiserver.nodes.runtimes.cri.sub_paths import SubPathMounts
 from apiserver.nodes.runtimes.interface import (
-    Attached,
+    AttachedStreams,
     Container,
     ContainerConfig,
     Image,
@@ -196,7 +196,7 @@ class CriRuntime:
     # Sandboxes --------------------------------------------------------------------------------------------------------
 
     async def run_sandbox(self, config: SandboxConfig) -> Sandbox:
-        if config.needs_own_users and not self._is_rootless:
+        if config.needs_user_namespace and not self._is_rootless:
             raise RuntimeFailure(
                 "CreatePodSandboxError", "can't set `spec.hostUsers: false`, runtime does not support user namespaces"
             )
@@ -407,7 +407,7 @@ class CriRuntime:
 
     async def exec(
         self, container_id: str, command: Sequence[str], *, tty: bool = False, stdin: bool = False
-    ) -> Attached:
+    ) -> AttachedStreams:
         """Runs a command in the container. If it cannot be started, `wait` raises the error."""
         has_input = stdin or tty
         request = pb.CriExecRequest(
@@ -417,7 +417,7 @@ class CriRuntime:
         session = await open_session(url, COMMANDS, self._new_socket)
         return CommandStreams(session, tty=tty, stdin=has_input)
 
-    async def attach(self, container_id: str) -> Attached:
+    async def attach(self, container_id: str) -> AttachedStreams:
         found = next((each for each in await self._containers() if each.id == container_id), None)
         if found is None or found.state != messages.RUNNING:
             raise RuntimeFailure("", f'container "{container_id}" is not running')

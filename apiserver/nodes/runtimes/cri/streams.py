@@ -142,7 +142,7 @@ async def open_session(url: str, protocol: str, new_socket: NewSocket) -> SpdyCl
 
 
 class CommandStreams:
-    """Implements `Attached` for an exec command or a container.
+    """Implements `AttachedStreams` for an exec command or a container.
 
     For attach, `exit_code` reads the container's exit code. That of a command arrives on its streams.
     """

@@ -21,7 +21,7 @@ from collections.abc import AsyncIterator, Iterable, Mapping
 from typing import NamedTuple
 
 from apiserver.nodes.runtimes.node_network.namespace import CODE_DIR, RunningProcess, StdioFds, finish_start
-from apiserver.nodes.runtimes.sandbox.launch import Allowed, ProcessSpec
+from apiserver.nodes.runtimes.sandbox.launch import AllowedPaths, ProcessSpec
 from apiserver.nodes.runtimes.sandbox.rootfs import Volume
 from apiserver.nodes.runtimes.sandbox.safe_open import make_dir, open_beneath, path_of
 from apiserver.nodes.runtimes.sandbox.usage import read_own_memory, read_usage
@@ -41,7 +41,7 @@ class _Environment(NamedTuple):
     """The environment variables and the allowed files that the processes of a container share."""
 
     variables: dict[str, str]
-    allowed: Allowed
+    allowed: AllowedPaths
 
 
 class BareNode:
@@ -113,12 +113,14 @@ class BareNode:
         await asyncio.to_thread(remove_dir, path)
 
     async def start_process(
-        self, spec: ProcessSpec, streams: StdioFds, *, pod: str = "", within: int = 0, beside: int = 0
+        self, spec: ProcessSpec, streams: StdioFds, *, pod: str = "", pid_namespace_of: int = 0, container_of: int = 0
     ) -> RunningProcess:
-        """Starts a process, or raises OSError. `within` is ignored, because there are no PID namespaces."""
+        """Starts a process, or raises OSError. `pid_namespace_of` is ignored, because there are no PID namespaces."""
         if not self.is_running:
             raise ConnectionResetError("the node has stopped")
-        environment = self._environments.get(beside) or self._make_dir(spec, self._addresses.get(pod, self.address))
+        environment = self._environments.get(container_of) or self._make_dir(
+            spec, self._addresses.get(pod, self.address)
+        )
         error_pipe, error_pipe_writer = os.pipe()
         try:
             with tempfile.TemporaryFile() as file:
@@ -133,7 +135,7 @@ class BareNode:
                 )  # fmt: skip
         except BaseException:
             os.close(error_pipe)
-            if not beside:
+            if not container_of:
                 _close_all(environment.allowed.opened)
             raise
         finally:
@@ -160,7 +162,7 @@ class BareNode:
             os.makedirs(root + "/tmp", exist_ok=True)
             kept, read = ([os.open(path, os.O_PATH) for path in paths] for paths in (writable, readable))
         variables = {"POD_ROOT": root, "TMPDIR": root + "/tmp", "POD_IP": address, "HOST": address}
-        return _Environment(variables, Allowed(kept, read, [*private_paths(), "/dev/pts"]))
+        return _Environment(variables, AllowedPaths(kept, read, [*private_paths(), "/dev/pts"]))
 
     async def _wait(self, supervisor: asyncio.subprocess.Process) -> int:
         """Returns the exit code of a workload. The container's directory is deleted after its last workload."""

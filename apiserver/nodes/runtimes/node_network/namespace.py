@@ -1,7 +1,7 @@
 """A node in Linux namespaces, whose sockets, pod networks and processes this unprivileged process controls.
 
     this process (asyncio, unprivileged)               the node: user, network, mount and PID namespace
-      kubelet, proxy, DNS, probes  ◀── sockets ──────    keeper, PID 1 (runtimes/sandbox)
+      kubelet, proxy, DNS, probes  ◀── sockets ──────    init, PID 1 (runtimes/sandbox)
                                    ─── requests ────▶      ├ bridge pods0 10.244.0.1
                                                            └ pods: eth0 10.244.0.2 …, processes
 
@@ -28,8 +28,8 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from apiserver.nodes.runtimes.requirements import search_path
-from apiserver.nodes.runtimes.sandbox.keeper import MAX_MESSAGE_BYTES
 from apiserver.nodes.runtimes.sandbox.launch import ProcessSpec
+from apiserver.nodes.runtimes.sandbox.node_init import MAX_MESSAGE_BYTES
 from apiserver.protocols.forwarding import connect_socket
 from kvcluster.process.private_dir import private_paths, remove_dir
 
@@ -38,11 +38,13 @@ POD_RANGE = IPv4Network("10.244.0.0/16")
 NODE_RANGE = IPv4Network("10.244.255.0/24")
 """The range for node addresses, at the end of the pod CIDR. All nodes share one network."""
 MAX_REQUESTS = 32
-"""The maximum number of concurrent requests to the keeper. Further ones are queued in this process."""
+"""The maximum number of concurrent requests to the init process. Further ones are queued in this process."""
 CODE_DIR = str(Path(__file__).resolve().parents[4])
-_INSIDE = f"import os, sys; sys.path.append({CODE_DIR!r}); from apiserver.nodes.runtimes.sandbox."
-_KEEPER = _INSIDE + "keeper import main; main()"
-_IN_USER_NAMESPACE = _INSIDE + "kernel import unshare_users; unshare_users(); os.execvp(sys.argv[1], sys.argv[1:])"
+_IMPORT_PREFIX = f"import os, sys; sys.path.append({CODE_DIR!r}); from apiserver.nodes.runtimes.sandbox."
+_INIT_SCRIPT = _IMPORT_PREFIX + "node_init import main; main()"
+_IN_USER_NAMESPACE = (
+    _IMPORT_PREFIX + "kernel import unshare_users; unshare_users(); os.execvp(sys.argv[1], sys.argv[1:])"
+)
 _CAP_SYS_ADMIN = 21
 _NEW_NAMESPACES = ["unshare", "--net", "--uts", "--ipc", "--pid", "--fork", "--kill-child"]
 _OWN_MOUNTS = ["--mount", "--propagation=slave", "--mount-proc"]
@@ -73,7 +75,7 @@ class NodeNamespace:
     Args:
         runs_images: Gives the node its own mount namespace and all UIDs that /etc/subuid grants, for real images.
         user: The user whose privileges the node has. Only root may choose another user.
-        python: The interpreter for the keeper, which that user must be able to run.
+        python: The interpreter for the init process, which that user must be able to run.
         pod_range: The pod CIDR. Its first address belongs to the node.
     """
 
@@ -103,12 +105,12 @@ class NodeNamespace:
         self._results: deque[asyncio.Future[Any]] = deque()
         self._exit_futures: dict[int, asyncio.Future[int]] = {}
         self._slots = asyncio.Semaphore(MAX_REQUESTS)
-        self._keeper: asyncio.subprocess.Process | None = None
+        self._init_process: asyncio.subprocess.Process | None = None
 
     # Start and stop ---------------------------------------------------------------------------------------------------
 
     async def start(self) -> None:
-        """Starts the keeper and creates the bridge. Raises NamespacesRejectedError."""
+        """Starts the init process and creates the bridge. Raises NamespacesRejectedError."""
         self._requests, requests = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._sockets, sockets = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         ready = self._expect_result()
@@ -116,7 +118,7 @@ class NodeNamespace:
         with requests, sockets:
             fds = requests.fileno(), sockets.fileno()
             try:
-                self._keeper = await asyncio.create_subprocess_exec(
+                self._init_process = await asyncio.create_subprocess_exec(
                     *self._command(), *map(str, fds), *(["has-mounts"] if self._runs_images else []), pass_fds=fds,
                     stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE,
                     start_new_session=True,  # so that Ctrl-C only reaches this process
@@ -128,9 +130,9 @@ class NodeNamespace:
             await ready
             await self._request("open_bridge", self.address, self.pod_range.prefixlen)
         except OSError as error:
-            assert self._keeper.stderr is not None
+            assert self._init_process.stderr is not None
             await self.close()
-            errors = (await self._keeper.stderr.read()).decode(errors="replace").strip()
+            errors = (await self._init_process.stderr.read()).decode(errors="replace").strip()
             raise NamespacesRejectedError(errors.rpartition("\n")[2] or str(error)) from error
 
     def _command(self) -> list[str]:
@@ -143,18 +145,18 @@ class NodeNamespace:
             command += ["--map-root-user", *(["--map-auto"] if self._runs_images else [])]
         if user != os.getuid():
             command = ["setpriv", f"--reuid={user}", f"--regid={_group_of(user)}", "--clear-groups", *command]
-        return [*command, *python, _KEEPER]
+        return [*command, *python, _INIT_SCRIPT]
 
     async def close(self) -> None:
         """Stops the node, and waits until all its processes have exited."""
         for server in self.servers:
             server.close()
         if self.is_running:
-            self._on_keeper_exit()
-        if self._keeper is not None:
-            await self._keeper.wait()
+            self._on_init_exit()
+        if self._init_process is not None:
+            await self._init_process.wait()
 
-    def _on_keeper_exit(self) -> None:
+    def _on_init_exit(self) -> None:
         asyncio.get_running_loop().remove_reader(self._requests)
         self._requests.close()
         self._sockets.close()
@@ -269,11 +271,11 @@ class NodeNamespace:
     # Processes --------------------------------------------------------------------------------------------------------
 
     async def start_process(
-        self, spec: ProcessSpec, streams: StdioFds, *, pod: str = "", within: int = 0, beside: int = 0
+        self, spec: ProcessSpec, streams: StdioFds, *, pod: str = "", pid_namespace_of: int = 0, container_of: int = 0
     ) -> RunningProcess:
-        """Starts a process in a pod, in the container of the running process `beside`, or in the node itself.
+        """Starts a process in a pod, in the container of the running process `container_of`, or in the node itself.
 
-        `within` is a running process of the pod whose PID namespace it joins. Raises OSError if the process cannot be
+        `pid_namespace_of` is a running process of the pod whose PID namespace it joins. Raises OSError if the process cannot be
         started.
         """
         error_pipe, error_pipe_writer = os.pipe()
@@ -283,7 +285,8 @@ class NodeNamespace:
                 file.flush()
                 descriptors = [file.fileno(), *streams, error_pipe_writer]
                 process = await self._request(
-                    *(("join", beside) if beside else ("start", pod, within)), descriptors=descriptors
+                    *(("join", container_of) if container_of else ("start", pod, pid_namespace_of)),
+                    descriptors=descriptors,
                 )
         except BaseException:
             os.close(error_pipe)
@@ -330,14 +333,14 @@ class NodeNamespace:
         """Returns the private memory of a workload in bytes (sandbox/usage.py), or 0 if it has exited."""
         return int(await self._request("memory", process))
 
-    # Requests to the keeper -------------------------------------------------------------------------------------------
+    # Requests to the init process -------------------------------------------------------------------------------------
 
     async def _request(self, *request: Any, descriptors: list[int] | None = None) -> Any:
         async with self._slots:
             if not self.is_running:
                 raise ConnectionResetError("the node's namespaces no longer exist")
             message = json.dumps(request).encode()
-            if len(message) > MAX_MESSAGE_BYTES:  # The keeper would receive it truncated.
+            if len(message) > MAX_MESSAGE_BYTES:  # The init process would receive it truncated.
                 raise OSError(errno.EMSGSIZE, os.strerror(errno.EMSGSIZE))
             socket.send_fds(self._requests, [message], descriptors or [])
             return await self._expect_result()
@@ -350,7 +353,7 @@ class NodeNamespace:
     def _receive(self) -> None:
         message = self._requests.recv(1 << 20)
         if not message:
-            self._on_keeper_exit()
+            self._on_init_exit()
             return
         reply = json.loads(message)
         if isinstance(reply, dict):

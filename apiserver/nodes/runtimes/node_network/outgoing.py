@@ -73,14 +73,16 @@ async def forward_outgoing(node: NodeNamespace, connect: Connect | None = None) 
     node.servers.append(server)
 
 
-async def open_http_proxy(node: NodeNamespace, connect: Connect | None = None, *, beyond: str | None = None) -> str:
+async def open_http_proxy(
+    node: NodeNamespace, connect: Connect | None = None, *, upstream_proxy: str | None = None
+) -> str:
     """Opens an HTTP proxy for the node's own processes that need the internet, and returns its URL.
 
-    Pods cannot use it, because it reaches all ports of the host. This process resolves the host names. `beyond` is the
+    Pods cannot use it, because it reaches all ports of the host. This process resolves the host names. `upstream_proxy` is the
     URL of the upstream proxy; with None, it comes from the environment.
     """
     connect = connect or partial(connect_outside, node)
-    upstream = urlsplit(beyond if beyond is not None else getproxies().get("https", ""))
+    upstream = urlsplit(upstream_proxy if upstream_proxy is not None else getproxies().get("https", ""))
 
     async def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.closing(writer), contextlib.suppress(OSError, ValueError, asyncio.IncompleteReadError):

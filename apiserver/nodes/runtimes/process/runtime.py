@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from apiserver.nodes.runtimes.interface import (
-    Attached,
+    AttachedStreams,
     Container,
     ContainerConfig,
     Image,
@@ -40,7 +40,7 @@ from kvcluster import __version__
 from kvcluster.process.tasks import Tasks
 from kvcluster.timing.clock import Clock, SystemClock
 
-_HOLDER = ["sh", "-c", "trap '' CHLD; exec sleep infinity"]
+_PAUSE_COMMAND = ["sh", "-c", "trap '' CHLD; exec sleep infinity"]
 """The command of PID 1 in pods with a shared PID namespace. It ignores SIGCHLD, so that no zombies remain."""
 LAST_OUTPUT_S = 2.0
 """How long to wait for the remaining output after a container with a shared PID namespace has exited."""
@@ -139,9 +139,9 @@ class ProcessRuntime:
             config.annotations,
         )  # fmt: skip
         self._pods[sandbox_id] = _Pod(config, sandbox, host_ports)
-        if config.shares_processes:
+        if config.shares_pid_namespace:
             try:
-                await self._start_holder(self._pods[sandbox_id])
+                await self._start_pause_process(self._pods[sandbox_id])
             except OSError as error:
                 await self.remove_sandbox(sandbox_id)
                 raise RuntimeFailure(
@@ -149,10 +149,10 @@ class ProcessRuntime:
                 ) from error
         return sandbox
 
-    async def _start_holder(self, pod: _Pod) -> None:
+    async def _start_pause_process(self, pod: _Pod) -> None:
         null = os.open(os.devnull, os.O_RDWR)
         try:
-            spec = ProcessSpec(_HOLDER, {"PATH": os.environ.get("PATH", os.defpath)}, volumes=[])
+            spec = ProcessSpec(_PAUSE_COMMAND, {"PATH": os.environ.get("PATH", os.defpath)}, volumes=[])
             pod.holder = await self._node.start_process(spec, StdioFds(null, null, null), pod=pod.sandbox.id)
         finally:
             os.close(null)
@@ -238,7 +238,7 @@ class ProcessRuntime:
             run.stdio = ParentStdio(terminal=run.config.tty, stdin=run.config.stdin, log=run.log)
             async with _opened(run.stdio) as streams:
                 run.running = await self._node.start_process(
-                    run.spec, streams, pod=run.container.sandbox_id, within=sharing.process if sharing else 0
+                    run.spec, streams, pod=run.container.sandbox_id, pid_namespace_of=sharing.process if sharing else 0
                 )
         except OSError as error:
             message = explain(error, run.spec, run.config)
@@ -333,7 +333,7 @@ class ProcessRuntime:
 
     async def exec(
         self, container_id: str, command: Sequence[str], *, tty: bool = False, stdin: bool = False
-    ) -> Attached:
+    ) -> AttachedStreams:
         starting = asyncio.create_task(self._exec(container_id, command, tty, stdin))
         try:
             return await asyncio.shield(starting)
@@ -341,7 +341,7 @@ class ProcessRuntime:
             self._watchers.start(_close_started(starting))
             raise
 
-    async def _exec(self, container_id: str, command: Sequence[str], tty: bool, stdin: bool) -> Attached:
+    async def _exec(self, container_id: str, command: Sequence[str], tty: bool, stdin: bool) -> AttachedStreams:
         run = self._run(container_id)
         if run.running is None or run.exited.is_set():
             raise RuntimeFailure("", f'container "{run.config.name}" is not running')
@@ -351,7 +351,7 @@ class ProcessRuntime:
         try:
             async with _opened(stdio) as streams:
                 readers = stdio.attach()  # before the process can write
-                running = await self._node.start_process(spec, streams, beside=run.running.process)
+                running = await self._node.start_process(spec, streams, container_of=run.running.process)
         except OSError as error:
             stdio.close()
             raise RuntimeFailure("", explain(error, spec)) from error
@@ -367,7 +367,7 @@ class ProcessRuntime:
 
         return ProcessStreams(stdio, readers, running.exited, close)
 
-    async def attach(self, container_id: str) -> Attached:
+    async def attach(self, container_id: str) -> AttachedStreams:
         run = self._run(container_id)
         if run.running is None or run.stdio is None or run.exited.is_set():
             raise RuntimeFailure("", f'container "{run.config.name}" is not running')
@@ -410,7 +410,7 @@ def _hold_volumes(config: ContainerConfig, directory: str) -> list[int]:
     return held
 
 
-async def _close_started(starting: asyncio.Task[Attached]) -> None:
+async def _close_started(starting: asyncio.Task[AttachedStreams]) -> None:
     """Kills a command whose caller was cancelled, as soon as it has started."""
     with contextlib.suppress(RuntimeFailure, OSError):
         await (await starting).close()

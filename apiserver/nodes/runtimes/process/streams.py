@@ -242,7 +242,7 @@ class ParentStdio:
 
 
 class ProcessStreams:
-    """Implements `Attached` for an exec command or a container. `close` is called when the streams are closed."""
+    """Implements `AttachedStreams` for an exec command or a container. `close` is called when the streams are closed."""
 
     def __init__(
         self,

@@ -1,6 +1,6 @@
 """The sandbox of workloads: code that runs inside a node's namespaces. It needs only the standard library.
 
-keeper        PID 1 of the node
+node_init     PID 1 of the node
 launch        sets up a forked process and executes a container's command
 supervisor    runs one workload on a node without namespaces
 rootfs        the root file system of a container

@@ -15,35 +15,35 @@ import sys
 from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
-NEW_MOUNTS, NEW_HOSTNAME, NEW_IPC, NEW_USERS, NEW_PROCESSES, NEW_NETWORK = (
+CLONE_NEWNS, CLONE_NEWUTS, CLONE_NEWIPC, CLONE_NEWUSER, CLONE_NEWPID, CLONE_NEWNET = (
     0x00020000, 0x04000000, 0x08000000, 0x10000000, 0x20000000, 0x40000000,
 )  # fmt: skip
-"""The namespace types (CLONE_NEW*), for `unshare` and `enter`."""
+"""The namespace types (CLONE_NEW*), for `unshare` and `setns`."""
 
-READ_ONLY, NO_DEVICES, REMOUNT, BIND, MOVE, RECURSIVE, PRIVATE = 0x1, 0x4, 0x20, 0x1000, 0x2000, 0x4000, 0x40000
+MS_RDONLY, MS_NODEV, MS_REMOUNT, MS_BIND, MS_MOVE, MS_REC, MS_PRIVATE = 0x1, 0x4, 0x20, 0x1000, 0x2000, 0x4000, 0x40000
 """Flags of `mount`."""
 
-_DETACH = 2
-_SET_SUBREAPER, _DROP_FROM_BOUNDING_SET = 36, 24
-_PTRACE, _ADMIN = 19, 21
-_KEPT = {0, 1, 3, 4, 5, 6, 7, 8, 10, 13, 18, 29, 31}
+_MNT_DETACH = 2
+_PR_SET_CHILD_SUBREAPER, _PR_CAPBSET_DROP = 36, 24
+_CAP_SYS_PTRACE, _CAP_SYS_ADMIN = 19, 21
+_DEFAULT_CAPABILITIES = {0, 1, 3, 4, 5, 6, 7, 8, 10, 13, 18, 29, 31}
 """The capabilities to keep: changing files and IDs, killing processes, binding ports below 1024. See capabilities(7).
 """
-_MOUNT_SETATTR, _WHOLE_TREE = 442, 0x8000
-_FLAGS = {b"ro": READ_ONLY, b"nosuid": 0x2, b"nodev": NO_DEVICES, b"noexec": 0x8}
+_MOUNT_SETATTR, _AT_RECURSIVE = 442, 0x8000
+_FLAGS = {b"ro": MS_RDONLY, b"nosuid": 0x2, b"nodev": MS_NODEV, b"noexec": 0x8}
 UNREACHABLE = (errno.ENOENT, errno.ENOTDIR, errno.EACCES, errno.EINVAL)
 """Errors for a mount that is below another one, so that no workload can reach it."""
-_CREATE_RULESET = 444
-_ADD_RULE = 445
-_RESTRICT_SELF = 446
-_GET_VERSION = 1
+_LANDLOCK_CREATE_RULESET = 444
+_LANDLOCK_ADD_RULE = 445
+_LANDLOCK_RESTRICT_SELF = 446
+_LANDLOCK_CREATE_RULESET_VERSION = 1
 _PIDFD_OPEN = 434
-_BELOW_PATH = 1
+_LANDLOCK_RULE_PATH_BENEATH = 1
 _CHANGE_FILES, _CHANGE_DIRS, _READ_FILES = 0x4002, 0x3FF0, 0x4
 """Landlock access rights: writing and truncating files; creating, removing and moving entries; reading files."""
 _SCOPES = 0x3
 """The Landlock scopes that deny signals to processes outside the sandbox, and connections to their abstract sockets."""
-_NO_NEW_PRIVILEGES = 38
+_PR_SET_NO_NEW_PRIVS = 38
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
@@ -61,7 +61,7 @@ def call(number: int, *arguments: object) -> int:
 
 
 def unshare(kinds: int) -> None:
-    """Moves this process into new namespaces. With NEW_PROCESSES it stays, and its next child is PID 1 of the new one."""
+    """Moves this process into new namespaces. With CLONE_NEWPID it stays, and its next child is PID 1 of the new one."""
     _check(_libc.unshare(kinds))
 
 
@@ -81,18 +81,18 @@ def unshare_users() -> None:
                 written.write("".join(f"{first} {first} {count}\n" for first, _, count in ranges))
         os._exit(0)
     os.close(waiting)
-    unshare(NEW_USERS)
+    unshare(CLONE_NEWUSER)
     os.close(ready)
     if os.waitpid(child, 0)[1]:
         raise PermissionError(errno.EPERM, "cannot keep the ids of users in a user namespace")
 
 
-def open_process(process: int) -> int:
+def pidfd_open(process: int) -> int:
     """Returns a pidfd."""
     return call(_PIDFD_OPEN, process, 0)
 
 
-def enter(namespace: int, kinds: int) -> None:
+def setns(namespace: int, kinds: int) -> None:
     """Calls setns with a descriptor of /proc/PID/ns/…, or with a pidfd for the namespaces of a process."""
     _check(_libc.setns(namespace, kinds))
 
@@ -107,7 +107,7 @@ class MountInfo(NamedTuple):
     """An entry of mountinfo.
 
     Attributes:
-        flags: READ_ONLY and others.
+        flags: MS_RDONLY and others.
         is_slave: Whether the host's mounts and unmounts propagate into it.
         source: A device, or the given name of a file system without one.
     """
@@ -136,13 +136,13 @@ def read_mounts(process: str = "/proc/self") -> list[MountInfo]:
 
 def make_read_only(target: str, flags: int) -> None:
     """Remounts one mount read-only. `flags` are its current flags, which an unprivileged user may not clear."""
-    mount("", target, flags=REMOUNT | BIND | READ_ONLY | flags)
+    mount("", target, flags=MS_REMOUNT | MS_BIND | MS_RDONLY | flags)
 
 
 def make_tree_read_only(target: str, flags: int = 0) -> None:
     """Makes a mount and all its submounts read-only, and sets the additional `flags` on them."""
-    attributes = struct.pack("=QQQQ", READ_ONLY | flags, 0, 0, 0)
-    if _libc.syscall(_MOUNT_SETATTR, -1, os.fsencode(target), _WHOLE_TREE, attributes, len(attributes)) == 0:
+    attributes = struct.pack("=QQQQ", MS_RDONLY | flags, 0, 0, 0)
+    if _libc.syscall(_MOUNT_SETATTR, -1, os.fsencode(target), _AT_RECURSIVE, attributes, len(attributes)) == 0:
         return
     for each in read_mounts():  # Linux before 5.12 has no mount_setattr
         if (each.path + "/").startswith(target + "/"):
@@ -153,7 +153,7 @@ def make_tree_read_only(target: str, flags: int = 0) -> None:
                     raise
 
 
-def change_root(directory: str, old: str) -> None:
+def pivot_root(directory: str, old: str) -> None:
     """Calls pivot_root to make a mounted directory the root. The old root moves to `old`, a directory in it."""
     _check(_libc.pivot_root(os.fsencode(directory), os.fsencode(directory + old)), directory)
     os.chdir("/")
@@ -161,21 +161,21 @@ def change_root(directory: str, old: str) -> None:
 
 def detach(target: str) -> None:
     """Unmounts a directory and everything mounted in it, as soon as it is no longer used."""
-    _check(_libc.umount2(os.fsencode(target), _DETACH), target)
+    _check(_libc.umount2(os.fsencode(target), _MNT_DETACH), target)
 
 
-def adopt_orphans() -> None:
+def set_child_subreaper() -> None:
     """Makes this process a subreaper, which adopts its orphaned descendants."""
-    _check(_libc.prctl(_SET_SUBREAPER, 1, 0, 0, 0))
+    _check(_libc.prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0))
 
 
-def give_up_mounting() -> None:
+def drop_admin_capabilities() -> None:
     """Drops CAP_SYS_ADMIN and CAP_SYS_PTRACE from the bounding set.
 
     After the next exec, this process can neither change mounts nor inspect processes that can.
     """
-    for capability in (_PTRACE, _ADMIN):
-        _check(_libc.prctl(_DROP_FROM_BOUNDING_SET, capability, 0, 0, 0))
+    for capability in (_CAP_SYS_PTRACE, _CAP_SYS_ADMIN):
+        _check(_libc.prctl(_PR_CAPBSET_DROP, capability, 0, 0, 0))
 
 
 def drop_host_capabilities() -> None:
@@ -183,16 +183,16 @@ def drop_host_capabilities() -> None:
 
     After the next exec, this process has no privileges over the host, such as its disks and network, even as root.
     """
-    for capability in set(range(64)) - _KEPT:
-        _libc.prctl(_DROP_FROM_BOUNDING_SET, capability, 0, 0, 0)  # fails for unprivileged users, who have none
+    for capability in set(range(64)) - _DEFAULT_CAPABILITIES:
+        _libc.prctl(_PR_CAPBSET_DROP, capability, 0, 0, 0)  # fails for unprivileged users, who have none
 
 
-def reject_new_privileges() -> None:
+def set_no_new_privs() -> None:
     """Sets no_new_privs, which disables setuid binaries such as `sudo`.
 
     Unprivileged users need it to restrict themselves.
     """
-    _check(_libc.prctl(_NO_NEW_PRIVILEGES, 1, 0, 0, 0))
+    _check(_libc.prctl(_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0))
 
 
 def can_restrict_writing() -> bool:
@@ -206,7 +206,11 @@ def can_restrict_signals() -> bool:
 
 
 def _landlock_version() -> int:
-    return int(_libc.syscall(_CREATE_RULESET, None, 0, _GET_VERSION)) if sys.platform == "linux" else 0
+    return (
+        int(_libc.syscall(_LANDLOCK_CREATE_RULESET, None, 0, _LANDLOCK_CREATE_RULESET_VERSION))
+        if sys.platform == "linux"
+        else 0
+    )
 
 
 def restrict_files(writable: Collection[int], readable: Iterable[int]) -> None:
@@ -218,17 +222,19 @@ def restrict_files(writable: Collection[int], readable: Iterable[int]) -> None:
     rights = struct.pack("=Q", _CHANGE_FILES | _CHANGE_DIRS | _READ_FILES)
     if can_restrict_signals():
         rights += struct.pack("=QQ", 0, _SCOPES)
-    rules = _libc.syscall(_CREATE_RULESET, rights, len(rights), 0)
+    rules = _libc.syscall(_LANDLOCK_CREATE_RULESET, rights, len(rights), 0)
     _check(rules)
     for descriptor in writable:
         directories = _CHANGE_DIRS if stat.S_ISDIR(os.fstat(descriptor).st_mode) else 0
         _allow(rules, descriptor, _CHANGE_FILES | directories | _READ_FILES)
     for descriptor in readable:
         _allow(rules, descriptor, _READ_FILES)
-    reject_new_privileges()
-    _check(_libc.syscall(_RESTRICT_SELF, rules, 0))
+    set_no_new_privs()
+    _check(_libc.syscall(_LANDLOCK_RESTRICT_SELF, rules, 0))
     os.close(rules)
 
 
 def _allow(rules: int, descriptor: int, rights: int) -> None:
-    _check(_libc.syscall(_ADD_RULE, rules, _BELOW_PATH, struct.pack("=Qi", rights, descriptor), 0))
+    _check(
+        _libc.syscall(_LANDLOCK_ADD_RULE, rules, _LANDLOCK_RULE_PATH_BENEATH, struct.pack("=Qi", rights, descriptor), 0)
+    )

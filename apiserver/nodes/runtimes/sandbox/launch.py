@@ -23,7 +23,7 @@ from typing import NamedTuple, NoReturn
 from apiserver.nodes.runtimes.sandbox import kernel
 from apiserver.nodes.runtimes.sandbox.owners import ignore_unknown_owners
 from apiserver.nodes.runtimes.sandbox.rootfs import Volume, change_root
-from apiserver.nodes.runtimes.sandbox.seccomp import leave_keyring
+from apiserver.nodes.runtimes.sandbox.seccomp import join_new_keyring
 
 
 class ProcessSpec(NamedTuple):
@@ -71,7 +71,7 @@ class LaunchFds(NamedTuple):
     error_pipe: int
 
 
-class Allowed(NamedTuple):
+class AllowedPaths(NamedTuple):
     """The files that a workload may use without namespaces.
 
     It can read all files except the paths in `hidden`. The open files and directories in `readable` and `writable` are
@@ -87,7 +87,7 @@ class Allowed(NamedTuple):
         return *self.writable, *self.readable
 
 
-def run(streams: LaunchFds, namespaces: dict[int, int], allowed: Allowed | None = None) -> NoReturn:
+def run(streams: LaunchFds, namespaces: dict[int, int], allowed: AllowedPaths | None = None) -> NoReturn:
     """Executes the ProcessSpec that `streams.spec` contains, in this process.
 
     Args:
@@ -104,16 +104,16 @@ def run(streams: LaunchFds, namespaces: dict[int, int], allowed: Allowed | None 
             _raise_oom_score(spec.oom_score)
         _take_streams(streams)
         if allowed is None:  # Otherwise the supervisor has already blocked keyrings.
-            leave_keyring()
+            join_new_keyring()
         sys.meta_path.clear()  # from now on, a container may have replaced the files of Python's modules
         for kinds, descriptor in namespaces.items():
-            kernel.enter(descriptor, kinds)
+            kernel.setns(descriptor, kinds)
         if spec.volumes is not None:
             change_root(spec.volumes, dict(spec.files), spec.hidden, read_only=spec.read_only)
         if spec.terminal:
             _take_terminal()
         if namespaces:
-            kernel.give_up_mounting()
+            kernel.drop_admin_capabilities()
         if allowed is not None:
             kernel.drop_host_capabilities()
             terminal = [0] if spec.terminal else []
@@ -212,7 +212,7 @@ def send_terminal(through: int) -> int:
 def _change_user(user: int, group: int) -> None:
     """Maps the UID and GID that the process sees. All other files appear to belong to `nobody`."""
     outer_user, outer_group = os.getuid(), os.getgid()
-    kernel.unshare(kernel.NEW_USERS)
+    kernel.unshare(kernel.CLONE_NEWUSER)
     for name, value in (
         ("setgroups", "deny"),
         ("uid_map", f"{user} {outer_user} 1"),

@@ -1,6 +1,6 @@
 """Mounts outside a container's root file system: tmpfs volumes, and what the host mounts later.
 
-The keeper stays in the host's mount namespace, where it has no privileges. If it left that namespace, it could not
+The init process stays in the host's mount namespace, where it has no privileges. If it left that namespace, it could not
 return. So child processes do all the work in other namespaces.
 """
 
@@ -45,11 +45,11 @@ def run_in_child(work: Callable[[], tuple[str, list[int]]]) -> tuple[str, list[i
     return result, files
 
 
-def open_processes() -> str:
+def mount_proc() -> str:
     """Mounts /proc for the processes of this PID namespace. Returns its path, which only this process can use."""
 
     def work() -> tuple[str, list[int]]:
-        kernel.unshare(kernel.NEW_MOUNTS)
+        kernel.unshare(kernel.CLONE_NEWNS)
         kernel.mount("proc", "/proc", "proc")
         return "", [os.open("/proc", os.O_RDONLY)]
 
@@ -80,9 +80,9 @@ class MemoryVolumes:
 
         def work() -> tuple[str, list[int]]:
             if existing is None:
-                kernel.unshare(kernel.NEW_MOUNTS)
+                kernel.unshare(kernel.CLONE_NEWNS)
             else:
-                kernel.enter(existing, kernel.NEW_MOUNTS)
+                kernel.setns(existing, kernel.CLONE_NEWNS)
             path = mount_memory(directory, options, sub_path)
             return path, [os.open("/proc/self/ns/mnt", os.O_RDONLY)] if existing is None else []
 
@@ -105,7 +105,7 @@ def bind(volume: str, sub_path: str, target: str) -> None:
     with open_beneath(volume, sub_path) as source:
         is_dir = stat.S_ISDIR(os.fstat(source).st_mode)
         with open_beneath("/", target, make="directory" if is_dir else "file") as mount_point:
-            kernel.mount(path_of(source), path_of(mount_point), flags=kernel.BIND | kernel.RECURSIVE)
+            kernel.mount(path_of(source), path_of(mount_point), flags=kernel.MS_BIND | kernel.MS_REC)
 
 
 def protect_new_mounts(directory: str, workloads: Collection[int], others: Collection[int | None]) -> None:
@@ -141,22 +141,22 @@ def protect_new_mounts(directory: str, workloads: Collection[int], others: Colle
     def work() -> tuple[str, list[int]]:
         writing = []
         for process, namespace, mounts in found:
-            kernel.enter(namespace, kernel.NEW_MOUNTS)
+            kernel.setns(namespace, kernel.CLONE_NEWNS)
             for mount in mounts:
                 try:
-                    kernel.make_read_only(mount.path, mount.flags | kernel.NO_DEVICES)
+                    kernel.make_read_only(mount.path, mount.flags | kernel.MS_NODEV)
                 except OSError as error:
                     if error.errno not in kernel.UNREACHABLE:  # it is unmounted already
                         writing.append(process)
         return json.dumps(writing), []
 
     for process in json.loads(run_in_child(work)[0]):
-        _kill_beside(process, directory, processes)
+        _kill_pid_namespace(process, directory, processes)
     for _, namespace, _ in found:
         os.close(namespace)
 
 
-def _kill_beside(process: int, directory: str, processes: Collection[int]) -> None:
+def _kill_pid_namespace(process: int, directory: str, processes: Collection[int]) -> None:
     """Kills all processes in the PID namespace of a process. The kernel kills any that remain along with PID 1."""
     with suppress(FileNotFoundError):
         namespace = os.stat(f"{directory}/{process}/ns/pid")
@@ -168,7 +168,7 @@ def _kill_beside(process: int, directory: str, processes: Collection[int]) -> No
 
 def _find_new_mounts(process: str) -> list[kernel.MountInfo]:
     mounts = kernel.read_mounts(process)
-    protected = {mount.number for mount in mounts if mount.is_slave and mount.flags & kernel.READ_ONLY}
+    protected = {mount.number for mount in mounts if mount.is_slave and mount.flags & kernel.MS_RDONLY}
     new = []
     for mount in mounts:  # a parent comes before its children
         if mount.is_slave and mount.parent in protected and mount.number not in protected:

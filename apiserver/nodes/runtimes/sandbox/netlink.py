@@ -10,36 +10,38 @@ import os
 import socket
 import struct
 
-_NEW_LINK = 16
-_NEW_ADDRESS = 20
-_DELETE_ADDRESS = 21
-_NEW_ROUTE = 24
+_RTM_NEWLINK = 16
+_RTM_NEWADDR = 20
+_RTM_DELADDR = 21
+_RTM_NEWROUTE = 24
 _CREATE_FLAGS = 0x1 | 0x4 | 0x400  # NLM_F_REQUEST, NLM_F_ACK, NLM_F_CREATE
-_UP = 1
-_NAME, _BRIDGE, _INFO, _NAMESPACE = 3, 10, 18, 28  # attributes of a link
-_INFO_KIND = 1
-_INFO_DATA = 2
-_INFO_PORT_KIND = 4
-_INFO_PORT_DATA = 5
-_PEER, _HAIRPIN = 1, 4  # attributes of a veth pair, and of a port of a bridge
-_ADDRESS, _LOCAL_ADDRESS = 1, 2
-_DESTINATION, _DEVICE, _GATEWAY = 1, 4, 5  # attributes of a route
+_IFF_UP = 1
+_IFLA_IFNAME, _IFLA_MASTER, _IFLA_LINKINFO, _IFLA_NET_NS_FD = 3, 10, 18, 28  # attributes of a link
+_IFLA_INFO_KIND = 1
+_IFLA_INFO_DATA = 2
+_IFLA_INFO_SLAVE_KIND = 4
+_IFLA_INFO_SLAVE_DATA = 5
+_VETH_INFO_PEER, _IFLA_BRPORT_MODE = 1, 4  # attributes of a veth pair, and of a port of a bridge
+_IFA_ADDRESS, _IFA_LOCAL = 1, 2
+_RTA_DST, _RTA_OIF, _RTA_GATEWAY = 1, 4, 5  # attributes of a route
 
 
 def create_bridge(name: str) -> None:
-    _change_link(0, _string(_NAME, name) + _attribute(_INFO, _string(_INFO_KIND, "bridge")))
+    _change_link(0, _string(_IFLA_IFNAME, name) + _attribute(_IFLA_LINKINFO, _string(_IFLA_INFO_KIND, "bridge")))
 
 
-def create_pair(name: str, bridge: str, namespace: int) -> None:
+def create_veth_pair(name: str, bridge: str, namespace: int) -> None:
     """Connects a network namespace to the bridge: the interface `name` here, `eth0` there.
 
     The bridge may send a frame back to its source (hairpin), so that a pod can reach itself through a Service.
     """
-    peer = _attribute(_PEER, _link(0) + _number(_NAMESPACE, namespace) + _string(_NAME, "eth0"))
-    info = _attribute(_INFO, _string(_INFO_KIND, "veth") + _attribute(_INFO_DATA, peer))
-    _change_link(0, _string(_NAME, name) + _number(_BRIDGE, socket.if_nametoindex(bridge)) + info, up=True)
-    hairpin = _attribute(_INFO_PORT_DATA, _attribute(_HAIRPIN, b"\1"))
-    _change_link(socket.if_nametoindex(name), _attribute(_INFO, _string(_INFO_PORT_KIND, "bridge") + hairpin))
+    peer = _attribute(_VETH_INFO_PEER, _link(0) + _number(_IFLA_NET_NS_FD, namespace) + _string(_IFLA_IFNAME, "eth0"))
+    info = _attribute(_IFLA_LINKINFO, _string(_IFLA_INFO_KIND, "veth") + _attribute(_IFLA_INFO_DATA, peer))
+    _change_link(0, _string(_IFLA_IFNAME, name) + _number(_IFLA_MASTER, socket.if_nametoindex(bridge)) + info, up=True)
+    hairpin = _attribute(_IFLA_INFO_SLAVE_DATA, _attribute(_IFLA_BRPORT_MODE, b"\1"))
+    _change_link(
+        socket.if_nametoindex(name), _attribute(_IFLA_LINKINFO, _string(_IFLA_INFO_SLAVE_KIND, "bridge") + hairpin)
+    )
 
 
 def set_up(name: str) -> None:
@@ -47,31 +49,32 @@ def set_up(name: str) -> None:
 
 
 def add_address(name: str, address: str, prefix_length: int) -> None:
-    _change_address(_NEW_ADDRESS, name, address, prefix_length)
+    _change_address(_RTM_NEWADDR, name, address, prefix_length)
 
 
 def remove_address(name: str, address: str, prefix_length: int) -> None:
-    _change_address(_DELETE_ADDRESS, name, address, prefix_length)
+    _change_address(_RTM_DELADDR, name, address, prefix_length)
 
 
 def _change_address(change: int, name: str, address: str, prefix_length: int) -> None:
     packed = socket.inet_aton(address)
     header = struct.pack("=BBBBI", socket.AF_INET, prefix_length, 0, 0, socket.if_nametoindex(name))
-    _request(change, header + _attribute(_ADDRESS, packed) + _attribute(_LOCAL_ADDRESS, packed))
+    _request(change, header + _attribute(_IFA_ADDRESS, packed) + _attribute(_IFA_LOCAL, packed))
 
 
 def add_route(destination: str, prefix_length: int, *, gateway: str = "", device: str = "") -> None:
     """Adds a route. A `prefix_length` of 0 means the default route."""
     header = struct.pack("=BBBBBBBBI", socket.AF_INET, prefix_length, 0, 0, 254, 3, 253 if device else 0, 1, 0)
-    target = _attribute(_DESTINATION, socket.inet_aton(destination)) if prefix_length else b""
-    interface = _number(_DEVICE, socket.if_nametoindex(device)) if device else b""
+    target = _attribute(_RTA_DST, socket.inet_aton(destination)) if prefix_length else b""
+    interface = _number(_RTA_OIF, socket.if_nametoindex(device)) if device else b""
     _request(
-        _NEW_ROUTE, header + target + interface + (_attribute(_GATEWAY, socket.inet_aton(gateway)) if gateway else b"")
+        _RTM_NEWROUTE,
+        header + target + interface + (_attribute(_RTA_GATEWAY, socket.inet_aton(gateway)) if gateway else b""),
     )
 
 
 def _change_link(index: int, attributes: bytes, *, up: bool = False) -> None:
-    _request(_NEW_LINK, _link(index, _UP if up else 0) + attributes)
+    _request(_RTM_NEWLINK, _link(index, _IFF_UP if up else 0) + attributes)
 
 
 def _link(index: int, flags: int = 0) -> bytes:

@@ -13,17 +13,17 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from apiserver.nodes.runtimes.sandbox.seccomp import (
-    ALLOW,
-    IF_EQUAL,
-    LOAD,
-    RETURN,
-    Step,
+    BPF_JEQ,
+    BPF_LOAD,
+    BPF_RET,
+    RET_ALLOW,
+    BpfInstruction,
     SyscallTable,
     find_syscall_table,
     install,
 )
 
-_SUCCEED = 0x00050000
+_RET_SUCCESS = 0x00050000
 """The seccomp action that skips the system call and returns 0."""
 _ARGUMENTS = 16
 """The offset of the arguments in struct seccomp_data. Each has 8 bytes, the low word first."""
@@ -43,19 +43,19 @@ def ignore_unknown_owners() -> None:
             install([*_build_filter(table, os.getgid())], table, _SPEC_ALLOW)
 
 
-def _build_filter(table: SyscallTable, group: int) -> Iterator[Step]:
-    yield LOAD, 0, 0, 4  # the architecture
-    yield IF_EQUAL, 1, 0, table.architecture
-    yield RETURN, 0, 0, ALLOW
+def _build_filter(table: SyscallTable, group: int) -> Iterator[BpfInstruction]:
+    yield BPF_LOAD, 0, 0, 4  # the architecture
+    yield BPF_JEQ, 1, 0, table.architecture
+    yield BPF_RET, 0, 0, RET_ALLOW
     for number, argument in table.owners.items():
-        yield LOAD, 0, 0, 0  # the system call number
-        yield IF_EQUAL, 0, 8, number
-        yield LOAD, 0, 0, _ARGUMENTS + 8 * argument
-        yield IF_EQUAL, 1, 0, 0  # root
-        yield IF_EQUAL, 0, 4, _UNCHANGED
-        yield LOAD, 0, 0, _ARGUMENTS + 8 * (argument + 1)
-        yield IF_EQUAL, 1, 0, group
-        yield IF_EQUAL, 0, 1, _UNCHANGED
-        yield RETURN, 0, 0, ALLOW
-        yield RETURN, 0, 0, _SUCCEED
-    yield RETURN, 0, 0, ALLOW
+        yield BPF_LOAD, 0, 0, 0  # the system call number
+        yield BPF_JEQ, 0, 8, number
+        yield BPF_LOAD, 0, 0, _ARGUMENTS + 8 * argument
+        yield BPF_JEQ, 1, 0, 0  # root
+        yield BPF_JEQ, 0, 4, _UNCHANGED
+        yield BPF_LOAD, 0, 0, _ARGUMENTS + 8 * (argument + 1)
+        yield BPF_JEQ, 1, 0, group
+        yield BPF_JEQ, 0, 1, _UNCHANGED
+        yield BPF_RET, 0, 0, RET_ALLOW
+        yield BPF_RET, 0, 0, _RET_SUCCESS
+    yield BPF_RET, 0, 0, RET_ALLOW

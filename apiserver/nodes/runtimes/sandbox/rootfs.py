@@ -108,7 +108,7 @@ def change_root(
     for path in hidden:
         if os.path.lexists(_HOST_ROOT + path):
             _hide(path, _HOST_ROOT + path)
-    kernel.make_tree_read_only(_HOST_ROOT, kernel.NO_DEVICES)
+    kernel.make_tree_read_only(_HOST_ROOT, kernel.MS_NODEV)
     kernel.detach(_LAYERS)  # mounts of its contents stay
     os.rmdir(_LAYERS)
     if read_only:
@@ -128,13 +128,13 @@ def _start_new_root() -> None:
 
     One tmpfs contains everything that the container writes, so that it can be measured.
     """
-    kernel.unshare(kernel.NEW_MOUNTS)
+    kernel.unshare(kernel.CLONE_NEWNS)
     kernel.mount("container", "/tmp", "tmpfs", options="mode=755")
     for directory in ("/tmp/root", "/tmp/root" + _HOST_ROOT, "/tmp/root" + _LAYERS, "/tmp/dev"):
         os.mkdir(directory)
-    kernel.mount("/tmp/root", "/tmp/root", flags=kernel.BIND)
-    kernel.change_root("/tmp/root", _HOST_ROOT)
-    kernel.mount(_HOST_ROOT + "/tmp", _LAYERS, flags=kernel.MOVE)
+    kernel.mount("/tmp/root", "/tmp/root", flags=kernel.MS_BIND)
+    kernel.pivot_root("/tmp/root", _HOST_ROOT)
+    kernel.mount(_HOST_ROOT + "/tmp", _LAYERS, flags=kernel.MS_MOVE)
     os.mkdir(_NEW_DIR)
     os.mknod(_NEW_FILE)
     _make_new_dirs()
@@ -144,7 +144,7 @@ def _make_new_dirs() -> None:
     for name in _NEW:
         os.mkdir("/" + name)
     kernel.mount("proc", "/proc", "proc")
-    kernel.mount(_LAYERS + "/dev", "/dev", flags=kernel.BIND)
+    kernel.mount(_LAYERS + "/dev", "/dev", flags=kernel.MS_BIND)
     for name in ("dev/shm", "run/lock"):
         os.mkdir("/" + name)
         os.chmod("/" + name, 0o1777)
@@ -167,12 +167,12 @@ def _protect_host(view: _View) -> None:
     own, sockets = (*view.overlays, "/dev", "/proc", "/run"), {*view.hidden, *filter(view.is_used, _find_sockets())}
     for path in own:
         with suppress(FileNotFoundError):  # the host has just deleted it
-            kernel.mount(path, _HOST_ROOT + path, flags=kernel.BIND)
+            kernel.mount(path, _HOST_ROOT + path, flags=kernel.MS_BIND)
     below_own = tuple(path + "/" for path in own)
     for path in sockets:
         if not path.startswith(below_own):
             with suppress(FileNotFoundError, NotADirectoryError, PermissionError):  # workloads cannot reach it either
-                kernel.mount("/dev/null", _HOST_ROOT + path, flags=kernel.BIND)
+                kernel.mount("/dev/null", _HOST_ROOT + path, flags=kernel.MS_BIND)
 
 
 def _hide(path: str, shown: str) -> None:
@@ -186,7 +186,7 @@ def _hide(path: str, shown: str) -> None:
             os.mkdir(source)
         elif path == shown and not os.path.lexists(path):  # the host may create it later
             os.close(os.open(path, os.O_CREAT | os.O_WRONLY, 0o600))
-        kernel.mount(source, shown, flags=kernel.BIND)
+        kernel.mount(source, shown, flags=kernel.MS_BIND)
 
 
 def _find_sockets() -> list[str]:
@@ -201,18 +201,18 @@ def _mount(volume: Volume) -> None:
     with open_beneath("/", volume.source) as source:
         is_dir = stat.S_ISDIR(os.fstat(source).st_mode)
         staging = _NEW_DIR if is_dir else _NEW_FILE
-        kernel.mount(path_of(source), staging, flags=kernel.BIND | kernel.RECURSIVE)
+        kernel.mount(path_of(source), staging, flags=kernel.MS_BIND | kernel.MS_REC)
     if volume.read_only:
         kernel.make_tree_read_only(staging)
     with open_beneath("/", volume.target, make="directory" if is_dir else "file") as target:
         if not volume.read_only and os.statvfs(path_of(target)).f_flag & os.ST_RDONLY:
             kernel.mount(
-                "", staging, flags=kernel.PRIVATE | kernel.RECURSIVE
+                "", staging, flags=kernel.MS_PRIVATE | kernel.MS_REC
             )  # This distinguishes it from what the host mounts there.
-        kernel.mount(staging, path_of(target), flags=kernel.MOVE)
+        kernel.mount(staging, path_of(target), flags=kernel.MS_MOVE)
 
 
-def _make_like(volume: Volume, path: str) -> None:
+def _make_mount_point(volume: Volume, path: str) -> None:
     """Makes an empty directory, or an empty file if the volume is a file."""
     if os.path.isdir(volume.source):
         os.makedirs(path, exist_ok=True)
@@ -294,7 +294,7 @@ class _View:
             os.makedirs(f"{directory}/{name}", exist_ok=True)
         for volume in self._volumes:  # this user may not write to the host's directories
             if volume.target.startswith(path + "/") and not os.path.lexists(_HOST_ROOT + volume.target):
-                _make_like(volume, f"{directory}/upper{volume.target.removeprefix(path)}")
+                _make_mount_point(volume, f"{directory}/upper{volume.target.removeprefix(path)}")
         if self._home.startswith(path + "/"):
             # The directories above the home directory may belong to other users, and the kernel would not copy them up.
             os.makedirs(f"{directory}/upper{os.path.dirname(self._home).removeprefix(path)}", exist_ok=True)

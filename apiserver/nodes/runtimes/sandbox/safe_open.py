@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Literal
 
-_LEADS_OUT = "leads out of its volume"
+_ESCAPES_VOLUME = "leads out of its volume"
 _MAX_LINKS = 40
 """The maximum number of symlinks to follow, as in the kernel."""
 
@@ -33,7 +33,7 @@ def resolve_beneath(directory: str, path: str) -> str:
     while names:
         name = names.pop()
         if name == ".." and not found:
-            raise PermissionError(errno.EPERM, _LEADS_OUT, path)
+            raise PermissionError(errno.EPERM, _ESCAPES_VOLUME, path)
         if name == "..":
             found.pop()
         elif name not in ("", "."):
@@ -63,7 +63,7 @@ def open_beneath(
     """
     names = [name for name in path.split("/") if name not in ("", ".")]
     if ".." in names:
-        raise PermissionError(errno.EPERM, _LEADS_OUT, path)
+        raise PermissionError(errno.EPERM, _ESCAPES_VOLUME, path)
     opened = os.open(directory, os.O_PATH)
     try:
         for position, name in enumerate(names):

@@ -21,7 +21,7 @@ from typing import NamedTuple
 
 from apiserver.nodes.runtimes.sandbox import kernel
 
-Step = tuple[int, int, int, int]
+BpfInstruction = tuple[int, int, int, int]
 """A BPF instruction: opcode, jump if true, jump if false, and operand."""
 
 
@@ -59,25 +59,25 @@ _TABLES = {
     "aarch64": SyscallTable(0xC00000B7, *_GENERIC),
     "riscv64": SyscallTable(0xC00000F3, *_GENERIC),
 }
-LOAD = 0x20
-IF_EQUAL = 0x15
-_IF_GREATER = 0x25
-RETURN = 0x06
-ALLOW = 0x7FFF0000
-_NOTIFY = 0x7FC00000
-_REJECT = 0x00050000 | errno.EPERM
-_UNKNOWN = 0x00050000 | errno.ENOSYS
+BPF_LOAD = 0x20
+BPF_JEQ = 0x15
+_BPF_JGT = 0x25
+BPF_RET = 0x06
+RET_ALLOW = 0x7FFF0000
+_RET_USER_NOTIF = 0x7FC00000
+_RET_EPERM = 0x00050000 | errno.EPERM
+_RET_ENOSYS = 0x00050000 | errno.ENOSYS
 _MAX_NUMBER = 0x3FFFFFFF
 """The largest native system call number. Larger ones belong to the x32 ABI."""
-_SET_FILTER, _NEW_LISTENER = 1, 8
-_RECEIVE = 0xC0502100
-_SEND = 0xC0182101
+_SET_MODE_FILTER, _NEW_LISTENER = 1, 8
+_IOCTL_NOTIF_RECV = 0xC0502100
+_IOCTL_NOTIF_SEND = 0xC0182101
 _REQUEST_BYTES = 80
-_RUN_CALL = 1
+_NOTIF_FLAG_CONTINUE = 1
 _JOIN_SESSION_KEYRING = 1
 
 
-def leave_keyring() -> None:
+def join_new_keyring() -> None:
     """Gives this process a new session keyring, without the keys of the session in which the cluster was started.
 
     If the user has too many keyrings, this process and its children cannot use the kernel's keys at all. Raises OSError.
@@ -88,18 +88,18 @@ def leave_keyring() -> None:
     except OSError as error:
         if error.errno == errno.ENOSYS:  # The kernel has no keyrings.
             return
-        _install_rules([(IF_EQUAL, number, _REJECT) for number in table.keys], table, 0)
+        _install_rules([(BPF_JEQ, number, _RET_EPERM) for number in table.keys], table, 0)
 
 
-def forbid_changing_others() -> int:
+def install_notify_filter() -> int:
     """Makes changes of rlimits and priorities, here and in children, subject to `handle_notifications`.
 
     It also blocks the kernel's keyrings, which all processes of a user share. Returns the descriptor for
     `handle_notifications`. Raises OSError.
     """
     table = find_syscall_table()
-    notified = [(IF_EQUAL, number, _NOTIFY) for number in (*table.limits, *table.groups)]
-    return _install_rules([*((IF_EQUAL, number, _REJECT) for number in table.keys), *notified], table, _NEW_LISTENER)
+    notified = [(BPF_JEQ, number, _RET_USER_NOTIF) for number in (*table.limits, *table.groups)]
+    return _install_rules([*((BPF_JEQ, number, _RET_EPERM) for number in table.keys), *notified], table, _NEW_LISTENER)
 
 
 def find_syscall_table() -> SyscallTable:
@@ -111,22 +111,24 @@ def find_syscall_table() -> SyscallTable:
 
 def _install_rules(rules: Sequence[tuple[int, int, int]], table: SyscallTable, flags: int) -> int:
     """Installs a filter from `rules` of the form (comparison, system call number, action)."""
-    steps = [
-        (LOAD, 0, 0, 4),  # the architecture
-        (IF_EQUAL, 1, 0, table.architecture),
-        (RETURN, 0, 0, _UNKNOWN),
-        (LOAD, 0, 0, 0),  # the number of the call
+    instructions = [
+        (BPF_LOAD, 0, 0, 4),  # the architecture
+        (BPF_JEQ, 1, 0, table.architecture),
+        (BPF_RET, 0, 0, _RET_ENOSYS),
+        (BPF_LOAD, 0, 0, 0),  # the number of the call
     ]
-    for comparison, number, action in ((_IF_GREATER, _MAX_NUMBER, _UNKNOWN), *rules):
-        steps += (comparison, 0, 1, number), (RETURN, 0, 0, action)
-    return install([*steps, (RETURN, 0, 0, ALLOW)], table, flags)
+    for comparison, number, action in ((_BPF_JGT, _MAX_NUMBER, _RET_ENOSYS), *rules):
+        instructions += (comparison, 0, 1, number), (BPF_RET, 0, 0, action)
+    return install([*instructions, (BPF_RET, 0, 0, RET_ALLOW)], table, flags)
 
 
-def install(steps: Sequence[Step], table: SyscallTable, flags: int) -> int:
+def install(instructions: Sequence[BpfInstruction], table: SyscallTable, flags: int) -> int:
     """Installs a filter for the system calls of this process and its children. Raises OSError."""
-    code = ctypes.create_string_buffer(b"".join(struct.pack("=HBBI", *step) for step in steps))
-    kernel.reject_new_privileges()
-    return kernel.call(table.seccomp, _SET_FILTER, flags, struct.pack("@HP", len(steps), ctypes.addressof(code)))
+    code = ctypes.create_string_buffer(b"".join(struct.pack("=HBBI", *step) for step in instructions))
+    kernel.set_no_new_privs()
+    return kernel.call(
+        table.seccomp, _SET_MODE_FILTER, flags, struct.pack("@HP", len(instructions), ctypes.addressof(code))
+    )
 
 
 def handle_notifications(listener: int, is_own: Callable[[int], bool]) -> None:
@@ -135,11 +137,11 @@ def handle_notifications(listener: int, is_own: Callable[[int], bool]) -> None:
     while True:
         request = bytearray(_REQUEST_BYTES)
         with suppress(FileNotFoundError):  # The calling process was killed.
-            fcntl.ioctl(listener, _RECEIVE, request)
+            fcntl.ioctl(listener, _IOCTL_NOTIF_RECV, request)
             id, _, _, number, _, _, *arguments = struct.unpack("=QIIiIQ6Q", request)
             is_allowed = _may_call(table, number, [argument & 0xFFFFFFFF for argument in arguments], is_own)
-            response = struct.pack("=QqiI", id, 0, *((0, _RUN_CALL) if is_allowed else (-errno.EPERM, 0)))
-            fcntl.ioctl(listener, _SEND, response)
+            response = struct.pack("=QqiI", id, 0, *((0, _NOTIF_FLAG_CONTINUE) if is_allowed else (-errno.EPERM, 0)))
+            fcntl.ioctl(listener, _IOCTL_NOTIF_SEND, response)
 
 
 def _may_call(table: SyscallTable, number: int, arguments: Sequence[int], is_own: Callable[[int], bool]) -> bool:

@@ -15,8 +15,8 @@ import threading
 from typing import NoReturn
 
 from apiserver.nodes.runtimes.sandbox import kernel
-from apiserver.nodes.runtimes.sandbox.launch import Allowed, LaunchFds, close_others, run
-from apiserver.nodes.runtimes.sandbox.seccomp import forbid_changing_others, handle_notifications
+from apiserver.nodes.runtimes.sandbox.launch import AllowedPaths, LaunchFds, close_others, run
+from apiserver.nodes.runtimes.sandbox.seccomp import handle_notifications, install_notify_filter
 
 KILL_ALL = signal.SIGQUIT
 _HANDLED = {signal.SIGCHLD, signal.SIGTERM, KILL_ALL}
@@ -25,18 +25,18 @@ _HANDLED = {signal.SIGCHLD, signal.SIGTERM, KILL_ALL}
 def main() -> NoReturn:
     """Runs the supervisor, which must be in its own session.
 
-    Its arguments are the descriptors `lifeline`, `spec` and `error_pipe` (see LaunchFds), and an `Allowed` as JSON.
+    Its arguments are the descriptors `lifeline`, `spec` and `error_pipe` (see LaunchFds), and an `AllowedPaths` as JSON.
     """
     lifeline, spec, error_pipe = map(int, sys.argv[1:4])
-    allowed = Allowed(*json.loads(sys.argv[4]))
+    allowed = AllowedPaths(*json.loads(sys.argv[4]))
     kept = lifeline, spec, error_pipe, *allowed.opened
     close_others(*kept)
     for descriptor in kept:
         os.set_inheritable(descriptor, False)
     if sys.platform == "linux":
-        kernel.adopt_orphans()
+        kernel.set_child_subreaper()
         try:
-            calls = forbid_changing_others()
+            calls = install_notify_filter()
         except OSError as error:  # for example, in a container whose manager intercepts system calls
             details = [error.errno, f"cannot keep it from changing other processes: {error.strerror}", ""]
             os.write(error_pipe, json.dumps(details).encode())

@@ -112,7 +112,7 @@ def compile_condition(expression: str, has_params: bool = False) -> Program:
     return compile_for(expression, variable_types(has_params=has_params), "bool")
 
 
-def find_problem(expression: str, has_params: bool = False) -> str:
+def find_compile_error(expression: str, has_params: bool = False) -> str:
     """Returns the compile error of a match condition, or "" if it compiles."""
     try:
         compile_condition(expression, has_params)

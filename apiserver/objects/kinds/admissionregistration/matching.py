@@ -10,7 +10,7 @@ from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import check_all, choice, each, label_name, too_many, unique
 from apiserver.objects.kinds.metadata import check_path_segment
 from apiserver.objects.kinds.selectors import label_selector
-from apiserver.objects.meta import Object, duplicate, invalid, missing, not_compiled, not_supported
+from apiserver.objects.meta import Object, compile_failure, duplicate, invalid, missing, not_supported
 
 FAILURE_POLICIES = enum("v1.FailurePolicyType")
 MATCH_POLICIES = enum("v1.MatchPolicyType")
@@ -112,10 +112,10 @@ def validate_conditions(conditions: list[Object], path: str, *, has_params: bool
         if is_blank(expression):
             causes.append(missing(f"{where}.expression"))
         else:
-            from apiserver.objects.kinds.admissionregistration.expressions import find_problem  # noqa: PLC0415 - CEL is slow to load
+            from apiserver.objects.kinds.admissionregistration.expressions import find_compile_error  # noqa: PLC0415 - CEL is slow to load
 
-            problem = find_problem(expression, has_params)
-            causes += [not_compiled(f"{where}.expression", expression, problem)] if problem else []
+            problem = find_compile_error(expression, has_params)
+            causes += [compile_failure(f"{where}.expression", expression, problem)] if problem else []
         if name in names:
             causes.append(duplicate(f"{where}.name", name))
         elif not name:

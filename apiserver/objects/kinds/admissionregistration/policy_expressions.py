@@ -14,7 +14,7 @@ from typing import Any
 
 from apiserver.errors import Cause
 from apiserver.objects.kinds.admissionregistration.expressions import compile_for, variable_types
-from apiserver.objects.meta import Object, not_compiled
+from apiserver.objects.meta import Object, compile_failure
 from apiserver.objects.meta.cel import (
     DYN,
     LIST,
@@ -86,7 +86,7 @@ class PolicyExpressions:
                 self._types[name] = declared_type(compiled.type)
             except ValueError as error:
                 self._types[name] = DYN
-                self.problems.append(not_compiled(f"spec.variables[{index}].expression", expression, str(error)))
+                self.problems.append(compile_failure(f"spec.variables[{index}].expression", expression, str(error)))
 
     def compile(self, expression: str, *wanted: str, has_authorizer: bool = True) -> Program:
         """Compiles an expression whose result type must be in `wanted`, if given.
@@ -103,7 +103,7 @@ class PolicyExpressions:
         try:
             self.compile(str(expression), *wanted, has_authorizer=has_authorizer)
         except ValueError as error:
-            return [not_compiled(path, str(expression), str(error))]
+            return [compile_failure(path, str(expression), str(error))]
         return []
 
 

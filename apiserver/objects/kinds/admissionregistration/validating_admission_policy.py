@@ -16,7 +16,7 @@ from apiserver.objects.kinds.admissionregistration.matching import (
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import choice, conditions, label_name, unique
 from apiserver.objects.kinds.strategy import empty_status, replace_only_status
-from apiserver.objects.kinds.tables import AGE, NAME, UNSET, Table, column, nested, slashed, table_of
+from apiserver.objects.kinds.tables import AGE, NAME, UNSET, Table, column, join_with_slashes, nested, table_of
 from apiserver.objects.meta import Object, invalid, missing
 
 _REASONS = ("Unauthorized", "Forbidden", "Invalid", "RequestEntityTooLarge")
@@ -111,7 +111,11 @@ def policy_table(title: str, field: str, description: str) -> Table:
         NAME,
         column(title, f"spec.{field}", type="integer", show=len, description=description),
         column(
-            "ParamKind", "spec.paramKind", None, show=slashed("apiVersion", "kind", missing=UNSET), description=kinds
+            "ParamKind",
+            "spec.paramKind",
+            None,
+            show=join_with_slashes("apiVersion", "kind", missing=UNSET),
+            description=kinds,
         ),
         AGE,
     )

@@ -10,7 +10,7 @@ from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import dns_subdomain, service_port
 from apiserver.objects.kinds.metadata import check_path_segment
 from apiserver.objects.kinds.strategy import USER_METADATA, replace_status, restore
-from apiserver.objects.kinds.tables import AGE, NAME, column, slashed, table_of
+from apiserver.objects.kinds.tables import AGE, NAME, column, join_with_slashes, table_of
 from apiserver.objects.meta import Object, check_dns1035_label, find_condition, invalid, missing, not_supported
 
 
@@ -107,7 +107,11 @@ RESOURCE = declare(
     table=table_of(
         NAME,
         column(
-            "Service", "spec.service", None, show=slashed("namespace", "name", missing="Local"), description=_SERVICE
+            "Service",
+            "spec.service",
+            None,
+            show=join_with_slashes("namespace", "name", missing="Local"),
+            description=_SERVICE,
         ),
         column("Available", _availability, description="Whether this service is available."),
         AGE,

@@ -9,8 +9,8 @@ from apiserver.errors import Cause
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import (
     at_most_100_percent,
+    immutable_fields,
     int_or_percent,
-    never_change,
     not_negative,
     percent_value,
 )
@@ -118,7 +118,7 @@ RESOURCE = declare(
     prepare_create=_prepare_create,
     prepare_update=_prepare_update,
     validate=_validate,
-    validate_update=never_change("spec.selector"),
+    validate_update=immutable_fields("spec.selector"),
     prepare_status_update=replace_status_with(_EMPTY_STATUS),
     validate_status=status_counts(
         "currentNumberScheduled", "numberMisscheduled", "desiredNumberScheduled", "numberReady", "observedGeneration",

@@ -9,8 +9,8 @@ from apiserver.errors import Cause, Causes, StatusError
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import (
     at_most_100_percent,
+    immutable_fields,
     int_or_percent,
-    never_change,
     none_negative,
     percent_value,
 )
@@ -118,7 +118,7 @@ RESOURCE = declare(
     generation_changed=_generation_changed,
     status_reset_fields={"f:spec": {}, "f:metadata": {"f:labels": {}}},
     validate=_validate,
-    validate_update=never_change("spec.selector"),
+    validate_update=immutable_fields("spec.selector"),
     validate_status=status_counts(
         "observedGeneration", "replicas", "updatedReplicas", "readyReplicas", "availableReplicas", "unavailableReplicas",
         "terminatingReplicas", "collisionCount",

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from apiserver.errors import Cause
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.fields import never_change, none_negative
+from apiserver.objects.kinds.fields import immutable_fields, none_negative
 from apiserver.objects.kinds.pod_template.template import default_pod_template
 from apiserver.objects.kinds.resource import ScalePaths
 from apiserver.objects.kinds.strategy import initial_status, replace_status_with
@@ -58,7 +58,7 @@ RESOURCE = declare(
     defaults=_default,
     prepare_create=prepare_create,
     validate=_validate,
-    validate_update=never_change("spec.selector"),
+    validate_update=immutable_fields("spec.selector"),
     prepare_status_update=prepare_status_update,
     validate_status=validate_status,
     warn=warnings_for_template(names_pods=True),

@@ -13,7 +13,18 @@ from apiserver.objects.kinds.fields import POSITIVE, each, needs
 from apiserver.objects.kinds.metadata import check_path_segment
 from apiserver.objects.kinds.selectors import label_selector
 from apiserver.objects.kinds.strategy import initial_status
-from apiserver.objects.kinds.tables import AGE, NAME, NONE, UNKNOWN, UNSET, column, nested, shortened, slashed, table_of
+from apiserver.objects.kinds.tables import (
+    AGE,
+    NAME,
+    NONE,
+    UNKNOWN,
+    UNSET,
+    column,
+    join_with_slashes,
+    nested,
+    table_of,
+    truncated_list,
+)
 from apiserver.objects.kinds.workloads import status_counts
 from apiserver.objects.meta import Object, forbidden, invalid, missing, not_supported, parse_quantity
 
@@ -187,7 +198,7 @@ def _format_metrics(hpa: Object) -> str:
         _format_metric(metric, observed[index] if index < len(observed) else {})
         for index, metric in enumerate(nested(hpa, "spec").get("metrics") or ())
     ]
-    return shortened(metrics, NONE, _SHOWN_METRICS, ", ")
+    return truncated_list(metrics, NONE, _SHOWN_METRICS, ", ")
 
 
 def _format_metric(metric: Object, observed: Object) -> str:
@@ -220,7 +231,7 @@ RESOURCE = declare(
     tracks_generation=True,
     table=table_of(
         NAME,
-        column("Reference", "spec.scaleTargetRef", {}, show=slashed("kind", "name")),
+        column("Reference", "spec.scaleTargetRef", {}, show=join_with_slashes("kind", "name")),
         column("Targets", _format_metrics),
         column("MinPods", "spec.minReplicas", UNSET, show=str),
         column("MaxPods", "spec.maxReplicas", 0),

@@ -107,12 +107,12 @@ def _validate_status(request: Object, old: Object) -> Causes:
             yield forbidden("status.conditions", f'updates may not add a condition of type "{kind}"')
     certificate = nested(request, "status").get("certificate")
     if certificate and certificate != nested(old, "status").get("certificate"):
-        problem = _certificate_problem(b64decode(certificate).decode(errors="replace"))
+        problem = _certificate_error(b64decode(certificate).decode(errors="replace"))
         if problem:
             yield invalid("status.certificate", "<certificate data>", problem)
 
 
-def _certificate_problem(pem: str) -> str:
+def _certificate_error(pem: str) -> str:
     """Returns the error in a PEM certificate chain, or "" if it is valid."""
     from apiserver.objects.kinds.certificates.x509 import find_certificate, pem_blocks  # noqa: PLC0415 - cryptography is slow to load
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from apiserver.errors import Cause
 from apiserver.objects.kinds.certificates.signers import validate_signer
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.fields import never_change
+from apiserver.objects.kinds.fields import immutable_fields
 from apiserver.objects.kinds.resource import field_reader
 from apiserver.objects.kinds.tables import NAME, NONE, column, nested, table_of
 from apiserver.objects.meta import Object, check_dns1123_subdomain, invalid, too_long
@@ -69,5 +69,5 @@ RESOURCE = declare(
     unconditional_update=False,
     check_name=lambda name: [],  # depends on the signer
     validate=_validate,
-    validate_update=never_change("spec.signerName"),
+    validate_update=immutable_fields("spec.signerName"),
 )

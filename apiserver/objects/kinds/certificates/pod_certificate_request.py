@@ -12,7 +12,7 @@ from base64 import b64decode
 from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.certificates.signers import validate_signer
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.fields import check_all, conditions, never_change
+from apiserver.objects.kinds.fields import check_all, conditions, immutable_fields
 from apiserver.objects.kinds.resource import field_reader
 from apiserver.objects.kinds.strategy import default_fields, empty_status, replace_only_status
 from apiserver.objects.kinds.tables import NAME, column, format_labels, nested, table_of
@@ -182,6 +182,6 @@ RESOURCE = declare(
     prepare_create=empty_status,
     prepare_status_update=replace_only_status,
     validate=_validate,
-    validate_update=never_change("spec"),
+    validate_update=immutable_fields("spec"),
     validate_status=_validate_status,
 )

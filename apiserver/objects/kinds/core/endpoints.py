@@ -11,7 +11,7 @@ from apiserver.objects.kinds.discovery.endpoint_slice import is_api_server_endpo
 from apiserver.objects.kinds.fields import choice, dns_label, dns_subdomain, ip, label_name, optional, port_number
 from apiserver.objects.kinds.pod_template.containers import PROTOCOLS
 from apiserver.objects.kinds.strategy import set_missing
-from apiserver.objects.kinds.tables import AGE, NAME, column, shortened, table_of
+from apiserver.objects.kinds.tables import AGE, NAME, column, table_of, truncated_list
 from apiserver.objects.meta import INVALID_IP, Object, check_dns1123_label, invalid, missing
 
 
@@ -61,7 +61,7 @@ def _addresses(endpoints: Object) -> str:
             found += [f"{host}:{port.get('port')}" for port in subset["ports"] for host in hosts]
         else:
             found += addresses
-    return shortened(found)
+    return truncated_list(found)
 
 
 RESOURCE = declare(

@@ -21,7 +21,7 @@ from apiserver.objects.kinds.pod_template.volumes import default_volume_source
 from apiserver.objects.kinds.resource_lists import round_quantities
 from apiserver.objects.kinds.selectors import DEPRECATED_LABELS, node_selector, warnings_for_node_term
 from apiserver.objects.kinds.strategy import initial_status, set_missing
-from apiserver.objects.kinds.tables import AGE, NAME, UNSET, column, slashed, table_of, wide
+from apiserver.objects.kinds.tables import AGE, NAME, UNSET, column, join_with_slashes, table_of, wide
 from apiserver.objects.meta import (
     Object,
     check_dns1123_subdomain,
@@ -169,7 +169,7 @@ RESOURCE = declare(
         column("Access Modes", "spec.accessModes", show=format_access_modes),
         column("Reclaim Policy", "spec.persistentVolumeReclaimPolicy"),
         column("Status", format_phase),
-        column("Claim", "spec.claimRef", None, show=slashed("namespace", "name")),
+        column("Claim", "spec.claimRef", None, show=join_with_slashes("namespace", "name")),
         column("StorageClass", storage_class_of, description="StorageClass of the pv"),
         column("VolumeAttributesClass", "spec.volumeAttributesClassName", UNSET),
         column("Reason", "status.reason"),

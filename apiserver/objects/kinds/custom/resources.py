@@ -88,7 +88,7 @@ def declare_custom(crd: Object) -> list[Resource]:
         "storage_prefix": f"/registry/{group}/{plural}",
         "short_names": tuple(names.get("shortNames") or ()),
         "categories": tuple(names.get("categories") or ()),
-        "own_list_kind": names.get("listKind") or f"{names['kind']}List",
+        "custom_list_kind": names.get("listKind") or f"{names['kind']}List",
         "verbs": ALL_VERBS,
         "tracks_generation": True,
         "unconditional_update": False,
@@ -173,7 +173,7 @@ def _declare_version(
         field_labels=_field_labels(version.get("selectableFields") or []),
         own_type=lambda: rules.type,
         openapi_schema=rules.source,
-        hub=HubConversion(hub, to_hub, from_hub, has_own_rules=True),
+        hub=HubConversion(hub, to_hub, from_hub, has_own_strategy=True),
         versions=versions,
         **common,
     )

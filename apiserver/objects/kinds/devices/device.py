@@ -12,7 +12,7 @@ from decimal import Decimal
 from typing import Any
 
 from apiserver.errors import Cause, Causes
-from apiserver.objects.kinds.devices.rules import all_different, binding_conditions, bounded, qualified_name, taint
+from apiserver.objects.kinds.devices.rules import binding_conditions, bounded, no_duplicates, qualified_name, taint
 from apiserver.objects.kinds.fields import NOT_NEGATIVE, POSITIVE, dns_label, too_many
 from apiserver.objects.meta import (
     SEMVER,
@@ -116,7 +116,7 @@ def _values(values: Any, default: str, capacity: Decimal, shown: str, path: str)
             if quantity > capacity:
                 why = f"option is larger than capacity value: {shown}"
                 causes.append(invalid(f"{path}[{index}]", values[index], why))
-        causes += all_different((format(quantity.normalize(), "f") for quantity in quantities), path)
+        causes += no_duplicates((format(quantity.normalize(), "f") for quantity in quantities), path)
     if parse_quantity(default) not in quantities[:MAX_VALUES]:
         causes.append(invalid(path, default, _NOT_VALID))
     return causes

@@ -23,10 +23,10 @@ from apiserver.objects.kinds.devices.claim_spec import (
 )
 from apiserver.objects.kinds.devices.rules import (
     MAX_CONFIGURATIONS,
-    all_different,
     binding_conditions,
     bounded,
     default_tolerations,
+    no_duplicates,
     pool_name,
     raw_object,
     toleration,
@@ -37,7 +37,7 @@ from apiserver.objects.kinds.fields import (
     csi_driver,
     dns_label,
     each,
-    never_change,
+    immutable_fields,
     too_many,
     unchanged,
 )
@@ -93,7 +93,7 @@ def _validate_status(claim: Object, old: Object) -> list[Cause]:
     allocated = set(map(device_id, claim_devices(claim)))
     devices = status.get("devices")
     causes += each(devices, "status.devices", lambda device, where: _device_status(device, where, allocated))
-    causes += all_different(map(device_id, devices or ()), "status.devices")
+    causes += no_duplicates(map(device_id, devices or ()), "status.devices")
     if reserved and allocation is None:
         causes.append(forbidden(path, "may not be specified when `allocated` is not set"))
     elif claim["metadata"].get("deletionTimestamp") and any(
@@ -205,7 +205,7 @@ RESOURCE = declare(
     prepare_create=empty_status,
     prepare_status_update=_prepare_status_update,
     validate=lambda claim: validate_claim(nested(claim, "spec"), "spec"),
-    validate_update=never_change("spec"),
+    validate_update=immutable_fields("spec"),
     validate_status=_validate_status,
     effort=lambda claim: claim_effort(nested(claim, "spec")),
 )

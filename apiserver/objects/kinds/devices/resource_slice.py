@@ -12,7 +12,7 @@ from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.devices.device import counters, validate_device
 from apiserver.objects.kinds.devices.rules import bounded, pool_name
-from apiserver.objects.kinds.fields import POSITIVE, csi_driver, dns_label, dns_subdomain, never_change
+from apiserver.objects.kinds.fields import POSITIVE, csi_driver, dns_label, dns_subdomain, immutable_fields
 from apiserver.objects.kinds.resource import field_reader
 from apiserver.objects.kinds.selectors import node_selector
 from apiserver.objects.kinds.tables import AGE, NAME, column, nested, table_of
@@ -151,6 +151,6 @@ RESOURCE = declare(
     defaults=_default,
     stamp=_stamp,
     validate=_validate,
-    validate_update=never_change("spec.pool.name", "spec.driver", "spec.nodeName"),
+    validate_update=immutable_fields("spec.pool.name", "spec.driver", "spec.nodeName"),
     warn=_warn,
 )

@@ -11,7 +11,7 @@ from typing import Any
 
 from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.fields import choice, csi_driver, dns_subdomain, each, label_name, label_value, too_many
-from apiserver.objects.meta import Object, duplicate, encode, forbidden, invalid, missing, not_compiled, too_long
+from apiserver.objects.meta import Object, compile_failure, duplicate, encode, forbidden, invalid, missing, too_long
 from apiserver.objects.placement import MAX_SELECTOR_COST, device_selector
 
 MAX_SELECTORS = 32
@@ -47,10 +47,10 @@ def bounded(
     if len(items or ()) > limit:
         return [too_many(path, len(items or ()), limit)]
     causes = each(items, path, check)
-    return causes if key is None else [*causes, *all_different(map(key, items or ()), path)]
+    return causes if key is None else [*causes, *no_duplicates(map(key, items or ()), path)]
 
 
-def all_different(keys: Iterable[Hashable], path: str) -> Causes:
+def no_duplicates(keys: Iterable[Hashable], path: str) -> Causes:
     seen: set[Hashable] = set()
     for index, key in enumerate(keys):
         if key in seen:
@@ -110,7 +110,7 @@ def _selector(selector: Object, path: str) -> list[Cause]:
     try:
         compiled = device_selector(expression)
     except ValueError as error:
-        return [not_compiled(where, expression, str(error))]
+        return [compile_failure(where, expression, str(error))]
     return [forbidden(where, "too complex, exceeds cost limit")] if compiled.cost > MAX_SELECTOR_COST else []
 
 
@@ -170,8 +170,8 @@ def binding_conditions(device: Object, path: str) -> Causes:
         where = f"{path}.{field}"
         yield from bounded(device.get(field), where, MAX_BINDING_CONDITIONS, lambda name, at: label_name(name, at))
     wanted, failures = device.get("bindingConditions") or (), device.get("bindingFailureConditions") or ()
-    yield from all_different(wanted, f"{path}.bindingConditions")
-    yield from all_different(failures, f"{path}.bindingFailureConditions")
+    yield from no_duplicates(wanted, f"{path}.bindingConditions")
+    yield from no_duplicates(failures, f"{path}.bindingFailureConditions")
     for index, name in enumerate(failures):
         if name in wanted:
             why = "bindingFailureConditions must not overlap with bindingConditions"

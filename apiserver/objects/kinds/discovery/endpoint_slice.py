@@ -12,17 +12,17 @@ from apiserver.objects.kinds.fields import (
     choice,
     dns_label,
     dns_subdomain,
+    immutable_fields,
     ip,
     label_name,
     label_value,
-    never_change,
     optional,
     too_many,
     unique,
 )
 from apiserver.objects.kinds.pod_template.containers import PROTOCOLS
 from apiserver.objects.kinds.strategy import spec_changed
-from apiserver.objects.kinds.tables import AGE, NAME, UNSET, column, shortened, table_of
+from apiserver.objects.kinds.tables import AGE, NAME, UNSET, column, table_of, truncated_list
 from apiserver.objects.meta import Object, check_dns1123_label, invalid, missing
 
 _ADDRESS_TYPES = enum("v1.AddressType")
@@ -105,11 +105,11 @@ def _validate_endpoint(endpoint: Object, path: str, address_type: str, is_api_se
 
 
 def _format_ports(ports: list[Object]) -> str:
-    return shortened([str(port["port"]) if port.get("port") is not None else "*" for port in ports], UNSET)
+    return truncated_list([str(port["port"]) if port.get("port") is not None else "*" for port in ports], UNSET)
 
 
 def _format_addresses(endpoints: list[Object]) -> str:
-    return shortened([address for endpoint in endpoints for address in endpoint.get("addresses") or ()], UNSET)
+    return truncated_list([address for endpoint in endpoints for address in endpoint.get("addresses") or ()], UNSET)
 
 
 RESOURCE = declare(
@@ -125,5 +125,5 @@ RESOURCE = declare(
     defaults=_default,
     generation_changed=_generation_changed,
     validate=_validate,
-    validate_update=never_change("addressType"),
+    validate_update=immutable_fields("addressType"),
 )

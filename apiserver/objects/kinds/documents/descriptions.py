@@ -56,7 +56,7 @@ def _definitions() -> dict[str, Any]:
     return read.get("$defs") or read.get("definitions") or {}
 
 
-def are_installed() -> bool:
+def has_descriptions() -> bool:
     return bool(_definitions())
 
 

@@ -117,7 +117,7 @@ def _document(resources: tuple[Resource, ...]) -> OpenApiDocument:
 
 def _compute_digest(resources: tuple[Resource, ...]) -> str:
     """Returns the hash of everything that a document depends on."""
-    hashed = hashlib.sha512(orjson.dumps([_FORMAT_VERSION, table()["kubernetes"], descriptions.are_installed()]))
+    hashed = hashlib.sha512(orjson.dumps([_FORMAT_VERSION, table()["kubernetes"], descriptions.has_descriptions()]))
     for each in resources:
         inputs = [
             each.group, each.version, each.plural, each.kind, each.list_kind, each.schema_name, each.namespaced,

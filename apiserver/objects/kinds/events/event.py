@@ -92,7 +92,7 @@ RESOURCE = declare(
     "events.k8s.io/v1 events",
     create_on_update=True,
     is_garbage_collected=False,
-    hub=HubConversion(CORE_EVENTS, _to_core, _from_core, has_own_rules=True),
+    hub=HubConversion(CORE_EVENTS, _to_core, _from_core, has_own_strategy=True),
     defaults=_default,
     validate=_validate,
     validate_change=_validate_change,

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from apiserver.errors import Cause
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.fields import dns_subdomain, domain_path, never_change
+from apiserver.objects.kinds.fields import dns_subdomain, domain_path, immutable_fields
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, column, table_of
 from apiserver.objects.meta import Object, forbidden, missing, not_supported, too_long
 
@@ -71,5 +71,5 @@ RESOURCE = declare(
     tracks_generation=True,
     defaults=_default,
     validate=_validate,
-    validate_update=never_change("spec.controller"),
+    validate_update=immutable_fields("spec.controller"),
 )

@@ -7,14 +7,14 @@ from __future__ import annotations
 
 from apiserver.errors import Cause
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.fields import check_all, never_change
+from apiserver.objects.kinds.fields import check_all, immutable_fields
 from apiserver.objects.kinds.strategy import default_spec
 from apiserver.objects.kinds.tables import NAME, NONE, column, nested, table_of
-from apiserver.objects.meta import Object, check_dns1123_subdomain, ip_problem, missing
+from apiserver.objects.meta import Object, check_dns1123_subdomain, ip_error, missing
 
 
 def _check_name(name: str) -> list[str]:
-    problem = ip_problem(name, is_canonical=True)
+    problem = ip_error(name, is_canonical=True)
     return [problem] if problem else []
 
 
@@ -49,5 +49,5 @@ RESOURCE = declare(
     check_name=_check_name,
     defaults=default_spec,
     validate=_validate,
-    validate_update=never_change("spec.parentRef"),
+    validate_update=immutable_fields("spec.parentRef"),
 )

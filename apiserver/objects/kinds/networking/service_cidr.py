@@ -10,7 +10,7 @@ from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import unchanged
 from apiserver.objects.kinds.strategy import default_spec, empty_status, replace_only_status
 from apiserver.objects.kinds.tables import AGE, NAME, column, nested, table_of
-from apiserver.objects.meta import Object, cidr_problem, invalid, missing, parse_cidr
+from apiserver.objects.meta import Object, cidr_error, invalid, missing, parse_cidr
 
 
 def _validate(service_cidr: Object) -> list[Cause]:
@@ -22,7 +22,7 @@ def _validate(service_cidr: Object) -> list[Cause]:
     causes: list[Cause] = []
     versions = []
     for index, value in enumerate(cidrs):
-        problem = cidr_problem(value, is_canonical=True)
+        problem = cidr_error(value, is_canonical=True)
         if problem:
             causes.append(invalid(f"spec.cidrs[{index}]", value, problem))
         else:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from apiserver.errors import Causes
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.fields import needs, never_change
+from apiserver.objects.kinds.fields import immutable_fields, needs
 from apiserver.objects.kinds.metadata import validate_labels
 from apiserver.objects.kinds.pod_template.placement import validate_tolerations
 from apiserver.objects.kinds.pod_template.resources import validate_resources
@@ -39,6 +39,6 @@ RESOURCE = declare(
     unconditional_update=False,
     create_on_update=True,
     validate=_validate,
-    validate_update=never_change("handler"),
+    validate_update=immutable_fields("handler"),
     warn=_warn,
 )

@@ -28,7 +28,7 @@ from apiserver.objects.meta import (
     not_supported,
     parse_quantity,
 )
-from apiserver.objects.placement import HUGE_PAGES, POD_RESOURCES, is_native, resource_list_of, sum_amounts
+from apiserver.objects.placement import HUGE_PAGES, POD_RESOURCES, is_native, resource_list_of, sum_container_quantities
 
 
 def default_pod_resources(spec: Object) -> None:
@@ -37,7 +37,7 @@ def default_pod_resources(spec: Object) -> None:
     requests, limits = dict(resources.get("requests") or {}), dict(resources.get("limits") or {})
     if not requests and not limits:
         return
-    requested, limited = sum_amounts(spec, "requests"), sum_amounts(spec, "limits")
+    requested, limited = sum_container_quantities(spec, "requests"), sum_container_quantities(spec, "limits")
     for name, amount in limited.items():
         if name.startswith(HUGE_PAGES) and name not in requests:  # huge pages are never overcommitted
             limits.setdefault(name, _format(name, amount))
@@ -84,7 +84,7 @@ def validate_pod_resources(spec: Object, path: str, claims: tuple[str, ...]) -> 
     causes += _check_requirements(resources, path, claims, _pod_resource_name)
     for field, is_checked in (("requests", lambda name: True), ("limits", lambda name: name.startswith(HUGE_PAGES))):
         given = resources.get(field) or {}
-        for name, amount in sum_amounts(spec, field).items():
+        for name, amount in sum_container_quantities(spec, field).items():
             if name in given and is_checked(name) and amount > parse_quantity(given[name]):
                 why = f"must be greater than or equal to aggregate container {field} of {_format(name, amount)}"
                 causes.append(invalid(f"{path}.{field}[{name}]", given[name], why))

@@ -12,7 +12,7 @@ from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import dns_subdomain, needs
 from apiserver.objects.kinds.metadata import check_path_segment
 from apiserver.objects.kinds.strategy import set_missing
-from apiserver.objects.kinds.tables import AGE, NAME, column, slashed, table_of, wide
+from apiserver.objects.kinds.tables import AGE, NAME, column, join_with_slashes, table_of, wide
 from apiserver.objects.meta import Object, invalid, missing, not_supported
 
 _GROUP = "rbac.authorization.k8s.io"
@@ -76,7 +76,7 @@ def _names_of(kind: str) -> Callable[[list[Object]], str]:
 
 TABLE = table_of(
     NAME,
-    column("Role", "roleRef", {}, show=slashed("kind", "name")),
+    column("Role", "roleRef", {}, show=join_with_slashes("kind", "name")),
     AGE,
     *(
         wide(f"{kind}s", "subjects", show=_names_of(kind), description=f"{kind}s in the roleBinding")

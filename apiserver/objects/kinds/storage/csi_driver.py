@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from apiserver.errors import Causes
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.fields import choice, never_change, unique
+from apiserver.objects.kinds.fields import choice, immutable_fields, unique
 from apiserver.objects.kinds.strategy import default_fields
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, UNSET, column, joined, table_of
 from apiserver.objects.meta import Object, check_dns1123_subdomain, invalid, missing, not_supported
@@ -78,7 +78,7 @@ RESOURCE = declare(
     ),
     validate=_validate,
     warn=_warn,
-    validate_update=never_change(
+    validate_update=immutable_fields(
         "spec.attachRequired", "spec.volumeLifecycleModes", "spec.serviceAccountTokenInSecrets"
     ),
 )

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from apiserver.errors import Causes
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.fields import dns_subdomain, never_change, quantity
+from apiserver.objects.kinds.fields import dns_subdomain, immutable_fields, quantity
 from apiserver.objects.kinds.selectors import label_selector
 from apiserver.objects.kinds.tables import NAME, UNSET, column, table_of
 from apiserver.objects.meta import Object
@@ -26,5 +26,5 @@ RESOURCE = declare(
     table=table_of(NAME, column("StorageClassName", "storageClassName"), column("Capacity", "capacity", UNSET)),
     unconditional_update=False,
     validate=_validate,
-    validate_update=never_change("nodeTopology", "storageClassName"),
+    validate_update=immutable_fields("nodeTopology", "storageClassName"),
 )

@@ -8,7 +8,7 @@ from __future__ import annotations
 from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import enum
-from apiserver.objects.kinds.fields import choice, frozen, label_name, unchanged, unique
+from apiserver.objects.kinds.fields import choice, forbid_change, label_name, unchanged, unique
 from apiserver.objects.kinds.selectors import deprecated_label_warning
 from apiserver.objects.kinds.strategy import default_fields
 from apiserver.objects.kinds.tables import AGE, NAME, Cell, column, name_of, table_of
@@ -61,7 +61,7 @@ def validate_parameters(given: Object) -> list[Cause]:
 def _validate_update(storage_class: Object, old: Object) -> Causes:
     for field in ("parameters", "provisioner", "reclaimPolicy"):
         now, before = storage_class.get(field) or None, old.get(field) or None
-        yield from frozen(now, field, before, f"updates to {field} are forbidden.")
+        yield from forbid_change(now, field, before, f"updates to {field} are forbidden.")
     yield from unchanged(storage_class.get("volumeBindingMode"), "volumeBindingMode", old.get("volumeBindingMode"))
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from apiserver.errors import Cause
 from apiserver.objects.kinds.core.persistent_volume import validate_inline_volume
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.fields import csi_driver, dns_subdomain, never_change
+from apiserver.objects.kinds.fields import csi_driver, dns_subdomain, immutable_fields
 from apiserver.objects.kinds.strategy import default_fields, initial_status, replace_only_status
 from apiserver.objects.kinds.tables import AGE, NAME, column, nested, table_of
 from apiserver.objects.meta import Object, forbidden, missing, too_long
@@ -52,5 +52,5 @@ RESOURCE = declare(
     prepare_create=initial_status({"attached": False}),
     prepare_status_update=replace_only_status,
     validate=_validate,
-    validate_update=never_change("spec"),
+    validate_update=immutable_fields("spec"),
 )

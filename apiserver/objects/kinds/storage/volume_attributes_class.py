@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from apiserver.errors import Cause
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.fields import frozen, label_name
+from apiserver.objects.kinds.fields import forbid_change, label_name
 from apiserver.objects.kinds.storage.storage_class import name_and_default, validate_parameters
 from apiserver.objects.kinds.tables import AGE, column, table_of
 from apiserver.objects.meta import Object, missing
@@ -25,7 +25,9 @@ def _validate_update(attributes_class: Object, old: Object) -> list[Cause]:
     return [
         cause
         for field in ("driverName", "parameters")
-        for cause in frozen(attributes_class.get(field), field, old.get(field), f"updates to {field} are forbidden.")
+        for cause in forbid_change(
+            attributes_class.get(field), field, old.get(field), f"updates to {field} are forbidden."
+        )
     ]
 
 

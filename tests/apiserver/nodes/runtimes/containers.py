@@ -42,9 +42,9 @@ def make_account() -> int:
 
 async def _mount_below_var_lib() -> None:
     """Mounts something below /var/lib, as Docker and buildah do, where only this thread and its processes see it."""
-    kernel.unshare(kernel.NEW_MOUNTS)
-    kernel.mount("none", "/", flags=kernel.PRIVATE | kernel.RECURSIVE)
-    kernel.mount("/var/lib/dpkg", "/var/lib/dpkg", flags=kernel.BIND)
+    kernel.unshare(kernel.CLONE_NEWNS)
+    kernel.mount("none", "/", flags=kernel.MS_PRIVATE | kernel.MS_REC)
+    kernel.mount("/var/lib/dpkg", "/var/lib/dpkg", flags=kernel.MS_BIND)
 
 
 class SharedContainerd:

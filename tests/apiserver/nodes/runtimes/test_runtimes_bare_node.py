@@ -245,7 +245,7 @@ async def test_workloads_change_the_limits_and_priorities_only_of_their_own_proc
 
 HANDLED_BY_ANOTHER = """
 import asyncio, threading
-from apiserver.nodes.runtimes.sandbox.seccomp import handle_notifications, forbid_changing_others
+from apiserver.nodes.runtimes.sandbox.seccomp import handle_notifications, install_notify_filter
 from apiserver.nodes.runtimes.node_network import BareNode, ProcessSpec, StdioFds
 async def main():
     node = BareNode()
@@ -255,7 +255,7 @@ async def main():
     except OSError as error:
         print(error.strerror)
     await node.close()
-calls = forbid_changing_others()
+calls = install_notify_filter()
 threading.Thread(target=handle_notifications, args=(calls, lambda process: True), daemon=True).start()
 asyncio.run(main())
 """

@@ -516,9 +516,9 @@ async def test_closing_exec_kills_its_command(pods):
     assert await attached.wait() == 137
 
 
-@pytest.mark.parametrize("shares_processes", [False, True])
-async def test_a_command_is_killed_with_its_container(pods, shares_processes):
-    await pods.open(shares_processes=shares_processes)
+@pytest.mark.parametrize("shares_pid_namespace", [False, True])
+async def test_a_command_is_killed_with_its_container(pods, shares_pid_namespace):
+    await pods.open(shares_pid_namespace=shares_pid_namespace)
     container = await pods.start("sleep", "1000")
     attached = await pods.runtime.exec(container, ["sh", "-c", "echo up; exec sleep 1000"])
     assert await attached.stdout.readline() == b"up\n"

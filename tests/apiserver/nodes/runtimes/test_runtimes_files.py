@@ -82,10 +82,10 @@ class NodeOnFakeHost(NodeNamespace):
     def _command(self) -> list[str]:
         return [*self._machine.enter, *super()._command()]
 
-    def signal_keeper(self, number: int) -> None:
-        assert self._keeper is not None
-        (keeper,) = Path(f"/proc/{self._keeper.pid}/task/{self._keeper.pid}/children").read_text().split()
-        os.kill(int(keeper), number)
+    def signal_init(self, number: int) -> None:
+        assert self._init_process is not None
+        (init_pid,) = Path(f"/proc/{self._init_process.pid}/task/{self._init_process.pid}/children").read_text().split()
+        os.kill(int(init_pid), number)
 
 
 @pytest.fixture
@@ -254,18 +254,18 @@ time.sleep(1000)
 """
 
 
-@pytest.mark.parametrize("shares_processes", [False, True])
+@pytest.mark.parametrize("shares_pid_namespace", [False, True])
 async def test_a_workload_that_writes_to_a_new_mount_before_it_is_protected_is_killed(
-    machine: FakeHost, pods: Pods, node: NodeOnFakeHost, shares_processes: bool
+    machine: FakeHost, pods: Pods, node: NodeOnFakeHost, shares_pid_namespace: bool
 ):
-    await pods.open(shares_processes=shares_processes)
+    await pods.open(shares_pid_namespace=shares_pid_namespace)
     writer = await pods.start("sh", "-c", 'python3 -S -c "$0" & wait', WRITE)
-    node.signal_keeper(signal.SIGSTOP)  # so that the workload is faster
+    node.signal_init(signal.SIGSTOP)  # so that the workload is faster
     machine.run("mkdir /opt/one/stick; mount -t tmpfs -o mode=777 stick /opt/one/stick")
     await pods.ready(writer)
-    node.signal_keeper(signal.SIGCONT)
+    node.signal_init(signal.SIGCONT)
     assert (await pods.end(writer)).exit_code == 137
-    while shares_processes and (await pods.runtime.list_sandboxes())[0].is_ready:
+    while shares_pid_namespace and (await pods.runtime.list_sandboxes())[0].is_ready:
         await pods.changed()  # all processes of the pod are killed with PID 1
 
 

@@ -39,7 +39,7 @@ class Processes:
         self._node = node
 
     async def start(
-        self, *command: str, pod: str = "", beside: int = 0, **fields
+        self, *command: str, pod: str = "", container_of: int = 0, **fields
     ) -> tuple[RunningProcess, asyncio.StreamReader]:
         reader = asyncio.StreamReader()
         output, end = os.pipe()
@@ -49,7 +49,9 @@ class Processes:
         null = os.open(os.devnull, os.O_RDWR)
         try:
             wanted = ProcessSpec([*command], ENV, **fields)
-            return await self._node.start_process(wanted, StdioFds(null, end, 2), pod=pod, beside=beside), reader
+            return await self._node.start_process(
+                wanted, StdioFds(null, end, 2), pod=pod, container_of=container_of
+            ), reader
         finally:
             os.close(end)
             os.close(null)
@@ -245,7 +247,7 @@ async def test_workloads_of_the_node_can_use_an_http_proxy(node, processes):
         server.write_eof()
         return await asyncio.open_connection(sock=near)
 
-    proxy = await open_http_proxy(node, connect, beyond="")
+    proxy = await open_http_proxy(node, connect, upstream_proxy="")
     read = f"""
 from urllib.request import ProxyHandler, build_opener
 print(build_opener(ProxyHandler({{"http": "{proxy}"}})).open("http://registry.test:5000/v2/").read().decode())

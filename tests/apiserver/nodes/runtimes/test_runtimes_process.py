@@ -81,7 +81,7 @@ async def test_pods_of_several_nodes_can_use_the_same_host_port(node, tmp_path):
 
 
 async def test_containers_can_share_their_processes(pods, node):
-    sandbox = await pods.open(shares_processes=True)
+    sandbox = await pods.open(shares_pid_namespace=True)
     await pods.end(await pods.start("sh", "-c", "echo first", name="first"))
     await pods.ready(await pods.start("sh", "-c", "echo ready; exec tail -f /dev/null"))
     await pods.end(await pods.start("sh", "-c", "cat /proc/[0-9]*/comm", name="other"))
@@ -96,7 +96,7 @@ async def test_a_pod_without_its_first_process_is_removed(pods, node, monkeypatc
 
     monkeypatch.setattr(node, "start_process", reject)
     with pytest.raises(RuntimeFailure, match="first process"):
-        await pods.open(shares_processes=True)
+        await pods.open(shares_pid_namespace=True)
     assert await pods.runtime.list_sandboxes() == []
 
 

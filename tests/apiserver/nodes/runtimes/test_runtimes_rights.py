@@ -56,7 +56,7 @@ async def test_a_privileged_container_has_all_privileges(pods):
 async def test_privileges_can_be_reduced(pods):
     await pods.open()
     reduced = Security(
-        allows_more_privileges=False, seccomp=SecurityProfile("RuntimeDefault"), dropped_capabilities=["ALL"]
+        allows_privilege_escalation=False, seccomp=SecurityProfile("RuntimeDefault"), dropped_capabilities=["ALL"]
     )
     found = await rights(pods, reduced)
     assert (found["NoNewPrivs"], found["Seccomp"], int(found["CapEff"], 16)) == ("1", "2", 0)
@@ -83,6 +83,6 @@ async def test_host_users_false_is_rejected_without_a_user_namespace(pods, user)
     """containerd 1.6 cannot give a pod a user namespace. A rootless node has one for all of its pods."""
     if user == 0:
         with pytest.raises(RuntimeFailure, match="runtime does not support user namespaces"):
-            await pods.open(needs_own_users=True)
+            await pods.open(needs_user_namespace=True)
     else:
-        await pods.open(needs_own_users=True)
+        await pods.open(needs_user_namespace=True)

@@ -28,7 +28,7 @@ POD = {
 
 
 class Process:
-    """A process of the host, with the interface of apiserver.nodes.runtimes.Attached."""
+    """A process of the host, with the interface of apiserver.nodes.runtimes.AttachedStreams."""
 
     def __init__(self, process: asyncio.subprocess.Process) -> None:
         assert process.stdout and process.stdin

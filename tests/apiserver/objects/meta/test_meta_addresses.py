@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from apiserver.objects.meta import cidr_problem, ip_problem
+from apiserver.objects.meta import cidr_error, ip_error
 
 NO_IP = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)"
 NO_CIDR = "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)"
@@ -25,7 +25,7 @@ NO_CIDR = "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)"
     ],
 )
 def test_addresses(text: str, problem: str):
-    assert ip_problem(text) == problem
+    assert ip_error(text) == problem
 
 
 @pytest.mark.parametrize(
@@ -45,9 +45,9 @@ def test_addresses(text: str, problem: str):
     ],
 )
 def test_networks(text: str, problem: str):
-    assert cidr_problem(text) == problem
+    assert cidr_error(text) == problem
 
 
 def test_the_canonical_form_is_required_in_newer_kinds():
-    assert ip_problem("2001:DB8::1", is_canonical=True) == 'must be in canonical form ("2001:db8::1")'
-    assert cidr_problem("2001:DB8::/32", is_canonical=True) == 'must be in canonical form ("2001:db8::/32")'
+    assert ip_error("2001:DB8::1", is_canonical=True) == 'must be in canonical form ("2001:db8::1")'
+    assert cidr_error("2001:DB8::/32", is_canonical=True) == 'must be in canonical form ("2001:db8::/32")'

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from apiserver.errors import StatusError
 from apiserver.objects.meta import Types
-from apiserver.objects.meta.apply_merge import find_problems
+from apiserver.objects.meta.apply_merge import find_schema_errors
 from apiserver.objects.meta.compare import compare
 from apiserver.objects.meta.field_set import set_of_path, union
 from apiserver.objects.meta.managed_fields import (
@@ -528,6 +528,6 @@ def test_labels_of_long_names_are_not_cached():
 
 def test_problems_below_long_keys_are_shortened():
     config = {"spec": {"groups": [{"name": "n" * 100_000, **{f"other{number}": 1 for number in range(200)}}]}}
-    problems = find_problems(SHAPE, config)
+    problems = find_schema_errors(SHAPE, config)
     assert len(problems) == 100
     assert max(map(len, problems)) < 1100

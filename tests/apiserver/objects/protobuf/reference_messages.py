@@ -159,16 +159,16 @@ def _set_schema_or(message: Any, value: Any, zeros: bool) -> None:
         fill(message.schema, schema, value, zeros=zeros)
 
 
-def add_zeros(name: str, obj: dict[str, Any]) -> dict[str, Any]:
+def add_zero_values(name: str, obj: dict[str, Any]) -> dict[str, Any]:
     """A copy of an object with zeros for missing fields whose zeros the decoder drops, except inside lists and maps."""
     made = orjson.loads(orjson.dumps(obj))
     for field in fields_of(name):
         if field.inline:
-            made = {**add_zeros(field.type, obj), **made}
+            made = {**add_zero_values(field.type, obj), **made}
         elif field.drops_zero and field.type != "bytes":
             made.setdefault(field.name, {"string": "", "boolean": False}.get(field.type, 0))
         elif field.name in made and field.type in messages():
-            made[field.name] = add_zeros(field.type, made[field.name])
+            made[field.name] = add_zero_values(field.type, made[field.name])
     return made
 
 

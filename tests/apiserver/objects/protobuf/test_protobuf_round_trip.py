@@ -43,7 +43,7 @@ def test_round_trip(name: str, seed: int):
 
     # The decoder for JSON gives the same object, even if the JSON has zeros for missing fields.
     if name in types():
-        assert decode_typed(with_zeros := reference.add_zeros(name, obj), find_type(name)) == []
+        assert decode_typed(with_zeros := reference.add_zero_values(name, obj), find_type(name)) == []
         assert with_zeros == obj
 
     as_go_writes = reference.new_message(name)

@@ -6,7 +6,7 @@ from itertools import count
 from typing import Any, NamedTuple
 
 from apiserver.scheduler.device_errors import DeviceRejection
-from apiserver.scheduler.devices import DeviceChoice, DeviceInventory, DeviceNeeds, DevicesInUse, allocate
+from apiserver.scheduler.devices import DeviceChoice, DeviceInventory, DevicesInUse, PodDeviceRequests, allocate
 
 Object = dict[str, Any]
 DRIVER = "gpu.example.com"
@@ -79,7 +79,7 @@ class Cluster:
             self.inventory.set_slice(each)
 
     def find(self, *claims: Object, node: str = "a", **labels: str) -> DeviceChoice | DeviceRejection:
-        return allocate(DeviceNeeds(claims, self.inventory), Node(node, labels), self.inventory, self.in_use)
+        return allocate(PodDeviceRequests(claims, self.inventory), Node(node, labels), self.inventory, self.in_use)
 
     def allocate(self, *claims: Object, node: str = "a", **labels: str) -> list[Object] | str:
         """Allocates the claims. Returns their allocations, or the reason why they do not fit."""

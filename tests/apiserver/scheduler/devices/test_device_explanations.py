@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from apiserver.scheduler.devices import DeviceNeeds, explain
+from apiserver.scheduler.devices import PodDeviceRequests, explain
 from tests.apiserver.scheduler.devices.cluster import Cluster, Node, Object, claim, device, first_of, pool, request
 
 LARGE = 'device.attributes["gpu.example.com"].model == "large"'
@@ -10,7 +10,7 @@ TAINT = {"key": "broken", "effect": "NoSchedule"}
 
 
 def why(cluster: Cluster, *claims: Object) -> list[str]:
-    return explain(DeviceNeeds(claims, cluster.inventory), Node("a", {}), cluster.inventory, cluster.in_use)
+    return explain(PodDeviceRequests(claims, cluster.inventory), Node("a", {}), cluster.inventory, cluster.in_use)
 
 
 def test_each_obstacle_is_counted():

@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from apiserver.scheduler.device_errors import DeviceAllocationError, DeviceRejection
-from apiserver.scheduler.devices import DeviceInventory, DeviceNeeds, DevicesInUse, allocate
+from apiserver.scheduler.devices import DeviceInventory, DevicesInUse, PodDeviceRequests, allocate
 from tests.apiserver.scheduler.devices import reference
 from tests.apiserver.scheduler.devices.cluster import (
     Node,
@@ -201,7 +201,7 @@ class Comparison:
         except reference.InvalidInputError:
             expected = "error"
         try:
-            found = allocate(DeviceNeeds(claims, self.inventory), Node(node, labels), self.inventory, self.in_use)
+            found = allocate(PodDeviceRequests(claims, self.inventory), Node(node, labels), self.inventory, self.in_use)
         except DeviceAllocationError as error:
             assert expected == "error" or "timed out" in str(error)  # the reference has no limit
             return None

@@ -67,9 +67,9 @@ def test_administrators_are_not_limited():
     limits = InFlight(0, 0)
     assert limits.try_enter(request("POST", user=LOOPBACK_USER)) == ""
     admin = request("POST", user=User("admin", groups=(MASTERS,)))
-    admin.gate = SimpleNamespace(is_open=False)
+    admin.auth = SimpleNamespace(is_open=False)
     assert limits.try_enter(admin) == ""
-    admin.gate = SimpleNamespace(is_open=True)
+    admin.auth = SimpleNamespace(is_open=True)
     assert limits.try_enter(admin) is None, "not limited, although everybody is an administrator on this server"
 
 
@@ -80,7 +80,7 @@ NODE = User("system:node:n", groups=("system:nodes",))
 
 def put(path: str, user: User, agent: str = "") -> Request:
     sent = Request("PUT", path, {}, {"user-agent": agent}, b"", user)
-    sent.gate = SimpleNamespace(is_open=user is UNSECURED_USER)
+    sent.auth = SimpleNamespace(is_open=user is UNSECURED_USER)
     return sent
 
 

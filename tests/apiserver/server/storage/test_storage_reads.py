@@ -221,7 +221,7 @@ async def test_the_cache_relists_if_the_store_has_lost_its_data(kv, store, store
 
 
 async def test_waiting_for_a_revision_ends_with_its_timeout(store_watch, cache):
-    waiting = asyncio.create_task(store_watch.reach(10**9, 0.05))
+    waiting = asyncio.create_task(store_watch.wait_for_revision(10**9, 0.05))
     await asyncio.sleep(0)
     assert await waiting is False
 
@@ -331,7 +331,7 @@ async def test_reads_that_wait_for_the_store_are_served_when_its_watch_is_restar
 
 
 async def test_a_read_that_waits_for_a_revision_does_not_restart_a_stopped_watch(store_watch, cache):
-    read = asyncio.create_task(store_watch.reach(cache.revision + 100))
+    read = asyncio.create_task(store_watch.wait_for_revision(cache.revision + 100))
     await asyncio.sleep(0)
     await store_watch.stop()
     with pytest.raises(StatusError) as error:

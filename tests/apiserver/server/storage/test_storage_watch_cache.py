@@ -59,7 +59,7 @@ async def test_old_objects_are_compressed_here_and_in_the_store(store, cache, kv
 
 async def test_objects_are_freed_when_the_store_gets_another_state(store, cache, store_watch):
     created = await store.create("ns", "a", value("a"))
-    await store_watch.reach(created.revision)
+    await store_watch.wait_for_revision(created.revision)
     reference = weakref.ref(cache.find("ns", "a"))
     assert reference() is not None
     await store_watch.restart()

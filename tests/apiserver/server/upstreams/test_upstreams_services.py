@@ -60,14 +60,14 @@ async def test_an_external_name_is_used_as_the_host():
     service = {"spec": {"type": "ExternalName", "externalName": "api.example.com"}}
     assert (await _addresses(service).resolve("shop", "web", 8443)).url == "https://api.example.com:8443"
     with pytest.raises(StatusError, match="no service port 8443 found"):  # users must not reach other hosts
-        await _addresses(service).resolve("shop", "web", 8443, only_inside=True)
+        await _addresses(service).resolve("shop", "web", 8443, only_in_cluster=True)
 
 
 async def test_users_do_not_reach_endpoints_with_host_names():
     addresses = _addresses(_service(), {**_slice({"addresses": ["localhost"]}), "addressType": "FQDN"})
     assert (await addresses.resolve("shop", "web")).url == "https://localhost:8443"
     with pytest.raises(StatusError, match="no endpoints available"):
-        await addresses.resolve("shop", "web", only_inside=True)
+        await addresses.resolve("shop", "web", only_in_cluster=True)
 
 
 @pytest.mark.parametrize(

@@ -244,7 +244,7 @@ def test_a_second_crd_for_a_kind_is_not_served():
         body = created(make_crd(plural=plural, names={"kind": "Widget"}))
         body["status"] = accept_names(body, Names(), NOW)
         resources += declare_custom(body)
-    joined = catalog.joined_by(resources)
+    joined = catalog.with_custom_resources(resources)
     assert [each.plural for each in joined.resources("ex.io")] == ["widgets"]
     assert len(joined.resources("apps")) == len(catalog.resources("apps"))
 

@@ -40,7 +40,7 @@ def write_schema(schemas: Path, version: str, description: str) -> None:
 def test_descriptions_come_from_the_nearest_version(schemas: Path):
     for version, description in (("1.25.0", "old"), ("1.37.0", "right"), ("1.38.0", "new")):
         write_schema(schemas, version, description)
-    assert descriptions.are_installed()
+    assert descriptions.has_descriptions()
     assert descriptions.describe("io.k8s.api.core.v1.Pod") == "right"
     assert descriptions.describe("io.k8s.api.core.v1.Pod", "spec") == "right: spec"
     assert descriptions.describe("io.k8s.api.core.v1.Pod", "other") == ""
@@ -49,5 +49,5 @@ def test_descriptions_come_from_the_nearest_version(schemas: Path):
 
 def test_descriptions_are_empty_without_schemas(schemas: Path):
     schemas.mkdir()
-    assert not descriptions.are_installed()
+    assert not descriptions.has_descriptions()
     assert descriptions.describe("io.k8s.api.core.v1.Pod") == ""

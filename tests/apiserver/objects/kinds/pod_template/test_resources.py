@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from apiserver.objects.kinds.pod_template.resources import default_pod_resources
-from apiserver.objects.placement import pod_amounts, pod_requests
+from apiserver.objects.placement import pod_quantities, pod_requests
 from tests.apiserver.objects.kinds.cases import validation
 
 test_validation = validation("""
@@ -61,7 +61,7 @@ def test_a_large_init_container_before_a_sidecar():
         "containers": [_container({"cpu": "1"})],
     }
     assert pod_requests(spec) == {"cpu": 5000}
-    assert pod_amounts(spec, "requests") == {"cpu": "5"}
+    assert pod_quantities(spec, "requests") == {"cpu": "5"}
 
 
 def test_requests_of_the_pod_replace_the_sum_of_its_containers():
@@ -98,4 +98,4 @@ def test_many_containers_and_resources_are_summed_in_linear_time():
     containers = [{"name": f"c{number}"} for number in range(3000)]
     requests = {f"example.com/{number}": "1Ki" for number in range(15_000)}
     spec = {"containers": [*containers, {"name": "last", "resources": {"requests": requests}}]}
-    assert pod_amounts(spec, "requests") == requests
+    assert pod_quantities(spec, "requests") == requests

@@ -35,7 +35,7 @@ TOKEN_VOLUME_PREFIX = "kube-api-access-"
 PVC_SOURCES = ("persistentVolumeClaim", "ephemeral")
 
 
-class PodNeeds:
+class PodReferenceChecker:
     """Checks what pods reference. It reads ResourceClaims with `client` and all other objects from `sources`."""
 
     def __init__(self, client: Client, sources: Sources) -> None:

@@ -18,7 +18,7 @@ from typing import NamedTuple, Protocol
 from apiserver.objects.meta import offload
 from apiserver.server.storage import EncodedLines, SharedChunks, Stored, end_of_chunk
 
-LONG_BYTES = 1024 * 1024
+CHUNKED_LIST_BYTES = 1024 * 1024
 """The size of the stored objects above which a list is sent in chunks."""
 
 Encode = Callable[[Sequence[Stored]], Awaitable[bytes]]
@@ -42,7 +42,7 @@ class _StreamSink(Protocol):
     def finish(self) -> None: ...
 
 
-class LongList:
+class ChunkedList:
     """A chunked list response (a BodyStream). `shared` caches the chunks under `key`, for other readers of the list."""
 
     def __init__(
@@ -82,8 +82,8 @@ class LongList:
         self._items = ()
 
 
-class CompressedList(LongList):
-    """A LongList that is compressed with gzip at level 1, as in kube-apiserver."""
+class CompressedList(ChunkedList):
+    """A ChunkedList that is compressed with gzip at level 1, as in kube-apiserver."""
 
     async def initial(self) -> AsyncIterator[EncodedLines]:
         compressor = zlib.compressobj(1, zlib.DEFLATED, zlib.MAX_WBITS | 16)

@@ -1,6 +1,6 @@
-"""The keeper: the init process of a node, which creates sockets and pod networks and starts workloads.
+"""The init process of a node, which creates sockets and pod networks and starts workloads.
 
-It is PID 1 of the node's PID namespace. When its parent exits, even by SIGKILL, the keeper reads EOF on its request socket
+It is PID 1 of the node's PID namespace. When its parent exits, even by SIGKILL, the init process reads EOF on its request socket
 and exits too, and the kernel kills everything in the namespace.
 
 With the runtime `process`, it stays in the host's mount namespace. With a copy, file systems would stay in use
@@ -32,7 +32,7 @@ from apiserver.nodes.runtimes.sandbox.mounts import (
     MemoryVolumes,
     bind,
     mount_memory,
-    open_processes,
+    mount_proc,
     protect_new_mounts,
 )
 from apiserver.nodes.runtimes.sandbox.safe_open import resolve_beneath
@@ -41,10 +41,10 @@ from apiserver.nodes.runtimes.sandbox.usage import read_own_memory, read_usage, 
 BRIDGE = "pods0"
 MAX_MESSAGE_BYTES = 65536
 MAX_DESCRIPTORS = 8
-_POD_NAMESPACES = {"net": kernel.NEW_NETWORK, "uts": kernel.NEW_HOSTNAME, "ipc": kernel.NEW_IPC}
+_POD_NAMESPACES = {"net": kernel.CLONE_NEWNET, "uts": kernel.CLONE_NEWUTS, "ipc": kernel.CLONE_NEWIPC}
 
 
-class Keeper:
+class NodeInit:
     """The state of a node's init process. `has_mounts` means that it has its own mount namespace."""
 
     def __init__(self, requests: socket.socket, *, has_mounts: bool) -> None:
@@ -54,7 +54,7 @@ class Keeper:
         self._pods: dict[str, dict[int, int]] = {}
         self._workloads: set[int] = set()
         self._has_mounts = has_mounts
-        self._processes = "/proc" if has_mounts else open_processes()
+        self._processes = "/proc" if has_mounts else mount_proc()
         self._memory_volumes = MemoryVolumes()
         self._interfaces = 0
 
@@ -98,7 +98,7 @@ class Keeper:
 
         Without `address`, the pod shares the node's network.
         """
-        kernel.unshare(kernel.NEW_HOSTNAME | kernel.NEW_IPC | (kernel.NEW_NETWORK if address else 0))
+        kernel.unshare(kernel.CLONE_NEWUTS | kernel.CLONE_NEWIPC | (kernel.CLONE_NEWNET if address else 0))
         try:
             socket.sethostname(hostname)
             self._pods[pod] = _open_namespaces()
@@ -106,7 +106,7 @@ class Keeper:
                 netlink.set_up("lo")
                 for name, value in {"net.ipv4.ip_unprivileged_port_start": "0", **settings}.items():
                     _write("/proc/sys/" + name.replace(".", "/"), value)
-                self._connect(self._pods[pod][kernel.NEW_NETWORK])
+                self._connect(self._pods[pod][kernel.CLONE_NEWNET])
                 netlink.add_address("eth0", address, prefix_length)
                 netlink.set_up("eth0")
                 netlink.add_route("0.0.0.0", 0, gateway=gateway)
@@ -117,34 +117,34 @@ class Keeper:
             _enter(self._own)
 
     def _connect(self, network: int) -> None:
-        kernel.enter(self._own[kernel.NEW_NETWORK], kernel.NEW_NETWORK)
+        kernel.setns(self._own[kernel.CLONE_NEWNET], kernel.CLONE_NEWNET)
         self._interfaces += 1
-        netlink.create_pair(f"pod{self._interfaces}", BRIDGE, network)
-        kernel.enter(network, kernel.NEW_NETWORK)
+        netlink.create_veth_pair(f"pod{self._interfaces}", BRIDGE, network)
+        kernel.setns(network, kernel.CLONE_NEWNET)
 
     def do_remove_pod(self, pod: str) -> None:
         """Closes the pod's namespace descriptors. The kernel removes its network when its last workload has exited."""
         for descriptor in self._pods.pop(pod, {}).values():
             os.close(descriptor)
 
-    def do_start(self, pod: str, within: int, *streams: int) -> int:
+    def do_start(self, pod: str, pid_namespace_of: int, *streams: int) -> int:
         """Starts a workload in a pod, or in the node's own namespaces if `pod` is "". Returns its PID.
 
-        It becomes PID 1 of a new PID namespace, or joins the PID namespace of the process `within`.
+        It becomes PID 1 of a new PID namespace, or joins the PID namespace of the process `pid_namespace_of`.
         """
         if not pod:
             return self._fork(LaunchFds(*streams), {})
-        if within:
-            return self._fork_in(within, LaunchFds(*streams), self._namespaces(pod))
-        kernel.unshare(kernel.NEW_PROCESSES)
+        if pid_namespace_of:
+            return self._fork_in(pid_namespace_of, LaunchFds(*streams), self._namespaces(pod))
+        kernel.unshare(kernel.CLONE_NEWPID)
         try:
             return self._fork(LaunchFds(*streams), self._namespaces(pod))
         finally:
-            kernel.enter(self._own_processes, kernel.NEW_PROCESSES)
+            kernel.setns(self._own_processes, kernel.CLONE_NEWPID)
 
     def _namespaces(self, pod: str) -> dict[int, int]:
         mounts = self._memory_volumes.namespace
-        return self._pods[pod] if mounts is None else {**self._pods[pod], kernel.NEW_MOUNTS: mounts}
+        return self._pods[pod] if mounts is None else {**self._pods[pod], kernel.CLONE_NEWNS: mounts}
 
     def do_join(self, process: int, *streams: int) -> int:
         """Starts a workload beside another one, in all of its namespaces."""
@@ -156,12 +156,12 @@ class Keeper:
         Without `namespaces`, it joins all namespaces of that process.
         """
         self._check(process)
-        target = kernel.open_process(process)
+        target = kernel.pidfd_open(process)
         try:
-            kernel.enter(target, kernel.NEW_PROCESSES)
-            return self._fork(streams, namespaces or {sum(_POD_NAMESPACES.values()) | kernel.NEW_MOUNTS: target})
+            kernel.setns(target, kernel.CLONE_NEWPID)
+            return self._fork(streams, namespaces or {sum(_POD_NAMESPACES.values()) | kernel.CLONE_NEWNS: target})
         finally:
-            kernel.enter(self._own_processes, kernel.NEW_PROCESSES)
+            kernel.setns(self._own_processes, kernel.CLONE_NEWPID)
             os.close(target)
 
     def _fork(self, streams: LaunchFds, namespaces: dict[int, int]) -> int:
@@ -236,14 +236,14 @@ class Keeper:
     def serve_socket(self, sockets: socket.socket) -> None:
         pod, family, kind = json.loads(sockets.recv(MAX_MESSAGE_BYTES))
         try:
-            kernel.enter((self._pods[pod] if pod else self._own)[kernel.NEW_NETWORK], kernel.NEW_NETWORK)
+            kernel.setns((self._pods[pod] if pod else self._own)[kernel.CLONE_NEWNET], kernel.CLONE_NEWNET)
             with socket.socket(family, kind) as sock:
                 rights = [(socket.SOL_SOCKET, socket.SCM_RIGHTS, array.array("i", [sock.fileno()]))]
                 sockets.sendmsg([b"ok"], rights)
         except (OSError, KeyError) as error:
             sockets.send(f"no socket: {error!r}".encode())
         finally:
-            kernel.enter(self._own[kernel.NEW_NETWORK], kernel.NEW_NETWORK)
+            kernel.setns(self._own[kernel.CLONE_NEWNET], kernel.CLONE_NEWNET)
 
 
 def _open_namespaces() -> dict[int, int]:
@@ -252,7 +252,7 @@ def _open_namespaces() -> dict[int, int]:
 
 def _enter(namespaces: dict[int, int]) -> None:
     for kind, descriptor in namespaces.items():
-        kernel.enter(descriptor, kind)
+        kernel.setns(descriptor, kind)
 
 
 def _write(path: str, value: str) -> None:
@@ -261,7 +261,7 @@ def _write(path: str, value: str) -> None:
 
 
 def main() -> None:
-    """Runs the keeper.
+    """Runs the init process.
 
     The arguments are the descriptors of the two sockets, and "has-mounts" if it has its own mount namespace.
     """
@@ -278,17 +278,17 @@ def main() -> None:
     signal.signal(signal.SIGCHLD, lambda *_: None)
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     signal.set_wakeup_fd(wakes.fileno(), warn_on_full_buffer=False)
-    keeper = Keeper(requests, has_mounts="has-mounts" in sys.argv)
+    init = NodeInit(requests, has_mounts="has-mounts" in sys.argv)
     requests.send(b"[true]")
     mounts = open("/proc/self/mountinfo")  # noqa: SIM115
     while True:
         ready, _, changed = select.select([requests, sockets, woken], [], [mounts])
         if changed:
-            keeper.protect_new_mounts()
-        if requests in ready and not keeper.serve_request():
+            init.protect_new_mounts()
+        if requests in ready and not init.serve_request():
             return
         if sockets in ready:
-            keeper.serve_socket(sockets)
+            init.serve_socket(sockets)
         if woken in ready:
             woken.recv(4096)
-            keeper.report_exits()
+            init.report_exits()

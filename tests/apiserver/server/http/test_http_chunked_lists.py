@@ -43,7 +43,7 @@ async def test_a_long_list_has_the_same_bytes_as_a_short_one(
             _, short, headers = await http.raw("GET", path, Accept=accept, User_Agent=agent)
             assert "Content-Length" in headers
             with monkeypatch.context() as limits:
-                for name in ("LONG_BYTES", "CHUNK_BYTES", "SLOW_CHUNK_BYTES"):
+                for name in ("CHUNKED_LIST_BYTES", "CHUNK_BYTES", "SLOW_CHUNK_BYTES"):
                     limits.setattr(f"apiserver.server.http.responses.{name}", 1)
                 _, long, headers = await http.raw("GET", path, Accept=accept, User_Agent=agent)
             assert headers["Transfer-Encoding"] == "chunked"

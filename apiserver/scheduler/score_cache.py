@@ -1,7 +1,7 @@
 """Caches the per-node filter and score results of pods that have the same node requirements.
 
 The pods of two Deployments with equal templates are different equivalence classes (candidates.py), because each is
-spread separately. But their node requirements are the same, so they share one `Ratings`. A result is cached until its
+spread separately. But their node requirements are the same, so they share one `ScoreCache`. A result is cached until its
 node changes.
 """
 
@@ -17,14 +17,14 @@ from apiserver.scheduler.plugin_calls import call_for_status, call_plugin, check
 from apiserver.scheduler.pod_info import PodInfo
 from apiserver.scheduler.profile import SchedulingProfile
 
-Rating = tuple[tuple[Hashable, ...], int]
+NodeScores = tuple[tuple[Hashable, ...], int]
 """A node's scores that are normalized later, and the weighted sum of its other scores."""
 
 
-class Ratings:
+class ScoreCache:
     """The `filter` and `score` results of the cacheable plugins (those with `sign`), for `pod` and its equivalents.
 
-    `normalized` names the plugins whose scores are normalized, in the order of a Rating.
+    `normalized` names the plugins whose scores are normalized, in the order of NodeScores.
     """
 
     def __init__(self, profile: SchedulingProfile, pod: PodInfo, cache: Cache) -> None:
@@ -33,15 +33,15 @@ class Ratings:
         self._pod = pod
         self._cache = cache
         self._state: CycleState = {}
-        self._results: dict[str, Status | Rating] = {}
+        self._results: dict[str, Status | NodeScores] = {}
         self._position = cache.position
 
-    def rate(self, node: NodeInfo) -> Status | Rating:
-        """Returns the rejection or the rating of a node in the cache."""
+    def evaluate(self, node: NodeInfo) -> Status | NodeScores:
+        """Returns the rejection or the scores of a node in the cache."""
         self._invalidate_changed()
         result = self._results.get(node.name)
         if result is None:
-            result = self._results[node.name] = self.rejection(node) or self._rate(node)
+            result = self._results[node.name] = self.rejection(node) or self._score_node(node)
         return result
 
     def _invalidate_changed(self) -> None:
@@ -63,7 +63,7 @@ class Ratings:
                 return rejection_of(name, status)
         return None
 
-    def _rate(self, node: NodeInfo) -> Rating:
+    def _score_node(self, node: NodeInfo) -> NodeScores:
         group: list[Hashable] = []
         total = 0
         for name, method in self._profile.cached["score"]:

@@ -41,7 +41,7 @@ from apiserver.server.configuration import (
     build_policy_plugins,
 )
 from apiserver.server.http import Extension, InFlight, Interceptor, Pipeline, Request, Response, Serve, StoreHealth
-from apiserver.server.registry import Registry, limit_periodically
+from apiserver.server.registry import Allocator, Registry, limit_periodically
 from apiserver.server.storage import compact_periodically
 from apiserver.server.subresources import Kubelets, build_handlers, socket_of
 from apiserver.server.upstreams import ServiceAddresses
@@ -97,7 +97,7 @@ class ApiServer:
         own = (IGNORED_OBJECTS,) if config.has_own_nodes else ()
         chain = (*PLUGINS, *own, *self._access.plugins(), *policies, *self.webhooks.plugins)
         empty = EmptyResources(self.registry, self._watches, "limitranges", "resourcequotas")
-        allocators = {
+        allocators: dict[str, Allocator] = {
             ServiceAllocator.storage_prefix: self._services,
             RepairLoop.storage_prefix: self._repair,
             **self._watches.effects(),

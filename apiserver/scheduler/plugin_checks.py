@@ -29,7 +29,7 @@ MIN_SIMILARITY = 0.81
 """The similarity cutoff for typos. It is just above the similarity of "store" and "score"."""
 
 
-def find_schema_errors(plugin: object) -> Iterator[str]:
+def find_problems(plugin: object) -> Iterator[str]:
     """Yields the reasons why the scheduler would not call a plugin as its author expects, the most specific first."""
     present = [name for name in METHODS if callable(getattr(plugin, name, None))]
     for name in dir(type(plugin)):

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 from apiserver.scheduler.extension_points import Plugin
 from apiserver.scheduler.framework import SUCCESS, Status
 from apiserver.scheduler.plugin_calls import call_for_status, call_plugin, rejection_of
-from apiserver.scheduler.plugin_checks import METHODS, find_schema_errors
+from apiserver.scheduler.plugin_checks import METHODS, find_problems
 
 BUILT_IN = "apiserver.scheduler.plugins."
 
@@ -99,7 +99,7 @@ class SchedulingProfile:
         name = name_of(plugin)
         if name in self.weights:
             raise PluginError(f"plugin {name} is listed twice in profile {self.name}")
-        problem = None if is_built_in(plugin) else next(find_schema_errors(plugin), None)
+        problem = None if is_built_in(plugin) else next(find_problems(plugin), None)
         if problem is not None:
             raise PluginError(f"plugin {name} {problem}")
         methods = {point: getattr(plugin, point) for point in METHODS if callable(getattr(plugin, point, None))}

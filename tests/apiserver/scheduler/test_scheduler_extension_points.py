@@ -11,7 +11,7 @@ import pytest
 
 from apiserver import scheduler
 from apiserver.scheduler import SUCCESS, FilterPlugin, PluginError, SchedulerConfig, check_config, simulate
-from apiserver.scheduler.plugin_checks import find_schema_errors
+from apiserver.scheduler.plugin_checks import find_problems
 from apiserver.scheduler.plugins import default_plugins
 from tests.apiserver.scheduler.conftest import add_node, pod_with_cpu, unscheduled_because
 
@@ -76,7 +76,7 @@ def test_a_subclass_of_a_protocol_must_implement_it():
 
 
 def test_built_in_plugins_pass_the_same_checks():
-    assert [problem for plugin, _ in default_plugins(None) for problem in find_schema_errors(plugin)] == []
+    assert [problem for plugin, _ in default_plugins(None) for problem in find_problems(plugin)] == []
 
 
 def parse_nothing(*_: object) -> Any:

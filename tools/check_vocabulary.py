@@ -22,7 +22,10 @@ EXCLUDED_PATHS = ("findings/", "kvcluster/pb/", "apiserver/dashboard/static/lib/
 CEL_CALLERS = (
     "apiserver/objects/kinds/admissionregistration/",
     "apiserver/objects/kinds/custom/expressions.py",
+    "apiserver/objects/kinds/custom/validation_rule.py",
+    "apiserver/objects/meta/causes.py",
     "apiserver/objects/placement/device_expressions.py",
+    "tests/apiserver/objects/kinds/admissionregistration/test_policy_expressions.py",
 )
 """Modules that use a compiled CEL expression, which CEL calls a program."""
 OPENAPI_MODULES = (

@@ -17,6 +17,7 @@ Upstream: structured-merge-diff's package fieldpath.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from decimal import Decimal
 from functools import lru_cache
 from typing import Any
 
@@ -261,4 +262,14 @@ def _parse_label(label: str) -> str:
 
 def item_label(kind: str, value: Any) -> str:
     """Returns the label of a list item, from its keys ("k") or its value ("v"), in JSON as Go writes it."""
-    return f"{kind}:{shown_as_json(reencode([value])[0])}"
+    if kind == "k":
+        return "k:{" + ",".join(f"{shown_as_json(key)}:{_encode(value[key])}" for key in sorted(value)) + "}"
+    return f"v:{_encode(value)}"
+
+
+def _encode(value: Any) -> str:
+    if not isinstance(value, float):
+        return shown_as_json(reencode(value))
+    if not value:
+        return "0"
+    return f"{Decimal(repr(value)).normalize():f}" if 1e-6 <= abs(value) < 1e21 else repr(value)

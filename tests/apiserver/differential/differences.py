@@ -19,6 +19,13 @@ EXPLAINED = {
     "version: 1.34 ignores example and externalDocs in the schema of metadata": (
         r"CRD : only ours: .*properties\[metadata\].*metadata is implicitly specified"
     ),
+    "version: in 1.34, an optional oldSelf loses its schema: formats, list types, escaped names": r"oldSelf\.value\(\)",
+    "not imitated: managedFields name an item -0, or round its number beyond 2^53": (
+        r"managedFields.*\.[kv]:(.*:)?(-0|-?\d{16,})[,}.:]"
+    ),
+    "random: which of several equally expensive rules are named as contributors to the total cost": (
+        r"\A(.*contributed to estimated rule cost total.*\n?){2,}\Z"
+    ),
 }
 """The reasons of known differences. Each has a regular expression for "VERB VERSION: DETAIL"."""
 

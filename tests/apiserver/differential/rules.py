@@ -175,7 +175,7 @@ class Rules:
             rule["rule"] = "oldSelf == oldSelf && false" if "oldSelf" in value else "false"
             return rule | {"messageExpression": f"{label}.format([{value}])", "reason": "FieldValueForbidden"}
         rule["rule"] = guard + self._expression("bool", choices.randint(1, 3))
-        return rule | self._options()
+        return rule if guard else rule | self._options()  # its message identifies an explained difference
 
     def _options(self) -> Object:
         choices, options = self._choices, {}
@@ -237,8 +237,8 @@ class Rules:
         peers = [each.text for each in self._scope if each.schema is schema and each.text != text]
         other = choices.choice(self._scope).text if choices.chance(0.1) else choices.choice(peers or [text])
         forms = [f"({text} == {other})"] * 2 + [f"({text} != null)", f"(type({text}) == type({other}))"]
-        if names := _fields(schema):
-            name = choices.choice(list(names))
+        if names := [name for name in _fields(schema) if name.isidentifier()]:
+            name = choices.choice(names)
             forms += [f"has({text}.{name})", f"({text}.?{name} == {other}.?{name})"] * 2
         if "items" in schema:
             forms += [f"({text} + {other} == {other})", f"(size({text} + {other}) > 3)", f"({text}[0] in {other})"]
@@ -257,15 +257,17 @@ class Rules:
 
 
 def _fields(schema: Object) -> dict[str, Object]:
-    """Returns the schemas of the fields that CEL can select, by their escaped names."""
+    """Returns the schemas of the fields that CEL can select, by their escaped names.
+
+    Only the size of metadata.name is used, because 1.34 and 1.37 estimate different lengths for it.
+    """
     fields = {
         f"__{name}__" if name in _RESERVED else re.sub("__|[-./]", lambda match: _ESCAPES[match[0]], name): inner
         for name, inner in schema.get("properties", {}).items()
         if re.fullmatch(r"[a-zA-Z][\w./-]*", name)
     }
     if schema.get(EMBEDDED) or "spec" in fields:
-        string = {"type": "string"}
-        return {"kind": string, "metadata": {"type": "object", "properties": {"name": string}}} | fields
+        return {"kind": {"type": "string"}, "metadata.name.size()": {"type": "integer"}} | fields
     return fields
 
 

@@ -73,6 +73,17 @@ def _validate_rules(source: Object, path: str, invalid_paths: set[str]) -> list[
 # Defaults -------------------------------------------------------------------------------------------------------------
 
 
+def canonicalize_defaults(source: Object) -> None:
+    """Decodes the metadata of embedded objects in valid defaults, in place. ValidateDefaults does that as a side effect."""
+    if not any(node.get("x-kubernetes-embedded-resource") for node in walk(source)):
+        return
+    if "default" in source:
+        decode_embedded(source["default"], Schema(source), [])
+    for inner in (source.get("items"), *(source.get("properties") or {}).values()):
+        if isinstance(inner, dict):
+            canonicalize_defaults(inner)
+
+
 def _validate_defaults(source: Object, path: str) -> list[Cause]:
     if not any("default" in node for node in walk(source)):
         return []

@@ -237,6 +237,14 @@ def _schema_warnings(crd: Object) -> dict[str, None]:
     return found
 
 
+def _canonicalize(crd: Object) -> None:
+    from apiserver.objects.kinds.apiextensions.crd_schema import canonicalize_defaults
+
+    shorten_floats(crd)  # in defaults, enums and examples
+    for version in crd["spec"]["versions"]:
+        canonicalize_defaults((version.get("schema") or {}).get("openAPIV3Schema") or {})
+
+
 _declared = declare(
     "apiextensions.k8s.io/v1 customresourcedefinitions",
     table=table_of(
@@ -263,7 +271,7 @@ _declared = declare(
     prepare_status_update=_prepare_status_update,
     prepare_delete=_prepare_delete,
     validate_change=_validate_change,
-    canonicalize=shorten_floats,  # in defaults, enums and examples
+    canonicalize=_canonicalize,
     warn=_warn,
 )
 # Replaces the rules that `declare` adds for metadata, because the name depends on the spec.

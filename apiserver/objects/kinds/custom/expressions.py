@@ -42,6 +42,7 @@ from apiserver.objects.meta.cel import (
     Optional,
 )
 from apiserver.objects.meta.cel.functions.strings import trim
+from apiserver.objects.meta.cel.values import Invalid
 from apiserver.objects.meta.codec import go_quote
 from apiserver.objects.meta.structural import Schema, has_rules, is_unchanged, old_items
 
@@ -49,6 +50,7 @@ _ROOT = "<nil>"
 """The path of the whole resource in errors."""
 _NO_BUDGET = "failed due to running out of cost budget, no further validation rules will be run"
 _TOO_EXPENSIVE = "no further validation rules will be run due to call cost exceeds limit for"
+_NO_TYPE = "rule compiler initialization error: failed to convert to declType for CEL validation rules"
 MAX_MESSAGE_BYTES = 5_120
 MAX_PASSED = 20_000
 """The number of valid values that are remembered for one version of a CRD. When it is reached, all are forgotten."""
@@ -77,7 +79,12 @@ class _Variables(dict[str, Any]):
             if is_optional:
                 return NONE
             raise KeyError(name)
-        value = to_cel(raw, self.schema, is_whole=self._is_whole)
+        try:
+            value = to_cel(raw, self.schema, is_whole=self._is_whole)
+        except EvaluationError as error:
+            if not is_optional:
+                raise
+            value = Invalid(str(error))  # `oldSelf.hasValue()` is true nevertheless
         value = self[name] = Optional(value) if is_optional else value
         return value
 
@@ -142,6 +149,8 @@ class Expressions:
 
     def validate_default(self, value: Any, path: str) -> list[Cause]:
         """Evaluates the rules for a default, as for an update that keeps it, and then as for a create."""
+        if self._rules and not has_type(self._schema):
+            return [invalid(path, self._schema.type, _NO_TYPE)]
 
         def validate(old: Any) -> list[Cause]:
             return self._validate_once(value, old, path, _Run(Budget(), {}, ratchets=False), (value, old, self._schema))

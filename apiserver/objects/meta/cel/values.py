@@ -73,7 +73,7 @@ NONE = Optional(None)
 
 
 class Invalid:
-    """An item of a list that could not be converted to CEL. Using the item raises its error, and the list stays usable."""
+    """A value in a list or an optional that could not be converted to CEL. Only using the value itself raises its error."""
 
     __slots__ = ("message",)
     cel_type = CelType("error")

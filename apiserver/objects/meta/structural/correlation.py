@@ -31,6 +31,7 @@ def _key_of(item: Any, keys: tuple[str, ...]) -> bytes | None:
     if not isinstance(item, dict):
         return None
     values = [item.get(key) for key in keys]
+    values = [float(value) if type(value) is int and value > MAX_INT64 else value for value in values]
     return orjson.dumps(values) if all(isinstance(value, str | int | float) for value in values) else None
 
 

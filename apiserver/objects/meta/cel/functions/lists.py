@@ -202,6 +202,7 @@ def _of_non_zero(value: Any) -> Optional:
 def _value(found: Optional) -> Any:
     if found is NONE:
         raise ValueError("optional.none() dereference")
+    check_valid(found.value)
     return found.value
 
 

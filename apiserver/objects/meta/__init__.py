@@ -17,7 +17,7 @@ Only `add_zero_values`, `decode_typed`, `decode_changed` and `set_field` change 
 from __future__ import annotations
 
 from apiserver.objects.meta.addresses import INVALID_IP, STRICT_ERRORS, cidr_error, ip_error, parse_cidr, parse_ip
-from apiserver.objects.meta.apply_merge import check_typed, find_schema_errors
+from apiserver.objects.meta.apply_merge import check_typed, fits_shape
 from apiserver.objects.meta.causes import (
     RATCHETED,
     at,
@@ -126,7 +126,7 @@ from apiserver.objects.meta.quantity import (
     quantity_format,
     sum_quantities,
 )
-from apiserver.objects.meta.result_cache import ResultCache
+from apiserver.objects.meta.result_cache import ResultCache, remember
 from apiserver.objects.meta.schema import Field, Type, Types
 from apiserver.objects.meta.selectors import (
     EVERYTHING,

@@ -13,8 +13,9 @@ import orjson
 
 from apiserver.errors import StatusError
 from apiserver.objects.meta.causes import MAX_PATH_CHARS
-from apiserver.objects.meta.codec import go_type
+from apiserver.objects.meta.codec import go_type, sorted_json
 from apiserver.objects.meta.field_set import Node, is_member, render_step
+from apiserver.objects.meta.result_cache import remember
 from apiserver.objects.meta.schema import (
     ANY_SCALAR,
     BOOLEAN,
@@ -38,6 +39,7 @@ _ABSENT: Any = object()
 _FieldError = tuple[str, str]
 """A path and a message."""
 
+_USUAL_KINDS = {str: STRING, int: INT64, bool: BOOLEAN}
 _NO_SCALAR: dict[type, str] = {
     type(None): "associative list without keys has an element that's an explicit null",
     dict: "associative list without keys has an element that's a map type",
@@ -52,6 +54,19 @@ def find_schema_errors(shape: Shape, obj: Any, *, allow_duplicates: bool = False
     """Validates an object against its shape. Reports unknown fields, invalid types, duplicate items and items without keys."""
     errors = _check(shape, obj, allow_duplicates)[:MAX_ERRORS]
     return [f"{path}: {message}" if path else message for path, message in errors]
+
+
+def fits_shape(shape: Shape, obj: dict[str, Any]) -> bool:
+    """Returns whether an object has no schema errors, apart from duplicate items and metadata.
+
+    Most fields have been checked by an earlier write, so the valid ones are remembered.
+    """
+    for key, value in obj.items():
+        if key != "metadata" and (fingerprint := hash((key, sorted_json(value)))) not in shape.fitting:
+            if _check(shape, {key: value}, allow_duplicates=True):
+                return False
+            remember(shape.fitting, fingerprint, None)
+    return True
 
 
 def check_typed(shape: Shape, obj: Any) -> None:
@@ -88,7 +103,7 @@ def _check_fields(shape: Shape, value: dict[str, Any], allow_duplicates: bool) -
         below = shape.fields.get(key, shape.item)
         if below is None:
             found = [("", "field not declared in schema")] if shape.kind == STRUCT or shape.fields else []
-        elif type(inner) is str and below.type.kind == STRING:
+        elif _USUAL_KINDS.get(type(inner)) == below.type.kind:
             continue
         else:
             found = _check(below, inner, allow_duplicates)

@@ -17,7 +17,7 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from apiserver.errors import StatusError, bad_request
-from apiserver.objects.meta.apply_merge import find_schema_errors, format_errors, merge
+from apiserver.objects.meta.apply_merge import find_schema_errors, fits_shape, format_errors, merge
 from apiserver.objects.meta.codec import parse_json
 from apiserver.objects.meta.compare import by_current_schema, compare, fields_of
 from apiserver.objects.meta.field_set import (
@@ -451,9 +451,8 @@ def _prune(shape: Shape, merged: Object, last: Owned, owners: Managed, writer: W
 
 def check_live(shape: Shape, live: Object) -> None:
     """Raises a 500 if a stored custom resource does not fit its shape. Nothing can be applied to it then."""
-    problems = find_schema_errors(shape, _without_entries(live), allow_duplicates=True)
-    if problems:
-        raise _untyped("live", live, problems)
+    if not fits_shape(shape, live):
+        raise _untyped("live", live, find_schema_errors(shape, _without_entries(live), allow_duplicates=True))
 
 
 def _untyped(role: str, config: Object, problems: list[str]) -> StatusError:

@@ -1,4 +1,4 @@
-"""A cache of results that are computed from a JSON value, such as the spec that all pods of a workload share."""
+"""Caches of results that are computed from a JSON value, such as the spec that all pods of a workload share."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ T = TypeVar("T")
 MAX_ENTRIES = 512
 MAX_BYTES = 8192
 """The size of the largest cached value, as JSON. Larger values rarely recur."""
+MAX_FINGERPRINTS = 20_000
 
 
 class ResultCache(Generic[T]):
@@ -45,3 +46,10 @@ class ResultCache(Generic[T]):
             scope, encoded = key
             self._results[scope, trim(encoded)] = result
         return result
+
+
+def remember(results: dict[int, T], fingerprint: int, result: T) -> None:
+    """Adds a small result to a table that is keyed by the hashes of JSON values. Clears the table when it is full."""
+    if len(results) >= MAX_FINGERPRINTS:
+        results.clear()
+    results[fingerprint] = result

@@ -44,10 +44,11 @@ class Shape:
         steps: The label and the shape of each field.
         present: The fields that are always present.
         labels: A cache of the labels of items, such as `k:{"name":"c"}`.
+        fitting: The fingerprints of the fields that `fits_shape` has accepted.
     """
 
     __slots__ = (
-        "fields", "item", "keys", "key_defaults", "kind", "labels", "name", "present", "steps", "type",
+        "fields", "fitting", "item", "keys", "key_defaults", "kind", "labels", "name", "present", "steps", "type",
     )  # fmt: skip
 
     def __init__(self, kind: int, type_: Type) -> None:
@@ -58,6 +59,7 @@ class Shape:
         self.item: Shape | None = None
         self.keys: tuple[str, ...] = ()
         self.key_defaults: dict[str, Any] = {}
+        self.fitting: dict[int, None] = {}
         self.labels: dict[Any, str] = {}
         self.present: dict[str, Shape] = {}
         self.steps: dict[str, tuple[str, Shape]] = {}

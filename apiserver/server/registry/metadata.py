@@ -24,7 +24,7 @@ from apiserver.objects.meta import (
     create_entries,
     deep_copy,
     equal_ignoring_times,
-    find_schema_errors,
+    fits_shape,
     generate_name,
     immutable,
     sorted_json,
@@ -226,16 +226,12 @@ def track_update(resource: Resource, obj: Object, old: Object, writer: WriteCont
         metadata.pop("managedFields", None)
 
 
-def _can_track(resource: Resource, obj: Object, old: Object | None = None) -> bool:
+def _can_track(resource: Resource, *objects: Object) -> bool:
     """Returns whether the objects fit their shape. If not, the write drops all managedFields (upstream: UpdateNoErrors).
 
     Only a custom resource may not fit: it can predate its schema, or have a set of objects.
     """
-    if not resource.is_custom:
-        return True
-    fields = {key: value for key, value in obj.items() if key != "metadata"}
-    former = {key: value for key, value in (old or {}).items() if key != "metadata" and value is not obj.get(key)}
-    return not any(find_schema_errors(resource.shape, each, allow_duplicates=True) for each in (fields, former))
+    return not resource.is_custom or all(fits_shape(resource.shape, each) for each in objects)
 
 
 def is_unchanged(obj: Object, old: Object) -> bool:

@@ -31,6 +31,7 @@ from apiserver.objects.meta import (
     invalid_without_value,
     is_tentative,
     missing,
+    remember,
     sorted_json,
 )
 from apiserver.objects.meta.cel import (
@@ -52,8 +53,6 @@ _NO_BUDGET = "failed due to running out of cost budget, no further validation ru
 _TOO_EXPENSIVE = "no further validation rules will be run due to call cost exceeds limit for"
 _NO_TYPE = "rule compiler initialization error: failed to convert to declType for CEL validation rules"
 MAX_MESSAGE_BYTES = 5_120
-MAX_PASSED = 20_000
-"""The number of valid values that are remembered for one version of a CRD. When it is reached, all are forgotten."""
 QUICK_COST = 10_000
 """The cost of rules that take a few milliseconds. More expensive ones are evaluated in a thread."""
 
@@ -153,7 +152,8 @@ class Expressions:
             return [invalid(path, self._schema.type, _NO_TYPE)]
 
         def validate(old: Any) -> list[Cause]:
-            return self._validate_once(value, old, path, _Run(Budget(), {}, ratchets=False), (value, old, self._schema))
+            run = _Run(Budget(), {}, ratchets=False)
+            return self._validate_once(value, old, path, run, (value, old, self._schema))
 
         return validate(value) or validate(None)
 
@@ -170,9 +170,7 @@ class Expressions:
             return []
         causes = self._validate(value, old, path, run, change)
         if not causes:
-            if len(passed) >= MAX_PASSED:
-                passed.clear()
-            passed[fingerprint] = before - budget.left
+            remember(passed, fingerprint, before - budget.left)
         return causes
 
     def _validate(self, value: Any, old: Any, path: str, run: _Run, change: _Change) -> list[Cause]:

@@ -24,10 +24,12 @@ from apiserver.objects.kinds.custom.columns import custom_table
 from apiserver.objects.kinds.custom.decoding import (
     canonicalize_custom,
     decode_custom,
+    has_embedded,
     object_meta,
     repair_custom,
     validate_embedded,
 )
+from apiserver.objects.kinds.custom.settled import SettledFields
 from apiserver.objects.kinds.metadata import validate_metadata, validate_metadata_update, warnings_for_finalizers
 from apiserver.objects.kinds.resource import ALL_VERBS, HubConversion, Resource, ScalePaths, Subresource, field_reader
 from apiserver.objects.kinds.strategy import keep_status, restore
@@ -35,7 +37,6 @@ from apiserver.objects.meta import (
     Object,
     Type,
     check_dns1123_subdomain,
-    deep_copy,
     encode,
     find_field,
     go_format,
@@ -109,12 +110,12 @@ class _Versions(Mapping[str, Resource]):
     """
 
     def __init__(self, spec: Object, versions: list[Object], hub: Resource, common: dict[str, Any]) -> None:
-        self._declare: dict[str, Callable[[_Versions], Resource]] = {
-            join_api_version(hub.group, version["name"]): partial(
-                _declare_version, spec, version, VersionRules(version, hub), hub, common
-            )
-            for version in versions
-        }
+        self.rules: dict[str, VersionRules] = {}
+        self._declare: dict[str, Callable[[_Versions], Resource]] = {}
+        for version in versions:
+            api_version = join_api_version(hub.group, version["name"])
+            rules = self.rules[api_version] = VersionRules(version, hub)
+            self._declare[api_version] = partial(_declare_version, spec, version, rules, hub, common)
         self._alive: WeakValueDictionary[str, Resource] = WeakValueDictionary()
 
     def __getitem__(self, api_version: str) -> Resource:
@@ -187,16 +188,14 @@ def _convert(versions: Mapping[str, Resource], api_version: str, obj: Object) ->
     return obj
 
 
-def _from_storage(versions: Mapping[str, Resource], api_version: str, obj: Object) -> Object:
+def _from_storage(versions: _Versions, api_version: str, obj: Object) -> Object:
     """Decodes a stored object by the schema of its own version, and converts it (upstream: crdConversionRESTOptionsGetter)."""
     version = versions.get(obj.get("apiVersion", ""))
     if version is None:
         raise StatusError(500, "", f"request to convert CR from an invalid group/version: {obj.get('apiVersion', '')}")
     if version.conversion is not None and version.api_version != api_version:
         raise internal_error(f"{version.kind} was not converted to {api_version}")
-    version.prune(obj)
-    version.defaults(obj)
-    canonicalize_custom(obj)
+    versions.rules[version.api_version].decode_stored(obj)
     return _convert(versions, api_version, obj)
 
 
@@ -209,6 +208,7 @@ class VersionRules:
         self._kind = hub.kind
         self._namespaced = hub.namespaced
         self._has_status = "status" in (version.get("subresources") or {})
+        self._settled = SettledFields()
 
     @cached_property
     def schema(self) -> Schema:
@@ -216,9 +216,10 @@ class VersionRules:
 
     @cached_property
     def type(self) -> Type:
-        schema = self.schema
-        type_ = build_type(schema, self._kind, object_meta())
-        type_.decode = lambda obj: decode_custom(obj, schema)
+        type_ = build_type(self.schema, self._kind, object_meta())
+        decode = partial(decode_custom, schema=self.schema)
+        # A request is rejected for embedded metadata that a stored object may keep.
+        type_.decode = decode if has_embedded(self.schema) else partial(self._settled.skip, decode)
         return type_
 
     @cached_property
@@ -234,7 +235,18 @@ class VersionRules:
         repair_custom(obj, self.schema)
 
     def defaults(self, obj: Object) -> None:
-        set_defaults(obj, self.schema)
+        if self.schema.holds_defaults:
+            self._settled.skip(partial(set_defaults, schema=self.schema), obj)
+
+    def decode_stored(self, obj: Object) -> None:
+        """Prunes, defaults and canonicalizes an object that is stored in this version."""
+
+        def read(stored: Object) -> None:
+            repair_custom(stored, self.schema)
+            set_defaults(stored, self.schema)
+            canonicalize_custom(stored)
+
+        self._settled.learn(read, obj)
 
     def prepare_create(self, obj: Object) -> None:
         if self._has_status:
@@ -248,7 +260,7 @@ class VersionRules:
         """Restores everything except the status and what the server sets in metadata."""
         metadata, has_status, status = obj["metadata"], "status" in obj, obj.get("status")
         obj.clear()
-        obj.update(deep_copy(old))
+        obj.update(old, metadata=dict(old["metadata"]))  # `canonicalize_custom` copies the fields before any is changed
         restore(obj["metadata"], metadata, "managedFields", "resourceVersion")
         obj.pop("status", None)
         if has_status:
@@ -274,7 +286,7 @@ class VersionRules:
         if self.scale is not None:
             causes += _validate_replicas(obj, self.scale.spec_replicas) + _validate_scale_status(obj, self.scale)
         causes += validate_embedded(obj, self.schema)
-        return self._validate_lists_and_rules(obj, old, causes)
+        return self._validate_rules(obj, old, causes + self._new_duplicates(obj, old))
 
     def validate_status(self, obj: Object, old: Object) -> list[Cause]:
         """Validates a write to /status. The status has a validator of its own, so the paths in its messages begin there."""
@@ -284,17 +296,20 @@ class VersionRules:
             causes += find_causes_of_change(obj["status"], old.get("status"), schema, "status")
         if self.scale is not None:
             causes += _validate_scale_status(obj, self.scale)
-        return self._validate_lists_and_rules(obj, old, causes)
+        # The other fields are those of the old object, so any duplicates in them are not new.
+        return self._validate_rules(obj, old, causes + self._new_duplicates({"status": obj.get("status")}, old))
 
     def _validate_metadata(self, obj: Object, old: Object | None) -> list[Cause]:
         causes = validate_metadata(obj["metadata"], check_dns1123_subdomain, self._namespaced)
         return causes if old is None else causes + validate_metadata_update(obj["metadata"], old["metadata"])
 
-    def _validate_lists_and_rules(self, obj: Object, old: Object | None, causes: list[Cause]) -> list[Cause]:
-        """Returns `causes`, followed by the errors of duplicate items and of CEL rules."""
+    def _new_duplicates(self, obj: Object, old: Object | None) -> list[Cause]:
+        """Returns the errors of duplicate items, unless the old object has any."""
         duplicates = find_duplicates(obj, self.schema)
-        if duplicates and (old is None or not find_duplicates(old, self.schema)):
-            causes += duplicates
+        return [] if duplicates and find_duplicates(old, self.schema) else duplicates
+
+    def _validate_rules(self, obj: Object, old: Object | None, causes: list[Cause]) -> list[Cause]:
+        """Returns `causes`, followed by the errors of CEL rules."""
         if self.expressions is None:
             return causes
         if any(cause.reason in _BLOCKING for cause in causes):

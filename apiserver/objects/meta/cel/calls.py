@@ -123,7 +123,7 @@ class _Invocation:
         self.plain: dict[tuple[type, ...], Callable[..., Any]] = {}
 
     def __call__(self, run: Evaluation, values: list[Any]) -> Any:
-        classes = tuple([value.__class__ for value in values])
+        classes = tuple(map(type, values))
         overload = self._cache.get(classes) or self._find(classes, values)
         run.spend(1 if overload.cost is None else overload.cost(*values))
         if overload.work is not None:

@@ -220,6 +220,15 @@ def _find_others(shape: Shape, live: Object, managed: Managed, writer: WriteCont
     return managed, others
 
 
+def _by_current_schemas(shape: Shape, managed: Managed, others: Others) -> Managed:
+    """Adapts the managers to values that have become atomic. Returns `managed` itself if there are none."""
+    adapted = {}
+    for manager, owned in managed.items():
+        own_shape = others[owned.api_version][0].shape if owned.api_version in others else shape
+        adapted[manager] = owned._replace(fields=by_current_schema(own_shape, owned.fields))
+    return managed if adapted == managed else adapted
+
+
 def _compare_others(
     others: OtherVersions, new: Object, managed: Managed, writer: WriteContext
 ) -> dict[str, tuple[Node, Node]]:
@@ -299,6 +308,8 @@ def decode_known(entries: Any) -> Managed:
 
 def _update(shape: Shape, old: Object, new: Object, managed: Managed, writer: WriteContext) -> Managed:
     managed, others = _find_others(shape, old, managed, writer)
+    if not shape.present:  # only the shapes of custom resources change
+        managed = _by_current_schemas(shape, managed, others)
     if others:
         for api_version, (changed, removed) in _compare_others(others, new, managed, writer).items():
             managed = _remove_ownership(managed, union(changed, removed), api_version)
@@ -376,10 +387,7 @@ def apply_configuration(
     bare = _without_entries(live)
     stored = decode_known((live.get("metadata") or {}).get("managedFields"))
     known, others = _find_others(shape, bare, stored, writer)
-    managed = {}
-    for manager, owned in known.items():
-        own_shape = others[owned.api_version][0].shape if owned.api_version in others else shape
-        managed[manager] = owned._replace(fields=by_current_schema(own_shape, owned.fields))
+    managed = _by_current_schemas(shape, known, others)
     if not stored and live:
         fields = in_order(_strip(writer.reached(fields_of_new(shape, live))))
         before = writer._replace(name=BEFORE_FIRST_APPLY).manager(UPDATE)

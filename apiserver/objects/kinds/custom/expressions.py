@@ -148,8 +148,6 @@ class Expressions:
 
     def validate_default(self, value: Any, path: str) -> list[Cause]:
         """Evaluates the rules for a default, as for an update that keeps it, and then as for a create."""
-        if self._rules and not has_type(self._schema):
-            return [invalid(path, self._schema.type, _NO_TYPE)]
 
         def validate(old: Any) -> list[Cause]:
             run = _Run(Budget(), {}, ratchets=False)
@@ -193,6 +191,10 @@ class Expressions:
 
     def _evaluate(self, value: Any, old: Any, path: str, run: _Run, change: _Change) -> list[Cause]:
         """Evaluates the rules of this schema."""
+        if not run.ratchets and not has_type(
+            self._schema
+        ):  # only defaults are checked before the CRD is known to be valid
+            return [invalid(path, self._schema.type, _NO_TYPE)]
         causes = []
         data = _Variables(value, old if self._uses_old else None, self._schema, self._is_whole)
         for rule in self._rules:
@@ -233,7 +235,8 @@ def _evaluate_rule(rule: ValidationRule, data: _Variables, path: str, run: _Run,
     """Evaluates a rule. Returns None if it holds, and otherwise the cause. Evaluation errors are never ratcheted."""
     program, budget = rule.condition.program, run.budget
     if program is None:
-        return invalid(path or _ROOT, data.schema.type, f"rule compile error: {rule.condition.error}")
+        why = rule.condition.error  # an empty rule has none
+        return invalid(path or _ROOT, data.schema.type, f"rule compile error: {why}") if why else None
     try:
         if program.evaluate(data.with_optional_old() if rule.is_optional else data, budget) is True:
             return None

@@ -14,7 +14,7 @@ TEST_STAMP := $(VENV)/.installed-test
 # Python keeps its bytecode, whatever the shell says: tests start hundreds of Python processes.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help up demo test fast test-fast slow lint proto kinds bench bench-growth bench-scale bench-tests sim torture conformance compatibility pictures docs fuzz differential decisions dist clean
+.PHONY: help up demo test fast test-fast slow lint proto kinds bench bench-crds bench-growth bench-scale bench-tests sim torture conformance compatibility pictures docs fuzz differential decisions dist clean
 
 help:  ## Show the targets
 	@awk -F':.*## ' '/^[a-z-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -86,6 +86,10 @@ kinds: | $(BIN)/pip  ## Rebuild the tables about Kubernetes from the packages in
 bench: $(TEST_STAMP)  ## Measure ours against etcd 3.5.1 in paired runs
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks.run
 
+bench-crds: $(TEST_STAMP)  ## Measure custom resources against kube-apiserver in paired runs (PAIRS=5)
+	@$(BIN)/python tools/binaries kube-apiserver kubectl
+	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks.custom_resources $(PAIRS)
+
 bench-growth: $(TEST_STAMP)  ## Measure how costs grow with keys and watchers, and draw docs/growth.png
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks.growth
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks.growth_apiserver
@@ -123,7 +127,7 @@ fuzz: $(TEST_STAMP)  ## Attack both servers while another client works, then ten
 
 differential: $(TEST_STAMP)  ## Compare with a real etcd (OPERATIONS=200000), and CRDs with a real kube-apiserver (CASES=50000, SEED=1)
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.kvcluster.differential.run --operations $(or $(OPERATIONS),200000)
-	@test -x $(BIN)/kube-apiserver || $(BIN)/python tools/binaries kube-apiserver
+	@test -x $(BIN)/kube-apiserver || $(BIN)/python tools/binaries kube-apiserver kubectl
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.apiserver.differential.run --cases $(or $(CASES),50000) --seed $(or $(SEED),1)
 
 decisions: $(TEST_STAMP)  ## Compare what controllers and scheduler decide with Kubernetes (RECORD=KUBECONFIG records it anew, with two simulated nodes)

@@ -220,7 +220,7 @@ def _find_others(shape: Shape, live: Object, managed: Managed, writer: WriteCont
     return managed, others
 
 
-def _by_current_schemas(shape: Shape, managed: Managed, others: Others) -> Managed:
+def _by_current_schemas(shape: Shape, managed: Managed, others: OtherVersions) -> Managed:
     """Adapts the managers to values that have become atomic. Returns `managed` itself if there are none."""
     adapted = {}
     for manager, owned in managed.items():

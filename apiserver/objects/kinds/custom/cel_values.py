@@ -25,7 +25,7 @@ from apiserver.objects.meta.cel import (
     parse_timestamp,
 )
 from apiserver.objects.meta.cel.types import KEYWORDS
-from apiserver.objects.meta.cel.values import Evaluation, Invalid, equal, no_overload
+from apiserver.objects.meta.cel.values import Evaluation, Invalid, LazyObject, equal, no_overload
 from apiserver.objects.meta.structural import Schema, same
 from apiserver.objects.meta.structural.formats import parse_schema_duration
 
@@ -81,7 +81,7 @@ def to_cel(value: Any, schema: Schema, *, is_whole: bool = False) -> Any:
 
     Raises EvaluationError if the value does not match the schema. Upstream: UnstructuredToVal.
     """
-    kind, type_ = value.__class__, schema.type
+    kind, type_ = type(value), schema.type
     if kind is str and type_ == "string":
         return _parse(value, schema.format) if schema.format in _FORMATS else value
     if kind is dict and type_ == "object":
@@ -139,13 +139,13 @@ class _Untyped:
         return _is_identical(self.raw, other.raw if isinstance(other, _Untyped) else other, run)
 
 
-class _Fields(dict[str, Any]):
+class _Fields(LazyObject):
     """An object or a map, whose values are converted when they are first read. Upstream: unstructuredMap.
 
     Its size includes null properties and unknown fields, although rules cannot read them.
     """
 
-    __slots__ = ("_additional", "_properties", "raw")
+    __slots__ = ("_additional", "_properties")
 
     def __init__(self, raw: Object, schema: Schema, is_whole: bool) -> None:
         self.raw = raw
@@ -153,7 +153,7 @@ class _Fields(dict[str, Any]):
         self._additional = None if self._properties else schema.additional
 
     def __missing__(self, name: Any) -> Any:
-        if name.__class__ is not str:
+        if type(name) is not str:
             raise no_overload()
         if self._additional is not None:
             value = self[name] = to_cel(self.raw[name], self._additional)
@@ -242,7 +242,7 @@ def _set_key(item: Any) -> Hashable:
         raise EvaluationError(item.message)
     if isinstance(item, list | dict):
         raise EvaluationError("listSet operations are only supported on lists of scalar values")
-    return encode(item.raw) if isinstance(item, _Untyped) else (item.__class__, item, getattr(item, "offset_s", 0))
+    return encode(item.raw) if isinstance(item, _Untyped) else (type(item), item, getattr(item, "offset_s", 0))
 
 
 class _MapList(_List):

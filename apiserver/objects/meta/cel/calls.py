@@ -64,21 +64,21 @@ def build_call(node: nodes.Call, operands: list[Step]) -> Step:
 
 
 def _function(operands: list[Step], overloads: list[Overload]) -> Step:
-    invoke = _Invocation(overloads)
-    return lambda run: invoke(run, [operand(run) for operand in operands])
+    invocation = _Invocation(overloads)
+    return lambda run: invocation.call(run, [operand(run) for operand in operands])
 
 
 def _unary(operands: list[Step], overloads: list[Overload]) -> Step:
     """Like `_function`, but faster, for one argument, as with `!` and `size`."""
     (operand,) = operands
-    invoke = _Invocation(overloads)
-    plain = invoke.plain
+    invocation = _Invocation(overloads)
+    plain = invocation.plain
 
     def apply(run: Evaluation) -> Any:
         value = operand(run)
-        function = plain.get((value.__class__,))
+        function = plain.get((type(value),))
         if function is None:
-            return invoke(run, [value])
+            return invocation.call(run, [value])
         run.left -= 1
         try:
             return function(value)
@@ -91,14 +91,14 @@ def _unary(operands: list[Step], overloads: list[Overload]) -> Step:
 def _operation(operands: list[Step], overloads: list[Overload]) -> Step:
     """Like `_function`, but faster, for two arguments: most calls in loops are operators."""
     first, second = operands
-    invoke = _Invocation(overloads)
-    plain = invoke.plain
+    invocation = _Invocation(overloads)
+    plain = invocation.plain
 
     def operate(run: Evaluation) -> Any:
         left, right = first(run), second(run)
-        function = plain.get((left.__class__, right.__class__))
+        function = plain.get((type(left), type(right)))
         if function is None:
-            return invoke(run, [left, right])
+            return invocation.call(run, [left, right])
         run.left -= 1
         try:
             return function(left, right)
@@ -122,7 +122,7 @@ class _Invocation:
         self._cache: dict[tuple[type, ...], Overload] = {}
         self.plain: dict[tuple[type, ...], Callable[..., Any]] = {}
 
-    def __call__(self, run: Evaluation, values: list[Any]) -> Any:
+    def call(self, run: Evaluation, values: list[Any]) -> Any:
         classes = tuple(map(type, values))
         overload = self._cache.get(classes) or self._find(classes, values)
         run.spend(1 if overload.cost is None else overload.cost(*values))
@@ -162,8 +162,8 @@ def _mismatch(name: str, values: list[Any]) -> EvaluationError:
 
 def check_key(value: Any) -> Any:
     """Returns the value. Raises EvaluationError if it cannot be the key of a map."""
-    if value.__class__ not in KEY_TYPES:
-        raise EvaluationError(f"unsupported key type: {class_type(value.__class__)}")
+    if type(value) not in KEY_TYPES:
+        raise EvaluationError(f"unsupported key type: {class_type(type(value))}")
     return value
 
 
@@ -177,10 +177,10 @@ def get_item(values: Any, key: Any) -> Any:
 
 def find_item(values: Any, key: Any) -> Optional:
     """Returns a field or item as an optional. Upstream: refQualify."""
-    kind = key.__class__
+    kind = type(key)
     if kind not in KEY_TYPES:
         raise EvaluationError(f"invalid qualifier type: {go_name(kind)}")
-    if values.__class__ is Optional:
+    if type(values) is Optional:
         values = values.value
     if isinstance(values, dict):
         try:
@@ -195,10 +195,10 @@ def find_item(values: Any, key: Any) -> Optional:
         raise EvaluationError(f"unsupported index value {show(key)} in list")
     if not 0 <= key < len(values):
         return NONE
-    if kind is not int and values.__class__ is not list:  # the list of a custom resource
+    if kind is not int and type(values) is not list:  # the list of a custom resource
         raise EvaluationError(f"unsupported index: {show(key)}")
     item = values[int(key)]
-    if item.__class__ is Invalid:
+    if type(item) is Invalid:
         raise EvaluationError(item.message)
     return Optional(item)
 
@@ -213,10 +213,10 @@ def _comparison(is_negated: bool) -> Callable[[Step, Step], Step]:
     def build(left: Step, right: Step) -> Step:
         def step(run: Evaluation) -> bool:
             one, other = left(run), right(run)
-            if one.__class__ is str and other.__class__ is str:
+            if type(one) is str and type(other) is str:
                 run.left -= ceil(min(len(one), len(other)) * CHARACTER)
                 return (one == other) is not is_negated
-            if one.__class__ is int and other.__class__ is int:
+            if type(one) is int and type(other) is int:
                 run.left -= 1
                 return (one == other) is not is_negated
             run.spend(comparison_cost(one, other))
@@ -245,13 +245,13 @@ def build_constant_membership(left: Step, values: list[Any]) -> Step | None:
     """Compiles `in` for a constant list of scalars, which costs nothing. Upstream: maybeOptimizeSetMembership."""
     if not values:
         return lambda run: False
-    if any(each.__class__ not in KEY_TYPES for each in values):
+    if any(type(each) not in KEY_TYPES for each in values):
         return None
-    members = {(each.__class__ is bool, each) for each in values}
+    members = {(type(each) is bool, each) for each in values}
 
     def is_member(run: Evaluation) -> bool:
         value = left(run)
-        return value.__class__ in KEY_TYPES and (value.__class__ is bool, value) in members
+        return type(value) in KEY_TYPES and (type(value) is bool, value) in members
 
     return is_member
 
@@ -262,7 +262,7 @@ def build_constant_match(target: Step, pattern: str, *, is_method: bool) -> Step
 
     def matches(run: Evaluation) -> bool:
         text = target(run)
-        if text.__class__ is not str:
+        if type(text) is not str:
             raise no_overload()
         cost = search(text, size)
         run.spend(cost if is_method else 1)
@@ -278,7 +278,7 @@ def _alternative(unwraps: bool) -> Callable[[Step, Step], Step]:
     def build(left: Step, right: Step) -> Step:
         def step(run: Evaluation) -> Any:
             found = left(run)
-            if found.__class__ is not Optional:
+            if type(found) is not Optional:
                 raise no_overload()
             return right(run) if found is NONE else found.value if unwraps else found
 

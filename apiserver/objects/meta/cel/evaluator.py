@@ -31,6 +31,7 @@ from apiserver.objects.meta.cel.values import (
     NONE,
     Evaluation,
     Invalid,
+    LazyObject,
     Optional,
     decide,
     go_name,
@@ -70,7 +71,7 @@ class Builder:
 
         Raises EvaluationError or PatternError for an invalid constant.
         """
-        step: Step = getattr(self, f"_{node.__class__.__name__.lower()}")(node)
+        step: Step = getattr(self, f"_{type(node).__name__.lower()}")(node)
         return step
 
     def _literal(self, node: nodes.Literal) -> Step:
@@ -120,7 +121,7 @@ class Builder:
         def from_macro(run: Evaluation) -> Any:
             run.left -= cost
             value = run.slots[slot]  # type: ignore[index]
-            if value.__class__ is Invalid:
+            if type(value) is Invalid:
                 raise EvaluationError(value.message)
             return value
 
@@ -140,6 +141,7 @@ class Builder:
         if path in self._variables or path in TYPE_NAMES:
             return self._name(nodes.Name(node.at, path), cost)
         target, name = self._path(node.target, 0 if node.is_test else cost), node.name
+        is_escaped = "__" in name
 
         def select(run: Evaluation) -> Any:
             value = target(run)
@@ -153,9 +155,11 @@ class Builder:
 
         def test(run: Evaluation) -> bool:
             value = target(run)
-            if value.__class__ is Optional:
+            if type(value) is Optional:
                 return _find(run, value, name) is not NONE
             run.left -= 1
+            if isinstance(value, LazyObject) and not is_escaped and name not in value.raw:
+                return False  # faster than the KeyError
             if not isinstance(value, dict):
                 return find_item(value, name) is not NONE
             try:
@@ -208,7 +212,7 @@ class Builder:
 
         def choose(run: Evaluation) -> Any:
             chosen = condition(run)
-            if chosen.__class__ is not bool:
+            if type(chosen) is not bool:
                 raise no_overload()
             return yes(run) if chosen else no(run)
 
@@ -267,7 +271,7 @@ class Builder:
             before = run.left
             found = value(run)
             if kind:
-                if found.__class__ is not Optional:
+                if type(found) is not Optional:
                     raise no_overload(f"hasValue({type_name(found)})")
                 if found is NONE:
                     run.left -= 2
@@ -307,7 +311,7 @@ class Builder:
             """Yields the key or index and the value of the items for which the condition is true."""
             for entry in iterations(run):
                 holds = True if condition is None else condition(run)
-                if holds.__class__ is not bool:
+                if type(holds) is not bool:
                     raise no_overload()
                 if holds:
                     run.left -= item_cost
@@ -315,7 +319,7 @@ class Builder:
             run.left -= 2 if node.kind == "one" else 1
 
         if node.kind == "one":
-            return lambda run: sum(1 for _ in chosen(run)) == 1
+            return lambda run: len([*chosen(run)]) == 1
         assert result is not None
 
         def merge(run: Evaluation) -> dict[Any, Any]:
@@ -359,7 +363,7 @@ def _find(run: Evaluation, values: Any, key: Any) -> Optional:
 
 def _qualify(run: Evaluation, values: Any, key: Any) -> Any:
     """Returns a field or item. That of an optional is an optional."""
-    if values.__class__ is Optional:
+    if type(values) is Optional:
         return _find(run, values, key)
     run.left -= 1
     return get_item(values, key)
@@ -382,7 +386,7 @@ def _iterations(source: Step, slots: list[int]) -> _Iterations:
         elif isinstance(values, dict):
             entries = values.items() if is_pair else ((key, key) for key in values)
         else:
-            kind = go_name(values.__class__)
+            kind = go_name(type(values))
             why = (
                 f"unsupported comprehension range type: {kind}" if is_pair else f"got '{kind}', expected iterable type"
             )
@@ -421,7 +425,7 @@ def _given(value: Any, is_optional: bool, key: Any = None) -> tuple[Any, ...]:
     """Returns a tuple with the value, or an empty tuple for an optional without a value. `key` is that of an entry."""
     if not is_optional:
         return (value,)
-    if value.__class__ is not Optional:
+    if type(value) is not Optional:
         what = "list element" if key is None else f"entry '{show(key)}'"
         raise EvaluationError(f"cannot initialize optional {what} from non-optional value {show(value)}")
     return () if value is NONE else (value.value,)

@@ -72,6 +72,16 @@ class Optional:
 NONE = Optional(None)
 
 
+class LazyObject(dict[str, Any]):
+    """An object or a map whose values are converted from the JSON object `raw` when they are first read.
+
+    Names without an escape sequence (`__`) are the same in both.
+    """
+
+    __slots__ = ("raw",)
+    raw: dict[str, Any]
+
+
 class Invalid:
     """A value in a list or an optional that could not be converted to CEL. Only using the value itself raises its error."""
 
@@ -85,7 +95,7 @@ class Invalid:
 def check_valid(*values: Any) -> None:
     """Raises the EvaluationError of the first value that is Invalid."""
     for value in values:
-        if value.__class__ is Invalid:
+        if type(value) is Invalid:
             raise EvaluationError(value.message)
 
 
@@ -114,14 +124,14 @@ def go_name(kind: type) -> str:
 
 def type_name(value: Any) -> str:
     """Returns the name of a value's type without its parameters, as cel-go's runtime errors show it."""
-    return "null_type" if value is None else class_type(value.__class__).name
+    return "null_type" if value is None else class_type(type(value)).name
 
 
 def size_of(value: Any) -> int:
     """Returns the size of a value for costs. Upstream: actualSize."""
     if isinstance(value, (str, list, dict, bytes)):
         return len(value)
-    return size_of(value.value) if value.__class__ is Optional and value is not NONE else 1
+    return size_of(value.value) if type(value) is Optional and value is not NONE else 1
 
 
 def comparison_cost(left: Any, right: Any) -> int:
@@ -163,7 +173,7 @@ class Evaluation:
 
 def equal(left: Any, right: Any, run: Evaluation) -> bool:
     """Compares two values with CEL's rules: 1 == 1.0, but 1 != true. Raises EvaluationError if they cannot be compared."""
-    kind, other = left.__class__, right.__class__
+    kind, other = type(left), type(right)
     if kind is other and kind in _SCALARS:
         if kind is str or kind is bytes:
             run.work_left -= len(left) / 1000
@@ -212,22 +222,18 @@ def is_equal(left: Any, right: Any, run: Evaluation) -> bool:
 def contains(values: list[Any], wanted: Any, run: Evaluation) -> bool:
     """Searches a list. In that of a custom resource, the items decide equality, and an error counts if none is equal."""
     run.work(len(values))
-    if wanted.__class__ is str and wanted in values:
+    if type(wanted) is str and wanted in values:
         return True
-    if values.__class__ is list:
+    if type(values) is list:
         return any(is_equal(wanted, value, run) for value in values)
     return decide(run, (partial(equal, value, wanted) for value in values), True)
 
 
 def has_key(values: dict[Any, Any], key: Any) -> bool:
     """Whether a map has a key. Unlike in Python, 1 is not true."""
-    if key.__class__ is str:
+    if type(key) is str:
         return key in values
-    return (
-        key.__class__ in KEY_TYPES
-        and key in values
-        and (next(iter(values)).__class__ is bool) == (key.__class__ is bool)
-    )
+    return type(key) in KEY_TYPES and key in values and (next(iter(values)).__class__ is bool) == (type(key) is bool)
 
 
 def decide(run: Evaluation, steps: Iterable[Callable[[Evaluation], Any]], decisive: bool) -> bool:
@@ -241,7 +247,7 @@ def decide(run: Evaluation, steps: Iterable[Callable[[Evaluation], Any]], decisi
             continue
         if value is decisive:
             return decisive
-        if value.__class__ is not bool:
+        if type(value) is not bool:
             first_error = first_error or no_overload()
     if first_error is not None:
         raise first_error

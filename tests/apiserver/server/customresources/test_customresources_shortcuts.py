@@ -1,0 +1,151 @@
+"""The shortcuts that make writes of custom resources fast save work, and change no response."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from apiserver.objects.kinds.custom import expressions, resources
+from apiserver.objects.kinds.custom.expressions import QUICK_COST, compile_rules
+from apiserver.objects.meta import remember
+from apiserver.objects.meta.result_cache import MAX_FINGERPRINTS
+from apiserver.objects.meta.structural import Schema, find_causes
+from tests.apiserver.server.customresources.conftest import MERGE, WIDGETS, Api, make_crd, version, widget
+
+INTEGER = {"type": "integer"}
+
+
+def _object(*rules: str, **properties: Any) -> dict[str, Any]:
+    return {"type": "object", "properties": properties, "x-kubernetes-validations": [{"rule": rule} for rule in rules]}
+
+
+def _list(items: Any, *rules: str) -> dict[str, Any]:
+    return {
+        "type": "array",
+        "maxItems": 200,
+        "items": items,
+        "x-kubernetes-validations": [{"rule": rule} for rule in rules],
+    }
+
+
+def _crd(spec: Any) -> dict[str, Any]:
+    schema = {"openAPIV3Schema": _object(spec=spec, status=_object(size=INTEGER))}
+    return make_crd(version(schema=schema, subresources={"status": {}}))
+
+
+@pytest.fixture
+def evaluated(monkeypatch: pytest.MonkeyPatch) -> list[threading.Thread]:
+    """The thread of each evaluation of a rule."""
+    threads, evaluate = [], expressions._evaluate_rule
+
+    def record(*arguments: Any) -> Any:
+        threads.append(threading.current_thread())
+        return evaluate(*arguments)
+
+    monkeypatch.setattr(expressions, "_evaluate_rule", record)
+    return threads
+
+
+async def test_only_expensive_rules_leave_the_event_loop(api: Api, evaluated: list[threading.Thread]):
+    await api.declare(_crd(_object(sizes=_list(INTEGER, "self.all(a, self.exists_one(b, a == b))"))))
+    await api.create(WIDGETS, widget("few", sizes=[1, 2, 3]))
+    assert evaluated == [threading.current_thread()]
+    many = list(range(int(QUICK_COST**0.5)))
+    await api.create(WIDGETS, widget("many", sizes=many))
+    assert evaluated[-1] is not threading.current_thread()
+    status, error = await api.call("POST", WIDGETS, widget("twice", sizes=[*many, many[-1]]))
+    assert (status, len(error["details"]["causes"])) == (422, 1)
+    assert "failed rule" in error["message"]
+
+
+async def test_an_update_evaluates_rules_only_for_changed_items(api: Api, evaluated: list[threading.Thread]):
+    await api.declare(_crd(_object(parts=_list(_object("self.size > 0", size=INTEGER)))))
+    await api.create(WIDGETS, widget(parts=[{"size": 1}, {"size": 2}]))
+    evaluated.clear()
+    await api.patch(f"{WIDGETS}/a", {"spec": {"parts": [{"size": 1}, {"size": 2}, {"size": 3}]}})
+    assert len(evaluated) == 1
+
+
+async def test_a_value_that_has_passed_can_fail_a_transition_rule(api: Api):
+    await api.declare(_crd(_object(part=_object("self.size >= oldSelf.size", size=INTEGER))))
+    await api.create(WIDGETS, widget(part={"size": 1}))
+    await api.patch(f"{WIDGETS}/a", {"spec": {"part": {"size": 2}}})
+    await api.patch(f"{WIDGETS}/a", {"spec": {"part": {"size": 3}}})
+    assert (await api.call("PATCH", f"{WIDGETS}/a", {"spec": {"part": {"size": 2}}}, Content_Type=MERGE))[0] == 422
+
+
+def test_values_that_have_passed_still_use_up_the_cost_budget():
+    text = {"type": "string", "x-kubernetes-validations": [{"rule": "self.contains(self)"}]}
+    rules = compile_rules(Schema(_object(texts=_list(text))))
+    costs_810_000 = "x" * 9000
+    assert rules.validate({"texts": [costs_810_000] * 12}, None) == []
+    (cause,) = rules.validate({"texts": [costs_810_000] * 13}, None)
+    assert cause.field == "texts[12]"
+    assert "running out of cost budget" in cause.message
+
+
+async def test_a_status_update_does_not_decode_the_spec_again(api: Api, monkeypatch: pytest.MonkeyPatch):
+    await api.declare(_crd(_object(size={**INTEGER, "default": 1})))
+    await api.create(WIDGETS, widget())
+    specs, set_defaults = [], resources.set_defaults
+
+    def record(obj: Any, schema: Schema) -> None:
+        specs.append(obj["spec"])
+        set_defaults(obj, schema)
+
+    monkeypatch.setattr(resources, "set_defaults", record)
+    assert (await api.patch(f"{WIDGETS}/a/status", {"status": {"size": 2}}))["spec"] == {"size": 1}
+    assert specs
+    assert not any(specs)
+
+
+def test_the_number_of_fingerprints_is_limited():
+    results: dict[int, None] = {}
+    for fingerprint in range(MAX_FINGERPRINTS + 1):
+        remember(results, fingerprint, None)
+    assert len(results) <= MAX_FINGERPRINTS
+
+
+_SIZES = st.integers(0, 2)
+_KEYS = st.sampled_from("ab")
+_SCALARS = st.sampled_from([None, True, 0, 1, 2, 2**63, 1.0, 1.5, "", "a", "ab", "2026-01-01"])
+_KEYWORDS = {
+    "nullable": st.booleans(),
+    "enum": st.lists(_SCALARS, max_size=3),
+    "format": st.sampled_from(["date", "int32"]),
+    "pattern": st.sampled_from(["^a", "("]),
+    **dict.fromkeys(("minimum", "maximum", "multipleOf"), st.sampled_from([0, 1, 1.5, 2, 1e19])),
+    **dict.fromkeys(("exclusiveMinimum", "exclusiveMaximum"), st.booleans()),
+    **dict.fromkeys(("minLength", "maxLength", "minItems", "maxItems", "minProperties", "maxProperties"), _SIZES),
+    "required": st.lists(_KEYS, max_size=1),
+    "additionalProperties": st.booleans(),
+}
+_VALUES = {
+    "string": st.sampled_from(["", "a", "ab", "2026-01-01"]),
+    "integer": st.sampled_from([0, 1, 2, 2**63]),
+    "boolean": st.booleans(),
+    "array": st.lists(_SCALARS, max_size=3),
+    "object": st.dictionaries(_KEYS, _SCALARS),
+}
+
+
+@st.composite
+def _schema_and_value(draw: Callable[[Any], Any]) -> tuple[dict[str, Any], Any]:
+    type_ = draw(st.sampled_from(sorted(_VALUES)))
+    source = {"type": type_, "items": INTEGER, "properties": {"a": INTEGER}}
+    source |= {name: draw(_KEYWORDS[name]) for name in draw(st.lists(st.sampled_from(sorted(_KEYWORDS)), max_size=6))}
+    return source, draw(_VALUES[type_] | _SCALARS)
+
+
+@settings(max_examples=500, deadline=None, derandomize=True)
+@given(_schema_and_value())
+def test_screening_hides_no_error(case: tuple[dict[str, Any], Any]):
+    source, value = case
+    unscreened = Schema(source)
+    unscreened.screen = lambda _: False
+    assert find_causes(value, Schema(source)) == find_causes(value, unscreened)

@@ -11,6 +11,7 @@ import argparse
 import asyncio
 import itertools
 import json
+import os
 import sys
 import time
 from collections.abc import Iterator
@@ -27,6 +28,7 @@ from tests.apiserver.differential.scenarios import Scenario
 
 CONCURRENT_SCENARIOS = 4
 PALETTES_PER_DRAW = 50
+PROGRESS_CASES = 5_000
 MINIMIZED_GROUPS = 10
 """Only the most frequent differences are minimized, because each attempt installs a CRD."""
 
@@ -39,10 +41,15 @@ def scenarios(seed: int) -> Iterator[Scenario]:
 async def explore(comparison: Comparison, seed: int, cases: int) -> None:
     """Plays the scenarios of a seed until there are enough cases."""
     remaining = scenarios(seed)
+    reported = 0
 
     async def work() -> None:
+        nonlocal reported
         while comparison.cases < cases:
             await comparison.play(next(remaining))
+            if comparison.cases >= reported + PROGRESS_CASES:
+                reported = comparison.cases
+                print(f"{reported:,} cases", *comparison.findings, sep="\n  ", flush=True)
 
     await asyncio.gather(*(work() for _ in range(CONCURRENT_SCENARIOS)))
 
@@ -77,6 +84,7 @@ async def main() -> int:
     parser.add_argument("--attempts", type=int, default=150, help="number of attempts to minimize each difference")
     arguments = parser.parse_args()
     start = time.monotonic()
+    os.environ.setdefault("GOGC", "400")  # kube-apiserver collects its garbage less often
     providers.is_local_module_file = lambda path: (
         False
     )  # Hypothesis would let the constants in our code change the examples

@@ -6,6 +6,7 @@ it also has a scheduler, controllers and nodes.
 
 from __future__ import annotations
 
+import asyncio
 import os
 import sys
 from collections.abc import Iterator, MutableMapping
@@ -48,6 +49,14 @@ def _override(names: MutableMapping[str, Any], name: str, value: str | None) -> 
         names.pop(name, None)
         if before is not None:
             names[name] = before
+
+
+async def _open_dashboard(cluster: AsyncLocalCluster) -> str:
+    import webbrowser  # noqa: PLC0415 - clusters start faster without it
+
+    url = await cluster.dashboard()
+    await asyncio.to_thread(webbrowser.open, url)
+    return url
 
 
 class LocalCluster(SyncFacade[AsyncLocalCluster]):
@@ -166,10 +175,7 @@ class LocalCluster(SyncFacade[AsyncLocalCluster]):
         Returns:
             The dashboard's URL. It contains a secret token, so keep it private.
         """
-        url: str = self._call(AsyncLocalCluster.dashboard, self._inner)
-        import webbrowser  # noqa: PLC0415 - clusters start faster without it
-
-        webbrowser.open(url)
+        url: str = self._call(_open_dashboard, self._inner)
         return url
 
     # -- objects --------------------------------------------------------------------------------------------------------

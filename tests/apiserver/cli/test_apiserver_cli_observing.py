@@ -139,6 +139,12 @@ def test_every_change_has_an_author(kube: LocalCluster, monkeypatch: pytest.Monk
     assert len(told) >= len(lines) and "unknown client" not in told
 
 
+async def test_the_awaitable_dashboard_opens_its_url(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
+    opened: list[str] = []
+    monkeypatch.setattr("webbrowser.open", opened.append)
+    assert opened == [await kube.aio.dashboard()]
+
+
 def test_watch_begins_with_what_has_just_happened_and_follows_a_deletion_to_the_pods(kube: LocalCluster):
     kube.apply(WEB)
     kube.wait("deployment/web", "Available")

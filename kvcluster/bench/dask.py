@@ -27,7 +27,7 @@ LEAD_S = 1.0
 
 
 class _DaskChannel:
-    """A worker.Port over two queues of the Dask cluster. The queues' calls block, so they run in threads."""
+    """A WorkerChannel over two queues of the Dask cluster. The queues' calls block, so they run in threads."""
 
     def __init__(self, run: str, index: int) -> None:
         from distributed import Queue, get_client  # noqa: PLC0415 - Dask is optional

@@ -471,7 +471,7 @@ class ServerConnection(Http2Handler):
 
 
 def _truncate(message: bytes) -> bytes:
-    """Truncates the status message to MAX_STATUS_TEXT_BYTES, without splitting a %XX."""
+    """Truncates the status message to MAX_STATUS_MESSAGE_BYTES, without splitting a %XX."""
     if len(message) <= MAX_STATUS_MESSAGE_BYTES:
         return message
     cut = message[:MAX_STATUS_MESSAGE_BYTES]

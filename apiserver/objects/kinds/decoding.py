@@ -125,7 +125,7 @@ def decode_object(
     unknown = _decode(obj, schema, version, kind, known)
     if field_validation == IGNORE:
         return []
-    lines, duplicates = (parsed.lines, parsed.duplicates) if isinstance(parsed, Decoded) else ((), parsed)
+    lines, duplicates = (parsed.duplicate_errors, parsed.duplicates) if isinstance(parsed, Decoded) else ((), parsed)
     if not unknown and not lines and not duplicates:
         return []
     problems = _problems(unknown, parsed, is_custom=is_custom)

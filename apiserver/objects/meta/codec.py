@@ -39,13 +39,13 @@ class Decoded(NamedTuple):
         duplicates: The paths of duplicate keys in JSON, such as "metadata.name", in order.
         key_positions: If there are duplicates, the position of each key among all keys, by path. A duplicate is under "PATH
             again".
-        lines: The errors for duplicate keys in YAML, such as `line 4: key "name" already set in map`.
+        duplicate_errors: The errors for duplicate keys in YAML, such as `line 4: key "name" already set in map`.
     """
 
     obj: dict[str, Any]
     duplicates: tuple[str, ...] = ()
     key_positions: Mapping[str, int] = MappingProxyType({})
-    lines: tuple[str, ...] = ()
+    duplicate_errors: tuple[str, ...] = ()
 
 
 def encode(obj: Any) -> bytes:
@@ -53,9 +53,9 @@ def encode(obj: Any) -> bytes:
     return orjson.dumps(obj)
 
 
-def trim(text: bytes) -> bytes:
+def trim(encoded: bytes) -> bytes:
     """Copies bytes from orjson for long-term storage. The original occupies at least 4 KB, however short it is."""
-    return bytes(memoryview(text))
+    return bytes(memoryview(encoded))
 
 
 def sorted_json(obj: Any) -> str:
@@ -225,7 +225,7 @@ def decode_yaml(body: bytes, kind: str = "object", *, max_bytes: int = MAX_BODY_
 
     _check_size(body, max_bytes)
     try:
-        value, lines = read_yaml(body)
+        value, errors = read_yaml(body)
         # A JSON round trip turns keys into strings and aliases into copies, and rejects non-JSON values.
         value = orjson.loads(orjson.dumps(value, option=orjson.OPT_NON_STR_KEYS | orjson.OPT_SORT_KEYS))
     except (yaml.YAMLError, ValueError, orjson.JSONEncodeError) as error:
@@ -234,7 +234,7 @@ def decode_yaml(body: bytes, kind: str = "object", *, max_bytes: int = MAX_BODY_
         raise bad_request(_unrecognized(kind, "a YAML body must be a map", body))
     check_objects(value, MAX_OBJECTS + 1)  # aliases duplicate objects, so the body size does not limit them
     shorten_floats(value)  # Kubernetes converts YAML to JSON first
-    return Decoded(value, lines=tuple(lines[:MAX_DUPLICATES]))
+    return Decoded(value, duplicate_errors=tuple(errors[:MAX_DUPLICATES]))
 
 
 def load_documents(text: bytes) -> list[Any]:

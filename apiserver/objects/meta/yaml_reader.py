@@ -89,7 +89,7 @@ def read_yaml(body: bytes, *, first_only: bool = False) -> tuple[Any, list[str]]
         reader.take(event)
         if first_only and type(event) is yaml.DocumentEndEvent:
             break
-    return reader.result, reader.lines
+    return reader.result, reader.duplicate_errors
 
 
 def read_documents(body: bytes) -> list[Any]:
@@ -107,7 +107,7 @@ def read_documents(body: bytes) -> list[Any]:
 class _Reader:
     def __init__(self) -> None:
         self.result: Any = None
-        self.lines: list[str] = []
+        self.duplicate_errors: list[str] = []
         self._documents = 0
         self._open: list[_OpenCollection] = []
         self._anchors: dict[str, tuple[Any, int]] = {}  # anchor → (value, its size)
@@ -174,7 +174,7 @@ class _Reader:
                 raise ValueError("map merge requires map or sequence of maps as the value")
             return
         if key in parent.value:
-            self.lines.append(f"line {event.start_mark.line + 1}: key {json.dumps(key)} already set in map")
+            self.duplicate_errors.append(f"line {event.start_mark.line + 1}: key {json.dumps(key)} already set in map")
         parent.value[key] = value
 
 

@@ -358,10 +358,10 @@ def _read_configuration(body: bytes, field_validation: str) -> tuple[Object, lis
         except StatusError as other:
             raise bad_request(f"error decoding YAML: {other.message}") from None
     shorten_floats(decoded.obj)  # because Kubernetes reads even JSON as YAML here
-    if not decoded.lines or field_validation == "Ignore":
+    if not decoded.duplicate_errors or field_validation == "Ignore":
         return decoded.obj, []
     if field_validation == "Strict":
-        duplicates = "".join(f"\n  {line}" for line in decoded.lines)
+        duplicates = "".join(f"\n  {line}" for line in decoded.duplicate_errors)
         description = f"error converting YAML to JSON: yaml: unmarshal errors:{duplicates}"
         raise bad_request(f"error strict decoding YAML: {description}")
-    return decoded.obj, list(decoded.lines)
+    return decoded.obj, list(decoded.duplicate_errors)

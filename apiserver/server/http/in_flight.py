@@ -10,7 +10,7 @@ When these seats are taken, the requests that keep a cluster alive get reserved 
 
     system-leases    Leases of nodes, and the leader elections of system components
     system           other requests of system components: kubelets, scheduler, controllers
-    leases           other Leases, such as the leader elections of operators
+    leader-election  other Leases, such as the leader elections of operators
     probes           /healthz, /livez, /readyz
 
 A level cannot take the seats of another one, and a flow, which is one client, gets only a fraction of its level. Clients are

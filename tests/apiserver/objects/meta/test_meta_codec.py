@@ -95,7 +95,7 @@ def test_yaml():
     body = b"kind: Pod\nmetadata:\n  name: x\n  date: 2020-01-01\n  name: z\n1: yes\n"
     decoded = decode_yaml(body)
     assert decoded.obj == {"kind": "Pod", "metadata": {"name": "z", "date": "2020-01-01"}, "1": True}
-    assert decoded.lines == ('line 5: key "name" already set in map',)
+    assert decoded.duplicate_errors == ('line 5: key "name" already set in map',)
 
 
 @pytest.mark.parametrize(

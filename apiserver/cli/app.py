@@ -330,8 +330,8 @@ def simulate(
             help="YAML file with pods. Can be repeated. Default: the pods in the --nodes files.",
         ),
     ] = [],  # noqa: B006
-    again: Annotated[
-        bool, typer.Option("--again", help="Also place pods that already have a node, except those of DaemonSets.")
+    reschedule: Annotated[
+        bool, typer.Option("--reschedule", help="Also place pods that already have a node, except those of DaemonSets.")
     ] = False,
     scores: Annotated[
         bool, typer.Option("--scores", help="Print the score that each plugin gives to the best nodes.")
@@ -341,7 +341,7 @@ def simulate(
     """Show where the scheduler would place pods, and why, without a cluster. Exit code 1 if a pod is unschedulable."""
     from apiserver.cli.scheduling import run_simulate
 
-    raise typer.Exit(run_simulate(nodes, pods, options, again=again, with_scores=scores))
+    raise typer.Exit(run_simulate(nodes, pods, options, reschedule=reschedule, with_scores=scores))
 
 
 @app.command()

@@ -43,12 +43,12 @@ def run_scheduler(kubeconfig: Path, options: SchedulerOptions, log_level: str, *
 
 
 def run_simulate(
-    nodes: list[Path], pods: list[Path], options: SchedulerOptions, *, again: bool, with_scores: bool
+    nodes: list[Path], pods: list[Path], options: SchedulerOptions, *, reschedule: bool, with_scores: bool
 ) -> int:
     from apiserver.cli.simulation import run_simulation  # noqa: PLC0415 - rich is slow to load
 
     try:
         loaded = load_scheduler_config(options)
-        return run_simulation(nodes, pods, loaded, again=again, with_scores=with_scores)
+        return run_simulation(nodes, pods, loaded, reschedule=reschedule, with_scores=with_scores)
     except UsageError as cause:
         return fail(str(cause), 2)

@@ -68,7 +68,7 @@ def _print_nodes(console: Console, nodes: list[NodeInfo]) -> None:
 
 
 def run_simulation(
-    node_files: list[Path], pod_files: list[Path], config: SchedulerConfig, *, again: bool, with_scores: bool
+    node_files: list[Path], pod_files: list[Path], config: SchedulerConfig, *, reschedule: bool, with_scores: bool
 ) -> int:
     """Prints the placements. Returns the exit code: 1 if a pod is unschedulable. Raises UsageError.
 
@@ -84,7 +84,7 @@ def run_simulation(
     others = [obj for obj in objects if obj["kind"] not in ("Node", "Pod")]
     _validate(nodes, pods)
     try:
-        simulation = Simulation(nodes, pods, config, others=others, again=again)
+        simulation = Simulation(nodes, pods, config, others=others, reschedule=reschedule)
     except PluginError as cause:
         raise UsageError(str(cause)) from cause
     except (AttributeError, KeyError, TypeError, ValueError) as cause:

@@ -136,7 +136,7 @@ def _update_progressing(deployment: Object, new: Object | None, status: Object, 
         message = f"{named} has successfully progressed."
         set_deployment_condition(status, "Progressing", "True", "NewReplicaSetAvailable", message, now_s)
     elif _has_progressed(deployment.get("status") or {}, status):
-        since = format_time(now_s)  # the deadline counts from the last progress, also if the condition stays the same
+        since = format_time(now_s)  # the deadline counts from the last progress, even if the condition stays the same
         message = f"{named} is progressing."
         set_deployment_condition(
             status, "Progressing", "True", "ReplicaSetUpdated", message, now_s, lastUpdateTime=since

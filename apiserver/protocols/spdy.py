@@ -33,7 +33,7 @@ FIN = 1
 MAX_FRAME_BYTES = 1024 * 1024
 MAX_HEADER_BYTES = 16 * 1024
 MAX_HEADERS = 64
-"""The number of headers of a stream that are parsed. A few compressed bytes can contain thousands of empty ones."""
+"""The maximum number of headers parsed per stream. A few compressed bytes can contain thousands of empty ones."""
 
 _NAMES = """options head post put delete trace accept accept-charset accept-encoding accept-language accept-ranges age allow
 authorization cache-control connection content-base content-encoding content-language content-length content-location content-md5
@@ -105,7 +105,7 @@ class SpdyConnection:
             first, second = struct.unpack_from(">II", self._input)
             length, flags = second & 0xFFFFFF, second >> 24
             if length > MAX_FRAME_BYTES:
-                raise SpdyError(f"a frame of {length} bytes")
+                raise SpdyError(f"a frame of {length} bytes is too large")
             if len(self._input) < 8 + length:
                 return
             content = bytes(self._input[8 : 8 + length])
@@ -118,11 +118,11 @@ class SpdyConnection:
 
     def _control(self, first: int, content: bytes, is_last: bool) -> Iterator[Event]:
         if first >> 16 & 0x7FFF != VERSION:
-            raise SpdyError("another version of SPDY")
+            raise SpdyError("unsupported SPDY version")
         type = first & 0xFFFF
         min_length = 10 if type == SYN_STREAM else 4
         if type in (SYN_STREAM, SYN_REPLY, RST_STREAM, PING, HEADERS) and len(content) < min_length:
-            raise SpdyError("a frame that is too short")
+            raise SpdyError("the frame is too short")
         if type == PING:
             self._send_control(PING, content)
         elif type == RST_STREAM:
@@ -138,7 +138,7 @@ class SpdyConnection:
         except zlib.error as error:
             raise SpdyError(f"headers: {error}") from error
         if self._inflate.unconsumed_tail:
-            raise SpdyError(f"headers of more than {MAX_HEADER_BYTES} bytes")
+            raise SpdyError(f"the headers exceed {MAX_HEADER_BYTES} bytes")
         strings: list[str] = []
         offset = 4
         while offset + 4 <= len(plain) and len(strings) < 2 * MAX_HEADERS:

@@ -128,7 +128,7 @@ class FilterPlugin(NamedPlugin, Protocol):
 
         Returns:
             `SUCCESS` keeps the node. `unschedulable(reason)` excludes it, although preemption might help.
-            `unresolvable(reason)` excludes it, also from preemption. If no node is left, the pod's condition shows the reasons.
+            `unresolvable(reason)` excludes it, even from preemption. If no node is left, the pod's condition shows the reasons.
         """
 
 

@@ -34,7 +34,7 @@ _ONLY_UPSTREAM = {
     "placementScore": ("NodeResourcesFit",),
     "podGroupPostFilter": ("DynamicResources", "DefaultPreemption"),
 }  # fmt: skip
-"""The built-in plugins that implement an extension point in kube-scheduler, and here without a method of that name."""
+"""The built-in plugins that implement an extension point in kube-scheduler, but have no method for it here."""
 
 
 def implements(plugin: Plugin, method: str) -> bool:

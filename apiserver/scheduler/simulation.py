@@ -55,14 +55,14 @@ class Simulation:
         config: The profiles and plugins. Defaults to kube-scheduler's default profile.
         others: Other objects that plugins read, such as PVCs, PersistentVolumes, PodDisruptionBudgets or Namespaces.
             Without PVCs, the pods' volumes are ignored. Without ResourceSlices, so are their devices.
-        again: Also reschedules bound pods, except those of DaemonSets.
+        reschedule: Also reschedules bound pods, except those of DaemonSets.
 
     Raises:
         PluginError: The configuration is invalid.
 
     Example:
 
-        for placement in Simulation(nodes, pods, again=True).run():
+        for placement in Simulation(nodes, pods, reschedule=True).run():
             print(placement.pod, placement.node or placement.why)
     """
 
@@ -73,7 +73,7 @@ class Simulation:
         config: SchedulerConfig | None = None,
         *,
         others: Collection[Object] = (),
-        again: bool = False,
+        reschedule: bool = False,
     ) -> None:
         config = config or SchedulerConfig()
         self._cache = Cache()
@@ -94,12 +94,12 @@ class Simulation:
         if not any(each.get("kind") == "PersistentVolumeClaim" for each in others):
             for info in infos:
                 info.claims = ()
-        staying = [info for info in infos if info.node_name and not (again and info.owner_kind != "DaemonSet")]
+        staying = [info for info in infos if info.node_name and not (reschedule and info.owner_kind != "DaemonSet")]
         for info in staying:
             self._cache.set_pod(info)
         stays = {info.key for info in staying}
         free = [info.without_node() for info in infos if info.key not in stays]
-        for info in free if again else ():
+        for info in free if reschedule else ():
             self._claims.free(info)
         self._waiting = deque(sorted(free, key=lambda info: -info.priority))
 

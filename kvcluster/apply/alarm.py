@@ -54,6 +54,6 @@ def rejection(state: State, op: int, request: Any) -> EtcdError | None:
 
 
 def has_puts(request: pb.TxnRequest | TxnPlan) -> bool:
-    """Whether either branch contains a put, also in nested transactions."""
+    """Whether either branch contains a put, including in nested transactions."""
     plan = request if isinstance(request, TxnPlan) else plan_txn(request)
     return any(kind == PUT or (kind == TXN and has_puts(inner)) for kind, inner in (*plan.success, *plan.failure))

@@ -111,7 +111,7 @@ class AuthStore:
         self.tokens: dict[str, str] = {}
         """Simple token → user name."""
         self.on_enabled: list[Callable[[], object]] = []
-        """Callbacks that run when authentication is enabled, also by loading a snapshot."""
+        """Callbacks that run when authentication is enabled, including by loading a snapshot."""
         self._users: dict[str, AuthUser] = {}
         self._roles: dict[str, _Role] = {}
         self._reads: dict[str, KeyRanges] = {}  # permission caches by user; built on first use

@@ -250,7 +250,7 @@ class Member:
         Args:
             op: The operation code.
             payload: The client's request bytes.
-            done: Callback for the result, also if the request is rejected at once (stopped, too large, too many).
+            done: Callback for the result, even if the request is rejected at once (stopped, too large, too many).
             parsed: The decoded message, if available.
             auth_info: The user, if authentication is enabled.
         """

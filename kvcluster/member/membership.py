@@ -44,7 +44,7 @@ def add(
     """Validates and builds the change that adds a member.
 
     `names` has the names of the members that have started, by id. The new member is not among them. A quorum of the
-    voters and the new member must be connected without it, also if it begins as a learner (etcd 3.6.14). Only a single
+    voters and the new member must be connected without it, even if it begins as a learner (etcd 3.6.14). Only a single
     member may always add another one.
     """
     if id in membership.members or id in membership.removed:

@@ -17,7 +17,7 @@ _SPECIAL_FILES = (os.devnull, "/dev/stdin", "/dev/fd/", "/proc/self/fd/")
 
 
 def open_file(path: str | Path) -> BinaryIO:
-    """Opens a regular file for reading. Raises OSError, also for pipes, devices and directories."""
+    """Opens a regular file for reading. Raises OSError, for example for pipes, devices and directories."""
     descriptor = os.open(path, os.O_RDONLY | _NONBLOCK | getattr(os, "O_BINARY", 0))
     try:
         mode = os.fstat(descriptor).st_mode

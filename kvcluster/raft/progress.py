@@ -33,7 +33,7 @@ PROBE, REPLICATE, SNAPSHOT = ProgressState  # faster than ProgressState.PROBE, a
 
 
 class Progress:
-    """The leader's view of one member, also of itself, where only `match` matters."""
+    """The leader's view of one member. In the leader's entry for itself, only `match` matters."""
 
     __slots__ = (
         "match",

@@ -5,7 +5,7 @@ sync ──▶ written and synced ──▶ done()
       └─ the disk is full    ──▶ retried after RETRY_S; nothing is acknowledged until there is space
       └─ fsync has failed    ──▶ failed(error): the state on disk is unknown, so the member must stop
 
-A full disk raises the member's NOSPACE alarm. The member disarms it when there is space again, also after a restart. An alarm
+A full disk raises the member's NOSPACE alarm. The member disarms it when there is space again, even after a restart. An alarm
 that the quota or an administrator has raised stays active, as in etcd.
 
 Upstream: server/storage/storage.go.

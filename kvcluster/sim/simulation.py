@@ -6,10 +6,10 @@ fault rate does not change what the clients do. The same seed gives the same tra
 compare `SimulationReport.trace_hash`.
 
 In each step, faults are injected or healed, clients send requests, the network delivers messages, every host runs, and
-the checkers compare.
+the checkers verify the invariants.
 
 After the last step all faults are healed. The cluster must then recover within a limited time and complete all calls,
-and its members must be equal.
+and its members must converge to the same state.
 """
 
 from __future__ import annotations
@@ -226,7 +226,7 @@ class Simulation:
         acknowledged = self.workload.acknowledged
         self._run_until(lambda: self.workload.acknowledged > acknowledged + 20, "clients get no responses", call=1.0)
         self._run_until(lambda: self.workload.is_idle, "calls stay pending")
-        self._run_until(self._is_settled, "members do not become equal")
+        self._run_until(self._is_settled, "members do not converge")
         self._compare_logs()
         self.linearizability.finish()
 
@@ -295,7 +295,7 @@ class Simulation:
 def build_member_config(
     id: int, records: tuple[MemberRecord, ...], seed: int, options: SimulationOptions, joins_cluster_id: int
 ) -> MemberConfig:
-    """Returns the configuration that the command line would give, except for the sizes."""
+    """Returns a member's configuration: the defaults, with smaller timeouts and snapshot thresholds."""
     return MemberConfig(
         id=id,
         members=records,

@@ -46,7 +46,7 @@ class DiskStorage:
     Entries that were dropped from memory stay on the disk until a snapshot contains them; `wants_snapshot` is also True
     if there are too many.
 
-    One thread calls the methods of LogStorage, also while another one is in `sync` or `save_snapshot`.
+    One thread calls the methods of LogStorage, even while another one is in `sync` or `save_snapshot`.
     """
 
     def __init__(

@@ -158,7 +158,7 @@ class Http2:
                 self.handled_count += 1
                 length = data[at] << 16 | data[at + 1] << 8 | data[at + 2]
                 if length > DEFAULT_FRAME_SIZE:  # we never announce another MAX_FRAME_SIZE
-                    raise Http2ConnectionError(FRAME_SIZE_ERROR, f"a frame of {length} bytes")
+                    raise Http2ConnectionError(FRAME_SIZE_ERROR, f"a frame of {length} bytes is too large")
                 stop = at + 9 + length
                 if stop > end:
                     break

@@ -4,7 +4,7 @@
 
 If a metric cannot be read, the workload is not scaled down.
 
-Upstream, also for the messages: pkg/controller/podautoscaler/horizontal.go.
+Upstream (the messages are the same): pkg/controller/podautoscaler/horizontal.go.
 """
 
 from __future__ import annotations

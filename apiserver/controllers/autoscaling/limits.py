@@ -2,7 +2,7 @@
 
     wanted ─► stabilize: also use recent recommendations ─► rate: apply the policies of spec.behavior ─► min and max
 
-Upstream, also for the messages: pkg/controller/podautoscaler/horizontal.go.
+Upstream (the messages are the same): pkg/controller/podautoscaler/horizontal.go.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@
     custom.metrics.k8s.io      other metrics of pods and other objects, from an aggregated API server
     external.metrics.k8s.io    metrics from outside the cluster, from an aggregated API server
 
-Upstream, also for the paths and messages: pkg/controller/podautoscaler/metrics, k8s.io/metrics.
+Upstream (the paths and messages are the same): pkg/controller/podautoscaler/metrics, k8s.io/metrics.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Computes the replica proposal and the status entry for one entry of an HPA's spec.metrics.
 
-Upstream, also for the messages: pkg/controller/podautoscaler/horizontal.go.
+Upstream (the messages are the same): pkg/controller/podautoscaler/horizontal.go.
 """
 
 from __future__ import annotations

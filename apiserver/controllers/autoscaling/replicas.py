@@ -7,7 +7,7 @@ Pods that have no sample or have just started are excluded at first. For a scale
 then assumed to use exactly its target. For a scale-up, the excluded pods are assumed to use nothing. If that reverses
 the direction, the replica count stays the same.
 
-Upstream, also for the messages: pkg/controller/podautoscaler/replica_calculator.go.
+Upstream (the messages are the same): pkg/controller/podautoscaler/replica_calculator.go.
 """
 
 from __future__ import annotations

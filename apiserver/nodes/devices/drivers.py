@@ -29,8 +29,8 @@ SLICES = resource_name("resource.k8s.io/v1/resourceslices")
 WIPE_S = 30.0
 CALL_S = 45.0
 """The timeout for preparing the ResourceClaims of a pod."""
-FIRST_RETRY_S = 1.0
-LAST_RETRY_S = 300.0
+INITIAL_BACKOFF_S = 1.0
+MAX_BACKOFF_S = 300.0
 _SERVICES = {
     "v1.DRAPlugin": "/k8s.io.kubelet.pkg.apis.dra.v1.DRAPlugin/",
     "v1beta1.DRAPlugin": "/k8s.io.kubelet.pkg.apis.dra.v1beta1.DRAPlugin/",
@@ -118,7 +118,7 @@ class Drivers:
                 if isinstance(error, StatusError) and error.code in (403, 404):  # Nodes may not do this.
                     return
             failures += 1
-            await self._clock.routine.sleep(backoff_s(failures, FIRST_RETRY_S, LAST_RETRY_S))
+            await self._clock.routine.sleep(backoff_s(failures, INITIAL_BACKOFF_S, MAX_BACKOFF_S))
 
     async def close(self) -> None:
         await cancel_tasks(self._tasks)

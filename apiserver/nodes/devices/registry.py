@@ -26,8 +26,8 @@ SCAN_S = 1.0
 MAX_SOCKETS = 1000
 """The maximum number of sockets. Further ones are ignored."""
 CALL_S = 5.0
-FIRST_RETRY_S = 0.5
-LAST_RETRY_S = 122.0
+INITIAL_BACKOFF_S = 0.5
+MAX_BACKOFF_S = 122.0
 
 
 class PluginHandler(Protocol):
@@ -92,7 +92,7 @@ class DriverRegistry:
             finally:
                 socket.close()
             failures += 1
-            await self._clock.routine.sleep(backoff_s(failures, FIRST_RETRY_S, LAST_RETRY_S))
+            await self._clock.routine.sleep(backoff_s(failures, INITIAL_BACKOFF_S, MAX_BACKOFF_S))
         try:
             await asyncio.Event().wait()
         finally:

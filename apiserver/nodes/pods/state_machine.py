@@ -29,8 +29,8 @@ from apiserver.nodes.runtimes import Container, Sandbox
 from apiserver.objects.meta import is_condition_true, parse_time
 from kvcluster.timing.clock import backoff_s
 
-FIRST_MOUNT_RETRY_S = 0.5
-LAST_MOUNT_RETRY_S = 122.0
+INITIAL_MOUNT_BACKOFF_S = 0.5
+MAX_MOUNT_BACKOFF_S = 122.0
 SHOW_PULL_FAILURE_S = 2.0
 """How long the status shows ErrImagePull before it changes to ImagePullBackOff."""
 CANCELLABLE: tuple[Verb, ...] = ("mount", "pull")
@@ -384,7 +384,7 @@ class PodStateMachine:
         self._not_before_s[action.verb] = now_s + RETRY_S
         if action.verb == "mount":
             self._mount_failures += 1
-            wait_s = backoff_s(self._mount_failures, FIRST_MOUNT_RETRY_S, LAST_MOUNT_RETRY_S)
+            wait_s = backoff_s(self._mount_failures, INITIAL_MOUNT_BACKOFF_S, MAX_MOUNT_BACKOFF_S)
             self._not_before_s["mount"] = now_s + wait_s
         if action.verb == "run_sandbox":
             failure = ActionFailure("FailedCreatePodSandBox", f"Failed to create pod sandbox: {failure.message}")

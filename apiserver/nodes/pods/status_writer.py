@@ -18,8 +18,8 @@ from kvcluster.timing.clock import backoff_s
 
 log = logging.getLogger(__name__)
 
-FIRST_RETRY_S = 0.2
-LAST_RETRY_S = 30.0
+INITIAL_BACKOFF_S = 0.2
+MAX_BACKOFF_S = 30.0
 WATCH_LAG_S = 1.0
 """The first backoff after a 404 or 409. If the pod really is gone, the watch reports that first, and no retry is sent."""
 
@@ -128,7 +128,7 @@ class StatusWriter:
         """Returns the response, or None if the pod is gone. Only the watch decides that: a proxy can also send a 404."""
         failures, rejection = 0, ""
         while not self._is_deleted:
-            first_s = FIRST_RETRY_S
+            first_s = INITIAL_BACKOFF_S
             try:
                 async with self._limiter:
                     return await send()
@@ -142,7 +142,7 @@ class StatusWriter:
             except ServerUnreachableError:
                 pass
             failures += 1
-            await self._back_off(backoff_s(failures, first_s, LAST_RETRY_S))
+            await self._back_off(backoff_s(failures, first_s, MAX_BACKOFF_S))
         return None
 
     async def _back_off(self, delay_s: float) -> None:

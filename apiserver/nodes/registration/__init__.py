@@ -24,8 +24,8 @@ LEASE_NAMESPACE = "kube-node-lease"
 LEASE_DURATION_S = 40
 RENEW_INTERVAL_S = 10.0
 REPORT_INTERVAL_S = 300.0
-FIRST_RETRY_S = 0.2
-LAST_RETRY_S = 7.0
+INITIAL_BACKOFF_S = 0.2
+MAX_BACKOFF_S = 7.0
 
 
 class NodeRegistration:
@@ -66,7 +66,7 @@ class NodeRegistration:
                     raise
                 log.info("node %s cannot be registered yet: %s", self._name, error)
             failures += 1
-            await self._clock.sleep(backoff_s(failures, FIRST_RETRY_S, LAST_RETRY_S))
+            await self._clock.sleep(backoff_s(failures, INITIAL_BACKOFF_S, MAX_BACKOFF_S))
 
     async def renew(self, node: Object) -> None:
         """Renews the Lease, or creates it. It is deleted with the Node. After an error, the next call reads it again."""

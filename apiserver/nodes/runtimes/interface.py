@@ -68,7 +68,7 @@ class SandboxConfig(NamedTuple):
         shares_pid_namespace: Its containers share one PID namespace.
         needs_user_namespace: Root in the pod must not be root on the host.
         is_privileged: One of its containers is privileged.
-        labels: Returned by `list_sandboxes`, also after a restart.
+        labels: Returned by `list_sandboxes`, even after a restart.
         annotations: Returned like the labels.
     """
 

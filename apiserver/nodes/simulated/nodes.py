@@ -45,8 +45,8 @@ log = logging.getLogger(__name__)
 
 REGISTRATIONS = 16
 """The maximum number of concurrent registrations."""
-FIRST_RETRY_S = 0.2
-LAST_RETRY_S = 7.0
+INITIAL_BACKOFF_S = 0.2
+MAX_BACKOFF_S = 7.0
 GROUP_INTERVAL_S = 1.0
 MAX_NAMED = 20
 """The maximum number of nodes that an error message lists."""
@@ -147,7 +147,7 @@ class SimulatedNodes:
             self._add(self._build_spec(f"node-{index}", index))
         self.socket = ""
         self._groups: dict[int, tuple[list[SimulatedNode], TimerHandle]] = {}
-        self.queue: WorkQueue[str | int] = WorkQueue(clock, base_delay_s=FIRST_RETRY_S, max_delay_s=LAST_RETRY_S)
+        self.queue: WorkQueue[str | int] = WorkQueue(clock, base_delay_s=INITIAL_BACKOFF_S, max_delay_s=MAX_BACKOFF_S)
         self._informer.add_handler(
             on_add=self._node_changed,
             on_update=lambda old, node: self._node_changed(node),

@@ -53,16 +53,16 @@ class PodRule:
 
     Attributes:
         is_over: Whether the rule has ended.
-        title: The name of the method that added it.
+        method: The name of the method that added it.
         pods: The pods that it applies to.
-        act: An Override, or a callback for requests.
+        action: An Override, or a callback for requests.
     """
 
-    def __init__(self, title: str, pods: PodSelection, act: Any, remove: Callable[[PodRule], None]) -> None:
+    def __init__(self, method: str, pods: PodSelection, action: Any, remove: Callable[[PodRule], None]) -> None:
         self.is_over = False
-        self.title = title
+        self.method = method
         self.pods = pods
-        self.act = act
+        self.action = action
         self._remove = remove
 
     def end(self) -> None:
@@ -78,7 +78,7 @@ class PodRule:
         self.end()
 
     def __repr__(self) -> str:
-        return f"<{self.title} for {self.pods}{', over' if self.is_over else ''}>"
+        return f"<{self.method} for {self.pods}{', over' if self.is_over else ''}>"
 
 
 class PodSelection:
@@ -213,7 +213,7 @@ class PodSelection:
             ValueError: The exit code is out of range.
         """
         if _validate_exit_code(exit_code) == 0:
-            raise ValueError("exit_code 0 is no failure; use finish()")
+            raise ValueError("exit_code 0 is not a failure; use finish()")
         return self._rules.add("fail", self, exit_once(exit_code))
 
     def finish(self) -> PodRule:
@@ -320,9 +320,9 @@ class PodRules:
         self._rules: list[PodRule] = []
         self._callbacks: list[PodRule] = []
 
-    def add(self, title: str, pods: PodSelection, override: Override) -> PodRule:
+    def add(self, method: str, pods: PodSelection, override: Override) -> PodRule:
         self._check()
-        rule = PodRule(title, pods, override, self._remove)
+        rule = PodRule(method, pods, override, self._remove)
         self._rules.append(rule)
         self._on_change(rule)
         return rule
@@ -331,28 +331,30 @@ class PodRules:
         self._rules.remove(rule)
         self._on_change(rule)
 
-    def add_callback(self, title: str, pods: PodSelection, function: Callable[..., Any]) -> PodRule:
+    def add_callback(self, method: str, pods: PodSelection, function: Callable[..., Any]) -> PodRule:
         """Adds a rule with a callback. Raises TypeError if it is not callable.
 
-        `title` is the name of PodSelection's method.
+        `method` is the name of PodSelection's method.
         """
         if not callable(function):
-            raise TypeError(f"{title} takes a function, not {function!r}")
+            raise TypeError(f"{method} takes a function, not {function!r}")
         self._check()
-        rule = PodRule(title, pods, function, self._callbacks.remove)
+        rule = PodRule(method, pods, function, self._callbacks.remove)
         self._callbacks.append(rule)
         return rule
 
-    def find_callback(self, title: str, pod: Object, container: str) -> Callable[..., Any] | None:
-        """Returns the callback of the newest rule with this title for the container, or None."""
+    def find_callback(self, method: str, pod: Object, container: str) -> Callable[..., Any] | None:
+        """Returns the callback of the newest rule that `method` added for the container, or None."""
         for rule in reversed(self._callbacks):
-            if rule.title == title and rule.pods.container in ("", container) and rule.pods.covers(pod):
-                return rule.act
+            if rule.method == method and rule.pods.container in ("", container) and rule.pods.covers(pod):
+                return rule.action
         return None
 
     def find_behaviors(self, pod: Object, done: Container[object]) -> dict[str, Behavior]:
         """Returns the behavior of each container by name. `done` is passed to `behaviors.find_behaviors`."""
-        rules = [ScopedOverride(rule, rule.act, rule.pods.container) for rule in self._rules if rule.pods.covers(pod)]
+        rules = [
+            ScopedOverride(rule, rule.action, rule.pods.container) for rule in self._rules if rule.pods.covers(pod)
+        ]
         return find_behaviors(pod, rules, done)
 
 
@@ -369,7 +371,7 @@ def _names(spec: Object) -> list[str]:
 def add_rules(file: Path, select: Callable[..., PodSelection]) -> None:
     """Adds the rules in a YAML file. Rules have the names of PodSelection's methods:
 
-        # Pods in the namespace shop take five seconds to start. The first argument selects the pods.
+        # Pods in the namespace shop take five seconds to start. `namespace` selects the pods.
         slow_start: {namespace: shop, seconds: 5}
         ---
         crash_loop: {selector: app=db, exit_code: 3}
@@ -390,12 +392,12 @@ def add_rules(file: Path, select: Callable[..., PodSelection]) -> None:
 def _add(source: str, document: Any, select: Callable[..., PodSelection]) -> None:
     if not isinstance(document, dict) or len(document) != 1 or next(iter(document)) not in RULES:
         raise ValueError(
-            f"{source}: a document has the name of one rule, and its arguments; rules are {', '.join(RULES)}"
+            f"{source}: a document must map one rule name to its arguments; the rules are {', '.join(RULES)}"
         )
     ((name, raw),) = document.items()
     arguments = {} if raw is None else raw
     if not isinstance(arguments, dict):
-        raise ValueError(f"{source}: {name}: the arguments are a mapping, not {arguments!r}")
+        raise ValueError(f"{source}: {name}: the arguments must be a mapping, not {arguments!r}")
     pods = {field: arguments[field] for field in SELECTION if field in arguments}
     invalid = [field for field, value in pods.items() if not isinstance(value, str)]
     if invalid:

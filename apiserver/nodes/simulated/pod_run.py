@@ -213,7 +213,7 @@ class PodRun:
             and int(self.state_machine.pod["metadata"]["resourceVersion"]) >= self._status.version
         )
 
-    def end(self) -> None:
+    def stop(self) -> None:
         """Stops the simulation and leaves the pod as it is. Call `close` afterwards if requests are in flight."""
         self._is_closed = True
         for timer in self._timers:
@@ -456,7 +456,7 @@ class PodRun:
         self._hooks.append((now_s + min(end.after_s, timeout_s), action, ActionFailure("", "") if has_failed else None))
 
     def _spawn(self, action: PodAction, work: Coroutine[object, object, None]) -> None:
-        """Runs an action that sends requests in a task."""
+        """Starts a task for an action that sends API requests."""
 
         async def run() -> None:
             failure: ActionFailure | None = None

@@ -86,7 +86,7 @@ class PodRuns:
         run = self._runs.pop(uid, None)
         if run is None:
             return
-        run.end()
+        run.stop()
         if run.is_sending:
             self._closing.start(run.close(is_gone=is_gone))
 

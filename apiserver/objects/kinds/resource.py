@@ -182,7 +182,7 @@ class Resource:
     is_terminating: bool = False  # its CRD is being deleted, so creates are rejected
     is_virtual: bool = False  # never stored: reviews, component statuses
     conversion: Mapping[str, Any] | None = None  # `spec.conversion.webhook` of the CRD
-    # All versions in the CRD by apiVersion, also those that are not served.
+    # All versions in the CRD by apiVersion, including those that are not served.
     versions: Mapping[str, Resource] = field(default_factory=dict, repr=False)
     prune: Callable[[Object], None] = strategy.no_defaults  # removes what the schema of a custom resource does not have
     hub: HubConversion | None = None  # set only for a view

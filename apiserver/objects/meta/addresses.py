@@ -1,6 +1,6 @@
 """Parses IP addresses and CIDRs as Kubernetes does. Python's `ipaddress` also accepts zones and netmasks.
 
-    parse_ip("10.9.8.7")    parse_cidr("10.9.8.7/24")      raise ValueError, also for "fe80::1%eth0" and "10.9.8.0/255.255.255.0"
+    parse_ip("10.9.8.7")    parse_cidr("10.9.8.7/24")      raise ValueError, even for "fe80::1%eth0" and "10.9.8.0/255.255.255.0"
     ip_error("010.9.8.7") → "must not have leading 0s"   the error of a field value; "" if it is valid
 
 Upstream: apimachinery pkg/util/validation/ip.go, with the feature gate StrictIPCIDRValidation, which is on since 1.36.

@@ -92,7 +92,7 @@ class Extender:
         return not self._config.resources or any(name in pod.requests for name in self._config.resources)
 
     async def _post(self, verb: str, message: Object) -> Any:
-        """Returns the decoded response. Raises ServerUnreachableError, also for a response that is not status 200 with JSON."""
+        """Returns the decoded response. Raises ServerUnreachableError unless it has status 200 and a JSON body."""
         if self._transport is None:
             raise ServerUnreachableError(f'Post "{self._config.url}/{verb}": unsupported protocol scheme or no host')
         headers = [("Content-Type", "application/json")]

@@ -64,7 +64,7 @@ class ServiceRanges(NamedTuple):
         """Parses the networks. Raises ValueError for an invalid one, and for two of the same IP family."""
         found = tuple(ipaddress.ip_network(cidr) for cidr in self.networks)
         if not found or len({network.version for network in found}) != len(found):
-            raise ValueError("service networks: one, or one for each IP family")
+            raise ValueError("at least one Service CIDR is required, and at most one per IP family")
         return found
 
 
@@ -93,7 +93,10 @@ class ServiceAllocator:
 
     @asynccontextmanager
     async def reserve(self, service: Object, old: Object | None, dry_run: bool) -> AsyncIterator[Reservation]:
-        """Sets the addresses and ports of the service, in place. Raises Invalid for those in use, 500 if none is free."""
+        """Sets the addresses and ports of the service, in place.
+
+        Raises StatusError: Invalid if one is in use, or status 500 if the range is exhausted.
+        """
         reservation, before = _Reservation(dry_run), (old or {}).get("spec") or {}
         may_be_stored = False
         try:
@@ -306,9 +309,9 @@ def _port_numbers(spec: Object) -> list[int]:
 
 
 def _ports_to_allocate(spec: Object) -> list[tuple[int, list[int]]]:
-    """Indexes of the ports that need a node port, each with the indexes of the same port number for other protocols.
+    """Returns the index of each port that needs a node port, with the indexes of its duplicates for other protocols.
 
-    Those share a node port: where one of them has it, it is copied to the others, in place.
+    Ports with the same number share a node port. If the first already has one, it is copied to the others, in place.
     """
     ports = spec.get("ports") or []
     first: dict[int, int] = {}

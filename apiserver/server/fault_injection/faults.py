@@ -60,8 +60,8 @@ class ApiFaults:
             return error_response(error, request.headers.get("accept", ""))
         return await serve(request)
 
-    def _add(self, title: str, act: FaultAction, requests: FaultMatch) -> FaultRule:
-        rule = RequestRule(title, act, self._remove_rule, self._random, self._registry.catalog, **requests)
+    def _add(self, title: str, action: FaultAction, requests: FaultMatch) -> FaultRule:
+        rule = RequestRule(title, action, self._remove_rule, self._random, self._registry.catalog, **requests)
         self._rules = (*self._rules, rule)
         return rule
 
@@ -98,11 +98,11 @@ class ApiFaults:
         """
         make_error = build_rejection(status, reason, message, retry_after)
 
-        async def act(rule: RequestRule, request: Request, serve: Serve) -> Response:
+        async def action(rule: RequestRule, request: Request, serve: Serve) -> Response:
             await read_body(request)
             return error_response(make_error(request, self._registry.catalog), request.headers.get("accept", ""))
 
-        return self._add(f"fail {status}", act, requests)
+        return self._add(f"fail {status}", action, requests)
 
     def delay(self, seconds: float, **requests: Unpack[FaultMatch]) -> FaultRule:
         """Delays matching requests before they are served, at most until the rule ends.
@@ -121,11 +121,11 @@ class ApiFaults:
         """
         _check_delay(seconds)
 
-        async def act(rule: RequestRule, request: Request, serve: Serve) -> Response:
+        async def action(rule: RequestRule, request: Request, serve: Serve) -> Response:
             await rule.hold(self._clock, seconds)
             return await serve(request)
 
-        return self._add(f"delay {seconds:g}", act, requests)
+        return self._add(f"delay {seconds:g}", action, requests)
 
     def hang(self, **requests: Unpack[FaultMatch]) -> FaultRule:
         """Blocks matching requests until the rule ends, and then serves them.
@@ -142,11 +142,11 @@ class ApiFaults:
             ValueError: An argument is invalid.
         """
 
-        async def act(rule: RequestRule, request: Request, serve: Serve) -> Response:
+        async def action(rule: RequestRule, request: Request, serve: Serve) -> Response:
             await rule.hold(self._clock)
             return await serve(request)
 
-        return self._add("hang", act, requests)
+        return self._add("hang", action, requests)
 
     def cut(self, **requests: Unpack[FaultMatch]) -> FaultRule:
         """Serves matching requests, but breaks the connection in the middle of the response.
@@ -163,11 +163,11 @@ class ApiFaults:
             ValueError: An argument is invalid.
         """
 
-        async def act(rule: RequestRule, request: Request, serve: Serve) -> Response:
+        async def action(rule: RequestRule, request: Request, serve: Serve) -> Response:
             response = await serve(request)
             return response._replace(body=b"", rest=b"", stream=CutBody(response))
 
-        return self._add("cut", act, requests)
+        return self._add("cut", action, requests)
 
     # ---- watch faults ----
 

@@ -109,8 +109,8 @@ class RequestRule(FaultRule):
 
     Args:
         title: Names the fault in the request log and in messages.
-        act: Produces the response.
-        forget: Called when the rule ends.
+        action: Produces the response.
+        on_end: Called when the rule ends.
         random: The source of randomness for `probability`.
         catalog: The served resources.
 
@@ -121,7 +121,7 @@ class RequestRule(FaultRule):
     def __init__(
         self,
         title: str,
-        act: FaultAction,
+        action: FaultAction,
         on_end: Callable[[FaultRule], object],
         random: Random,
         catalog: Catalog,
@@ -139,7 +139,7 @@ class RequestRule(FaultRule):
         if not 0 < probability <= 1:
             raise ValueError(f"probability {probability!r}: it must be above 0 and at most 1")
         super().__init__(title, RequestMatcher(catalog, **match), on_end)
-        self._act = act
+        self._action = action
         self._random = random
         self._nth = nth
         self._limit = 1 if nth is not None else times
@@ -176,7 +176,7 @@ class RequestRule(FaultRule):
     async def respond(self, request: Request, serve: Serve) -> Response:
         self._in_flight += 1
         try:
-            return await self._act(self, request, serve)
+            return await self._action(self, request, serve)
         finally:
             self._in_flight -= 1
             if self._is_exhausted and not self._in_flight:

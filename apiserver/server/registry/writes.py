@@ -16,7 +16,7 @@ from apiserver.server.registry.metadata import has_same_content, has_same_metada
 Change = Callable[[Object], Object]
 """A function that returns the changed object, or raises StatusError.
 
-It must not mutate its argument, but the result may share unchanged fields with it, also those of its metadata, spec and
+It must not mutate its argument, but the result may share unchanged fields with it, even those of its metadata, spec and
 status. It is called in a thread if the object is large.
 """
 

@@ -71,7 +71,7 @@ class Informers(EventReader):
         except LoadError as error:
             self._context.interrupt(str(error))
         except TRANSPORT_ERRORS as error:
-            self._context.interrupt(f"a watch broke off: {unreachable(str(response.url.origin()), error)}")
+            self._context.interrupt(f"a watch was disconnected: {unreachable(str(response.url.origin()), error)}")
         finally:
             response.close()
 

@@ -59,7 +59,7 @@ def test_victims_are_placed_again():
 def test_again_also_places_pods_that_have_a_node():
     full = [pod_manifest(name, nodeName="n") for name in ("a", "b")]
     assert simulate([node_manifest("n", "4"), node_manifest("m", "4")], full) == []
-    simulation = Simulation([node_manifest("n", "4"), node_manifest("m", "4")], full, again=True)
+    simulation = Simulation([node_manifest("n", "4"), node_manifest("m", "4")], full, reschedule=True)
     assert {each.node for each in simulation.run()} == {"n", "m"}
 
 
@@ -151,6 +151,6 @@ def test_pods_placed_again_may_get_other_devices():
         "status": {"allocation": {"devices": {"results": results}}},
     }
     (placement,) = Simulation(
-        [node_manifest("n", "9")], [pod_manifest("p", **uses)], others=[*others, claim], again=True
+        [node_manifest("n", "9")], [pod_manifest("p", **uses)], others=[*others, claim], reschedule=True
     ).run()
     assert placement.devices == ("n/a", "n/b")

@@ -15,7 +15,13 @@ from functools import partial
 from typing import Any, TypeVar
 
 from apiserver.nodes.runtimes.cri import messages
-from apiserver.nodes.runtimes.cri.streams import COMMANDS, PORTS, CommandStreams, forward_port, open_session
+from apiserver.nodes.runtimes.cri.streams import (
+    PORT_FORWARD_PROTOCOL,
+    REMOTE_COMMAND_PROTOCOL,
+    CommandStreams,
+    forward_port,
+    open_session,
+)
 from apiserver.nodes.runtimes.cri.sub_paths import SubPathMounts
 from apiserver.nodes.runtimes.interface import (
     AttachedStreams,
@@ -414,7 +420,7 @@ class CriRuntime:
             container_id=container_id, cmd=command, tty=tty, stdin=has_input, stdout=True, stderr=not tty
         )
         url = (await self._call("Exec", request, pb.StreamUrl)).url
-        session = await open_session(url, COMMANDS, self._new_socket)
+        session = await open_session(url, REMOTE_COMMAND_PROTOCOL, self._new_socket)
         return CommandStreams(session, tty=tty, stdin=has_input)
 
     async def attach(self, container_id: str) -> AttachedStreams:
@@ -425,7 +431,7 @@ class CriRuntime:
         tty, stdin = "tty" in kinds, "stdin" in kinds
         request = pb.AttachRequest(container_id=container_id, stdin=stdin, tty=tty, stdout=True, stderr=not tty)
         url = (await self._call("Attach", request, pb.StreamUrl)).url
-        session = await open_session(url, COMMANDS, self._new_socket)
+        session = await open_session(url, REMOTE_COMMAND_PROTOCOL, self._new_socket)
         return CommandStreams(session, tty=tty, stdin=stdin, exit_code=partial(self._wait_for_exit, container_id))
 
     async def _wait_for_exit(self, container_id: str) -> int:
@@ -442,7 +448,7 @@ class CriRuntime:
         if from_inside:
             request = pb.PortForwardRequest(pod_sandbox_id=sandbox_id, port=[port])
             url = (await self._call("PortForward", request, pb.StreamUrl)).url
-            return await forward_port(await open_session(url, PORTS, self._new_socket), port)
+            return await forward_port(await open_session(url, PORT_FORWARD_PROTOCOL, self._new_socket), port)
         address = host or await self._address(sandbox_id) or self._node_address
         return await connect_socket(self._new_socket(socket.SOCK_STREAM), address, port)
 

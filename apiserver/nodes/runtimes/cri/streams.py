@@ -20,7 +20,7 @@ from apiserver.nodes.runtimes.interface import RuntimeFailure
 from apiserver.protocols.forwarding import NewSocket
 from apiserver.protocols.spdy import Opened, Received, SpdyConnection, SpdyError
 
-COMMANDS, PORTS = "v4.channel.k8s.io", "portforward.k8s.io"
+REMOTE_COMMAND_PROTOCOL, PORT_FORWARD_PROTOCOL = "v4.channel.k8s.io", "portforward.k8s.io"
 """The subprotocols on top of SPDY."""
 CHUNK_BYTES = 64 * 1024
 DETACH_S = 1.0
@@ -59,7 +59,7 @@ class SpdyClientSession(asyncio.Protocol):
             self._spdy.send(stream, data[start : start + CHUNK_BYTES])
             self._flush()
 
-    def end(self, stream: int) -> None:
+    def half_close(self, stream: int) -> None:
         """Half-closes a stream."""
         self._spdy.send(stream, b"", is_last=True)
         self._flush()
@@ -118,7 +118,7 @@ class SpdyClientSession(asyncio.Protocol):
 
 
 async def open_session(url: str, protocol: str, new_socket: NewSocket) -> SpdyClientSession:
-    """Connects to the streaming server with the protocol COMMANDS or PORTS. Raises RuntimeFailure."""
+    """Connects to the streaming server with one of the subprotocols above. Raises RuntimeFailure."""
     target = urlsplit(url)
     request = (
         f"POST {target.path}{'?' + target.query if target.query else ''} HTTP/1.1\r\n"
@@ -144,7 +144,7 @@ async def open_session(url: str, protocol: str, new_socket: NewSocket) -> SpdyCl
 class CommandStreams:
     """Implements `AttachedStreams` for an exec command or a container.
 
-    For attach, `exit_code` reads the container's exit code. That of a command arrives on its streams.
+    For attach, `exit_code` reads the container's exit code. For exec, the exit code arrives on the error stream.
     """
 
     def __init__(
@@ -175,7 +175,7 @@ class CommandStreams:
         if self._is_terminal and self._exit_code is None:
             self._session.send_now(self._stdin, b"\x04")  # Ctrl-D, which means EOF on a terminal
         elif self._stdin:
-            self._session.end(self._stdin)
+            self._session.half_close(self._stdin)
             self._stdin = 0
 
     def resize(self, columns: int, rows: int) -> None:
@@ -223,7 +223,7 @@ async def forward_port(session: SpdyClientSession, port: int) -> tuple[asyncio.S
     async def send() -> None:
         while data := await reader.read(CHUNK_BYTES):
             await session.send(stream_id, data)
-        session.end(stream_id)
+        session.half_close(stream_id)
 
     async def receive() -> None:
         while data := await received.read(CHUNK_BYTES):

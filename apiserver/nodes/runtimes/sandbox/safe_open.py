@@ -59,7 +59,7 @@ def open_beneath(
     """Opens a path under a directory without following symlinks, and returns an O_PATH descriptor.
 
     `make` says what to create, with its parents, if the path is missing. `mode` is its mode, by default that of the
-    process. Raises OSError, also if a path component is a symlink.
+    process. Raises OSError, for example if a path component is a symlink.
     """
     names = [name for name in path.split("/") if name not in ("", ".")]
     if ".." in names:

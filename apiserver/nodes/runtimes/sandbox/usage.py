@@ -20,7 +20,7 @@ class _Process(NamedTuple):
 def read_usage(workloads: Collection[int], directory: str = "/proc") -> dict[int, tuple[int, int]]:
     """Returns (CPU time in nanoseconds, memory in bytes) by PID, from the /proc at `directory`, or {} without /proc.
 
-    It includes descendants, also those that have exited and were reaped. Shared memory counts for each process.
+    It includes descendants, even those that have exited and were reaped. Shared memory counts for each process.
     """
     processes = _read_processes(directory)
     found = {workload: (0, 0) for workload in workloads if workload in processes}

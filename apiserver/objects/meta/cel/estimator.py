@@ -1,7 +1,7 @@
 """Estimates the worst-case cost of a CEL expression from the maximum sizes in a schema.
 
 The size of a value is looked up by its path, such as ["self", "ports", "@items", "name"]. The results are the same numbers as
-upstream's, also where those make no sense; see `Path` and `find_size`.
+upstream's, even where those make no sense; see `Path` and `find_size`.
 
 Upstream: cel-go's checker/cost.go.
 """
@@ -47,7 +47,7 @@ _LOOP_COSTS = {
     "map": (MAP_COST + 1, 3),
     "entries": (MAP_COST + 1, 2),
 }
-"""For each kind of macro, the cost of the loop that it expands to: once, and for each iteration without its expressions."""
+"""The overhead of the loop that each kind of macro expands to: (fixed cost, cost per iteration)."""
 
 
 def estimate_cost(node: Expr, sizes: Sizes = lambda path: None) -> int:

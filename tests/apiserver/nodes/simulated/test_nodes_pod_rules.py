@@ -286,7 +286,7 @@ async def test_invalid_arguments_are_rejected(fleet):
         nodes.pods("app in web")
     with pytest.raises(ValueError, match="exit_code 300: it must be between 0 and 255"):
         nodes.pods().crash_loop(300)
-    with pytest.raises(ValueError, match="exit_code 0 is no failure"):
+    with pytest.raises(ValueError, match="exit_code 0 is not a failure"):
         nodes.pods().fail(0)
     with pytest.raises(ValueError, match="seconds -1"):
         nodes.pods().slow_start(-1)

@@ -30,9 +30,9 @@ async def test_pods_follow_the_rules_in_a_file(fleet, client, pod, eventually, c
     ("text", "message"),
     [
         ("a: [", "not YAML"),
-        ("crash: {}", "a document has the name of one rule, and its arguments; rules are crash_loop, fail"),
-        ("hold: {}\nfail: {}", "a document has the name of one rule"),
-        ("hold: 3", "hold: the arguments are a mapping, not 3"),
+        ("crash: {}", "a document must map one rule name to its arguments; the rules are crash_loop, fail"),
+        ("hold: {}\nfail: {}", "a document must map one rule name"),
+        ("hold: 3", "hold: the arguments must be a mapping, not 3"),
         ("hold: {selector: 3}", "hold: selector: a string is required"),
         ("hold: {selector: a in}", "hold: label selector 'a in'"),
         ("crash_loop: {exit_code: 300}", "crash_loop: exit_code 300: it must be between 0 and 255"),

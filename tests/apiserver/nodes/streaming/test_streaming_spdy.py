@@ -91,10 +91,10 @@ def test_pings_are_echoed():
     ("data", "reason"),
     [
         (b"GET / HTTP/1.1\r\n\r\n", "a frame of"),
-        (struct.pack(">HHI", 0x8002, 1, 10) + b"x" * 10, "another version"),
+        (struct.pack(">HHI", 0x8002, 1, 10) + b"x" * 10, "unsupported SPDY version"),
         (control_frame(1, b"x" * 9), "too short"),
         (control_frame(1, b"x" * 20), "headers: Error"),
-        (open_streams({"a": "x" * 100_000}), "headers of more than 16384 bytes"),
+        (open_streams({"a": "x" * 100_000}), "headers exceed 16384 bytes"),
         (struct.pack(">II", 1, MAX_FRAME_BYTES + 1), "a frame of 1048577 bytes"),
     ],
 )

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable
+from itertools import product
 from typing import Any
 
 import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
 
 from apiserver.objects.kinds.custom import expressions, resources
 from apiserver.objects.kinds.custom.expressions import QUICK_COST, compile_rules
@@ -111,41 +109,36 @@ def test_the_number_of_fingerprints_is_limited():
     assert len(results) <= MAX_FINGERPRINTS
 
 
-_SIZES = st.integers(0, 2)
-_KEYS = st.sampled_from("ab")
-_SCALARS = st.sampled_from([None, True, 0, 1, 2, 2**63, 1.0, 1.5, "", "a", "ab", "2026-01-01"])
-_KEYWORDS = {
-    "nullable": st.booleans(),
-    "enum": st.lists(_SCALARS, max_size=3),
-    "format": st.sampled_from(["date", "int32"]),
-    "pattern": st.sampled_from(["^a", "("]),
-    **dict.fromkeys(("minimum", "maximum", "multipleOf"), st.sampled_from([0, 1, 1.5, 2, 1e19])),
-    **dict.fromkeys(("exclusiveMinimum", "exclusiveMaximum"), st.booleans()),
-    **dict.fromkeys(("minLength", "maxLength", "minItems", "maxItems", "minProperties", "maxProperties"), _SIZES),
-    "required": st.lists(_KEYS, max_size=1),
-    "additionalProperties": st.booleans(),
-}
-_VALUES = {
-    "string": st.sampled_from(["", "a", "ab", "2026-01-01"]),
-    "integer": st.sampled_from([0, 1, 2, 2**63]),
-    "boolean": st.booleans(),
-    "array": st.lists(_SCALARS, max_size=3),
-    "object": st.dictionaries(_KEYS, _SCALARS),
-}
+_KEYWORDS: list[dict[str, Any]] = [
+    {},
+    {"nullable": True},
+    {"enum": ["a", 1, True, [1], {"a": 1}]},
+    {"format": "date"},
+    {"pattern": "^a"},
+    {"pattern": "("},
+    {"multipleOf": 2},
+    {"required": ["a"]},
+    {"additionalProperties": False},
+    {"additionalProperties": INTEGER},
+    {"x-kubernetes-int-or-string": True},
+    {"not": {}},
+    *({name: 1} for name in ("minLength", "maxLength", "minItems", "maxItems", "minProperties", "maxProperties")),
+    *(
+        {name: limit, f"exclusive{name.title()}": is_exclusive}
+        for name, limit, is_exclusive in product(("minimum", "maximum"), (1, 1.5, 1e19), (False, True))
+    ),
+]
+_VALUES = [
+    None, True, 0, 1, 2, 2**63, 1.0, 1.5, "", "a", "ba", "2026-01-01", [], [1], [1, 2], ["a"], [None],
+    {}, {"a": 1}, {"a": "a"}, {"b": 1}, {"b": "a"}, {"a": 1, "b": 1},
+]  # fmt: skip
 
 
-@st.composite
-def _schema_and_value(draw: Callable[[Any], Any]) -> tuple[dict[str, Any], Any]:
-    type_ = draw(st.sampled_from(sorted(_VALUES)))
-    source = {"type": type_, "items": INTEGER, "properties": {"a": INTEGER}}
-    source |= {name: draw(_KEYWORDS[name]) for name in draw(st.lists(st.sampled_from(sorted(_KEYWORDS)), max_size=6))}
-    return source, draw(_VALUES[type_] | _SCALARS)
-
-
-@settings(max_examples=500, deadline=None, derandomize=True)
-@given(_schema_and_value())
-def test_screening_hides_no_error(case: tuple[dict[str, Any], Any]):
-    source, value = case
-    unscreened = Schema(source)
-    unscreened.screen = lambda _: False
-    assert find_causes(value, Schema(source)) == find_causes(value, unscreened)
+@pytest.mark.parametrize("type_", ["string", "integer", "number", "boolean", "array", "object"])
+def test_screening_hides_no_error(type_: str):
+    for keywords in _KEYWORDS:
+        source = {"type": type_, "items": INTEGER, "properties": {"a": INTEGER}, **keywords}
+        screened, unscreened = Schema(source), Schema(source)
+        unscreened.screen = lambda _: False
+        for value in _VALUES:
+            assert find_causes(value, screened) == find_causes(value, unscreened), (keywords, value)

@@ -26,7 +26,7 @@ PODS = "pods"
 BURST = 500
 """The maximum number of creations or deletions in one reconcile."""
 MAX_REQUESTS = 64
-"""The limit of concurrent pod requests, as backpressure for the scheduler and the nodes.
+"""The maximum number of concurrent pod requests, as backpressure for the scheduler and the nodes.
 
 Thousands of pending pods take memory, and are decoded again at each step. Owners share the limit, but none waits for
 another's requests.

@@ -25,7 +25,7 @@ from kvcluster.errors import ConfigError, KvClusterError
 from kvcluster.terminal import echo
 
 bench = typer.Typer(
-    no_args_is_help=True, rich_markup_mode=None, help="Load-test any etcd v3, or the watches of any API server."
+    no_args_is_help=True, rich_markup_mode=None, help="Load-test any etcd v3 server, or the watches of any API server."
 )
 
 Flag = tuple[Any, Any, str]
@@ -161,7 +161,7 @@ def compare_command(
     ],
     b: Annotated[Path, typer.Argument(help="Result file or directory to compare.")],
 ) -> None:
-    """Compare two servers, each by one run or several: print the medians, their ratio and the spread of each metric."""
+    """Compare the benchmark results of two servers: print the medians, their ratio and the spread of each metric."""
     from kvcluster.bench.report import compare_text, read_runs
 
     try:

@@ -117,7 +117,7 @@ class StateDir:
         """Raises ClusterError if the directory has a file that a cluster would replace or remove, and that no cluster wrote."""
         for path in (self.secret_file, self.ready_file, self.links_file, self.wanted_links_file, self.restored_dir):
             if path.exists():
-                raise ClusterError(f"{path} exists and belongs to no cluster; move it, or name another --state-dir")
+                raise ClusterError(f"{path} exists and belongs to no cluster; move it, or use a different --state-dir")
 
     def starter(self) -> tuple[int, str]:
         """Returns the PID and start time of the process that is starting a cluster here. The PID is 0 if there is none."""

@@ -210,7 +210,7 @@ class ServerConfig:
 
     @property
     def quota_bytes(self) -> int:
-        """Limit of the store's size, 0 for none. In the flag, as in etcd, 0 means 2 GiB and a negative number no limit."""
+        """Maximum store size, 0 for none. In the flag, as in etcd, 0 means 2 GiB and a negative number no limit."""
         return max(self.quota_backend_bytes, 0) or (DEFAULT_QUOTA_BYTES if not self.quota_backend_bytes else 0)
 
     @property

@@ -34,7 +34,7 @@ PRUNE_ENTRIES: Final = 500
 """Minimum number of entries that are dropped at once; fewer if `catch_up_entries` is smaller."""
 
 MAX_PRUNE_ENTRIES: Final = 5_000
-"""Limit of entries dropped in one step, because freeing them takes time."""
+"""Maximum number of entries dropped in one step, because freeing them takes time."""
 
 _NEVER_TICK: Final = 1 << 62
 

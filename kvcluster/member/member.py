@@ -92,7 +92,7 @@ late.
 """
 
 MAX_FORWARDED: Final = 1_000
-"""Limit of decoded requests that other members have forwarded. Beyond it all are dropped, and decoded again when applied."""
+"""Limit on decoded requests that other members have forwarded. Beyond it all are dropped, and decoded again when applied."""
 
 
 def _raise(error: Exception) -> None:

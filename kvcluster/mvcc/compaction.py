@@ -25,7 +25,7 @@ from kvcluster.mvcc.history import EventHistory, records_of
 from kvcluster.mvcc.index import KeyIndex
 
 MAX_STEP_BYTES: Final = 16 << 20
-"""Limit of a step, in bytes of values. One record is always processed, however large."""
+"""Maximum step size, in bytes of values. One record is always processed, however large."""
 
 
 class Compaction:

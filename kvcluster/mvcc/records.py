@@ -38,7 +38,7 @@ PUT: Final = 0
 DELETE: Final = 1
 
 WIRE_CACHE_BYTES: Final = 16 << 20
-"""Limit of the cached encoded bytes of all records of the process together."""
+"""Limit on the cached encoded bytes of all records of the process together."""
 
 SMALL_BYTES: Final = 4096
 """Size up to which an event's bytes are not counted.

@@ -35,7 +35,7 @@ from kvcluster.mvcc.keyindex import version_at
 from kvcluster.mvcc.records import KeyValue
 
 MAX_STEP_BYTES: Final = 1 << 20
-"""Limit of a step, in bytes of records, or of data for the checksum. One record is always processed, however large."""
+"""Maximum step size, in bytes of records, or of data for the checksum. One record is always processed, however large."""
 
 ALL: Final = 1 << 62
 
@@ -255,11 +255,13 @@ class SnapshotDecoder:
             for _ in range(count):
                 kv = self._read_record()
                 if kv.mod_revision != revision:
-                    raise CorruptSnapshotError(f"corrupt store snapshot: a change of {kv.mod_revision} in {revision}")
+                    raise CorruptSnapshotError(
+                        f"corrupt store snapshot: mod_revision {kv.mod_revision} in revision {revision}"
+                    )
                 kvs.append(kv)
                 yield len(kv.value)
             if not kvs:
-                raise CorruptSnapshotError(f"corrupt store snapshot: no change in {revision}")
+                raise CorruptSnapshotError(f"corrupt store snapshot: revision {revision} is empty")
             history.append_records(kvs if len(kvs) > 1 else kvs[0])
         if first == self.compacted_revision:
             for kvs in history.records(first, 1):
@@ -316,7 +318,7 @@ class SnapshotDecoder:
 def _check_header(source: ChunkReader) -> int:
     """Checks the header. Returns the expected checksum of the body, which comes next."""
     if source.left_bytes < _HEADER.size:
-        raise CorruptSnapshotError(f"corrupt store snapshot: {source.left_bytes} bytes are less than a header")
+        raise CorruptSnapshotError(f"corrupt store snapshot: {source.left_bytes} bytes are too few for a header")
     magic, version, _, checksum, length = _HEADER.unpack(source.read(_HEADER.size))
     if magic != _MAGIC:
         raise CorruptSnapshotError(f"not a store snapshot: it begins with {magic!r}, not {_MAGIC!r}")

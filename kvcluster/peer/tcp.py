@@ -69,9 +69,9 @@ log = logging.getLogger(__name__)
 PING_S = 5.0
 """Time between measurements of the round trip to another member."""
 MAX_LINKS = 64
-"""Limit of links. Further members get one only when the log or a snapshot contains them, not by a MEET."""
+"""Limit on links. Further members get one only when the log or a snapshot contains them, not by a MEET."""
 MAX_UNAUTHENTICATED = 64
-"""Limit of unauthenticated incoming connections. The oldest are closed, so that they cannot lock members out."""
+"""Limit on unauthenticated incoming connections. The oldest are closed, so that they cannot lock members out."""
 
 Deliver = Callable[[PeerMessage], object]
 

@@ -23,7 +23,7 @@ BACKLOG = 1024
 Pass it to every asyncio function that creates a server: each calls `listen` again, by default with 100.
 """
 UNSENT_BYTES = 128 * 1024
-"""The limit of unsent bytes in the kernel per connection (TCP_NOTSENT_LOWAT).
+"""The limit on unsent bytes in the kernel per connection (TCP_NOTSENT_LOWAT).
 
 Without it, clients that do not read can use up the host's TCP memory.
 """

@@ -11,7 +11,7 @@ from kvcluster.raft.confstate import build_conf_state
 from kvcluster.raft.types import APP, TRANSFER_LEADER, Message
 
 MAX_NUMBER: Final = 1 << 62
-"""Limit of terms and indexes. Members continue counting from received values, and must be able to encode the results."""
+"""Limit on terms and indexes. Members continue counting from received values, and must be able to encode the results."""
 
 
 def check_message(m: Message) -> None:

@@ -135,7 +135,7 @@ def _check_committed(raft: Raft, m: Message) -> None:
     index = min(m.index + len(m.entries), log.committed)
     term = m.entries[index - m.index - 1].term if index > m.index else m.log_term
     if log.contradicts(index, term):
-        raise LogLost(f"the leader {m.sender:x} has another entry {index} than the one that is committed here")
+        raise LogLost(f"entry {index} of the leader {m.sender:x} differs from the one that is committed here")
 
 
 def _try_adopt_term(raft: Raft, m: Message) -> bool:

@@ -21,7 +21,7 @@ from kvcluster.rpc.status import status_of
 from kvcluster.wire import ServiceCall
 
 MAX_ATTEMPTS: Final = 10
-"""Limit of attempts for a change that keeps conflicting with other changes."""
+"""Maximum number of attempts for a change that keeps conflicting with other changes."""
 
 
 class ClusterService:

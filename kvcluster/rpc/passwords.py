@@ -24,12 +24,12 @@ DEFAULT_COST: Final = 10
 """etcd's --bcrypt-cost: 2**10 rounds, about 50 ms of CPU time."""
 
 MAX_PASSWORD_BYTES: Final = 72
-"""Limit of a password's length. bcrypt ignores the rest of a longer one."""
+"""Maximum password length. bcrypt ignores the rest of a longer one."""
 
 MAX_CONCURRENT: Final = 2
 """Number of threads that hash or compare."""
 MAX_WAITING: Final = 1000
-"""Limit of waiting calls of one client."""
+"""Maximum number of waiting calls per client."""
 
 Offload = Callable[[Callable[[], Any], Callable[[Callable[[], Any]], object]], object]
 """A function that runs `work()` on a thread, and then calls `then(result)` on the member's event loop.
@@ -87,7 +87,7 @@ class PasswordQueue:
     def run(self, call: ServiceCall, work: Callable[[], Any], then: Callable[[Any], object]) -> None:
         """Calls then(work()) later, or neither if `call` was cancelled meanwhile.
 
-        Fails the call if its client has too many waiting, or if one of the two functions raises an exception.
+        Fails the call if its client has too many waiting calls, or if one of the two functions raises an exception.
         """
         waiting = self._waiting.setdefault(call.peer, deque())
         if len(waiting) >= MAX_WAITING:

@@ -30,7 +30,7 @@ SESSION_TTL_S: Final = 60
 """TTL of the lease that is granted if the client gives none (default of etcd's clientv3/concurrency)."""
 
 MAX_BUFFERED: Final = 100
-"""Limit of deliveries that a recipe has not read yet; the hub keeps the rest."""
+"""Maximum number of deliveries that a recipe has not read yet; the hub keeps the rest."""
 
 Outcome = Callable[[Any, Exception | None], None]
 

@@ -1,7 +1,7 @@
 """Maps errors to gRPC status codes.
 
-Clients compare the message as well as the code, so it is that of the error. Two of etcd's errors have a code in its table that is
-never sent: "too many requests", for example, arrives as UNKNOWN.
+Clients compare the message as well as the code, so the error's message is sent unchanged. For two errors, etcd never sends
+the code in its own table: "too many requests", for example, arrives as UNKNOWN.
 
 Upstream: api/v3rpc/rpctypes and server/etcdserver/api/v3rpc/util.go.
 """

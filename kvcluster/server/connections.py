@@ -34,7 +34,7 @@ WRITE_BUFFER_BYTES = 64 * 1024
 SHARED_BYTES = 4096
 """Output whose pieces are larger than this on average is written without joining them, which would copy them."""
 MAX_UNREAD_BYTES = 512 * 1024 * 1024
-"""Limit of the responses that wait for all clients together.
+"""Limit on the responses that wait for all clients together.
 
 Above it, the connections of clients that have read nothing for STALLED_S are closed, those with most bytes first.
 """

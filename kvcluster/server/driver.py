@@ -43,7 +43,7 @@ from kvcluster.wal import DiskStorage
 log = logging.getLogger(__name__)
 
 MAX_READIES = 64
-"""Limit of Readies per turn; the rest waits for the next turn, so that sockets are served in between."""
+"""Limit on Readies per turn; the rest waits for the next turn, so that sockets are served in between."""
 SMALL_BYTES = 64 << 10
 """Size of new log entries that are synced in the event loop if the disk is fast."""
 

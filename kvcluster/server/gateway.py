@@ -37,9 +37,9 @@ _encoder = TransientThreadPool(1, "json")
 """The JSON encoder's pool. It has one thread, as each competes for the GIL. A disconnect drops a queued request."""
 TOO_DEEP = "the body is nested too deeply"
 MAX_STREAM_DOCUMENT_BYTES = 4 * 1024 * 1024
-"""Limit of one request of a stream, as JSON."""
+"""Maximum size of one request of a stream, as JSON."""
 MAX_UNREAD_BYTES = 16 * 1024 * 1024
-"""Limit of a stream's responses that the client has not read. A further request then closes the stream."""
+"""Limit on a stream's responses that the client has not read. A further request then closes the stream."""
 
 _PATHS: dict[str, tuple[str, ...]] = {
     "KV": ("Range kv/range", "Put kv/put", "DeleteRange kv/deleterange", "Txn kv/txn", "Compact kv/compaction"),

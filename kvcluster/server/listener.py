@@ -31,9 +31,9 @@ from kvcluster.wire import WireLimits
 log = logging.getLogger(__name__)
 
 MAX_SOCKET_PATH_BYTES = 107
-"""Limit of a Unix socket's path on Linux; 103 on macOS."""
+"""Maximum length of a Unix socket's path on Linux; 103 on macOS."""
 TURN_REQUESTS = 1000
-"""Limit of frames and messages of a connection handled in one turn of the event loop: some tens of milliseconds."""
+"""Limit on frames and messages of a connection handled in one turn of the event loop: some tens of milliseconds."""
 TLS_HANDSHAKE = b"\x16"
 """The first byte of every TLS connection (RFC 8446, 5.1)."""
 ACCEPT_BACKOFF_S = 1.0

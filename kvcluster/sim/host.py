@@ -3,9 +3,9 @@
     UP ──stop, crash──▶ DOWN ──start──▶ UP        only the disk survives, and unsynced data may be lost
     UP ──pause──▶ PAUSED ──time over──▶ UP        the process does not run; messages to it are queued
 
-It drives the member like kvcluster/server: in each turn Ready, log, sync, send, advance. While a slow disk syncs, the
-member still processes messages and ticks. A crash happens at one of the points in between. After a restart the state
-machine is rebuilt from the snapshot on the disk and by replaying the log.
+It drives the member like kvcluster/server: it takes a Ready, appends it to the WAL, syncs, sends the messages and advances.
+A crash happens between two of these steps. While a slow disk syncs, the member still processes messages and ticks.
+After a restart the state machine is rebuilt from the snapshot on the disk and by replaying the log.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ ALL_KEYS = b"\0"
 """The key and range_end that select all keys."""
 
 MAX_TURNS = 10_000
-"""The limit of Readies and background steps per member and simulation step. More indicate a livelock."""
+"""The maximum number of Readies and background steps per member and simulation step. More indicate a livelock."""
 
 
 class CrashPoint(IntEnum):

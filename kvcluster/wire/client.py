@@ -173,7 +173,7 @@ class ClientConnection(Http2Handler):
         metadata.
         """
         if self.is_draining or self.is_closed:
-            done(Outcome(codes.UNAVAILABLE, "the connection takes no more calls", was_sent=False))
+            done(Outcome(codes.UNAVAILABLE, "the connection accepts no more calls", was_sent=False))
             return None
         stream = ClientStream(self, self._block(path, metadata, timeout_s), None, done)
         if not self._waiting and len(self.http2.streams) < self.http2.max_peer_streams:
@@ -218,7 +218,7 @@ class ClientConnection(Http2Handler):
         http2.outbox.headers(stream, stream._block)
 
     def _block(self, path: str, metadata: Metadata | None, timeout_s: float | None) -> bytes:
-        """Returns the encoded request headers. Blocks do not change the table, so the timeout can follow cached bytes."""
+        """Returns the encoded request headers. They can be cached, because they do not use HPACK's dynamic table."""
         key = (path, tuple(metadata.items()) if metadata else ())
         block = self._blocks.get(key)
         if block is None:
@@ -260,7 +260,7 @@ class ClientConnection(Http2Handler):
         while self._waiting:
             stream = next(iter(self._waiting))
             self._remove_waiting(stream)
-            stream._finish(Outcome(codes.UNAVAILABLE, "the connection takes no more calls", was_sent=False))
+            stream._finish(Outcome(codes.UNAVAILABLE, "the connection accepts no more calls", was_sent=False))
 
     def _remove_waiting(self, stream: ClientStream) -> None:
         self._waiting.pop(stream, None)

@@ -119,7 +119,7 @@ class Http2:
         """Whether input is left over. If so, call `receive` again after serving other connections, even with b""."""
         self._overhead_frames = 0
         self._granted = 0
-        """Sum of the peer's WINDOW_UPDATEs for the connection. Minus the window, it is the number of DATA bytes sent."""
+        """Sum of the peer's WINDOW_UPDATEs for the connection, from which the DATA bytes sent are computed."""
         self._sent_at_ping = -1
         settings = {
             frames.MAX_CONCURRENT_STREAMS: limits.max_concurrent_streams,
@@ -414,7 +414,7 @@ class Http2:
         self._handler.on_goaway(last, int.from_bytes(payload[4:8], "big"), payload[8:].decode("utf-8", "replace"))
 
     def _receive_push_promise(self, stream_id: int, flags: int, payload: bytes) -> None:
-        raise Http2ConnectionError(PROTOCOL_ERROR, "PUSH_PROMISE is switched off")
+        raise Http2ConnectionError(PROTOCOL_ERROR, "PUSH_PROMISE is disabled")
 
     def _receive_priority(self, stream_id: int, flags: int, payload: bytes) -> None:
         """Validates the format of a PRIORITY frame, which is deprecated (§5.3) and otherwise ignored."""

@@ -31,10 +31,10 @@ class Instance(NamedTuple):
 
 
 class CloudRoute(NamedTuple):
-    """A route that sends packets for the CIDR `pod_range` to a node."""
+    """A route that sends packets for `pod_cidr` to a node."""
 
     node: str
-    pod_range: str
+    pod_cidr: str
 
 
 class Cloud(Protocol):

@@ -155,7 +155,7 @@ class PodWorker:
         is_between = (
             tracker.has_exited and tracker.waiting is not None
         )  # the last run is both the current and the previous one
-        run = tracker.before if previous and not is_between else tracker.current
+        run = tracker.previous if previous and not is_between else tracker.current
         return None if run is None else (run.id, self._log_file(container, run.attempt))
 
     async def close(self) -> None:

@@ -1,6 +1,6 @@
 """The state of one container in the state machine of its pod. No I/O.
 
-Each restart creates a new container in the runtime, with the next `attempt`. `current` is the newest one, and `before`
+Each restart creates a new container in the runtime, with the next `attempt`. `current` is the newest one, and `previous`
 is its predecessor.
 
 Upstream: pkg/kubelet/kuberuntime/kuberuntime_container.go.
@@ -65,7 +65,7 @@ class ContainerTracker:
         spec: The container in the pod's spec.
         restart_policy: "Always", "OnFailure" or "Never".
         current: The latest run in the runtime.
-        before: The run before that.
+        previous: The run before that.
         waiting: Why it is not running. It is reported instead of the last termination.
         is_busy: Whether its image is being pulled, or it is being started.
         image: The ID of the pulled image.
@@ -82,7 +82,6 @@ class ContainerTracker:
     __slots__ = (
         "_adopted",
         "_discarded_attempt",
-        "before",
         "current",
         "image",
         "is_busy",
@@ -90,6 +89,7 @@ class ContainerTracker:
         "name",
         "not_before_s",
         "post_start",
+        "previous",
         "probes",
         "pull_failure",
         "pulls",
@@ -124,9 +124,9 @@ class ContainerTracker:
         self.resources: Object = self._adopted.get("resources") or spec.get("resources") or {}
         self.resize_s: float | None = 0.0
         self.current = _container_of(self._adopted.get("state"), self._adopted)
-        self.before = _container_of(self._adopted.get("lastState"), self._adopted)
-        if self.current is None and self.before is not None:  # It was waiting for a restart.
-            self.current, self.before = self.before._replace(attempt=self._adopted["restartCount"]), None
+        self.previous = _container_of(self._adopted.get("lastState"), self._adopted)
+        if self.current is None and self.previous is not None:  # It was waiting for a restart.
+            self.current, self.previous = self.previous._replace(attempt=self._adopted["restartCount"]), None
 
     # ------------------------------------------------------------------------------------------------ properties
 
@@ -143,7 +143,7 @@ class ContainerTracker:
         return self.has_exited and self.current is not None and self.current.exit_code == 0
 
     @property
-    def is_restarted(self) -> bool:
+    def may_start(self) -> bool:
         """Whether its restart rules and restart policy allow it to be started or restarted."""
         current = self.current
         if current is None or current.reason == RESTARTING_ALL:
@@ -167,7 +167,7 @@ class ContainerTracker:
     @property
     def has_run(self) -> bool:
         """Whether it is running or has run. Until its first postStart hook has returned, it is still being created."""
-        return self.before is not None or self.has_exited or (self.is_running and not self.post_start)
+        return self.previous is not None or self.has_exited or (self.is_running and not self.post_start)
 
     @property
     def is_started(self) -> bool:
@@ -211,7 +211,7 @@ class ContainerTracker:
         was_running = not is_new and known is not None and known.state == "running" and known.sandbox_id != ""
         self.current = newest
         if len(found) > 1 and found[-2].state == "exited":
-            self.before = found[-2]
+            self.previous = found[-2]
         if newest.state == "running" and not was_running:
             self._run(newest)
         elif newest.state == "exited" and is_new:  # it exited before it was observed running
@@ -248,7 +248,7 @@ class ContainerTracker:
         self.not_before_s, self.pull_failure = 0.0, None
 
     def set_probe_results(self, *, is_ready: bool) -> None:
-        """Fixes the results of all probes instead of running them.
+        """Sets constant results for all probes instead of running them.
 
         The readiness probe reports `is_ready`, and the others succeed.
         """
@@ -257,7 +257,7 @@ class ContainerTracker:
     def _begin(self) -> None:
         """Resets the state for a new container in the runtime."""
         if self.current is not None and self.current.state == "exited":
-            self.before = self.current
+            self.previous = self.current
         self.post_start = "due" if self.is_busy and "postStart" in (self.spec.get("lifecycle") or {}) else ""
         self.termination = self.kill_deadline_s = None
         self.image = ""
@@ -294,7 +294,7 @@ def _policy(spec: Object, role: Role, pod_policy: str) -> str:
     if role == "ephemeral":
         return "Never"
     policy = str(spec.get("restartPolicy") or pod_policy)
-    return "OnFailure" if role == "init" and policy == "Always" else policy  # An init container must succeed only once.
+    return "OnFailure" if role == "init" and policy == "Always" else policy  # A successful init container is not rerun.
 
 
 def _id_of(status: Object) -> str:

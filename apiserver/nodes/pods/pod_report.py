@@ -138,7 +138,7 @@ def _mount(mount: Object) -> Object:
 
 def _states(machine: PodStateMachine, tracker: ContainerTracker, runtime: str) -> tuple[Object, Object]:
     """Returns the container's `state` and `lastState`."""
-    current, before = tracker.current, tracker.before
+    current, before = tracker.current, tracker.previous
     last = {"terminated": _terminated(before, runtime)} if before is not None else {}
     if current is not None and current.state == "exited":
         exited = {"terminated": _terminated(current, runtime)}

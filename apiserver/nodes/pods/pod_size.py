@@ -39,7 +39,7 @@ class PodSize:
         return any(
             tracker.resources != self._desired.get(tracker.name, {})
             for tracker in trackers
-            if tracker.is_running or tracker.is_restarted
+            if tracker.is_running or tracker.may_start
         )
 
     @property

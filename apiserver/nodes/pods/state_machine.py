@@ -204,7 +204,7 @@ class PodStateMachine:
         if (
             sandbox is None
             and any(tracker.has_exited for tracker in main)
-            and not any(tracker.is_restarted for tracker in main)
+            and not any(tracker.may_start for tracker in main)
         ):
             self._terminate(self._context.now_s)
             return
@@ -263,7 +263,7 @@ class PodStateMachine:
                 if not tracker.is_started:
                     return
             elif not (_is_in(tracker, sandbox) and tracker.has_succeeded):
-                if _is_in(tracker, sandbox) and tracker.has_exited and not tracker.is_restarted:
+                if _is_in(tracker, sandbox) and tracker.has_exited and not tracker.may_start:
                     self._terminate(self._context.now_s + self._running.grace_s)
                 elif not tracker.is_running:
                     yield from self._start(tracker)
@@ -273,9 +273,9 @@ class PodStateMachine:
     def _run_main(self) -> Iterator[PodAction]:
         main = self.of_role("main")
         for tracker in main:
-            if tracker.is_running or tracker.is_restarted:
+            if tracker.is_running or tracker.may_start:
                 yield from self._keep_running(tracker)
-        if all(tracker.has_exited and not tracker.is_restarted and not tracker.is_busy for tracker in main):
+        if all(tracker.has_exited and not tracker.may_start and not tracker.is_busy for tracker in main):
             self._terminate(self._context.now_s + self._running.grace_s)
 
     def _keep_running(self, tracker: ContainerTracker) -> Iterator[PodAction]:

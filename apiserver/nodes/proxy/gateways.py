@@ -32,7 +32,7 @@ class Gateways:
             endpoint
             for port in ports
             for endpoint in port.endpoints
-            if IPv4Address(endpoint[0]) not in self._node.pod_range
+            if IPv4Address(endpoint[0]) not in self._node.pod_cidr
         }
         if key == API_SERVER:
             self._node.api_ports = frozenset(port for _, port in outside)

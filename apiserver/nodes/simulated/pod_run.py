@@ -320,7 +320,7 @@ class PodRun:
         if exited:
             self._behaviors = self._find_behaviors(self.state_machine.pod)
             self._report_containers(now_s)
-            if any(self.state_machine.trackers[each.name].is_restarted for each, _, _ in exited):
+            if any(self.state_machine.trackers[each.name].may_start for each, _, _ in exited):
                 self._restart_not_before_s = now_s + EXIT_VISIBLE_S
         return bool(exited)
 

@@ -3,8 +3,7 @@
     RESOURCE = declare("apps/v1 daemonsets", table=table_of(NAME, AGE), tracks_generation=True, defaults=_default)
 
 Kind, scope, verbs, short names, categories and subresources come from `resources.json`, which `make kinds` generates
-from
-published packages. All other arguments are fields of `Resource`; strategy.py has the default hooks.
+from published packages. All other arguments are fields of `Resource`; strategy.py has the default hooks.
 
 Upstream: the rest.Storage and strategy of each resource in pkg/registry.
 """

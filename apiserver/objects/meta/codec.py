@@ -26,7 +26,7 @@ from apiserver.errors import bad_request, too_large
 MAX_BODY_BYTES = 3 * 1024 * 1024  # kube-apiserver's limit of a request body
 MAX_DUPLICATES = 100
 MAX_OBJECTS = 100_000
-"""Maximum number of JSON objects in a body. Objects that can be stored (1.5 MB) have fewer; three million would take minutes."""
+"""Maximum number of JSON objects in a body. A storable object (1.5 MB) has fewer; millions take minutes to process."""
 MAX_PATHS_CHARS = 32 * 1024 * 1024
 """Limit for the total length of all key paths in a body. Duplicates beyond it are not detected."""
 _SUMMARY_BYTES = 30
@@ -320,7 +320,7 @@ def _go_syntax_error(body: bytes, problem: orjson.JSONDecodeError) -> str:
 
 
 def _may_have_duplicates(body: bytes, value: dict[str, Any]) -> bool:
-    """Returns False only if there are none: after a dropped key, the encoded object has at least two quotes fewer.
+    """Returns whether the body may have duplicate keys. If one was dropped, the encoded object has fewer quotes.
 
     An escaped quote could compensate for that, so a body with \\u0022 may always have duplicates.
     """

@@ -39,7 +39,7 @@ from apiserver.objects.meta.times import canonical_micro_time, canonical_time
 
 MAX_UNKNOWN = 100
 MAX_ITEMS = 10_000
-"""Maximum number of structs in one list. No kind needs so many, and each step of a write takes time for each of them."""
+"""Maximum number of structs in one list. No kind needs more, and every item slows down each step of a write."""
 MAX_SCALARS = 20_000
 """The corresponding limit for strings, numbers and other items."""
 

@@ -49,7 +49,7 @@ def _resource(resource: Resource) -> Object:
 
 
 def find_other_kind(version: Resource, subresource: str) -> Subresource | None:
-    """Returns the subresource if its body has another kind than the resource, such as Scale or Eviction."""
+    """Returns the subresource if its body has a different kind than the resource, such as Scale or Eviction."""
     found = version.find_subresource(subresource)
     return None if found is None or found.kind == version.kind else found
 

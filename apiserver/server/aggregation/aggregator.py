@@ -51,7 +51,7 @@ TOP_PRIORITY = 1 << 31
 """The priority of the group apiregistration.k8s.io, which has no APIService itself: above all others."""
 _JSON = "application/json"
 _AMBIGUOUS_PATH = re.compile(r"//|/\.\.?(/|$)")
-"""Ambiguous path segments: the backend might resolve them to another resource than the one authorized here."""
+"""Ambiguous path segments: the backend might resolve them to a resource other than the one authorized here."""
 _HEADER_CHARS = "!#$&'*+^`|"
 
 

@@ -163,7 +163,7 @@ class CustomResources:
 
         def change(newest: Object) -> None:
             if newest["metadata"]["uid"] == uid and newest.get("status") == seen:
-                newest["status"] = status  # otherwise a newer CRD is about to be checked
+                newest["status"] = status  # otherwise the CRD has changed, and is reconciled again
 
         await self._update(name, change)
 
@@ -198,7 +198,7 @@ class CustomResources:
         self._declared = declared
         for cache in removed_caches:
             await cache.stop()
-        # A watch that follows a list needs the cache to be as old as the list.
+        # Start the watch caches now: a watch cannot resume from a list that is older than its cache.
         for hub in {resource.stored: None for resource in served}:
             await self._registry.cache(hub)
         return True

@@ -132,7 +132,7 @@ async def update(registry: Registry, request: Request, target: RequestTarget) ->
     check_names(target.resource, obj["metadata"], target.namespace, target.name)
 
     def change(old: Object) -> Object:
-        # The registry changes the result, but not what it shares with `old`, and may retry.
+        # Copy the new fields: the registry mutates them, and may call this again on a conflict.
         updated: Object = {name: value if value is old.get(name) else deep_copy(value) for name, value in obj.items()}
         updated["metadata"] = dict(updated["metadata"])
         return updated
@@ -164,7 +164,7 @@ async def patch(registry: Registry, request: Request, target: RequestTarget) -> 
     def change(old: Object) -> Object:
         obj = decoded_patch.apply(old)
         if not isinstance(obj, dict) or not isinstance(obj.get("metadata"), dict):
-            raise bad_request("the patch does not leave an object with metadata")
+            raise bad_request("the result of the patch is not an object with metadata")
         if kind == "strategic":  # changes the fields of the Go type, which has neither apiVersion nor kind
             obj["apiVersion"], obj["kind"] = resource.api_version, resource.kind
         try:

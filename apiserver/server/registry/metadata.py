@@ -95,7 +95,7 @@ def fill_new(resource: Resource, obj: Object, namespace: str, uid: str, now: str
 
 
 def check_namespace(metadata: Object, namespace: str) -> None:
-    """Raises BadRequest if an object names another namespace than the URL."""
+    """Raises BadRequest if the object's namespace differs from the one in the URL."""
     if metadata.get("namespace") not in (None, "", namespace):
         raise bad_request("the namespace of the provided object does not match the namespace sent on the request")
 

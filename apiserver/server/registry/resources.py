@@ -1,6 +1,6 @@
 """The served resources, each with its store and the watch cache that serves reads and watches.
 
-If a client requests another version than the stored one (a view, see kinds/resource.py), objects are converted after they are
+If a client requests a version other than the stored one (a view, see kinds/resource.py), objects are converted after they are
 read. `serve` replaces the catalog of resources when custom resources change.
 
 Upstream: apiserver/pkg/registry/generic/registry/storage_factory.go.

@@ -129,7 +129,7 @@ class WatchCache:
     # ---- lifecycle ----
 
     async def start(self) -> None:
-        """Lists the objects, unless they are listed. Raises the errors of the store, and ServiceUnavailable after `stop`."""
+        """Fills the cache if it is not filled yet. Raises store errors, and ServiceUnavailable after `stop`."""
         while not self.is_listed:
             if self._listing is None:
                 self._listing = asyncio.create_task(self._list(), name=f"listing {self.store.prefix}")
@@ -491,7 +491,7 @@ class WatchCache:
         self._oldest = oldest.revision
 
     def evict_changes(self, revision: int) -> None:
-        """Drops the changes up to this revision from the ring, and the lists. After that, no watch can start before it."""
+        """Drops the cached lists, and the changes up to this revision. Afterwards no watch can start before it."""
         self._invalidate_pages()
         while self._ring and self._ring[0].revision <= revision:
             self._evict_oldest()

@@ -46,6 +46,6 @@ def test_a_member_notices_that_the_others_have_lost_what_it_has_committed(is_com
     network.tick()
     network.hosts[leader.id].is_cut = False
     with pytest.raises(
-        LostDataError, match=r"the leader [0-9a-f]+ has another entry \d+ than the one that is committed here"
+        LostDataError, match=r"entry \d+ of the leader [0-9a-f]+ differs from the one that is committed here"
     ):
         network.tick(40)

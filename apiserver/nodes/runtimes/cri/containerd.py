@@ -180,7 +180,7 @@ class Containerd:
             _CONFIG.format(**values, is_rootless=str(self._is_rootless).lower())
         )
         addresses = {
-            "subnet": str(self._node.pod_range),
+            "subnet": str(self._node.pod_cidr),
             "rangeEnd": str(NODE_RANGE[0] - 1),
             "gateway": self._node.address,
         }

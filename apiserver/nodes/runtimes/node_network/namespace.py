@@ -33,7 +33,7 @@ from apiserver.nodes.runtimes.sandbox.node_init import MAX_MESSAGE_BYTES
 from apiserver.protocols.forwarding import connect_socket
 from kvcluster.process.private_dir import private_paths, remove_dir
 
-POD_RANGE = IPv4Network("10.244.0.0/16")
+POD_CIDR = IPv4Network("10.244.0.0/16")
 """The pod CIDR, which contains the addresses of the bridge (the first one), the pods and the nodes."""
 NODE_RANGE = IPv4Network("10.244.255.0/24")
 """The range for node addresses, at the end of the pod CIDR. All nodes share one network."""
@@ -76,7 +76,7 @@ class NodeNamespace:
         runs_images: Gives the node its own mount namespace and all UIDs that /etc/subuid grants, for real images.
         user: The user whose privileges the node has. Only root may choose another user.
         python: The interpreter for the init process, which that user must be able to run.
-        pod_range: The pod CIDR. Its first address belongs to the node.
+        pod_cidr: The pod CIDR. Its first address belongs to the node.
     """
 
     def __init__(
@@ -85,19 +85,19 @@ class NodeNamespace:
         runs_images: bool = False,
         user: int | None = None,
         python: str = sys.executable,
-        pod_range: IPv4Network = POD_RANGE,
+        pod_cidr: IPv4Network = POD_CIDR,
     ) -> None:
         self.limits = ""  # a message for users about what does not work on the host
         self.servers: list[asyncio.Server] = []  # closed with the node
         self.host_ports: set[tuple[str, int, str]] = set()  # open on the host: (address, port, protocol)
         # The API server's ports if it runs on the host, or None while they are unknown.
         self.api_ports: frozenset[int] | None = None
-        self.pod_range = pod_range
-        self.address = str(self.pod_range[1])
+        self.pod_cidr = pod_cidr
+        self.address = str(self.pod_cidr[1])
         self._runs_images = runs_images
         self._user = os.getuid() if user is None else user
         self._python = python
-        self._free_addresses = (str(address) for address in pod_range.hosts() if address not in NODE_RANGE)
+        self._free_addresses = (str(address) for address in pod_cidr.hosts() if address not in NODE_RANGE)
         next(self._free_addresses)
         self._node_addresses = deque(map(str, NODE_RANGE.hosts()))
         self._returned_addresses: deque[str] = deque()
@@ -128,7 +128,7 @@ class NodeNamespace:
                 raise NamespacesRejectedError("the binary `unshare` is missing (package util-linux)") from error
         try:
             await ready
-            await self._request("open_bridge", self.address, self.pod_range.prefixlen)
+            await self._request("open_bridge", self.address, self.pod_cidr.prefixlen)
         except OSError as error:
             assert self._init_process.stderr is not None
             await self.close()
@@ -230,7 +230,7 @@ class NodeNamespace:
         self._addresses[pod] = address = self._allocate_address()
         try:
             await self._request(
-                "add_pod", pod, hostname, address, self.pod_range.prefixlen, self.address, dict(settings)
+                "add_pod", pod, hostname, address, self.pod_cidr.prefixlen, self.address, dict(settings)
             )
         except OSError:
             self._returned_addresses.append(self._addresses.pop(pod))
@@ -241,7 +241,7 @@ class NodeNamespace:
         """Returns a free pod address. Released addresses are reused as late as possible."""
         address = next(self._free_addresses, "")
         if not address and not self._returned_addresses:
-            raise OSError(errno.EADDRNOTAVAIL, f"all addresses of {self.pod_range} are in use")
+            raise OSError(errno.EADDRNOTAVAIL, f"all addresses of {self.pod_cidr} are in use")
         return address or self._returned_addresses.popleft()
 
     async def remove_pod(self, pod: str) -> None:

@@ -64,7 +64,7 @@ async def forward_outgoing(node: NodeNamespace, connect: Connect | None = None) 
     listener = node.new_socket()
     listener.bind((node.address, 0))
     server = await asyncio.start_server(accept, sock=listener, backlog=BACKLOG)
-    rules = _RULES.format(inside=f"{node.pod_range}, {_SERVICE_RANGE}", port=listener.getsockname()[1])
+    rules = _RULES.format(inside=f"{node.pod_cidr}, {_SERVICE_RANGE}", port=listener.getsockname()[1])
     try:
         await node.run("nft", "-f", "-", stdin=rules.encode())
     except BaseException:

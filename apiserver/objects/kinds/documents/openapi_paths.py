@@ -1,10 +1,8 @@
 """The paths and operations of OpenAPI documents, in v3 and v2.
 
 kubectl searches for the PATCH and POST operations of a kind (by `x-kubernetes-group-version-kind`). It uses server-side
-field
-validation only if they have the query parameter fieldValidation. `kubectl explain` finds a kind by the path of its
-resource.
-Operation ids are those of Kubernetes, because generated clients name their methods after them.
+field validation only if they have the query parameter fieldValidation. `kubectl explain` finds a kind by the path of its
+resource. Operation IDs are those of Kubernetes, because generated clients name their methods after them.
 
 Operations are first described for both dialects (_Operation), then converted to one of them.
 

@@ -14,7 +14,7 @@ from apiserver.nodes.proxy.rules import RuleSet
 class Node:
     """A node without namespaces. While it is full, it can open only the two DNS sockets."""
 
-    address, pod_range = "127.0.0.1", IPv4Network("10.244.0.0/16")
+    address, pod_cidr = "127.0.0.1", IPv4Network("10.244.0.0/16")
     sockets = 0
     is_full = True
 

@@ -188,7 +188,7 @@ async def test_commands_run_in_the_node(node):
 
 async def test_the_address_of_a_removed_pod_is_reused(node):
     """The fixture `node` skips the test where there are no namespaces."""
-    small = NodeNamespace(pod_range=IPv4Network("10.244.0.0/30"))
+    small = NodeNamespace(pod_cidr=IPv4Network("10.244.0.0/30"))
     await small.start()
     try:
         await small.add_pod("a", "a")

@@ -90,7 +90,7 @@ def _build(
 ) -> AsyncLocalCluster | SupervisedCluster:
     """Creates the cluster, in this process or as several processes. `directory` holds the store's Unix sockets."""
     if options.members not in (1, 3):
-        raise UsageError(f"--members {options.members}: the store has 1 member or 3")
+        raise UsageError(f"--members {options.members}: the store must have 1 or 3 members")
     server = with_tls(options.server)
     if runtime != "simulated" and server.service_networks != ApiServerConfig().service_networks:
         raise UsageError(
@@ -150,7 +150,7 @@ async def _wait_ready(what: str, waiting: Awaitable[object]) -> None:
     try:
         await waiting
     except TimeoutError:
-        raise ProcessFailed(f"not all {what} are ready, and for {STALL_S:.0f} s there was no progress") from None
+        raise ProcessFailed(f"not all {what} are ready, and there was no progress for {STALL_S:.0f} s") from None
 
 
 async def _raise_on_failure(cluster: AsyncLocalCluster | SupervisedCluster) -> None:
@@ -230,12 +230,12 @@ def _remove_stale_ready_file(path: Path) -> None:
     if not path.exists():
         return
     if is_locked(path):
-        raise UsageError(f"--ready-file {path}: a cluster that is running uses it; name another file")
+        raise UsageError(f"--ready-file {path}: a cluster that is running uses it; choose a different file")
     try:
         if content := read_text_file(path).strip():
             parse_addresses(content)
     except (OSError, ValueError, TypeError, KeyError):
-        raise UsageError(f"--ready-file {path}: it exists and is not a ready file; name another file") from None
+        raise UsageError(f"--ready-file {path}: it exists and is not a ready file; choose a different file") from None
     path.unlink()
 
 
@@ -246,7 +246,8 @@ def run_up(options: UpOptions, log_level: str) -> int:
         return fail(f"--time, --seed and --test-api are for a cluster in one process; leave out {flag}", 2)
     if options.test_api and not is_loopback(options.server.host):
         return fail(
-            f"--test-api: not with --host {options.server.host}: whoever reaches the cluster could control it", 2
+            f"--test-api cannot be used with --host {options.server.host}: any remote client could control the cluster",
+            2,
         )
     if options.is_idle:
         if options.controllers != ("*",):
@@ -258,7 +259,7 @@ def run_up(options: UpOptions, log_level: str) -> int:
         return fail(f"--time: {error}", 2)
 
     if STDIN in options.manifests and options.ends_with_stdin:
-        return fail("--apply -: not with --end-with-stdin, because both need standard input", 2)
+        return fail("--apply - cannot be used with --end-with-stdin, because both need standard input", 2)
     try:
         objects = load_manifests(options.manifests)
     except ManifestError as error:

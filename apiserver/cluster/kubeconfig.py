@@ -53,12 +53,12 @@ def write_kubeconfig(path: Path, url: str, credentials: Credentials = Credential
 
     path = path.expanduser().resolve()
     if path == Path("~/.kube/config").expanduser().resolve():
-        raise ValueError(f"{path} is your own kubeconfig; name another file")
+        raise ValueError(f"{path} is your own kubeconfig; choose a different file")
     if path.exists():
         if not _may_replace(read_file(path)):
-            raise ValueError(f"{path} exists and is not a kubeconfig of a local cluster; name another file")
+            raise ValueError(f"{path} exists and is not a kubeconfig of a local cluster; choose a different file")
         if is_locked(path):
-            raise ValueError(f"{path} is the kubeconfig of a cluster that is running; name another file")
+            raise ValueError(f"{path} is the kubeconfig of a cluster that is running; choose a different file")
     path.parent.mkdir(parents=True, exist_ok=True)
     write_private_file(path, yaml.safe_dump(build_kubeconfig(url, credentials), sort_keys=False))
     if holds:

@@ -117,6 +117,6 @@ class EventHandlers:
         self.on_event("Node/Delete")
 
     def _on_other(self, event: str, *objects: Object) -> None:
-        if any(profile.may_help(event, *objects) for profile in self._profiles.values()):
+        if any(profile.queueing_hint(event, *objects) for profile in self._profiles.values()):
             self.on_event(event)
         self.on_event(f"{event} {object_key(objects[-1])}")

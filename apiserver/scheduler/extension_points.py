@@ -353,7 +353,7 @@ class QueueingHintPlugin(EnqueueExtensions, Protocol):
     """Ignores events that cannot help any pod (upstream: QueueingHintFn)."""
 
     @abstractmethod
-    def may_help(self, event: str, /, *objects: dict[str, Any]) -> bool:
+    def queueing_hint(self, event: str, /, *objects: dict[str, Any]) -> bool:
         """Examines a change of an object other than a node or a pod.
 
         Args:

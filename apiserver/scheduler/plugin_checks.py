@@ -19,7 +19,7 @@ def _declared_methods(protocols: object) -> dict[str, Callable[..., Any]]:
 EXTENSION_POINTS = _declared_methods(Plugin)
 METHODS = EXTENSION_POINTS | _declared_methods(OptionalExtension)
 
-PREREQUISITES = {"normalize_scores": "score", "track": "sign", "may_help": "events"}
+PREREQUISITES = {"normalize_scores": "score", "track": "sign", "queueing_hint": "events"}
 """The attribute that a plugin must also have for each of these methods to be called."""
 
 UPSTREAM_NAMES = {"less": "sort_key", "queuesort": "sort_key", "normalize": "normalize_scores", "signpod": "sign"}

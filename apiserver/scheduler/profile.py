@@ -133,11 +133,11 @@ class SchedulingProfile:
         events = [event.rpartition("/")[0] for plugin, _ in self.plugins for event in getattr(plugin, "events", ())]
         return [resource for resource in dict.fromkeys(events) if resource not in ("", "Node", "Pod")]
 
-    def may_help(self, event: str, *objects: Any) -> bool:
-        """Returns whether a change of an object other than a node or pod may help a pod that a plugin has rejected."""
+    def queueing_hint(self, event: str, *objects: Any) -> bool:
+        """Returns whether a change of an object other than a node or pod may make a rejected pod schedulable."""
         for plugin, _ in self.plugins:
             if event in getattr(plugin, "events", ()):
-                method = getattr(plugin, "may_help", None)
+                method = getattr(plugin, "queueing_hint", None)
                 if method is None or call_plugin(plugin.name, method, event, *objects):
                     return True
         return False

@@ -94,7 +94,7 @@ class MemberPlanner:
         assert self.data_dir is not None
         if any(self.data_dir.iterdir()):
             raise ClusterError(
-                f"{self.data_dir} has data already: name another directory, or start it without the snapshot"
+                f"{self.data_dir} has data already: choose a different directory, or start it without the snapshot"
             )
         database = check_hash(read_file(snapshot))
         specs = self.new(count)

@@ -61,7 +61,7 @@ class MemberConfig:
     read_retry_ticks: int = 5
     # etcd's --max-request-bytes; larger requests are rejected.
     max_request_bytes: int = 1536 * 1024
-    # Limit of requests that are waiting; further ones are rejected with "too many requests".
+    # Limit on requests that are waiting; further ones are rejected with "too many requests".
     max_pending_requests: int = 100_000
     # With a WAL, a snapshot is taken after this many entries if they are twice as large as the last snapshot, so that
     # the cost stays in proportion.
@@ -69,7 +69,7 @@ class MemberConfig:
     # Number and size of entries that are kept for members that lag a little (etcd: --snapshot-catchup-entries).
     catch_up_entries: int = 5_000
     max_catch_up_bytes: int = 32 << 20
-    # Limit of the log's size in memory. An unfinished snapshot, which delays the removal of entries, is aborted at this size.
+    # Limit on the log's size in memory. An unfinished snapshot, which delays the removal of entries, is aborted at this size.
     max_log_bytes: int = 256 << 20
     # Number of records written to a snapshot in one step: about a millisecond of work.
     snapshot_step_records: int = 1000

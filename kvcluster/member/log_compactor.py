@@ -60,7 +60,7 @@ class LogCompactor:
         self._encoder_members: ConfState | None = None
         self._snapshot_index = snapshot.index  # the newest snapshot in the storage; 0: none
         self._snapshot_tick = 0
-        self._idle_until_tick = 0  # if no entry is applied before, and the storage wants no snapshot
+        self._idle_until_tick = 0  # an applied entry or a snapshot request ends the idle period early
 
     def applied(self, index: int, count: int, data_bytes: int) -> None:
         """Records that `count` entries up to `index`, with `data_bytes` of data, were applied."""

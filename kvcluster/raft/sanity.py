@@ -20,16 +20,17 @@ def check_message(m: Message) -> None:
     Raises:
         ValueError: It has impossible numbers, entries out of sequence, or an empty snapshot.
     """
+    # In TRANSFER_LEADER, `index` holds a member ID.
     is_possible = m.term < MAX_NUMBER > m.log_term and m.commit < MAX_NUMBER > m.reject_hint
-    if not is_possible or (m.index >= MAX_NUMBER and m.type is not TRANSFER_LEADER):  # there it is a member's id
+    if not is_possible or (m.index >= MAX_NUMBER and m.type is not TRANSFER_LEADER):
         raise ValueError("impossible term or index")
     if m.type is APP:
         _check_sequence(m)
     if m.snapshot is not None:
         if not 0 < m.snapshot.index < MAX_NUMBER or not 0 < m.snapshot.term <= m.term:
-            raise ValueError("a snapshot of an empty log")
+            raise ValueError("the snapshot has an impossible index or term")
         if build_conf_state(*m.snapshot.conf_state) != m.snapshot.conf_state:
-            raise ValueError("a snapshot with unsorted members")
+            raise ValueError("the snapshot has unsorted members")
 
 
 def _check_sequence(m: Message) -> None:

@@ -78,11 +78,11 @@ class RpcServices:
         self,
         member: Member,
         *,
-        # Limit of operations in a transaction (etcd's --max-txn-ops).
+        # Limit on operations in a transaction (etcd's --max-txn-ops).
         max_txn_ops: int = MAX_TXN_OPS,
         # Interval of progress notifications of watches.
         progress_interval_s: float = PROGRESS_INTERVAL_S,
-        # Limit of the store's size. 0: none.
+        # Limit on the store's size. 0: none.
         quota_bytes: int = 0,
         auth: AuthOptions = AuthOptions(),  # noqa: B008 - an immutable value
         # Runs slow functions, such as the check of a password.

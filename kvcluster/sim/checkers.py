@@ -79,7 +79,7 @@ class LogMatching:
                 must_match = True
             if must_match and entry != other_entry:
                 raise Violation(
-                    f"logs of {one} and {other} agree above index {index}, where they have {entry}, {other_entry}"
+                    f"logs of {one} and {other} agree above index {index}, but differ at it: {entry}, {other_entry}"
                 )
 
 
@@ -237,7 +237,9 @@ def _replay_swap(history: ChangeHistory, operation: Operation) -> None:
 def _replay_read(history: ChangeHistory, operation: Operation) -> None:
     written = history.at(operation.key, operation.revision)
     if (written.mod_revision, written.value) != (operation.mod_revision, operation.found):
-        raise Violation(f"read {operation.mod_revision} {operation.found!r} where {written} was: {operation}")
+        raise Violation(
+            f"read {operation.mod_revision} {operation.found!r}, but the history has {written}: {operation}"
+        )
 
 
 def _replay_nothing(history: ChangeHistory, operation: Operation) -> None:

@@ -1,6 +1,6 @@
 """Finds the watcher groups that match a key: single keys in a dict, ranges in a table of segments.
 
-The ends of all watched ranges divide the key space into segments; all keys of a segment are wanted by the same groups. So a
+The ends of all watched ranges divide the key space into segments; all keys of a segment match the same groups. So a
 look-up is one binary search, whatever the number of ranges. Three ranges and their table:
 
     a-------------f          bounds   b"a"   b"c"     b"f"   b"k"
@@ -25,7 +25,7 @@ from kvcluster.watch.subscription import WatcherGroup
 
 
 class GroupTable:
-    """The watcher groups by key and range. The range of a group has key < range_end, or FROM_KEY."""
+    """The watcher groups by key and range. A group's `range_end` is above its `key`, or is FROM_KEY."""
 
     __slots__ = ("_exact", "_bounds", "_cover", "_ref_counts")
 

@@ -117,7 +117,7 @@ class Kubelet:
         }
         pods = KubeletPodAccess(self.runtime, self.workers, self._clock)
         monitoring = Monitoring(self._identity.name, self.runtime, self.workers, settings)
-        return KubeletServer(pods, self.find_pod, monitoring.pages(), check)
+        return KubeletServer(pods, self.find_pod, monitoring.handlers(), check)
 
     async def _run(self, socket: str, port: SecurePort | None) -> None:
         self._root.mkdir(mode=0o700, parents=True, exist_ok=True)  # it will contain Secrets

@@ -63,7 +63,7 @@ class Monitoring:
         self._workers = workers
         self._settings = settings
 
-    def pages(self) -> dict[str, EndpointHandler]:
+    def handlers(self) -> dict[str, EndpointHandler]:
         """Returns the request handlers by path."""
         return {
             "/metrics": self._describe_kubelet,

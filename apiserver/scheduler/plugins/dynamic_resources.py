@@ -88,8 +88,8 @@ class DynamicResources:
         if event := self._changed.pop(key_of(claim), None):
             event.set()
 
-    def may_help(self, event: str, *objects: Object) -> bool:
-        """Returns whether an event may help a pod. A ResourceClaim change does only if it frees devices."""
+    def queueing_hint(self, event: str, *objects: Object) -> bool:
+        """Returns whether an event may make a pod schedulable. A ResourceClaim change does only if it frees devices."""
         if not event.startswith(CLAIMS):
             return True
         return allocation_of(objects[0]) is not None and (len(objects) == 1 or allocation_of(objects[1]) is None)

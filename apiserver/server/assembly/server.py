@@ -179,8 +179,8 @@ class ApiServer:
             objects = [*initial_objects(network, self._access.authentication_data(self._identity), now)]
             await self._services.repair()
             await bootstrap(self.registry, self._kv, (*objects, *self._access.initial_objects(network, self._identity)))
-            # All watch caches start before the first request: a watch that follows a list needs the cache to be as old as the
-            # list.
+            # All watch caches start before the first request: a watch cannot resume from a list that is older than
+            # its cache.
             stored = [resource for resource in self._catalog.resources() if not resource.is_virtual]
             await asyncio.gather(*(self.registry.cache(resource) for resource in stored))
             await self._access.start()

@@ -152,7 +152,7 @@ class WatchCache:
         if self._listing is not None:
             await cancel_tasks([self._listing])
         self.is_listed = False
-        self.watches.end_all()
+        self.watches.terminate_all()
         self._clear()
 
     async def _list(self) -> None:
@@ -183,13 +183,13 @@ class WatchCache:
         """Discards the objects and terminates all watches, because changes were missed."""
         if self.is_listed:
             self.is_listed = False
-            self.watches.end_all(expired("The resourceVersion for the provided watch is too old."))
+            self.watches.terminate_all(expired("The resourceVersion for the provided watch is too old."))
             self._clear()
 
     def renew(self) -> None:
         """Closes every watch after the resource's CRD has changed, so that clients start new ones."""
         was_listed, self.is_listed = self.is_listed, False  # so that the watches close normally instead of aborting
-        self.watches.end_all()
+        self.watches.terminate_all()
         self.is_listed = was_listed
         for stored in self._objects.values():
             stored.drop_views()
@@ -425,13 +425,13 @@ class WatchCache:
                 events.append(group.render(*selected, subscriber.is_first))
                 subscriber.is_first = False
         if events and not subscriber.deliver(join_lines(self.changed_revision, events)):
-            subscriber.end(expired(f"too old resource version: {after}: it has missed too many changes"))
+            subscriber.terminate(expired(f"too old resource version: {after}: it has missed too many changes"))
 
     def unsubscribe(self, subscriber: Subscriber) -> None:
         """Removes a watch. It is idempotent, and safe for a terminated watch."""
         group = subscriber.group
         group.remove(subscriber)
-        subscriber.end()
+        subscriber.terminate()
         self.watches.remove_if_empty(group)
 
     # ---- changes from the store watch (store_watch.Receiver) ----

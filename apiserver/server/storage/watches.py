@@ -121,7 +121,7 @@ class CacheEvent:
         return None
 
     def slim(self) -> None:
-        """Frees the decoded forms of a deleted object: after publishing, since few watches replay it, and on eviction."""
+        """Frees the decoded forms of a deleted object, which few watches replay. Called after publishing and on eviction."""
         if self._deleted is not None:
             self._deleted.slim()
 
@@ -159,7 +159,7 @@ def join_lines(revision: int, events: list[Any]) -> EncodedLines:
 Deliver = Callable[[EncodedLines], bool]
 """A callback that sends lines to a client. It returns False if the buffer is full, which terminates the watch."""
 
-End = Callable[[StatusError | None], None]
+OnClose = Callable[[StatusError | None], None]
 """A callback that runs once, when the watch terminates. The error is None for a slow client or a server shutdown."""
 
 
@@ -192,7 +192,7 @@ class Subscriber:
         self._lines = 0
         self._bytes = 0
         self._limits = limits
-        self._on_close: End | None = None
+        self._on_close: OnClose | None = None
         self._is_closed = False
         self._error: StatusError | None = None
 
@@ -204,29 +204,27 @@ class Subscriber:
         self._queue.append(lines)
         return True
 
-    def attach(self, deliver: Deliver, end: End) -> None:
+    def attach(self, deliver: Deliver, on_close: OnClose) -> None:
         """Delivers the queued lines, and all later ones directly. Neither function may subscribe, unsubscribe or raise."""
         queue, self._queue = self._queue, []
         if not self._is_closed:
-            self.deliver, self._on_close = deliver, end
+            self.deliver, self._on_close = deliver, on_close
         is_keeping_up = all(deliver(lines) for lines in queue)
         if self._is_closed:
-            end(self._error)
+            on_close(self._error)
         elif not is_keeping_up:
             self.group.drop(self)
 
-    def end(self, error: StatusError | None = None) -> None:
+    def terminate(self, error: StatusError | None = None) -> None:
         """Terminates the watch. It is idempotent."""
         if not self._is_closed:
             self._is_closed = True
             self._error = error
-            end, self._on_close = (
-                self._on_close,
-                None,
-            )  # so that there is no reference cycle (see kvcluster/process/gc_tuning.py)
+            # Avoids a reference cycle (see kvcluster/process/gc_tuning.py).
+            on_close, self._on_close = self._on_close, None
             self.deliver = lambda _: False
-            if end is not None:
-                end(error)
+            if on_close is not None:
+                on_close(error)
 
 
 class WatchGroup:
@@ -295,7 +293,7 @@ class WatchGroup:
     def drop(self, subscriber: Subscriber) -> None:
         """Closes a watch whose client is too slow."""
         self.remove(subscriber)
-        subscriber.end()
+        subscriber.terminate()
 
     def remove(self, subscriber: Subscriber) -> None:
         self.members.pop(subscriber, None)
@@ -369,7 +367,7 @@ class WatchGroups:
         log.error("an object cannot be rendered in a watch", exc_info=error)
         for subscriber in (*group.members, *group.newcomers):
             group.remove(subscriber)
-            subscriber.end(internal_error(f"{type(error).__name__}: {error}"))
+            subscriber.terminate(internal_error(f"{type(error).__name__}: {error}"))
         self.published[group] = None  # `flush` removes it
 
     def flush(self, now_s: float) -> int:
@@ -394,7 +392,7 @@ class WatchGroups:
         """Returns the time when the first delayed group is due, or None if there is none."""
         return min((group.next_flush_s for group in self.published), default=None)
 
-    def end_all(self, error: StatusError | None = None) -> None:
+    def terminate_all(self, error: StatusError | None = None) -> None:
         groups = list(self._groups.values())
         self._groups.clear()
         self._untriggered.clear()
@@ -403,7 +401,7 @@ class WatchGroups:
         for group in groups:
             group.flush()
             for subscriber in (*group.members, *group.newcomers):
-                subscriber.end(error)
+                subscriber.terminate(error)
             group.members.clear()
             group.newcomers.clear()
 

@@ -54,7 +54,7 @@ def build_html(result: Mapping[str, Any]) -> str:
     notes = describe_environment(result)
     if "longest_delay_ms" in generator:
         delay = f"{format_number(generator['longest_delay_ms'])} ms"
-        notes.append(f"Longest delay of the load generator itself: {delay}. Latencies contain it.")
+        notes.append(f"Longest delay of the load generator itself: {delay}. The latencies include it.")
     if generator.get("saturated"):
         notes.append("The generator was saturated: the server may be faster than this.")
     fragments += [f'<p class="note">{escape(note)}</p>' for note in notes]

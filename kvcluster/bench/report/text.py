@@ -98,7 +98,7 @@ def _resource_usage(result: Mapping[str, Any]) -> list[str]:
         if "longest_delay_ms" in generator:
             waited = f"{generator['waited_share']:.0%} of the time without a free CPU"
             lines.append(
-                f"  Its own longest delay was {_ms(generator['longest_delay_ms'])}, {waited}. Latencies contain it."
+                f"  Its own longest delay was {_ms(generator['longest_delay_ms'])}, {waited}. The latencies include it."
             )
         if generator["saturated"]:
             lines.append(

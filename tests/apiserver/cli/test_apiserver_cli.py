@@ -123,7 +123,7 @@ async def test_a_second_cluster_does_not_take_the_kubeconfig_of_the_first(tmp_pa
         _, error = await process.communicate()
         assert process.returncode == 1
         assert error.decode() == (
-            f"apiserver: {tmp_path}/kubeconfig is the kubeconfig of a cluster that is running; name another file\n"
+            f"apiserver: {tmp_path}/kubeconfig is the kubeconfig of a cluster that is running; choose a different file\n"
         )
         assert (tmp_path / "kubeconfig").read_text() == first
 
@@ -224,7 +224,7 @@ async def test_the_scheduler_can_load_a_third_party_plugin(tmp_path: Path):
         (("up", "--detach", "--end-with-stdin"), 2, "a cluster in the background has no standard input"),
         (("up", "--time", "never"), 2, "--time: time is 'never'; it must be one of: real, manual, auto"),
         (("up", "--processes", "--seed", "1"), 2, "leave out --processes"),
-        (("up", "--test-api", "--host", "0.0.0.0", "--insecure"), 2, "whoever reaches the cluster could control it"),
+        (("up", "--test-api", "--host", "0.0.0.0", "--insecure"), 2, "any remote client could control the cluster"),
         (("serve",), 2, "--etcd-servers"),
         (("serve", "--etcd-servers", "http://127.0.0.1:1", "--port", "0"), 1, "127.0.0.1:1"),
         (("serve", "--etcd-servers", "http://127.0.0.1:1", "--etcd-cafile", "/nowhere"), 2, "--etcd-cafile /nowhere"),

@@ -90,7 +90,7 @@ MERGED = "{current-context: kvcluster, clusters: [{name: kvcluster}, {name: prod
 async def test_up_does_not_replace_a_file_of_the_user(tmp_path: Path, flag: str, content: str):
     (tmp_path / "mine").write_text(content)
     code, _, err = await run(tmp_path, "up", "--json", "--nodes", "0", flag, str(tmp_path / "mine"))
-    assert code != 0 and "name another file" in err
+    assert code != 0 and "choose a different file" in err
     assert (tmp_path / "mine").read_text() == content
 
 
@@ -213,4 +213,4 @@ async def test_up_shows_what_does_not_work_in_a_cluster_in_the_background(tmp_pa
 async def test_up_reports_why_a_cluster_in_the_background_did_not_start(tmp_path: Path):
     code, out, err = await run(tmp_path, "up", "--detach", "--members", "2")
     assert (code, out) == (2, "")
-    assert "--members 2: the store has 1 member or 3" in err
+    assert "--members 2: the store must have 1 or 3 members" in err

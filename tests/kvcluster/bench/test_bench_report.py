@@ -71,7 +71,7 @@ def test_text_report():
         "Server 42: 0.03 s of CPU, 10.0 µs per operation, 1,234 MB resident",
         "Server version: 3.5.1",
         "Machine: 2 CPUs, load average 0.5 before and 7.25 after the run, Linux, Python 3.11.7",
-        "  Its own longest delay was 250.000 ms, 5% of the time without a free CPU. Latencies contain it.",
+        "  Its own longest delay was 250.000 ms, 5% of the time without a free CPU. The latencies include it.",
         "  [7]\tetcdserver: too many requests (code 8)",
     ):
         assert line in text.splitlines(), text

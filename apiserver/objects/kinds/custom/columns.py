@@ -77,7 +77,7 @@ def _convert(found: list[Any], column_type: str, now: float) -> Any:
 
 
 def _age(text: str, now: float) -> str:
-    """Returns the age of a timestamp. Go's zero time is unknown, and its durations end at 292 years."""
+    """Returns the age of a timestamp. As in Go, the zero time is "<unknown>", and ages are capped at 292 years."""
     try:
         seconds = _ZERO_TIME_S if text in ("", "null") else parse_time(text)
     except ValueError:

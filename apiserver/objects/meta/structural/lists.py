@@ -47,7 +47,7 @@ def _duplicate_keys(items: list[Any], keys: tuple[str, ...], path: str) -> Cause
 
 
 def _duplicates(items: list[Any], compared: list[Any], path: str) -> Causes:
-    """Yields the errors for `items`, of which each is represented by the value at the same index of `compared`."""
+    """Yields an error for each duplicate in `items`. `compared` holds the comparison key of each item."""
     seen: dict[Hashable, int] = {}
     for index, identity in enumerate(map(_identity, compared)):
         seen[identity] = seen.get(identity, 0) + 1

@@ -36,7 +36,7 @@ class Quantity:
     """A quantity, `value` * 10 ** `scale`. The representation decides whether it counts as an integer: 1000m does not.
 
     Attributes:
-        is_big: Whether Kubernetes holds it as a big decimal, which is never an integer. 1.5Gi is one.
+        is_big: Whether Kubernetes holds it as a big decimal, as it does for 1.5Gi. That is never an integer.
         is_sum: Whether `add` or `sub` returned it. Kubernetes fails to compare such a value as the right side of `==`.
     """
 

@@ -53,7 +53,7 @@ class JobController(PodOwnerController):
 
     def __init__(self, context: ControllerContext) -> None:
         super().__init__(context, base_delay_s=1.0, max_delay_s=60.0)
-        self._released: set[str] = set()  # UIDs of pods whose finalizer is removed, but still in the cache
+        self._released: set[str] = set()  # UIDs of pods whose finalizer removal is not in the cache yet
         self._backoffs: dict[str, JobBackoff] = {}  # by Job UID
         self._replaced: dict[str, set[str]] = {}  # by Job UID: the resourceVersions that status writes have replaced
 

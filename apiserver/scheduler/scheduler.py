@@ -179,14 +179,14 @@ class Scheduler:
         """Calls the `prepare` methods. Returns False if the pod cannot or need not be scheduled now."""
         info, profile = queued.info, self._profile(queued.info)
         if profile.is_built_in:
-            with suppress(PluginFailure):  # the decision will report the error
+            with suppress(PluginFailure):  # the scheduling cycle will report the error
                 for _ in self._cycles[profile.name].prepare(info):
                     await asyncio.sleep(0)
         for name, method in profile.points["prepare"]:
             try:
                 nodes = self._call(info, self._cycles[profile.name].feasible, info)
             except (PluginFailure, TypeError):  # TypeError: a result that is not hashable
-                break  # the decision will report the error
+                break  # the scheduling cycle will report the error
             if not nodes:
                 break
             status = await call_async(self._clock.routine, name, method, info, nodes)
@@ -205,7 +205,7 @@ class Scheduler:
             await self._wait(self._wake, self.queue.next_due_s(), clock)
 
     async def _wait(self, event: asyncio.Event, timeout_s: float | None, clock: TimerClock) -> None:
-        """Waits until the event is set. The timeout `timeout_s` sets it too."""
+        """Waits until the event is set, for at most `timeout_s`."""
         timer = clock.call_later(timeout_s, event.set) if timeout_s is not None else None
         try:
             await event.wait()

@@ -6,9 +6,9 @@ periodically and when the leader changes, because messages may be lost. Eventual
 Followers may apply an entry before their leader does, and a leader may have been replaced without knowing it. So that
 no response is older than what the requesting member or its client has seen, the leader waits before it responds:
 
-    there is no such lease              for a read barrier: it may just have been granted
-    the leader's own client renews one  not at all (etcd: FastLeaseKeepAlive)
-    all others                          until everything is applied that was committed when the request arrived
+- For an unknown lease, it waits for a read barrier, because the lease may just have been granted.
+- For a renewal by one of its own clients, it does not wait (etcd: FastLeaseKeepAlive).
+- Otherwise it waits until it has applied all entries that were committed when the request arrived.
 
 The renewal of a lease that has expired but is not revoked yet gets no response: it is retried until the revocation has
 been applied. So a client never learns that a lease has expired before its keys are deleted.

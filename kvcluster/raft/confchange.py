@@ -1,6 +1,6 @@
 """Configuration changes, one member at a time (Raft thesis 4.1).
 
-The group begins with the voters in the first storage, or those of a snapshot. A change is an entry of type CONF_CHANGE.
+The initial voters come from the storage, or from a snapshot. A change is an entry of type CONF_CHANGE.
 A leader has at most one in progress, and each changes one member, so that any quorum of the old configuration overlaps
 any quorum of the new one. It takes effect when it is applied: the caller then calls `RawNode.apply_conf_change` with
 the new configuration.

@@ -16,10 +16,9 @@ from kvcluster.raft.types import READ_INDEX_RESP, Message, ReadState
 def begin_read(raft: Raft, requester: int, context: bytes, requester_term: int = 0) -> None:
     """Accepts a batch of reads of member `requester`. Beyond Config.max_pending_reads it is dropped, to be retried.
 
-    A single voter responds at once. So does a leader that forms a quorum together with the requester, if the requester
-    was in this leader's term when it sent the request, which was after its reads had arrived: a later leader would have
-    needed a quorum without these two to commit anything before them. So with three members a follower's reads need no
-    round.
+    A single voter responds at once. So does a leader that forms a quorum together with the requester, if the request has
+    this leader's term. Both were then still in that term after the reads arrived, so no later leader can have committed
+    anything before the reads. With three members, a follower's reads therefore need no heartbeat round.
 
     A leader that has not yet committed an entry of its own term does not know what its predecessors committed, so the
     batch waits for that (`release_deferred`).

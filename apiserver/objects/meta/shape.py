@@ -7,6 +7,8 @@ LIST_MAP    a list whose items are identified by some of their fields
 SET         a list whose items are identified by their values
 DEDUCED     without a schema: maps are granular, all other values are leaves
 
+A *label* is a serialized path element of a field set, such as `f:spec` or `k:{"name":"c"}`.
+
 Some fields are always present, because they are not pointers in Kubernetes' Go types. No manager owns such a field, only the
 fields in it: `{"f:spec": {"f:x": {}}}`, without a `.` for the spec. Custom resources have no such fields.
 
@@ -29,7 +31,7 @@ from apiserver.objects.meta.schema import STRUCT as STRUCT_TYPE
 LEAF, STRUCT, MAP, LIST_MAP, SET, DEDUCED = range(6)
 
 MAX_LABELS = 4096
-"""Maximum number of cached labels of items, for each list."""
+"""Maximum number of cached item labels per list."""
 MAX_LABEL_CHARS = 256
 """Maximum length of a value whose label is cached."""
 
@@ -125,7 +127,7 @@ def shape_of(type_: Type, *, is_custom: bool = False) -> Shape:
 def _shape(
     type_: Type, field: Field | None, shapes: _ShapeCache, *, is_custom: bool = False, root: bool = False
 ) -> Shape:
-    """Builds the shape of a type. `shapes` caches shapes in addition to the built-in ones, and gets the new ones."""
+    """Builds the shape of a type. New shapes are cached in `shapes`; lookups also use the built-in cache."""
     source = field if field is not None else type_
     list_type, keys = source.list_type, source.list_map_keys
     identity = (id(type_), list_type, keys, is_custom, root)

@@ -55,7 +55,8 @@ async def compact_periodically(
     while True:
         await _wait_interval(kv, interval_s, sleep)
         on_compact(revision)
-        return_free_memory()  # also that of long responses; the store returns its own when it has freed the history
+        # This also releases the memory of large responses. The store releases its own after the compaction.
+        return_free_memory()
         try:
             version, revision = await compact_once(kv, version, revision)
         except (KvClusterError, OSError, TimeoutError) as error:

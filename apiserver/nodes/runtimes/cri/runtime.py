@@ -255,7 +255,7 @@ class CriRuntime:
                 return make_dir(directory, sub_path)
             return await self._network.mount_memory(directory, options, sub_path)
         except OSError as error:
-            raise RuntimeFailure("", f"volume in memory: {error.strerror}") from error
+            raise RuntimeFailure("", f"cannot mount a memory-backed volume: {error.strerror}") from error
 
     async def mount_image(self, image: str, directory: str, sub_path: str = "") -> str:
         if self._mount_image is None or self._network is None:

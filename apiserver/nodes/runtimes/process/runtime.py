@@ -48,12 +48,12 @@ LAST_OUTPUT_S = 2.0
 
 @dataclass(slots=True)
 class _Pod:
-    """A sandbox. `holder` is the process whose PID namespace the containers share, or None if they share none."""
+    """A sandbox. The containers share the PID namespace of `pause_process`, unless it is None."""
 
     config: SandboxConfig
     sandbox: Sandbox
     host_ports: HostPorts
-    holder: RunningProcess | None = None
+    pause_process: RunningProcess | None = None
 
 
 @dataclass(slots=True)
@@ -131,7 +131,9 @@ class ProcessRuntime:
             )
         except OSError as error:
             host_ports.close()
-            raise RuntimeFailure("CreatePodSandboxError", f"cannot make the pod's network: {error.strerror}") from error
+            raise RuntimeFailure(
+                "CreatePodSandboxError", f"cannot set up the pod's network: {error.strerror}"
+            ) from error
         await host_ports.forward_to(address)
         ip = "" if config.host_network else address
         sandbox = Sandbox(
@@ -145,7 +147,7 @@ class ProcessRuntime:
             except OSError as error:
                 await self.remove_sandbox(sandbox_id)
                 raise RuntimeFailure(
-                    "CreatePodSandboxError", f"cannot start the pod's first process: {error}"
+                    "CreatePodSandboxError", f"cannot start the pod's pause process: {error}"
                 ) from error
         return sandbox
 
@@ -153,10 +155,10 @@ class ProcessRuntime:
         null = os.open(os.devnull, os.O_RDWR)
         try:
             spec = ProcessSpec(_PAUSE_COMMAND, {"PATH": os.environ.get("PATH", os.defpath)}, volumes=[])
-            pod.holder = await self._node.start_process(spec, StdioFds(null, null, null), pod=pod.sandbox.id)
+            pod.pause_process = await self._node.start_process(spec, StdioFds(null, null, null), pod=pod.sandbox.id)
         finally:
             os.close(null)
-        pod.holder.exited.add_done_callback(lambda _: self.on_change(pod.sandbox.id))
+        pod.pause_process.exited.add_done_callback(lambda _: self.on_change(pod.sandbox.id))
 
     async def stop_sandbox(self, sandbox_id: str) -> None:
         pod = self._pods.get(sandbox_id)
@@ -168,9 +170,9 @@ class ProcessRuntime:
             *(self.stop_container(container_id, 0) for container_id in self._containers_of(sandbox_id))
         )
         with contextlib.suppress(ConnectionResetError):
-            if pod.holder is not None:
-                await self._node.send_signal(pod.holder.process, signal.SIGKILL)
-                await pod.holder.exited
+            if pod.pause_process is not None:
+                await self._node.send_signal(pod.pause_process.process, signal.SIGKILL)
+                await pod.pause_process.exited
             await self._node.remove_pod(sandbox_id)
 
     async def remove_sandbox(self, sandbox_id: str) -> None:
@@ -183,7 +185,7 @@ class ProcessRuntime:
         return [pod.sandbox._replace(is_ready=self._is_ready(pod)) for pod in self._pods.values()]
 
     def _is_ready(self, pod: _Pod) -> bool:
-        has_processes = pod.holder is None or not pod.holder.exited.done()
+        has_processes = pod.pause_process is None or not pod.pause_process.exited.done()
         return pod.sandbox.is_ready and has_processes and self._node.is_running
 
     def _containers_of(self, sandbox_id: str) -> list[str]:
@@ -198,7 +200,7 @@ class ProcessRuntime:
         try:
             return await self._node.mount_memory(directory, options, sub_path)
         except OSError as error:
-            raise RuntimeFailure("", f"volume in memory: {error.strerror}") from error
+            raise RuntimeFailure("", f"cannot mount a memory-backed volume: {error.strerror}") from error
 
     async def mount_image(self, image: str, directory: str, sub_path: str = "") -> str:
         message = (
@@ -230,7 +232,7 @@ class ProcessRuntime:
 
     async def _start(self, run: _Run) -> None:
         pod = self._pod(run.container.sandbox_id)
-        directory, sharing = pod.config.log_dir, self._find_target(run) or pod.holder
+        directory, sharing = pod.config.log_dir, self._find_target(run) or pod.pause_process
         started_s = self._clock.now_s()
         try:
             run.log = ContainerLog(os.path.join(directory, run.config.log_path))

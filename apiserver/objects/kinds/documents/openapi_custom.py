@@ -65,7 +65,7 @@ def published_schema(resource: Resource, dialect: str = V3) -> Schema:
     schema = resource.openapi_schema
     extensions = {GVK: [gvk(resource.group, resource.version, resource.kind)], **_selectable_fields(resource)}
     if schema is None or (dialect == V2 and schema.get(_UNKNOWN)):
-        # If there were properties, even these three, kubectl would report all others as unknown.
+        # If there were properties, even the standard ones, kubectl would report all others as unknown.
         return {"type": "object", **({_UNKNOWN: True} if dialect == V3 else {}), **extensions}
     published = _convert(schema, dialect)
     if not published.get(_EMBEDDED):
@@ -129,7 +129,7 @@ def _reduce_to_v2(converted: Schema, source: Mapping[str, Any]) -> None:
         converted.pop("properties", None)
         if source.get("nullable") or source.get("type") in ("array", "object"):
             converted.pop("type", None)
-    # kubectl takes null for a missing value, so a nullable field must not be required.
+    # kubectl treats null as a missing value, so a nullable field must not be required.
     nullable = [name for name in converted.get("properties", ()) if source["properties"][name].get("nullable")]
     required = [name for name in converted.pop("required", ()) if name not in nullable]
     if required and not find_field(source, "additionalProperties.nullable"):

@@ -10,7 +10,7 @@ from apiserver.objects.meta.cel.types import CelType
 from apiserver.objects.meta.names import check_dns1123_label, check_dns1123_subdomain
 
 CHECK_COST = 350_000
-"""The cost of one authorization check. It allows an expression two checks within its cost limit."""
+"""The cost of one authorization check. Two checks fit within the cost limit of an expression."""
 
 
 class CheckResult(NamedTuple):
@@ -69,7 +69,7 @@ def _for_account(authorizer: CelAuthorizer, namespace: str, name: str) -> CelAut
 
 
 def _selector_cost(check: CelAuthorizer, selector: str) -> int:
-    """Returns the cost of parsing a selector, which has at most one requirement in two characters."""
+    """Returns the cost of parsing a selector. In the worst case, every two characters are a requirement."""
     return 10 + traversal(selector) + (len(selector) + 1) // 2 * 50
 
 

@@ -95,7 +95,7 @@ async def test_a_pod_without_its_first_process_is_removed(pods, node, monkeypatc
         raise OSError(errno.EAGAIN, os.strerror(errno.EAGAIN))
 
     monkeypatch.setattr(node, "start_process", reject)
-    with pytest.raises(RuntimeFailure, match="first process"):
+    with pytest.raises(RuntimeFailure, match="pause process"):
         await pods.open(shares_pid_namespace=True)
     assert await pods.runtime.list_sandboxes() == []
 

@@ -48,8 +48,8 @@ class ResultCache(Generic[T]):
         return result
 
 
-def remember(results: dict[int, T], fingerprint: int, result: T) -> None:
-    """Adds a small result to a table that is keyed by the hashes of JSON values. Clears the table when it is full."""
-    if len(results) >= MAX_FINGERPRINTS:
+def remember(results: dict[int, T], fingerprint: int, result: T, limit: int = MAX_FINGERPRINTS) -> None:
+    """Adds a result to a table that is keyed by the hashes of JSON values. Clears the table when it is full."""
+    if len(results) >= limit:
         results.clear()
     results[fingerprint] = result

@@ -16,9 +16,9 @@ from functools import cached_property
 from typing import Any, NamedTuple
 
 from apiserver.errors import Cause
-from apiserver.objects.kinds.custom.cel_types import has_type, type_of, typed_properties
+from apiserver.objects.kinds.custom.cel_types import has_type, typed_properties
 from apiserver.objects.kinds.custom.cel_values import to_cel
-from apiserver.objects.kinds.custom.validation_rule import ValidationRule
+from apiserver.objects.kinds.custom.validation_rule import ValidationRule, rules_of
 from apiserver.objects.meta import (
     RATCHETED,
     Object,
@@ -35,7 +35,6 @@ from apiserver.objects.meta import (
     sorted_json,
 )
 from apiserver.objects.meta.cel import (
-    DYN,
     NONE,
     Budget,
     CostError,
@@ -127,9 +126,7 @@ class Expressions:
 
     @cached_property
     def _rules(self) -> list[ValidationRule]:
-        sources = self._declared.rules
-        self_type = (type_of(self._schema, is_whole=self._is_whole) if sources else None) or DYN
-        return [ValidationRule(source, self._declared, self_type) for source in sources]
+        return rules_of(self._declared, self._schema, is_whole=self._is_whole)
 
     @cached_property
     def _uses_old(self) -> bool:

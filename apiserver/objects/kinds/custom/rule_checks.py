@@ -16,10 +16,9 @@ from apiserver.objects.kinds.custom.cel_types import (
     MAX_REQUEST_BYTES,
     has_type,
     min_json_bytes,
-    type_of,
     typed_properties,
 )
-from apiserver.objects.kinds.custom.validation_rule import ValidationRule
+from apiserver.objects.kinds.custom.validation_rule import ValidationRule, rules_of
 from apiserver.objects.kinds.fields import as_go_struct
 from apiserver.objects.meta import Object, at, child, forbidden, internal, invalid
 from apiserver.objects.meta.structural import Schema, has_rules
@@ -89,15 +88,13 @@ def _check(schema: Schema, location: _Location, costs: _Costs, skipped: Containe
     if not schema.rules or location.path in skipped:
         return
     path = child(location.path, "x-kubernetes-validations")
-    self_type = None if location.typed is None else type_of(location.typed, is_whole=location.is_whole)
-    if location.typed is None or self_type is None:
+    if location.typed is None or not has_type(location.typed):
         yield internal(path, _NO_TYPE)
         return
     if location.cardinality is None:
         location = location._replace(cardinality=MAX_REQUEST_BYTES // (min_json_bytes(location.typed) + 1))
-    for index, rule in enumerate(schema.rules):
-        compiled = ValidationRule(rule, schema, self_type)
-        yield from _check_rule(rule, compiled, location._replace(path=at(path, index)), costs)
+    for index, rule in enumerate(rules_of(schema, location.typed, is_whole=location.is_whole)):
+        yield from _check_rule(schema.rules[index], rule, location._replace(path=at(path, index)), costs)
 
 
 def _nested(schema: Schema, location: _Location) -> Iterator[tuple[Schema, _Location]]:

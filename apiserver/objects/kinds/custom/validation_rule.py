@@ -1,4 +1,4 @@
-"""Compiles one CEL validation rule of a CRD (an item of x-kubernetes-validations).
+"""Compiles the CEL validation rules of one schema in a CRD (x-kubernetes-validations).
 
 Upstream: apiextensions-apiserver/pkg/apiserver/schema/cel/compilation.go.
 """
@@ -9,8 +9,10 @@ from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
-from apiserver.objects.meta import Object
+from apiserver.objects.kinds.custom.cel_types import type_of
+from apiserver.objects.meta import Object, remember, sorted_json
 from apiserver.objects.meta.cel import (
+    DYN,
     OPTIONAL,
     CelType,
     CompileError,
@@ -23,6 +25,11 @@ from apiserver.objects.meta.cel import (
     find_size,
 )
 from apiserver.objects.meta.structural import Schema, resolve_field_path
+
+MAX_CACHED_SCHEMAS = 256
+"""The number of schemas whose compiled rules are cached. When it is reached, the cache is cleared."""
+
+_cache: dict[int, list[ValidationRule]] = {}
 
 
 class Compiled(NamedTuple):
@@ -95,6 +102,22 @@ class ValidationRule:
     def label(self) -> str:
         """The text by which errors refer to the rule."""
         return self.message or self.expression
+
+
+def rules_of(schema: Schema, typed: Schema, *, is_whole: bool) -> list[ValidationRule]:
+    """Returns the compiled rules of a schema, without those of nested ones. `typed` gives `self` its type.
+
+    They are cached, because they are needed to validate the CRD, its defaults and its objects, and CRDs repeat subschemas.
+    """
+    if not schema.rules:
+        return []
+    fingerprint = hash((sorted_json(schema.source), typed is schema or sorted_json(typed.source), is_whole))
+    rules = _cache.get(fingerprint)
+    if rules is None:
+        self_type = type_of(typed, is_whole=is_whole) or DYN
+        rules = [ValidationRule(source, schema, self_type) for source in schema.rules]
+        remember(_cache, fingerprint, rules, MAX_CACHED_SCHEMAS)
+    return rules
 
 
 def _compile(expression: str, variables: dict[str, CelType], errors: _Errors) -> Compiled:

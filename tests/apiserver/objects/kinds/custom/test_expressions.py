@@ -201,3 +201,8 @@ def test_rules_cannot_use_fields_that_are_only_preserved():
         assert f"<input>:1:{at}: undefined field '{field}'" in _schema_errors(_field(free, rule))[0]
     listed = {"type": "object", "properties": {"all": {"type": "array", "items": anything}}}
     assert "undefined field 'all'" in _schema_errors(_field(listed, "has(self.all)"))[0]
+
+
+def test_equal_rules_are_compiled_for_the_type_of_each_schema():
+    assert _schema_errors(_field(INTEGER, "self > 0")) == []
+    assert "found no matching overload" in _schema_errors(_field(STRING, "self > 0"))[0]

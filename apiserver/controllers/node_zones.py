@@ -34,6 +34,8 @@ class _Nodes:
     count_ready: int = 0
     evicted_s: float = float("-inf")
     """The time at which the last eviction in the zone started."""
+    evicted_node: str = ""
+    """The node of that eviction, while it is unready. If its taint cannot be written, the retry is not rate-limited."""
 
     def interval_s(self) -> float | None:
         """Returns the seconds between two node evictions, or None if evictions are stopped."""
@@ -71,6 +73,8 @@ class Zones:
         nodes, was_disrupted = self._zones[zone], self.is_fully_disrupted
         before = nodes.interval_s()
         is_ready = nodes.ready.pop(name)
+        if nodes.evicted_node == name:
+            nodes.evicted_node = ""
         nodes.count_ready -= is_ready
         self._count_ready -= is_ready
         if not nodes.ready:
@@ -99,7 +103,7 @@ class Zones:
         if self.is_fully_disrupted or interval_s is None:
             return None
         remaining_s = nodes.evicted_s + interval_s - now_s
-        if remaining_s > 0:
+        if remaining_s > 0 and name != nodes.evicted_node:
             return remaining_s
-        nodes.evicted_s = now_s
+        nodes.evicted_s, nodes.evicted_node = now_s, name
         return 0.0

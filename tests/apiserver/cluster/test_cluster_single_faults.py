@@ -33,6 +33,7 @@ from tests.apiserver.cluster.scenarios import (
     autoscaling,
     devices,
     job,
+    lost_node,
     rollout,
     running,
 )
@@ -308,6 +309,16 @@ def test_a_stale_job_in_the_cache_creates_no_extra_pod(runner: asyncio.Runner, c
 
     async def compare() -> str:
         return await find_difference(cluster, devices, await run(cluster, devices), "watches expire", spot)
+
+    assert runner.run(compare()) == ""
+
+
+def test_a_rejected_taint_is_retried_without_waiting_for_the_rate_limit(
+    runner: asyncio.Runner, cluster: AsyncLocalCluster
+):
+    async def compare() -> str:
+        spot = Spot("kube-controller-manager", "patch", "nodes", 3)
+        return await find_difference(cluster, lost_node, await run(cluster, lost_node), "rejected", spot)
 
     assert runner.run(compare()) == ""
 

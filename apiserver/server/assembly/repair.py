@@ -30,7 +30,7 @@ RECREATED = ("namespaces", "servicecidrs", "endpoints", "endpointslices", "confi
 
 
 class RepairLoop:
-    """Repairs every REPAIR_S seconds, and after a client has written an IPAddress.
+    """Repairs every REPAIR_S seconds, and after a client has created or updated an IPAddress.
 
     To learn of those writes, it is the registry's Allocator for `storage_prefix`. It allocates nothing.
     """
@@ -49,7 +49,7 @@ class RepairLoop:
         self._is_due.set()
 
     async def release(self, obj: Object, revision: int) -> None:
-        self._is_due.set()
+        """Leaves a deleted IPAddress to the periodic repair. As in Kubernetes, its address is free until then."""
 
     async def run(self, objects: Sequence[InitialObject]) -> None:
         """Repairs until cancelled. Objects that exist are not updated, since they may be those of another server."""

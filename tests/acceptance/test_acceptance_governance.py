@@ -58,15 +58,15 @@ def scale_to_six(kube: LocalCluster) -> None:
     Together the pods use 300m, which is 50% of what six pods request. The number of steps varies on a real etcd,
     because the simulated clock does not wait for its responses.
     """
-    with kube.pods("app=web").use(cpu="300m", together=True):
-        for _ in range(200):
-            kube.advance(seconds=15)
-            status = kube.get("hpa/web")["status"]
-            if (
-                status.get("currentReplicas") == 6
-                and status["currentMetrics"][0]["resource"]["current"]["averageUtilization"] == 50
-            ):
-                return
+    kube.pods("app=web").use(cpu="300m", together=True)
+    for _ in range(200):
+        kube.advance(seconds=15)
+        status = kube.get("hpa/web")["status"]
+        if (
+            status.get("currentReplicas") == 6
+            and status["currentMetrics"][0]["resource"]["current"]["averageUtilization"] == 50
+        ):
+            return
     raise AssertionError(f"the autoscaler did not reach six pods: {status}")
 
 

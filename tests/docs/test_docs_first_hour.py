@@ -58,6 +58,7 @@ def test_no_page_installs_the_project_from_pypi():
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(1800)  # it installs two environments
 def test_readme_and_tutorial_work_from_the_top(tmp_path_factory: pytest.TempPathFactory):
     tmp_path = tmp_path_factory.mktemp("new")  # short: the README's command needs the store's Unix socket in the clone
     clone = copy_repository(tmp_path / "kvcluster")

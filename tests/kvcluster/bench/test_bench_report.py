@@ -46,7 +46,7 @@ def make_result(*, workload: str = "put", slowness: int = 1, errors: int = 0, in
         [partial_result],
         servers=[{"pid": 42, "cpu_s": 0.03, "rss_mb": 1234.5}],
         interrupted=interrupted,
-        machine={"system": "Linux", "cpus": 2, "python": "3.11.7", "load": [0.5, 7.25]},
+        host={"system": "Linux", "cpus": 2, "python": "3.11.7", "load": [0.5, 7.25]},
         server_version="3.5.1",
     ).to_json()
 

@@ -142,9 +142,11 @@ PATCH_TYPES = {
 }
 
 
-def patch_type(content_type: str) -> str:
-    """Returns "json", "merge", "strategic" or "apply". Raises UnsupportedMediaType."""
+def patch_type(content_type: str, *, is_custom: bool) -> str:
+    """Returns "json", "merge", "strategic" (not for custom resources) or "apply". Raises UnsupportedMediaType."""
     found = PATCH_TYPES.get(content_type.partition(";")[0].strip().lower())
+    if is_custom and found in (None, "strategic"):
+        raise unsupported_media_type([media for media, kind in PATCH_TYPES.items() if kind != "strategic"])
     if found is None:
         raise StatusError(415, "UnsupportedMediaType", "415: Unsupported Media Type", {})
     return found

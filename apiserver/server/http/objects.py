@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
 
-from apiserver.errors import StatusError, bad_request, invalid, unsupported_media_type
+from apiserver.errors import StatusError, bad_request, invalid
 from apiserver.objects.kinds import Resource, decode_object
 from apiserver.objects.meta import Object, deep_copy, offload
 from apiserver.objects.meta import invalid as invalid_value
@@ -52,8 +52,6 @@ from apiserver.server.registry import (
 Handler = Callable[[Registry, Request, RequestTarget], Awaitable[Response]]
 Handlers = Mapping[str, Mapping[str, Handler]]
 """Handlers by name and verb. The name is that of a subresource, or PLURAL or PLURAL.GROUP of a resource that is not stored."""
-
-CUSTOM_PATCHES = ["application/json-patch+json", "application/merge-patch+json", "application/apply-patch+yaml"]
 
 # Reads ----------------------------------------------------------------------------------------------------------------
 
@@ -152,13 +150,11 @@ async def update(registry: Registry, request: Request, target: RequestTarget) ->
 
 async def patch(registry: Registry, request: Request, target: RequestTarget) -> Response:
     resource = target.resource
-    kind = patch_type(request.headers.get("content-type", ""))
+    kind = patch_type(request.headers.get("content-type", ""), is_custom=resource.is_custom)
     responder = Responder(registry, request, resource, READ_FORMS)
     options = patch_options(request, kind)
     if kind == "apply":
         return await _apply(registry, request, target, options, responder)
-    if kind == "strategic" and resource.is_custom:
-        raise unsupported_media_type(CUSTOM_PATCHES)
     decoded_patch = await read_patch(kind, request.body, resource.schema)
 
     def change(old: Object) -> Object:

@@ -87,7 +87,7 @@ async def put_scale(registry: Registry, request: Request, target: RequestTarget)
 
 
 async def patch_scale(registry: Registry, request: Request, target: RequestTarget) -> Response:
-    kind = patch_type(request.headers.get("content-type", ""))
+    kind = patch_type(request.headers.get("content-type", ""), is_custom=target.resource.is_custom)
     options = patch_options(request, kind)
     schema = find_type(_SCHEMA)
     if kind == "apply":

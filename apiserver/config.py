@@ -255,7 +255,8 @@ class ApiServerConfig(NamedTuple):
     has_own_nodes: bool = False
     """Whether kvcluster runs the nodes.
 
-    If so, metrics.k8s.io serves their kubelets' metrics, and objects that have no effect on them cause warnings.
+    If so, metrics.k8s.io serves the metrics of their kubelets, and the server warns about objects that have no effect
+    on such nodes.
     """
     event_ttl_s: Annotated[
         int, Flag("How long events are kept, such as 1h0m0s.", DURATION, name="event-ttl", min=1)

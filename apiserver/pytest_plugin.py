@@ -3,8 +3,8 @@
     @mark_kube(nodes=3, time="manual")               # the same as pytest.mark.kube
     def test_eviction(kube: LocalCluster): ...
 
-The fixtures are in kvcluster.pytest_plugin. Loading this module as a plugin also loads that one.
-It has no assertions: PYTEST_DONT_REWRITE.
+The fixtures are in kvcluster.pytest_plugin. Loading this module as a plugin also loads the fixtures.
+This module has no assertions, so it opts out of assertion rewriting: PYTEST_DONT_REWRITE.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The embedded client: calls an in-process member without sockets, and mostly without protobuf.
 
 Frequent calls (get, range, put, delete, put_if, delete_if, watch) go straight to the member. The rest go through the method
-table that also serves the sockets, so that the same code checks them.
+table that also serves the sockets, so that the same code validates them.
 
 For every call the client gets its member from `find`: a fixed one, or the current leader (kvcluster.cluster decides). `find`
 returns a MemberHost: the member and the driver that runs it (server.Driver).
@@ -11,7 +11,7 @@ watcher from the history later. `move_watches` moves watchers to another member,
 lost or duplicated. Without another member they wait.
 
 If the member is the only voter and leads, reads need no barrier: everything acknowledged is applied there. Such reads never wait,
-so every YIELD_EVERY-th one yields to the event loop; otherwise a loop of reads would block it.
+so one in YIELD_EVERY yields to the event loop; otherwise back-to-back reads would starve the loop.
 
 A client works only in the event loop that runs the member; elsewhere its calls raise WrongLoopError.
 
@@ -185,7 +185,7 @@ class EmbeddedClient(UnaryCalls, Watch):
     # -- reads ------------------------------------------------------------------------------------------------------
 
     async def _readable(self, serializable: bool) -> Member:
-        """Returns a member whose store can be read now. Raises the error of the read barrier, TimeoutError."""
+        """Returns a member whose store can be read now. Raises the read barrier's error, or TimeoutError."""
         self._reads += 1
         if self._reads % YIELD_EVERY == 0:
             await asyncio.sleep(0)
@@ -273,7 +273,7 @@ class EmbeddedClient(UnaryCalls, Watch):
             raise EmptyKeyError
         if not (isinstance(key, bytes) and isinstance(value, bytes)):
             raise TypeError(f"key and value must be bytes, not {type(key).__name__} and {type(value).__name__}")
-        # hot path: see build_entries in raft
+        # hot path: tuple.__new__ is faster than the NamedTuple constructor
         fields = _new_tuple(PutFields, (key, value, lease, prev_kv, False, False))
         applied = await self._propose(ops.PUT, encode_put(fields), fields)
         if not applied.body:
@@ -328,7 +328,7 @@ class EmbeddedClient(UnaryCalls, Watch):
         self._watchers.pop(watcher, None)
 
     def move_watches(self, from_member: Member) -> None:
-        """Moves the watchers of a stopped or leaderless member to the one that `find` returns. Without one, they wait."""
+        """Moves the watchers of a stopped or leaderless member to the member that `find` returns, or lets them wait."""
         for watcher in [watcher for watcher in self._watchers if watcher.member is from_member]:
             watcher.detach()
         self.resume_watches()

@@ -1,6 +1,6 @@
 """Network faults between members: partitions, latency and packet loss.
 
-The in-memory transport (peer/memory.py) uses it directly; the proxy between member processes (peer/proxy.py) reads it as JSON.
+The in-memory transport (peer/memory.py) uses `Links` directly; the peer proxy (peer/proxy.py) reads the same data as JSON.
 
 Upstream: etcd's pkg/proxy.
 """

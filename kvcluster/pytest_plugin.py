@@ -47,7 +47,7 @@ if TYPE_CHECKING:
 SEED = 1
 """The default seed. It is constant, so that a failure is reproducible."""
 MAX_CLUSTERS = 4
-"""The maximum number of running clusters. A new one evicts the least recently used."""
+"""The maximum number of running clusters. Starting another evicts the least recently used cluster."""
 MAX_CHANGES = 28
 """The maximum number of history lines in a failure report, chosen so that the report fits on one screen."""
 MAX_UNREADY = 5
@@ -100,7 +100,7 @@ class ClusterCache:
             return None
         self._running.remove(found)
         if found.files == files:
-            with suppress(Exception):  # the last test has stopped or broken it
+            with suppress(Exception):  # the previous test may have stopped or broken the cluster
                 found.cluster.reset()
                 return found.cluster
         found.cluster.stop()
@@ -255,7 +255,7 @@ def pytest_configure(config: pytest.Config) -> None:
 def _hide_frames(error: BaseException) -> None:
     """Removes the frames of this project, and of libraries that it has called, from the tracebacks of an error and its causes.
 
-    Functions of the test that this project has called remain. A cause that lies only in this project is omitted.
+    Frames of the test's own callbacks remain. A cause whose whole traceback lies in this project is omitted.
     """
     seen: list[BaseException] = []  # guards against cycles of causes
     _hide_own_frames(error)

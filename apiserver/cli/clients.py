@@ -1,4 +1,4 @@
-"""Runs the scheduler, the controllers or nodes as clients of the API server in a kubeconfig."""
+"""Runs the scheduler, the controllers or nodes as clients of the API server that a kubeconfig points to."""
 
 from __future__ import annotations
 

@@ -31,7 +31,7 @@ def to_json(manifests: Sequence[Manifest], findings: Sequence[Finding]) -> str:
 
 
 def to_junit(manifests: Sequence[Manifest], findings: Sequence[Finding]) -> str:
-    """Returns a test case for each object and for each unreadable file. The file is its class name."""
+    """Returns JUnit XML with a test case for each object and each unreadable file. `classname` is the file name."""
     found: defaultdict[tuple[str, str], list[Finding]] = defaultdict(list)
     for manifest in manifests:
         _ = found[manifest.file, manifest.name]

@@ -145,7 +145,7 @@ class UpOptions(NamedTuple):
 
     @property
     def has_system_pods(self) -> bool:
-        """Whether the control plane gets mirror pods. They would disturb tests that count pods, and snapshot data."""
+        """Whether the control plane gets mirror pods, which would skew pod counts in tests and alter snapshot data."""
         return bool(self.node_count) and self.from_snapshot is None and self.time == "real" and not self.test_api
 
     @property

@@ -33,7 +33,7 @@ def run_serve(
     etcd_servers: str, store_tls: TlsConfig, config: ApiServerConfig, admin_kubeconfig: Path | None,
     control_socket: Path | None, log_level: str,
 ) -> int:  # fmt: skip
-    """Runs the API server and returns the exit code. `control_socket` belongs to the cluster's supervisor process."""
+    """Runs the API server and returns the exit code. Control requests are forwarded to `control_socket`, if given."""
 
     async def command() -> None:
         endpoints = split_list(etcd_servers)

@@ -60,7 +60,7 @@ API_PORT = 6443
 KUBELET_AGENT = "kubelet/kvcluster"
 """The user agent that creates the control plane's mirror pods. In Kubernetes, kubelets create them."""
 MAX_NAMES = 20
-"""The maximum number of a snapshot's unreadable objects that are listed for each reason."""
+"""The maximum number of unreadable snapshot objects to list per failure reason."""
 PROCESSES_STOP_S = 30.0
 """The shutdown timeout of a multi-process cluster.
 
@@ -277,7 +277,7 @@ def run_up(options: UpOptions, log_level: str) -> int:
                 await lock_names(kubeconfig.parent, name_lock)
                 kubeconfig = find_free_kubeconfig(kubeconfig)
                 keep_private(kubeconfig.parent)
-            keep_private(kubeconfig)  # before pods run, because the file is written after their nodes have started
+            keep_private(kubeconfig)  # must precede any pod; the file is only written after the nodes have started
             await _bring_up(_build(options, runtime, kubeconfig.parent, clock), options, kubeconfig, objects, name_lock)
 
     if options.ends_with_stdin:

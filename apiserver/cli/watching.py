@@ -68,7 +68,10 @@ class _ObjectSelector:
         """Whether the object exists, or has existed."""
 
     def matches(self, change: ObjectChange) -> bool:
-        """Whether a change is selected. Call it for every change: it tracks owners, which are deleted first."""
+        """Whether a change is selected.
+
+        Call this for every change. It records the UIDs of owners, which are deleted before their dependents.
+        """
         if not self._name:
             return self._kind in ("", change.kind)
         metadata = change.object["metadata"]

@@ -27,7 +27,7 @@ Objects = list[dict[str, Any]]
 Named = ResourceLike | str
 PatchType = Literal["json", "merge", "strategic", "apply"]
 PropagationPolicy = Literal["", "Background", "Foreground", "Orphan"]
-"""The deletion policy for an object's dependents. "" selects the default of its resource."""
+"""The propagation policy for an object's dependents. "" selects the resource's default policy."""
 HttpMethod = Literal["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"]
 
 PATCH_MEDIA_TYPES = {

@@ -1,8 +1,10 @@
 """API discovery: lists a server's resources, with aggregated discovery or else one request per group version.
 
 The server determines the order of groups and their preferred versions. Subresources are omitted. Group versions that
-are stale or unreadable are listed in `failed`, so that one broken aggregated API does not hide the others. Both /api
-and /apis must be aggregated, as upstream requires. Upstream: client-go discovery/discovery_client.go.
+are stale or unreadable are listed in `failed`, so that one broken aggregated API does not hide the others.
+As in client-go, aggregated discovery is used only if both /api and /apis support it.
+
+Upstream: client-go discovery/discovery_client.go.
 """
 
 from __future__ import annotations
@@ -116,7 +118,7 @@ async def _read_unaggregated(client: Client, apis: Object) -> Discovery:
 
 
 def _discovery(found: list[ServedResource], failed: list[str]) -> Discovery:
-    """Builds the result from the resources of all versions, with the preferred version of each group first."""
+    """Builds the result from the resources of all versions. In `found`, each group's preferred version comes first."""
     preferred: dict[tuple[str, str], ServedResource] = {}
     for served in found:
         preferred.setdefault((served.name.group, served.name.plural), served)

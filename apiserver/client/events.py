@@ -23,7 +23,7 @@ log = logging.getLogger(__name__)
 
 MAX_QUEUED = 10_000
 MAX_CONCURRENT_WRITES = 64
-"""Matches the scheduler's concurrent binds. With fewer writes, its events fall behind and are eventually dropped."""
+"""Matches the scheduler's concurrent binds. With a lower limit, the scheduler's events pile up and are dropped."""
 MAX_MESSAGE = 1024
 ATTEMPTS = 12
 RETRY_S = 10.0
@@ -250,8 +250,8 @@ V = TypeVar("V")
 class EventAggregator:
     """Aggregates similar events about an object.
 
-    Once there are AGGREGATE_MAX_EVENTS distinct messages with one reason, further ones become one Event: PREFIX and the latest
-    message.
+    Once there are AGGREGATE_MAX_EVENTS distinct messages with one reason, further events are combined into one Event,
+    whose message is PREFIX followed by the latest message.
     """
 
     def __init__(self) -> None:

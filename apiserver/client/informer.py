@@ -333,7 +333,7 @@ class InformerFactory:
                     task.cancel()
 
     def start(self) -> None:
-        """Runs all informers; later ones start at once. Each `start` needs a `stop`."""
+        """Starts all informers. Informers that are requested later start at once. Each `start` needs a `stop`."""
         self._ref_count += 1
         for key, informer in self._informers.items():
             if key not in self._tasks:

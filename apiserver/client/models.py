@@ -19,7 +19,7 @@ from apiserver.objects.meta import Object
 
 _GENERATED_CLIENTS = ("kubernetes", "kubernetes_asyncio")
 _CLASS_NAME = re.compile(r"(?P<group>[A-Z][a-z]+)?(?P<version>V\d+(?:(?:alpha|beta)\d+)?)(?P<kind>\w+)")
-"""The name of a generated model. It has a group only if several groups have the kind: CoreV1Event, EventsV1Event."""
+"""The class name of a generated model. It includes the group only if the kind is ambiguous, as in CoreV1Event."""
 
 
 class _Convertible(Protocol):
@@ -35,7 +35,7 @@ Model = _Convertible | _Wrapper
 
 
 def is_model(value: object) -> bool:
-    """Whether a value is an object of one of these clients."""
+    """Whether a value is a model of one of the supported clients."""
     return hasattr(type(value), "to_dict") or isinstance(getattr(value, "obj", None), Mapping)
 
 

@@ -137,7 +137,7 @@ class Reflector:
                     if error.code == 404 and not self.resource_version:
                         self._receiver.replace(
                             [], ""
-                        )  # an older server; callers must not wait for a resource that it lacks
+                        )  # an older server may lack the resource; callers must not wait for it
                 else:
                     log.warning("%s: %s", self._resource, error.message)
             except ServerUnreachableError as error:

@@ -23,7 +23,7 @@ class TimerHandle(Protocol):
 
 
 class TimerClock(Clock, Protocol):
-    """A `kvcluster.timing.clock.Clock` with timers. kvcluster.timing.virtual_clock has one that tests advance."""
+    """A `kvcluster.timing.clock.Clock` with timers. Tests use the implementation in kvcluster.timing.virtual_clock."""
 
     @property
     def routine(self) -> TimerClock:

@@ -5,8 +5,8 @@
               └──────done────────┘ (once, however often it was added)
 
 `add_after` delays an add. `add_rate_limited` delays it by 5 ms · 2ⁿ up to 1000 s, where n is how often the key has failed since
-`forget` (client-go's ItemExponentialFailureRateLimiter). Of several pending delays of a key, the shortest counts. If the key is
-processed before that, the delay is dropped, because the reconcile function decides anew when it must be called again.
+`forget` (client-go's ItemExponentialFailureRateLimiter). If a key has several pending delays, the shortest applies. If the
+key is processed earlier, the delay is dropped, because the reconcile function decides anew when it must be called again.
 After a server error, `run` retries within OUTAGE_DELAY_S, so that the work resumes soon after a long outage.
 Informer handlers call `add`; workers call `get`, and `done` in every case. Upstream: client-go util/workqueue.
 """
@@ -29,7 +29,8 @@ MAX_DELAY_S = 1000.0
 OUTAGE_DELAY_S = 60.0
 """The maximum backoff after a server error.
 
-Upstream needs no such limit: a long outage loses the leader lease, and the restart resets every backoff.
+Upstream needs no such limit: a controller manager loses its leader lease in a long outage and restarts, which resets
+every backoff.
 """
 
 

@@ -53,8 +53,7 @@ if TYPE_CHECKING:  # a cluster loads its components when it starts
 
 NODES_AGENT = "kubelet/kvcluster"
 COLLECT_AFTER_S = 0.5
-"""The startup delay of the garbage collector controller, whose watches of every resource are half of the startup work.
-"""
+"""The startup delay of the garbage collector controller. Its watches on every resource are half of the startup work."""
 
 
 class ClusterSnapshot(NamedTuple):
@@ -452,7 +451,7 @@ class AsyncLocalCluster:
         return self._fleet
 
     async def _renew_leases(self, namespace: str, names: Iterable[str]) -> set[str]:
-        """Renews the Leases of simulated nodes in bulk, unless an injected fault might apply to single requests."""
+        """Renews the Leases of simulated nodes in bulk, unless an injected fault might apply to individual requests."""
         if self._fault_injector is not None and self._fault_injector.faults.are_active:
             return set()
         return await self._api_server.renew_leases(namespace, names, NODES_AGENT)
@@ -529,7 +528,7 @@ class AsyncLocalCluster:
 
     @property
     def limitations(self) -> str:
-        """What real nodes cannot do on this host, such as routing Services, or "". It is known after `wait_ready`."""
+        """The features that real nodes lack on this host, such as Services; "" if none. Valid after `wait_ready`."""
         return "" if self._real_nodes is None else self._real_nodes.limitations
 
     @property
@@ -647,7 +646,7 @@ class AsyncLocalCluster:
             await self._api_server.registry.relist()
             if self._fault_injector is not None:
                 self._fault_injector.requests.clear()
-            self._control = None  # it tracks stopped components, and all are running again
+            self._control = None  # the control API remembers stopped components, but all of them restart now
             self._start_components()
             if self._fleet is not None:
                 fleet = self._fleet

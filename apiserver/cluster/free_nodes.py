@@ -19,8 +19,8 @@ RETRY_S = 1.0
 async def find_free_nodes(client: Client, count: int, *, are_real: bool) -> int:
     """Returns the lowest N for which the `count` nodes node-N, node-N+1, … have no running kubelet.
 
-    Waits for an API server that is still starting. Raises ClusterError for a second process with real nodes: each
-    process has its own network, so their pods and Services could not reach each other.
+    Waits for an API server that is still starting. Raises ClusterError if `are_real` and another process already runs
+    real nodes: each process has its own network, so their pods and Services could not reach each other.
     """
     running = [node for node in await _list_nodes(client) if has_kubelet(node)]
     real = [node["metadata"]["name"] for node in running if _is_real(node)]

@@ -74,7 +74,7 @@ class Finding(NamedTuple):
     Attributes:
         problem: "unreadable", "rejected", "warning" or "not ready".
         message: The message from the server, the scheduler or an Event.
-        is_mistake: False if the object waits for one that another controller creates later, such as the Secret of a
+        is_mistake: False if the object waits for a dependency that a controller creates later, such as the Secret of a
             certificate.
     """
 
@@ -124,7 +124,10 @@ def _is_chart(directory: Path) -> bool:
 
 
 def _find_files(source: Path) -> list[Path]:
-    """Returns the manifest files, charts and kustomizations under a directory, except those that others include."""
+    """Returns the manifest files, charts and kustomizations under a directory.
+
+    Directories that a kustomization includes are omitted.
+    """
     if not source.is_dir():
         return [source]
     files, built = [], []
@@ -145,7 +148,7 @@ async def check_manifests(cluster: AsyncLocalCluster, manifests: Sequence[Manife
     """Applies the manifests to a cluster with a manual clock, and returns the findings."""
     applied, findings = await _apply(cluster, manifests)
     manifests_of = {obj["metadata"]["uid"]: manifest for manifest, obj in applied}
-    for _ in range(int(WAIT_S / STEP_S)):  # even if all are ready at first: a container may crash later
+    for _ in range(int(WAIT_S / STEP_S)):  # wait even if all objects are ready: a container may crash later
         await _provide_volumes(cluster)
         await cluster.clock.advance(STEP_S)
     unready = await find_unready(cluster.client(), manifests_of)
@@ -169,11 +172,15 @@ def _unready_finding(manifest: Manifest, message: str, manifests: Sequence[Manif
 
 
 def _may_create(obj: Object, name: str, *, is_mountable: bool) -> bool:
-    """Whether `obj` may cause a controller to create an object called `name`, a Secret or ConfigMap if `is_mountable`.
+    """Whether `obj` may cause a controller to create an object called `name`.
 
-    This holds for a custom resource whose name is a prefix of `name`, as with database operators. For Secrets and
-    ConfigMaps, it also holds for a secret or certificate custom resource that mentions the name; for an object with
-    cert-manager annotations that lists it under `tls`; and for a command that mentions it.
+    `is_mountable` means that the missing object is a Secret or ConfigMap. The result is true if `obj` is a custom
+    resource whose name is a prefix of `name`, as with database operators. For Secrets and ConfigMaps, it is also true
+    if:
+
+    - `obj` is a secret or certificate custom resource that mentions the name;
+    - `obj` has cert-manager annotations and lists the name under `tls`;
+    - a container command in `obj` mentions the name.
     """
     group, metadata = obj["apiVersion"].rpartition("/")[0], obj.get("metadata") or {}
     annotations = metadata.get("annotations") or {}

@@ -40,9 +40,10 @@ class NodeHost(NamedTuple):
 
 @asynccontextmanager
 async def open_node_host(runtime: str, clock: Clock = SystemClock()) -> AsyncIterator[NodeHost]:
-    """Starts the network and the runtimes. `runtime` is an internal name (see `RUNTIMES`); `clock` is the kubelets'.
+    """Starts the pod network and the container runtimes.
 
-    Raises NamespacesRejectedError or RuntimeFailure.
+    `runtime` is an internal runtime name (see `RUNTIMES` in runtimes.py). `clock` is the clock of the kubelets. Raises
+    NamespacesRejectedError or RuntimeFailure.
     """
     kind, _, socket = runtime.partition(":")
     if kind == "process":

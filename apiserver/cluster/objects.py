@@ -75,7 +75,7 @@ class ObjectCommands:
         self._discovery = Discovery([], [])
 
     async def _find(self, find: Callable[[Discovery], ServedResource | None], unknown: Exception) -> ServedResource:
-        """Looks up a resource in the discovery cache, which a miss refreshes. Raises `unknown` if it does not exist."""
+        """Looks up a resource in the discovery cache, refreshing it on a miss. Raises `unknown` if there is none."""
         found = find(self._discovery)
         if found is None:
             self._discovery = await discover(self._client)

@@ -44,7 +44,7 @@ from kvcluster.process.tasks import cancel_tasks
 
 GRACE_S = 1.5
 READY_S = 120.0
-"""The startup timeout of the API server and the store. An exit is detected at once, so only a hang reaches it."""
+"""The startup timeout of the API server and the store. It matters only for hangs: exits are detected at once."""
 POLL_S = 0.05
 MEMBER_CHECK_S = 0.5
 """Interval of the liveness checks of the store's members."""
@@ -151,7 +151,7 @@ class SupervisedCluster:
         self._snapshot = snapshot
         access = server.access
         if (data_dir or access.tls) and not access.cert_dir:
-            # The controllers need the files, to sign with the same CA.
+            # The controllers need the CA as files, so that they sign with the same CA as the API server.
             access = access._replace(cert_dir=str((data_dir or Path(self._directory.name)) / "pki"))
         self._server = server._replace(access=access)
         self._member_count = members
@@ -253,7 +253,7 @@ class SupervisedCluster:
         """Restarts store members that have exited. Raises ClusterError if the data is lost."""
         while (
             self._member_count == 1 and not self._data_dir
-        ):  # such a member is never restarted, even if it exits after this check
+        ):  # a sole in-memory member is never restarted, so it must not reach the loop below
             await asyncio.sleep(MEMBER_CHECK_S)
             if not store.is_running("m0"):
                 raise ClusterError("the only member of the store has exited, and its data was in memory")
@@ -370,9 +370,10 @@ class SupervisedCluster:
         return self._store
 
     async def kill(self, name: str) -> None:
-        """Kills a process with SIGKILL; it stays down until `restart_or_resume`. Raises LookupError if it is not running.
+        """Kills a process with SIGKILL. It stays down until `restart_or_resume`.
 
-        Raises ValueError if the store would lose its data: in-memory members need a quorum, even to restart.
+        Raises LookupError if the process is not running. Raises ValueError if the store would lose its data: an
+        in-memory member can only rejoin while the others have a quorum.
         """
         if name in self._should_run:
             child = self._child(name)

@@ -2,7 +2,7 @@
 
     run ─► one pod network (runtimes/node_network) ─► for each node: a container runtime and a kubelet
        ├─► Services and DNS in that network (proxy)
-       └─► the local cloud provider (clouds/local), with its controllers and those for volumes
+       └─► the local cloud provider (clouds/local), with its controllers and the volume controller
 
 No pod is left running when `run` returns or this process is killed.
 """
@@ -41,7 +41,7 @@ class RealNodes:
         client: A client of the API server.
         count: The number of nodes.
         clock: The clock for delays and timestamps.
-        runtime: An internal runtime name (see `RUNTIMES`).
+        runtime: An internal runtime name (see `RUNTIMES` in runtimes.py).
         first: The number of the first node.
         host: The address at which the kubelets listen for API servers that cannot use Unix sockets; "" disables it.
         open_node_host: Opens the nodes' network and runtimes. Tests can inject fakes.

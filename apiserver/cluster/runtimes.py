@@ -15,7 +15,7 @@ RUNTIMES = get_args(Runtime)
 
 
 def runtime_name(runtime: Runtime, socket: str | Path | None) -> str:
-    """Returns the internal name of a runtime (see `RUNTIMES`). Raises ValueError for a socket without "cri"."""
+    """Returns the internal runtime name (see `RUNTIMES`). Raises ValueError for a socket with a non-CRI runtime."""
     if socket is None:
         return runtime
     if runtime != "cri":
@@ -48,7 +48,11 @@ def check_runtime(name: str) -> str:
 def add_implied_controllers(
     controllers: Iterable[T], nodes: int, runtime: str, access: AccessConfig
 ) -> tuple[T | str, ...]:
-    """Adds to "*" the controllers for simulated volumes and, with the Node authorizer, those for joining nodes."""
+    """Adds implied controllers if "*" is selected.
+
+    Simulated nodes imply the controller for simulated volumes. The Node authorizer implies the controllers that
+    external nodes need to join.
+    """
     from apiserver.controllers import EXTERNAL_NODE_CONTROLLERS, SIMULATED_VOLUMES  # noqa: PLC0415 - node processes run none
 
     names: tuple[T | str, ...] = tuple(controllers)
@@ -60,7 +64,7 @@ def add_implied_controllers(
 
 
 def check_cloud(name: str, nodes: int, runtime: str) -> bool:
-    """Returns whether the simulated cloud provider runs; it needs simulated nodes. Raises ValueError if unknown."""
+    """Whether the simulated cloud provider runs, which needs simulated nodes. Raises ValueError for an unknown name."""
     if name not in CLOUDS:
         raise ValueError(f"cloud is {name!r}; it must be one of: {', '.join(CLOUDS)}")
     return name == "simulated" and nodes > 0 and runtime == "simulated"

@@ -28,7 +28,7 @@ NAMESPACE = "kube-system"
 CHECK_S = 5.0
 """The interval at which the pods are reconciled with the components."""
 MIRROR_VALUE = "kvcluster"
-"""The value of the annotation MIRROR that distinguishes these pods from those of kubelets."""
+"""The value of the mirror pod annotation that distinguishes these pods from the mirror pods of kubelets."""
 HEALTHY_ROLES = ("leader", "follower", "learner")
 DNS = "kube-dns"
 

@@ -119,9 +119,10 @@ async def wait_nodes(
     stall_s: float = STALL_S,
     clock: TimerClock = LoopClock(),
 ) -> None:
-    """Waits until `count` nodes from node-0 on are Ready and accept pods. `controllers` are the enabled ones.
+    """Waits until the first `count` nodes (node-0, node-1, …) are Ready and accept pods.
 
-    Other nodes, such as those from a snapshot, are ignored. Raises TimeoutError as `stall_timeout` does.
+    `controllers` are the enabled controllers. Other nodes, such as those from a snapshot, are ignored. Raises
+    TimeoutError as `stall_timeout` does.
     """
     from apiserver.controllers import choose_controllers  # noqa: PLC0415 - it loads all controllers
 
@@ -142,7 +143,7 @@ async def wait_nodes(
 
 
 async def wait_devices(client: Client, count: int, devices: DeviceSource) -> None:
-    """Waits until `count` nodes from node-0 on have published the ResourceSlices for `devices`.
+    """Waits until the first `count` nodes have published the ResourceSlices for `devices`.
 
     Raises TimeoutError as `stall_timeout` does.
     """

@@ -1,9 +1,9 @@
 """The attach/detach controller: creates and deletes the VolumeAttachments that a CSI driver's attacher acts on.
 
     a pod is on a node ─► VolumeAttachment ─► attached by the driver ─► the node's status.volumesAttached ─► the kubelet mounts it
-    no pod is left, and the kubelet no longer has it in status.volumesInUse ─► both are removed
+    no pod is left, and status.volumesInUse no longer lists the volume ─► the status entry and VolumeAttachment are removed
 
-Only nodes with the annotation MANAGED are handled. Simulated nodes do not have it.
+Only nodes with the annotation MANAGED are handled. Simulated nodes lack that annotation.
 The rules and messages follow kube-controller-manager 1.34.3.
 
 Upstream: pkg/controller/volume/attachdetach.

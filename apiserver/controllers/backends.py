@@ -110,7 +110,7 @@ def services_of(pod: Object, services: Informer) -> list[Object]:
 class TriggerTimes:
     """Computes the last-change-trigger-time annotation, with which proxies measure their latency.
 
-    It is the time of the earliest change to a Service or its pods since the last write. Upstream: TriggerTimeTracker in
+    Its value is the time of the earliest change to a Service or its pods since the last write. Upstream: TriggerTimeTracker in
     endpointslice/util.
     """
 

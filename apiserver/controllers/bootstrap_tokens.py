@@ -1,7 +1,7 @@
 """The bootstrap signer and token cleaner: sign cluster-info with each bootstrap token, and delete expired tokens.
 
-`kubeadm join` reads the ConfigMap kube-public/cluster-info without credentials. It trusts it because of a signature
-that only holders of the token can create (JSON Web Signature, HS256, detached payload).
+`kubeadm join` reads the ConfigMap kube-public/cluster-info without credentials. It verifies the content with a
+signature that only holders of the token can create (JSON Web Signature, HS256, detached payload).
 
 Upstream: pkg/controller/bootstrap, and the documentation of bootstrap tokens.
 """

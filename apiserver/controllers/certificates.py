@@ -10,7 +10,7 @@ Signers (kubernetes.io/…) and what they sign:
     kubelet-serving                 serving certificates of nodes, for DNS names and IP addresses only
     legacy-unknown                  anything
 
-Without a CA nothing is signed, as with kube-controller-manager without --cluster-signing-cert-file.
+Without a CA, nothing is signed, as when kube-controller-manager runs without --cluster-signing-cert-file.
 
 Upstream: pkg/controller/certificates, and the documentation of signers.
 """
@@ -42,7 +42,7 @@ SHORT_LIVED_S = 8 * 3600
 All certificates are backdated by 5 minutes. Longer-lived ones also expire 5 minutes earlier.
 """
 DECIDED_RETENTION_S, PENDING_RETENTION_S = 3600.0, 86_400.0
-"""The retention periods of decided and of pending CSRs, in seconds."""
+"""The retention periods of decided (approved, denied or failed) CSRs and of pending CSRs, in seconds."""
 
 NODE_PREFIX, NODE_GROUP = "system:node:", "system:nodes"
 _KEY_USAGES = {"digital signature", "key encipherment"}

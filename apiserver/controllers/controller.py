@@ -248,7 +248,7 @@ async def set_finalizer(
 
 
 async def patch_status(client: Client, resource: ResourceLike | str, obj: Object, status: Object) -> None:
-    """Patches the object's status with a UID precondition. Does nothing if it is gone or was replaced."""
+    """Patches the object's status with a UID precondition. Does nothing if the object is gone or was replaced."""
     metadata = obj["metadata"]
     with ignoring("NotFound", "Conflict"):
         patch = {"metadata": {"uid": metadata["uid"]}, "status": status}

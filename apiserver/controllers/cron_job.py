@@ -5,11 +5,11 @@ Each reconcile takes these steps:
 1. Remove finished and missing Jobs from status.active.
 2. Delete finished Jobs beyond the history limits.
 3. Create the Job for the latest scheduled time that has passed, unless startingDeadlineSeconds have elapsed. If another
-   Job is running, concurrencyPolicy Forbid creates none, and Replace deletes the running Job first.
+   Job is running, concurrencyPolicy Forbid skips the run, and Replace deletes the running Job first.
 4. Requeue the CronJob for the next scheduled time.
 
-A Job's name is derived from its scheduled time, so that each time gets at most one Job. Of several missed times, only
-the latest gets a Job.
+A Job's name is derived from its scheduled time, so that each time gets at most one Job. If several times were
+missed, only the latest gets a Job.
 
 Upstream: pkg/controller/cronjob.
 """

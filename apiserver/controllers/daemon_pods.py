@@ -144,7 +144,7 @@ def plan_update(
     unavailable, replaceable, candidates = 0, [], []
     for pair in pairs.values():
         if pair is None or (pair.new is None) == (pair.old is None):
-            unavailable += 1  # `_manage` creates or deletes pods there first
+            unavailable += 1  # `DaemonSetController._manage` first creates or deletes pods on this node
         elif pair.new is not None:
             unavailable += not is_available(pair.new)
         elif pair.old is not None and not is_available(pair.old):

@@ -146,7 +146,7 @@ class DaemonSetController(PodOwnerController):
     def _check_node(
         self, key: str, owner: Object, node: str, eligibility: NodeEligibility, pods: Objects, hash_value: str
     ) -> tuple[list[str], Objects]:
-        """Returns ([node] if it lacks a pod, the pods to delete) for one node. `pods` is sorted oldest first."""
+        """Returns the nodes that need a pod (`[node]` or `[]`) and the pods to delete. `pods` is sorted oldest first."""
         alive = [pod for pod in pods if not is_deleting(pod)]
         if not eligibility.stay:
             return [], alive

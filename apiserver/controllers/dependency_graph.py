@@ -30,7 +30,7 @@ log = logging.getLogger(__name__)
 
 FOREGROUND = "foregroundDeletion"
 SYNC_S = 30.0
-"""The timeout for the initial sync of new resources, so that one that cannot be listed does not block the rest."""
+"""The timeout for the initial sync of new resources, so that an unlistable resource does not block the others."""
 CRDS = ("apiextensions.k8s.io", "customresourcedefinitions")
 IGNORED = {("", "events"), ("events.k8s.io", "events")}
 """The ignored resources, as upstream. Events are numerous, short-lived and have no owners."""
@@ -105,7 +105,7 @@ class DependencyGraph:
         return self._discovery.find_kind(api_version.rpartition("/")[0], kind)
 
     def is_named(self, owner: Object, reference: Object) -> bool:
-        """Returns whether a reference with the UID of an existing owner also has its group, kind and name."""
+        """Returns whether an owner reference, whose UID matches `owner`, also matches its group, kind and name."""
         resource = self.location_of(owner["metadata"]["uid"]).resource
         found = (resource.name.group, resource.kind, owner["metadata"]["name"])
         return found == (reference["apiVersion"].rpartition("/")[0], reference["kind"], reference["name"])
@@ -170,7 +170,7 @@ class DependencyGraph:
 
     def _check(self, obj: Object) -> None:
         metadata = obj["metadata"]
-        # Most objects have no owner, or an existing one, and need no check.
+        # Most objects need no check, because they have no owner or their owners exist.
         owners, namespace = metadata.get("ownerReferences"), metadata.get("namespace")
         is_dangling = owners and not all(self._is_valid_owner(owner, namespace) for owner in owners)
         if is_dangling or (is_deleting(obj) and metadata.get("finalizers")):

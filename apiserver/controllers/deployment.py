@@ -96,7 +96,7 @@ class DeploymentController(ObjectController):
         self._set_changed(replica_set)
 
     def _pod_deleted(self, pod: Object) -> None:
-        """Enqueues a Recreate Deployment, which waits for its last old pod. ReplicaSet status does not show that."""
+        """Enqueues the pod's Deployment if it uses Recreate: ReplicaSet status does not show when old pods are gone."""
         replica_set = owner_of(pod, "ReplicaSet", self._sets)
         owner = owner_of(replica_set, "Deployment", self._objects) if replica_set is not None else None
         if owner is not None and is_recreate(owner):
@@ -170,7 +170,8 @@ class DeploymentController(ObjectController):
         else:
             new = await self._refresh_new(deployment, new, revision)
             start_progress_deadline(deployment, new, now_s)
-        # `kubectl rollout history` reads this copy. It is written with the status, which does not count as a new generation.
+        # `kubectl rollout history` reads the Deployment's copy of the revision annotation. The copy is written with the
+        # status, so it does not increment the generation.
         revision = (new["metadata"].get("annotations") or {}).get(REVISION, revision)
         deployment["metadata"]["annotations"] = {
             **(deployment["metadata"].get("annotations") or {}),
@@ -179,7 +180,7 @@ class DeploymentController(ObjectController):
         return new
 
     async def _refresh_new(self, deployment: Object, new: Object, revision: str) -> Object:
-        """Updates the annotations. After a rollback, the ReplicaSet gets the highest revision and records its old one."""
+        """Updates the annotations. A rollback gives the ReplicaSet the highest revision and records its old revision."""
         annotations = dict(new["metadata"].get("annotations") or {})
         before = annotations.get(REVISION, "")
         annotations.update(_copied_annotations(deployment))
@@ -308,7 +309,7 @@ class DeploymentController(ObjectController):
 
 
 def _find_new(deployment: Object, sets: Objects) -> Object | None:
-    """Returns the ReplicaSet of the current template, or the oldest if there are several."""
+    """Returns the ReplicaSet of the current template, or the oldest such ReplicaSet if there are several."""
     template = deployment["spec"]["template"]
     return next((each for each in oldest_first(sets) if same_template(each["spec"]["template"], template)), None)
 

@@ -79,7 +79,7 @@ def set_deployment_condition(
 
 
 def sync_paused_condition(deployment: Object, now_s: float) -> bool:
-    """Updates the condition Progressing if the Deployment was paused or resumed, and returns whether it was.
+    """Updates the condition Progressing if the Deployment was paused or resumed. Returns whether it was updated.
 
     A resumed rollout gets a new deadline.
     """

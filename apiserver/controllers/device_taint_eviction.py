@@ -1,8 +1,8 @@
 """Device taint eviction: evicts pods whose devices have NoExecute taints, and updates the status of DeviceTaintRules.
 
-A taint comes from the driver, in a ResourceSlice, or from a DeviceTaintRule. The ResourceClaim tolerates it, not the
-pod. A toleration's time starts when the taint was added. As upstream, only tolerations that name the effect NoExecute
-count here, although allocation accepts other matching tolerations too.
+A taint comes from the driver, in a ResourceSlice, or from a DeviceTaintRule. Tolerations are set on the ResourceClaim,
+not on the pod, and tolerationSeconds counts from when the taint was added. As upstream, only tolerations that name the
+effect NoExecute count here, although allocation accepts other matching tolerations too.
 
 Upstream: pkg/controller/devicetainteviction.
 """

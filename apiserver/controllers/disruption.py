@@ -6,7 +6,7 @@
     disruptionsAllowed  currentHealthy - desiredHealthy, at least 0
 
 The API server lowers disruptionsAllowed with each eviction and adds the pod to status.disruptedPods. The entry is removed when
-the pod is being deleted, or after DISRUPTED_S if that did not happen.
+the pod is being deleted, or after DISRUPTED_S if the pod was not deleted.
 
 Upstream: pkg/controller/disruption.
 """
@@ -162,7 +162,10 @@ class DisruptionController(ObjectController):
         return counted["metadata"]["uid"], int(counted["spec"].get("replicas", 1))
 
     async def _read_scale(self, reference: Object, pod: Object) -> int:
-        """Reads the scale subresource of another kind. Raises StatusError with upstream's message if there is none."""
+        """Reads the scale subresource of a kind that has no informer here.
+
+        Raises StatusError, with upstream's message, if the kind has no scale subresource.
+        """
         metadata, kind = pod["metadata"], reference["kind"]
         group = str(reference["apiVersion"]).rpartition("/")[0]
         if (group, kind) not in self._plurals:

@@ -40,7 +40,7 @@ HEADLESS = "service.kubernetes.io/headless"
 
 MAX_ENDPOINTS = 100
 ENDPOINTS_SHARE = 0.2
-"""The fraction of the usual batch period that applies to pod changes. It is small because traffic depends on them."""
+"""The fraction of `batch_period_s` that applies here. It is small because routing depends on prompt updates."""
 
 
 class EndpointSliceController(Controller):
@@ -79,7 +79,7 @@ class EndpointSliceController(Controller):
         return self._nodes.get(backend.pod["spec"].get("nodeName") or "") is not None
 
     def _report_missing_nodes(self, service: Object, lost: list[Backend]) -> StatusError:
-        """Records an Event, and returns the error that retries the Service: a node may appear after its pods."""
+        """Records an Event, and returns an error that requeues the Service, because a node may appear after its pods."""
         service_ref = f"Service {service['metadata']['namespace']}/{service['metadata']['name']}"
         skipped = [
             f"skipping Pod {pod['metadata']['name']} for {service_ref}: Node {pod['spec'].get('nodeName') or ''} Not Found"
@@ -133,7 +133,7 @@ class EndpointSliceController(Controller):
 
 
 def _build_hints(distribution: str, endpoint: Object) -> Object:
-    """Builds the hints for PreferSameZone, PreferClose (its old name) or PreferSameNode; none for ""."""
+    """Builds the topology hints for PreferSameZone, PreferClose (its old name) or PreferSameNode, if one is set."""
     hints: Object = {}
     if distribution and endpoint["conditions"]["ready"]:
         if "zone" in endpoint:
@@ -164,8 +164,8 @@ async def replace_slices(
 ) -> None:
     """Creates, updates and deletes slices, so that this manager's slices of the owner match `wanted`.
 
-    The slices in `wanted` have no names. An existing slice is kept for the same ports, or else reused instead of being
-    deleted while another is created. `trigger_time` is the annotation from `TriggerTimes`.
+    The slices in `wanted` have no names. An existing slice with the same ports is preferred. Otherwise a surplus slice
+    is reused, which saves a deletion and a creation. `trigger_time` is the annotation from `TriggerTimes`.
     """
     owned = slices.owned_by(owner["metadata"]["uid"])
     found = [each for each in owned if (each["metadata"].get("labels") or {}).get(MANAGED_BY) == manager]
@@ -191,7 +191,7 @@ def _name(owner: Object, index: int) -> str:
 
 
 def _take(slices: Objects, built: Object, *fields: str) -> Object | None:
-    """Removes and returns the first slice that has the same values in these fields."""
+    """Removes and returns the first slice that has the same values as `built` in these fields."""
     for index, found in enumerate(slices):
         if all((found.get(field) or []) == built[field] for field in fields):
             return slices.pop(index)

@@ -1,7 +1,7 @@
 """The Endpoints controller: maintains the deprecated predecessor of EndpointSlices, with one object per Service.
 
 It omits terminating pods, and pods that have none of the Service's ports. A named port may have a different number in
-each pod, so each subset has the ports that exactly its pods have. Addresses beyond MAX_ADDRESSES are truncated, and the
+each pod, so each subset groups the ports that the same pods serve. Addresses beyond MAX_ADDRESSES are dropped, and the
 annotation OVER_CAPACITY is set.
 
 Upstream: pkg/controller/endpoint.

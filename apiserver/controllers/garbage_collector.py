@@ -48,7 +48,7 @@ class GarbageCollector(Controller):
         self.queue.add_after(REDISCOVER, context.collect_after_s, is_routine=True)
 
     def begin(self) -> None:
-        """Starts to watch every resource. It is idempotent, and called when an object is being deleted."""
+        """Starts watching every resource. It is called when an object is being deleted, and is idempotent."""
         if not self._graph.is_watching:
             self.queue.add(REDISCOVER)
 
@@ -75,7 +75,10 @@ class GarbageCollector(Controller):
         await self._check_owners(location, obj)
 
     async def _check_owners(self, location: ObjectLocation, obj: Object) -> None:
-        """Deletes the object if all its owners are gone or wait for it; otherwise removes the references to those owners."""
+        """Deletes the object if all its owners are gone or in foreground deletion.
+
+        If the object still has a live owner, it is kept, and only its references to the other owners are removed.
+        """
         solid, waiting, dangling = [], [], []
         for reference in obj["metadata"].get("ownerReferences") or ():
             try:

@@ -2,12 +2,12 @@
 
 A reconcile adopts and releases pods, and counts the finished ones. Unless the Job has failed or succeeded, it creates
 or deletes pods. It then writes the counts with the UIDs of finished pods, removes the finalizer from those pods, and
-removes the UIDs.
+removes the UIDs from the status.
 
 Every pod has the finalizer batch.kubernetes.io/job-tracking, so that it cannot disappear before it is counted.
-status.uncountedTerminatedPods lists pods that are recorded but still have the finalizer, so each pod is counted once
-whichever write fails. A Job finishes in two steps: FailureTarget or SuccessCriteriaMet stops the pods, and once all are
-gone, Failed or Complete becomes true. See also job_plan.py, job_policies.py and job_status.py.
+status.uncountedTerminatedPods lists pods that are recorded but still have the finalizer, so each pod is counted exactly
+once, even if a write fails. A Job finishes in two steps: FailureTarget or SuccessCriteriaMet stops the pods, and
+once all are gone, Failed or Complete becomes true. See job_plan.py, job_policies.py and job_status.py.
 
 Upstream: pkg/controller/job.
 """
@@ -113,7 +113,8 @@ class JobController(PodOwnerController):
         if cached["spec"].get("managedBy", MANAGER) != MANAGER:
             return
         if cached["metadata"]["resourceVersion"] in self._replaced.get(cached["metadata"]["uid"], ()):
-            # The cache lacks our last write, so pods that it has counted would be created again. Its event will follow.
+            # The cached Job predates our last status write, so pods that were already counted would be created again.
+            # The watch event for that write will requeue the Job.
             return
         self._replaced.pop(cached["metadata"]["uid"], None)
         if is_finished(cached):
@@ -229,7 +230,7 @@ class JobController(PodOwnerController):
         await self._remove_finalizer(pod)
 
     async def _remove_finalizer(self, pod: Object, *, unchanged: bool = False) -> bool:
-        """Removes the finalizer from a pod. With `unchanged`, only if the pod is as it was read; otherwise returns False."""
+        """Removes the finalizer from a pod. With `unchanged`, returns False instead if the pod has changed or is gone."""
         metadata = pod["metadata"]
         identity = {"uid": metadata["uid"], **({"resourceVersion": metadata["resourceVersion"]} if unchanged else {})}
         patch = {"metadata": {**identity, "$deleteFromPrimitiveList/finalizers": [TRACKING]}}

@@ -1,8 +1,8 @@
 """Counts the pods of a Job, and decides which pods to create or delete next. Pure functions.
 
 `count_pods` counts each finished pod once: it is new (with the tracking finalizer, not named in the status), uncounted (named in
-status.uncountedTerminatedPods) or counted. `plan` decides how many pods should run now: at most parallelism, no more than
-completions still need, none while suspended, and after failures only when the backoff is over.
+status.uncountedTerminatedPods) or counted. `plan` decides how many pods should run now: at most spec.parallelism, and no
+more than the remaining completions. No pod runs while the Job is suspended, and none is created during a backoff.
 
 Upstream: pkg/controller/job (job_controller.go manageJob, indexed_job_utils.go).
 """
@@ -108,8 +108,8 @@ class JobState:
 def count_pods(job: Object, pods: Objects, released: Collection[str], backoff: JobBackoff = NO_BACKOFF) -> JobState:
     """Counts a Job's pods.
 
-    `released` has the UIDs of pods whose finalizer was removed, even if `pods` still shows it. `backoff` is that of the
-    pods counted so far.
+    `released` has the UIDs of pods whose finalizer was removed, even if `pods` still shows the finalizer. `backoff` is
+    the backoff that results from the pods counted so far.
     """
     tracked = [
         pod
@@ -178,7 +178,10 @@ def _count(job: Object, state: JobState, backoff: JobBackoff) -> None:
 
 
 def _keep_last_failed(state: JobState, new: Objects, settled: Collection[int | None], completions: int) -> None:
-    """Keeps the last failed pod of each index among the uncounted `new`. `settled` indexes have a pod or need none."""
+    """Moves the last failed pod of each index from `new`, the uncounted pods, to `state.last_failed`.
+
+    It skips the `settled` indexes, which have an active pod or need no further pod.
+    """
     for pod in new:
         index = index_of(pod)
         if index is None or index >= completions or index in settled:
@@ -281,7 +284,7 @@ def _restart(job: Object, index: int, last: Object | None) -> PlannedPod:
 def _excess_pods(job: Object, state: JobState, min_count: int) -> Objects:
     """Returns the pods to delete.
 
-    For Indexed Jobs, those with an invalid or duplicate index are deleted first. The rest are ranked as for any Job,
+    For Indexed Jobs, pods with an invalid or duplicate index are deleted first. The rest are ranked as for any Job,
     with ties broken by the lowest index.
     """
     if not is_indexed(job):

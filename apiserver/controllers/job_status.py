@@ -115,7 +115,10 @@ def sync_suspended_condition(job: Object, now_s: float) -> tuple[str, str] | Non
 
 
 def enact_finished(job: Object, now_s: float) -> Event | None:
-    """Sets Failed or Complete, if that was decided, once all pods are gone. Returns the event to record."""
+    """Sets Failed after FailureTarget, or Complete after SuccessCriteriaMet. Returns the Event to record, or None.
+
+    Call it once all pods are gone.
+    """
     target = find_true(job, "FailureTarget")
     if target is not None:
         _set_condition(job, "Failed", "True", target["reason"], target["message"], now_s)

@@ -1,4 +1,4 @@
-"""A dynamic provisioner of PersistentVolumes: host directories for real nodes, only objects for simulated nodes.
+"""A dynamic provisioner of PersistentVolumes, backed by host directories, or by nothing on simulated nodes.
 
     PVC ──► the binder requests a volume from PROVISIONER ──► a directory and a PV, which the binder binds
     PVC requests more ──► the PV is expanded

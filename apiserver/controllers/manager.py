@@ -135,7 +135,7 @@ class ControllerManager:
         signing: Returns the certificate and private key (PEM) of the CA that signs CSRs. With None, nothing is signed.
         sign_account_token: Returns a token for a service account and the name of a Secret.
         collect_after_s: Seconds until the garbage collector starts to watch every resource.
-        others: Factories of additional controllers by name, for those that need more than the context, such as a cloud.
+        others: Factories of additional controllers by name. Use it to pass extra arguments, such as a cloud provider.
 
     Raises:
         ValueError: A controller name is unknown.

@@ -21,7 +21,7 @@ NAME = "kube-root-ca.crt"
 class RootCaController(ObjectController):
     """Publishes the CA certificate in a ConfigMap, with which pods verify the API server. Queue keys are namespaces.
 
-    A changed ConfigMap is restored. Without TLS it has an empty certificate, because pods mount it in any case.
+    A changed ConfigMap is restored. Without TLS, it is published with an empty certificate, because pods still mount it.
     """
 
     resource = "namespaces"
@@ -62,7 +62,7 @@ class RootCaController(ObjectController):
 
 
 class ServiceAccountController(ObjectController):
-    """Creates the ServiceAccount "default", for pods that name no other. Queue keys are namespaces."""
+    """Creates the ServiceAccount "default", for pods without a serviceAccountName. Queue keys are namespaces."""
 
     resource = "namespaces"
 

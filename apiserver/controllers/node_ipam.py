@@ -27,7 +27,7 @@ class NodeIpamController(Controller):
         super().__init__(context)
         self._nodes = context.informers.informer(NODES)
         self._nodes.add_handler(on_add=self._added)
-        self._allocated: dict[str, str] = {}  # by node name; the informer may not have them yet
+        self._allocated: dict[str, str] = {}  # pod CIDRs by node name; the informer may not show them yet
         self._recorder = context.recorder("cidrAllocator")
 
     def _added(self, node: Object) -> None:

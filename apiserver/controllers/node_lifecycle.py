@@ -9,7 +9,7 @@ come from another host's clock. A node without a Lease can report its status ins
 new node has a startup grace period for its first report.
 
 Missed heartbeats count only while the controller is healthy, so it reads the Lease from the server before it sets a
-node to Unknown. If the response is late, or writes failed for as long, the controller itself was suspended or
+node to Unknown. If that read completes more than LATE_S after it was due, the controller itself was suspended or
 partitioned, and all nodes get a new grace period. (Upstream, such a controller loses its leader election and restarts,
 with the same effect.)
 
@@ -40,7 +40,7 @@ LEASE_NAMESPACE = "kube-node-lease"
 GRACE_S = 50.0
 STARTUP_GRACE_S = 60.0
 LATE_S = 7.0
-"""The lateness, in seconds, at which a check indicates an outage of the controller and not just a busy host."""
+"""A check that runs this many seconds late indicates an outage of the controller, not just a busy host."""
 BATCH_PERIOD_S = 1.0
 """The period, in seconds, within which failed nodes are evaluated together before any eviction starts."""
 NOT_READY = "node.kubernetes.io/not-ready"
@@ -54,8 +54,7 @@ _PRESSURES = {
 }
 _OLD_LABELS = {"beta.kubernetes.io/arch": "kubernetes.io/arch", "beta.kubernetes.io/os": "kubernetes.io/os"}
 TTL = "node.alpha.kubernetes.io/ttl"
-"""The annotation with the TTL of kubelets' Secret and ConfigMap caches. It is 0, as in small clusters.
-"""
+"""The annotation with the TTL of kubelets' Secret and ConfigMap caches. Its value is 0, as in small clusters."""
 _MANAGED_TAINTS = (NOT_READY, UNREACHABLE, UNSCHEDULABLE, *_PRESSURES.values())
 
 

@@ -96,7 +96,7 @@ class Zones:
     def evict(self, name: str, now_s: float) -> float | None:
         """Tries to start the eviction of a node. Returns 0 on success, which uses up the zone's rate limit.
 
-        Otherwise returns the seconds to wait, or None if that depends on other nodes.
+        Otherwise returns the seconds to wait, or None if evictions are stopped.
         """
         nodes = self._zones[self._zone_of[name]]
         interval_s = nodes.interval_s()

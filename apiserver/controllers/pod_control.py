@@ -1,7 +1,7 @@
 """Creates and deletes the pods of ReplicaSets, DaemonSets and Jobs, with slow start and expectations.
 
 Pods are created in batches of 1, 2, 4, …: if a quota or an admission plugin rejects them, one request fails and not five
-hundred. Each creation and deletion is recorded as an expectation first, which is removed if the request fails.
+hundred. Each creation and deletion is first recorded as an expectation, which is removed if the request fails.
 
 Upstream: pkg/controller/controller_utils.go (RealPodControl, slowStartBatch, ControllerExpectations).
 """
@@ -28,8 +28,8 @@ BURST = 500
 MAX_REQUESTS = 64
 """The maximum number of concurrent pod requests, as backpressure for the scheduler and the nodes.
 
-Thousands of pending pods take memory, and are decoded again at each step. Owners share the limit, but none waits for
-another's requests.
+Thousands of pending pods take memory, and are decoded again at each step. The limit is divided among the
+owners, so that no owner waits for another's requests.
 """
 
 Item = TypeVar("Item")

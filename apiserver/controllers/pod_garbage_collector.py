@@ -1,6 +1,6 @@
 """The pod garbage collector (PodGC): deletes the pods of deleted nodes, and terminating pods without a node.
 
-Pods are first set to Failed, so that their Job counts them; those that had a node also get the condition DisruptionTarget.
+Pods are first set to Failed, so that their Job counts them; pods that had a node also get the condition DisruptionTarget.
 A node may register again, so it counts as deleted only after it has been missing for QUARANTINE_S and the server confirms it.
 Pods being deleted on a node with the taint out-of-service are removed immediately. The oldest finished pods
 beyond THRESHOLD are deleted, too.

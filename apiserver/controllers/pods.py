@@ -134,7 +134,7 @@ def watch_members(pods: Informer, groups: Informer, changed: Callable[[Object], 
 
 
 def only_advances(old: Object, pod: Object) -> bool:
-    """Returns whether an update only moves a pod towards readiness and removes nothing (a binding adds labels)."""
+    """Returns whether an update only moves a pod towards readiness. It may add labels, as a binding does."""
     before, after = old["metadata"], pod["metadata"]
     return (
         is_active(pod)

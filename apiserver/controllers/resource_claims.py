@@ -118,7 +118,7 @@ class ResourceClaimController(Controller):
             await self._reserve(pod)
 
     async def _exists(self, pod: Object, wanted: PodClaim) -> bool:
-        """Returns whether the claim in the pod's status exists and belongs to the pod. Otherwise a new one is needed."""
+        """Returns whether the claim in the pod's status exists and belongs to the pod. If not, a new claim is needed."""
         if not wanted.claim_name:
             return False
         namespace = pod["metadata"]["namespace"]
@@ -194,11 +194,12 @@ class ResourceClaimController(Controller):
             await delete_object(self._client, CLAIMS, claim)
 
     async def _is_consumer(self, consumer: Object, namespace: str) -> bool:
-        """Returns whether an entry of `status.reservedFor` is still valid. Consumers other than pods always are."""
+        """Returns whether an entry of `status.reservedFor` is still valid. Entries that are not pods are always valid."""
         if consumer.get("apiGroup") or consumer["resource"] != PODS:
             return True
         pod = self._pods.get(consumer["name"], namespace)
-        if pod is None or pod["metadata"]["uid"] != consumer["uid"]:  # the scheduler may have seen a newer pod earlier
+        # the scheduler may know a newer pod than our informer
+        if pod is None or pod["metadata"]["uid"] != consumer["uid"]:
             pod = await find_object(self._client, PODS, consumer["name"], namespace)
         return pod is not None and pod["metadata"]["uid"] == consumer["uid"] and not _is_done(pod)
 

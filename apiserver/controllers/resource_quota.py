@@ -30,8 +30,7 @@ CRDS = "apiextensions.k8s.io/v1/customresourcedefinitions"
 BATCH_PERIOD_S = 0.1
 """The period, in seconds, within which deletions are batched into one recount."""
 CHECK_S = 0.5
-"""The delay of the recount after a quota's status changes, in seconds. Every created object changes the status.
-"""
+"""The delay, in seconds, of the recount after a status change. Every created object changes the quota's status."""
 REDISCOVER_S = 10.0
 """The interval at which discovery is retried for a resource that is not served."""
 _FULL_OBJECT_RESOURCES = ("pods", "services", "persistentvolumeclaims", RESOURCE_CLAIMS)
@@ -69,7 +68,7 @@ class ResourceQuotaController(Controller):
             self._enqueue_quotas(obj)
 
     def _crd_changed(self, crd: Object) -> None:
-        """Invalidates the cached version of a changed CRD. A CRD's name is the one that quotas use for its resource."""
+        """Invalidates the cached version of a changed CRD. Quotas refer to a custom resource by the name of its CRD."""
         if self._served.pop(crd["metadata"]["name"], None) is not None:
             for quota in self._quotas.list():
                 self.queue.add_after(key_of(quota), BATCH_PERIOD_S)

@@ -85,8 +85,7 @@ def is_recreate(deployment: Object) -> bool:
 def resolve_limits(deployment: Object) -> tuple[int, int]:
     """Returns (maxSurge, maxUnavailable) in pods, or (0, 0) for the strategy Recreate.
 
-    Percentages are rounded up for maxSurge and down for maxUnavailable. For RollingUpdate, they are not both rounded to
-    0.
+    Percentages are rounded up for maxSurge and down for maxUnavailable. If both are 0, maxUnavailable becomes 1.
     """
     if is_recreate(deployment):
         return 0, 0
@@ -163,8 +162,8 @@ def is_scaling(deployment: Object, replica_sets: Objects) -> bool:
 def scale(deployment: Object, new: Object | None, old: Objects) -> list[Resize]:
     """Returns the new sizes after spec.replicas has changed.
 
-    If only one ReplicaSet has replicas, it gets all of them. After a finished rollout, the old ones get 0. During a rollout, each
-    one changes in proportion to its size, and the largest gets the remainder of the rounding.
+    If only one ReplicaSet has replicas, it gets all of them. After a finished rollout, the old ReplicaSets get 0.
+    During a rollout, each ReplicaSet changes in proportion to its size, and the largest gets the rounding remainder.
     """
     everything = [*old, *([new] if new is not None else [])]
     active = [replica_set for replica_set in everything if desired(replica_set) > 0]

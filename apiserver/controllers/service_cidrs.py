@@ -1,6 +1,6 @@
 """The ServiceCIDR controller: marks a ServiceCIDR as ready, and keeps it with a finalizer while its addresses are in use.
 
-IPAddresses are watched only after the first deletion of a ServiceCIDR, because most clusters never have one.
+IPAddresses are watched only after the first deletion of a ServiceCIDR, which in most clusters never happens.
 
 Upstream: pkg/controller/servicecidrs.
 """
@@ -39,7 +39,8 @@ class ServiceCidrController(ObjectController):
     def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
         self._informers = context.informers
-        self._objects.add_handler(on_add=self._enqueue_terminating)  # a new one may cover their addresses
+        # a new ServiceCIDR may cover the addresses of terminating ones
+        self._objects.add_handler(on_add=self._enqueue_terminating)
 
     @cached_property
     def _addresses(self) -> Informer:
@@ -67,7 +68,10 @@ class ServiceCidrController(ObjectController):
             await set_finalizer(self._client, self.resource, cidr, SERVICE_CIDR_FINALIZER, present=False)
 
     def _is_needed(self, cidr: Object) -> bool:
-        """Returns whether an allocated address is in no other ServiceCIDR. As upstream, terminating ones count too."""
+        """Returns whether an allocated address lies only in this ServiceCIDR.
+
+        As upstream, other ServiceCIDRs cover an address even if they are terminating.
+        """
         own = networks_of(cidr)
         others = [
             network for each in self._objects.list() if key_of(each) != key_of(cidr) for network in networks_of(each)

@@ -109,7 +109,7 @@ def build_claims(owner: Object, ordinal: int) -> Objects:
 
 
 def claim_owners(owner: Object, claim: Object, pod: Object | None) -> Objects:
-    """Returns a PVC's owner references under persistentVolumeClaimRetentionPolicy. Unrelated ones are kept.
+    """Returns a PVC's owner references under persistentVolumeClaimRetentionPolicy. Other owners are kept.
 
     whenDeleted: Delete    the StatefulSet owns the PVC, so that both are deleted together
     whenScaled: Delete     the pod owns the PVC while the pod is removed by scaling down

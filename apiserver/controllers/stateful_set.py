@@ -8,10 +8,10 @@ Each reconcile takes these steps:
 4. With RollingUpdate, delete outdated pods, highest first, down to the partition and within maxUnavailable.
 5. Write the status.
 
-With podManagementPolicy OrderedReady, a reconcile makes one change; with Parallel, all that are possible. An update
-deletes a pod, and the next reconcile recreates it: below the partition with the current revision, else with the update
-revision, which becomes the current one when all pods have it. Pod names are fixed, so no expectations are needed:
-creating a pod twice fails with AlreadyExists.
+With podManagementPolicy OrderedReady, a reconcile makes one change; with Parallel, it makes all possible changes. An
+update deletes a pod, and the next reconcile recreates it. Pods below the partition get the current revision, and the
+others get the update revision. The update revision becomes the current revision when all pods have it. Pod names are
+fixed, so no expectations are needed: creating a pod twice fails with AlreadyExists.
 
 Upstream: pkg/controller/statefulset.
 """
@@ -237,7 +237,7 @@ class _Sync:
         await self._rolling_update(replicas)
 
     def _replicas(self) -> Objects:
-        """Returns the pods in ordinal order, up to the last missing one that can be created now."""
+        """Returns the pods in ordinal order. Missing pods are built, and the list ends when no more may be created now."""
         start, missing = first_ordinal(self._owner), 1 if self._is_ordered else BURST
         pods = []
         for ordinal in range(start, start + replicas_of(self._owner)):

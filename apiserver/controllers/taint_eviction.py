@@ -38,7 +38,7 @@ class PodEviction(Controller):
         super().__init__(context)
         self._pods = context.informers.informer(PODS)
         self._recorder = context.recorder(self.component)
-        # The pods with a pending eviction, by key: their UID, and the time at which it became pending.
+        # The pods with a pending eviction, by key: the pod's UID, and the time at which the eviction became pending.
         self._since_s: dict[str, tuple[str, float]] = {}
         self._pods.add_handler(on_delete=self._pod_deleted)
 
@@ -50,7 +50,7 @@ class PodEviction(Controller):
 
     @abstractmethod
     def _remaining_s(self, pod: Object, waited_s: float) -> float | None:
-        """Returns the seconds until the pod's eviction, or None for never. It has been pending for `waited_s`."""
+        """Returns the seconds until the pod's eviction, or None for never. `waited_s` seconds have already passed."""
 
     def _describe(self, action: str, pod: Object) -> str:
         """Returns the Event message for an action on the pod."""
@@ -132,7 +132,7 @@ def no_execute(node: Object) -> Objects:
 def _min_toleration_s(pod: Object, taints: Objects) -> float | None:
     """Returns the seconds that the pod may stay: 0 if it does not tolerate a taint, None if there is no limit.
 
-    Of several tolerations that match a taint, the first counts.
+    If several tolerations match a taint, the first applies.
     """
     tolerations = (pod.get("spec") or {}).get("tolerations") or []
     times: list[float] = []

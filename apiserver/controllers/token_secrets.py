@@ -2,7 +2,7 @@
 
 An annotation of the Secret names the ServiceAccount. The Secret also gets the cluster's CA certificate and the
 namespace. A Secret whose ServiceAccount does not exist, or was replaced by another of the same name, is deleted.
-Without a signing key nothing happens, as with kube-controller-manager without --service-account-private-key-file.
+Without a signing key, nothing happens, as when kube-controller-manager runs without --service-account-private-key-file.
 
 Upstream: pkg/controller/serviceaccount/tokens_controller.go.
 """

@@ -52,9 +52,9 @@ from apiserver.objects.placement import (
 CLASSES = "storage.k8s.io/v1/storageclasses"
 IS_DEFAULT = "storageclass.kubernetes.io/is-default-class"
 STORAGE_PROVISIONERS = ("volume.kubernetes.io/storage-provisioner", "volume.beta.kubernetes.io/storage-provisioner")
-"""The PVC annotations that name its provisioner. Provisioners read either."""
+"""The annotations that name a PVC's provisioner. A provisioner may read either."""
 RESYNC_S = 15.0
-"""Seconds after which a PVC reports a pod that is still not scheduled."""
+"""Seconds after which a PVC gets an Event that its pod is still not scheduled."""
 _IS_BETA_DEFAULT = "storageclass.beta.kubernetes.io/is-default-class"
 _PRE_RESIZE_CAPACITY = "volume.alpha.kubernetes.io/pre-resize-capacity"
 _LOST = "Data on the volume is lost!"
@@ -96,8 +96,8 @@ def _claim_named_by(volume: Object) -> list[str]:
 def _best_volume(volumes: list[Object], claim: Object, *, only_reserved: bool) -> Object | None:
     """Returns the best PV for a PVC, or None. Upstream: findByClaim.
 
-    The PVs with the fewest access modes come first, even before one that is reserved for the PVC. Among them, the reserved
-    one is taken, or else the smallest.
+    The PVs with the fewest access modes come first, even before a PV that is reserved for the PVC. Among them, a
+    reserved PV is preferred, and then the smallest.
     """
 
     def rank(volume: Object) -> tuple[object, ...]:
@@ -262,7 +262,7 @@ class VolumeBinder(Controller):
             self._recorder.event(claim, "Normal", "WaitForFirstConsumer", _WAIT_FOR_CONSUMER_MESSAGE)
 
     def _default_class(self) -> str | None:
-        """Returns the name of the newest default StorageClass, or None. Of equally old ones, the first name wins."""
+        """Returns the name of the newest default StorageClass, or None. Ties are broken by name."""
         defaults = [
             each["metadata"]
             for each in self._classes.list()
@@ -273,7 +273,7 @@ class VolumeBinder(Controller):
         return None if newest is None else str(newest["name"])
 
     async def _request_volume(self, claim: Object, class_name: str) -> None:
-        """Asks the provisioner of the class for a PV, by an annotation of the PVC."""
+        """Annotates the PVC to request a PV from the provisioner of its StorageClass."""
         storage_class = self._classes.get(class_name)
         if storage_class is None:
             message = f'storageclass.storage.k8s.io "{class_name}" not found'
@@ -358,7 +358,7 @@ class VolumeBinder(Controller):
         return await self._patch(VOLUMES, volume, {"status": {"phase": phase, "message": message}})
 
     async def _unbind(self, volume: Object) -> None:
-        """Frees a PV whose PVC is bound to another PV. If a user has reserved it, it stays reserved."""
+        """Unbinds a PV whose PVC is bound to another PV. If a user reserved the PV, it stays reserved."""
         patch: Object = {"spec": {"claimRef": {"uid": None}}}
         if BOUND_BY_CONTROLLER in _annotations(volume):
             patch = {"metadata": {"annotations": {BOUND_BY_CONTROLLER: None}}, "spec": {"claimRef": None}}

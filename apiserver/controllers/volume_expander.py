@@ -1,7 +1,7 @@
-"""The expand controller: reports that a PersistentVolumeClaim (PVC) requests more than it has, and waits for a resizer.
+"""The expand controller: reports PersistentVolumeClaims (PVC) that are waiting for an external resizer.
 
-No in-tree plugin expands volumes any more. The resizer of a CSI driver expands the PersistentVolume (PV), and it or the
-kubelet then updates the PVC's status.
+No in-tree plugin expands volumes any more. The resizer of a CSI driver expands the PersistentVolume (PV). The resizer
+or the kubelet then updates the PVC's status.
 
 Upstream: pkg/controller/volume/expand.
 """

@@ -66,7 +66,7 @@ def is_recyclable(volume: Object) -> bool:
 
 
 def migration_changes(volume: Object) -> Object:
-    """Returns the changes of metadata that record who deletes a PV of an in-tree provisioner, as a merge patch.
+    """Returns the metadata merge patch that records which component deletes a PV of an in-tree provisioner.
 
     Upstream: updateMigrationAnnotations and modifyDeletionFinalizers.
     """

@@ -123,7 +123,7 @@ def _attributes_classes_of(obj: Object) -> list[str]:
 
 
 class VacProtectionController(ObjectController):
-    """Keeps a VolumeAttributesClass while a PVC or PV names it. As upstream, it trusts its informers."""
+    """Keeps a VolumeAttributesClass while a PVC or PV names it. As upstream, only the informer caches are checked."""
 
     resource = "storage.k8s.io/v1/volumeattributesclasses"
     workers = 1
@@ -163,7 +163,7 @@ def claims_of(pod: Object, *, ephemeral: bool = True) -> list[str]:
 
 
 def _is_used(key: str, pods: Objects) -> bool:
-    """Returns whether a pod uses the PVC. A scheduled pod does until it is gone, since its node may still write.
+    """Returns whether a pod uses the PVC. A scheduled pod counts until it is gone, since its node may still write.
 
     The PVCs of ephemeral volumes are free once the pod has stopped. Otherwise pod and PVC would wait for each other.
     """

@@ -2,7 +2,7 @@
 
 Each zone gets endpoints in proportion to its CPUs. Endpoints serve their own zone, unless another zone has too few.
 Without enough endpoints for all zones there are no hints, and an Event gives the reason. The field
-`trafficDistribution` supersedes the annotation, but the annotation takes precedence if a Service has both.
+`trafficDistribution` is the annotation's successor, but the annotation takes precedence if a Service has both.
 
 Upstream: k8s.io/endpointslice/topologycache.
 """

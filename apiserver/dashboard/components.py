@@ -36,7 +36,10 @@ Path = list[str]
 
 
 def find_path(activity: Activity, change: ObjectChange) -> Path:
-    """Returns a change's path. Services reach kube-proxy; pods reach their kubelet when bound or terminated."""
+    """Returns the path of a change through the components.
+
+    A change of a Service continues to kube-proxy. The binding or termination of a pod continues to its kubelet.
+    """
     obj = change.object
     node = obj["metadata"]["name"] if change.kind == "Node" else (obj.get("spec") or {}).get("nodeName", "")
     path = [*_find_author(activity.actor, change.kind, node), "server", "store"]

@@ -9,7 +9,7 @@
                            the components (components.py); absent for uninteresting changes
     unready   why objects are not ready: [{key, text}]
     rejected  the kinds that this user may not read
-    store     the response of GET /kvcluster/members (control.py); {} for other clusters
+    store     the response of GET /kvcluster/members (control.py); {} if the cluster has no such endpoint
     isSilent  whether the API server is unresponsive
 
 A message is sent at least every HEARTBEAT_S seconds, so that the browser can detect a dead connection.
@@ -47,7 +47,7 @@ async def stream_events(client: Client, namespace: str | None = None) -> AsyncGe
         reading = asyncio.ensure_future(stack.enter_async_context(Changes(client, WATCHED, namespace)))
         try:
             while not (await asyncio.wait({reading}, timeout=HEARTBEAT_S))[0]:
-                yield {}  # a heartbeat while a large cluster loads
+                yield {}  # a heartbeat, sent while the objects of a large cluster are loading
         finally:
             reading.cancel()
             await asyncio.wait({reading})
@@ -96,7 +96,7 @@ def _describe(change: ObjectChange) -> Message:
     activity = describe_change(change)
     if activity is None:
         return {}
-    is_slice = change.kind == "EndpointSlice"  # the line is about its Service
+    is_slice = change.kind == "EndpointSlice"  # the activity line names the slice's Service
     key = f"Service/{service_of(change.object)}" if is_slice else f"{change.kind}/{key_of(change.object)}"
     return {**activity._asdict(), "actor": activity.actor_label, "key": key, "path": find_path(activity, change)}
 
@@ -112,7 +112,7 @@ async def _poll_store(client: Client) -> Message:
 
 
 def _find_unready(model: ViewModel) -> list[Message]:
-    """Returns the objects that are not ready because of a problem."""
+    """Returns the objects that are not ready because of a problem. Omits objects that are still making progress."""
     unready = ReadinessExplainer({kind: objects.values() for kind, objects in model.objects.items()}).find_unready()
     return [
         {"key": f"{each.kind}/{key_of(each.object)}", "text": str(each)}

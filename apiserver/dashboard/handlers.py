@@ -82,7 +82,7 @@ class DashboardHandler:
 
 
 async def _stream(request: web.BaseRequest, lines: AsyncGenerator[bytes, None]) -> web.StreamResponse:
-    """Streams lines until the last one or a client disconnect. An error before the first line becomes the response."""
+    """Streams lines until they end or the client disconnects. An error before the first line becomes the response."""
     response = web.StreamResponse(headers={**HEADERS, "Content-Type": "text/plain; charset=utf-8"})
     async with aclosing(lines):
         first = await anext(lines, None)

@@ -53,7 +53,10 @@ class DashboardServer:
         await self.stop()
 
     def _connect(self) -> asyncio.BaseProtocol:
-        """Returns the protocol for a new connection. aiohttp is imported lazily: it loads slower than a cluster starts."""
+        """Returns the protocol for a new connection.
+
+        aiohttp is imported lazily, because importing it takes longer than starting a cluster.
+        """
         if self._web is None:
             from aiohttp import web  # noqa: PLC0415 - aiohttp is slow to load
 

@@ -24,7 +24,7 @@ from apiserver.objects.placement import is_endpoint_ready
 
 NODE_CONTROLLER = "Node controller"
 SERVER_FIELDS = ("apiVersion", "kind", "metadata", "status")
-"""The fields that are not desired state. All other fields are: usually `spec`, but `data` in a ConfigMap."""
+"""The top-level fields that are not desired state. All others, such as `spec` or a ConfigMap's `data`, are."""
 
 
 class Activity(NamedTuple):
@@ -81,7 +81,7 @@ def _describe_pod(old: Object, new: Object) -> Activity | None:
     if is_ready(old) != is_ready(new):
         author = _author_of("Pod", new, "status.conditions")
         if author and not author.startswith("kubelet"):
-            author = NODE_CONTROLLER  # it updates the pods of unresponsive kubelets
+            author = NODE_CONTROLLER  # the node controller updates the pods of unresponsive kubelets
         return Activity(author, "reports", "", "ready" if is_ready(new) else "not ready")
     return None
 

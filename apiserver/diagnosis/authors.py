@@ -73,7 +73,7 @@ def _controller_name(user_agent: str) -> str:
 
 
 def _guess_controller(kind: str, obj: Object) -> str:
-    """Guesses the controller from the kind of the object's owner, or else from its own kind. Pods have no controller."""
+    """Guesses the controller from the kind of the object's owner, unless that is a Pod, or else from its own kind."""
     owner = controller_of(obj)
     return f"{owner['kind'] if owner and owner['kind'] != 'Pod' else kind} controller"
 
@@ -81,7 +81,7 @@ def _guess_controller(kind: str, obj: Object) -> str:
 def find_author(obj: Object, path: str) -> Mapping[str, Any]:
     """Returns the managedFields entry that wrote a field such as "spec.replicas"; {} if there is none.
 
-    The entry that owns the longest prefix of the path wins, and among those the newest. An empty path selects the
+    The entry that owns the longest prefix of the path wins, and ties go to the newest entry. An empty path selects the
     newest entry of all.
     """
     found: tuple[int, str, Mapping[str, Any]] = (0, "", {})

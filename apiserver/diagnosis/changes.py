@@ -71,7 +71,7 @@ class Changes:
 
     Attributes:
         rejected: The errors for kinds that do not exist, or that this user may not read.
-        present: The objects of the other kinds, as they are after `past` and before the first live change.
+        present: The objects of the readable kinds, as they are after `past` and before the first live change.
     """
 
     def __init__(self, client: Client, resources: Mapping[str, str], namespace: str | None = None) -> None:
@@ -177,7 +177,7 @@ async def query_server(client: Client, path: str, **query: str) -> Object:
 
 
 async def find_alarms(client: Client) -> list[str]:
-    """Returns a line for each store alarm and each full disk; none if `query_server` gets no result."""
+    """Returns a line for each store alarm and each full disk, or [] if the server does not report them."""
     return list((await query_server(client, "/kvcluster/members")).get("alarms", ()))
 
 

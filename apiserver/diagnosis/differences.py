@@ -58,7 +58,7 @@ def differences(old: Any, new: Any, path: str = "") -> Iterator[str]:
 
 
 def _compare_lists(old: list[Any], new: list[Any], path: str) -> Iterator[str]:
-    """Yields removed, added and changed items. Whole lists are shown only if just their order has changed."""
+    """Yields removed, added and changed items. The whole lists are shown if only their order has changed."""
     key = _find_key(old, new)
     if key is None:
         removed, added = _without(old, new), _without(new, old)

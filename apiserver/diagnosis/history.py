@@ -11,7 +11,8 @@
 
 The store keeps old versions of objects for 5 to 10 minutes, until their compaction, or less if there are many
 (server/storage/compaction.py). So a history costs nothing until it is read, and also contains direct writes to the store. The
-server remembers the authors of the newest changes; older ones come from managedFields, in whole seconds (authors.py).
+server remembers the authors of the newest changes. For older changes, the author and the time (in whole seconds) come
+from managedFields (authors.py).
 """
 
 from __future__ import annotations

@@ -5,8 +5,10 @@
                      Job ────┤        ▼
     Deployment ─► ReplicaSet ┴─────► Pod ─► Node, PersistentVolumeClaim
 
-The deepest dependency with a known reason supplies it, in the words of the scheduler, a kubelet, a controller or an
-Event. `kube.wait`, test failure reports and `apiserver why`, `top`, `try` and `up` all use this module.
+The reported cause is that of the deepest dependency with a known reason. Its message comes from the scheduler, a
+kubelet, a controller or an Event.
+
+`kube.wait`, test failure reports and `apiserver why`, `top`, `try` and `up` all use this module.
 """
 
 from __future__ import annotations

@@ -103,7 +103,10 @@ def _count_pods(kind: str, spec: Object, status: Object) -> str:
 
 
 def _is_rolled_out(kind: str, spec: Object, status: Object, desired: int) -> bool:
-    """Whether all pods that the controller replaces by itself have the current template, as for `kubectl rollout status`."""
+    """Whether the rollout is complete, as for `kubectl rollout status`.
+
+    Only pods that the controller replaces automatically must have the current template.
+    """
     updated = status.get("updatedNumberScheduled" if kind == "DaemonSet" else "updatedReplicas", 0)
     if kind == "Deployment":
         return bool(spec.get("paused") or desired <= updated == status.get("replicas", 0))

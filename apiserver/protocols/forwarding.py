@@ -15,7 +15,10 @@ from kvcluster.process.listening import BACKLOG
 _CHUNK_BYTES = 1 << 18
 _MAX_DATAGRAM_BYTES = 65536
 MAX_CLIENTS = 256
-"""Maximum number of clients of one UDP port. UDP is connectionless, so a new client evicts the longest idle one."""
+"""The maximum number of clients of one UDP port.
+
+UDP is connectionless, so at the limit a new client evicts the least recently used client.
+"""
 
 POD_CLIENTS = IPv4Network("127.244.0.0/16")
 """The host's loopback addresses that belong to pods. The API server trusts these clients less."""

@@ -1,4 +1,4 @@
-"""The Unix socket through which the API server reaches a kubelet. All simulated nodes share one.
+"""The Unix socket through which the API server reaches a kubelet. All simulated nodes share one socket.
 
 Only processes of the same user can open it; other clients must use the API server, which authorizes them. Each Node
 names the socket and its host in annotations. The server (streaming.KubeletServer) is created on the first connection,
@@ -34,7 +34,7 @@ def socket_annotations(path: str) -> dict[str, str]:
 
 
 def has_kubelet(node: Object) -> bool:
-    """Whether a kubelet runs the node. A kubelet on another host is not probed, and counts even if it has exited."""
+    """Whether a kubelet runs the node. A kubelet on another host is not probed, and is assumed to be running."""
     annotations = node["metadata"].get("annotations") or {}
     if annotations.get(HOST_ANNOTATION) != socket.gethostname():
         return bool(((node.get("status") or {}).get("nodeInfo") or {}).get("kubeletVersion"))

@@ -130,7 +130,7 @@ class SpdyConnection:
         elif type == SYN_STREAM:
             yield Opened(_read_uint31(content), self._read_headers(content[10:]), is_last)
         elif type in (SYN_REPLY, HEADERS):
-            self._read_headers(content[4:])  # ignored, but later headers cannot be decompressed without them
+            self._read_headers(content[4:])  # the headers are unused, but the zlib stream needs them
 
     def _read_headers(self, block: bytes) -> dict[str, str]:
         try:

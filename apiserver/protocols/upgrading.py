@@ -54,8 +54,8 @@ class UpgradedConnection(NamedTuple):
 class _Upgraded(asyncio.StreamReaderProtocol):
     """Keeps received data readable, and the request handler running, after the client disconnects.
 
-    aiohttp would cancel the handler, so it is notified only after the handler has returned. It still cancels the
-    handler when the server stops.
+    aiohttp would cancel the handler on a disconnect, so aiohttp is notified only after the handler has returned. It
+    still cancels the handler when the server stops.
     """
 
     def __init__(self, reader: asyncio.StreamReader, previous: asyncio.BaseProtocol) -> None:
@@ -93,10 +93,11 @@ async def join(
     writer: asyncio.StreamWriter,
     waits: bool = False,
 ) -> web.StreamResponse:
-    """Upgrades the client's connection, and proxies bytes to and from a backend connection until one side disconnects.
+    """Upgrades the client's connection, and proxies bytes to and from a backend until one side disconnects.
 
-    The backend gets everything that was sent before. Its connection stays open for LINGER_S or, if `waits`, until it
-    disconnects too: on a closed connection, it would lose unread data as soon as it writes.
+    The backend receives everything that the client sent before disconnecting. The backend connection then stays open
+    for LINGER_S or, if `waits` is true, until the backend disconnects too. If the connection were closed, the backend
+    would lose its unread data on its next write.
     """
     try:
         client = await upgrade(request, headers)
@@ -144,10 +145,11 @@ WEBSOCKET_HEADER = "Sec-WebSocket-Protocol"
 
 
 def choose_protocol(request: web.BaseRequest, supported: Sequence[str]) -> str | None:
-    """Negotiates the subprotocol of an upgraded connection; None if the client offers only unsupported ones.
+    """Negotiates the subprotocol of an upgraded connection. Returns None if the client offers no supported protocol.
 
-    `supported` lists the server's protocols, the preferred one first. That one is chosen if the client offers it, and
-    otherwise the client's first supported one. A client that offers none gets "", if that is supported.
+    `supported` lists the server's protocols. Its first entry is chosen if the client offers it; otherwise, the first
+    supported protocol in the client's list is chosen. A client that offers no protocol gets "", if `supported` contains
+    "".
 
     Upstream: apimachinery/pkg/util/httpstream/wsstream.
     """

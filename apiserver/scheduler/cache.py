@@ -24,7 +24,9 @@ from apiserver.scheduler.node_info import NodeInfo, is_same_for_plugins
 from apiserver.scheduler.pod_info import PodInfo, PodKey
 
 MIN_CHANGES = 10
-"""The minimum length of the change log. It keeps one entry per node; beyond that, a full scan is cheaper.
+"""The minimum length of the change log. Otherwise the log keeps about as many entries as there are nodes.
+
+With more changes than that, a full scan is cheaper.
 """
 MAX_PRIORITY = 2**31 - 1
 
@@ -145,7 +147,7 @@ class Cache:
         self._replace(pod.node_name, known, pod)
 
     def assume(self, pod: PodInfo, node_name: str) -> None:
-        """Counts the pod on the node before it is bound. Raises ValueError if it is on a node already."""
+        """Counts the pod on the node before it is bound. Raises ValueError if the pod already has a node."""
         if pod.key in self._pods:
             raise ValueError(f"pod {pod.name} is on {self.node_of(pod.key)} already")
         self._assumed[pod.key] = node_name

@@ -60,7 +60,7 @@ class Bucket(dict[str, int]):
 Buckets = dict[int, Bucket]
 
 NOT_NAMED = Status(Code.UNRESOLVABLE, "node(s) didn't satisfy plugin(s) [NodeAffinity]", "NodeAffinity")
-"""The status of all other nodes, for a pod whose node affinity lists its nodes by name."""
+"""The status of the unlisted nodes, for a pod whose node affinity lists its nodes by name."""
 
 
 def size_of(buckets: Buckets) -> int:
@@ -154,7 +154,7 @@ class Candidates:
         return not self._cache.retains(self._position)
 
     def catch_up(self) -> bool:
-        """Updates the results for changed nodes. Returns False if there are so many that a new object is cheaper."""
+        """Updates the results for changed nodes. Returns False if so many have changed that a new scan is cheaper."""
         changes = self._cache.changes_since(self._position)
         if changes is None:
             return False

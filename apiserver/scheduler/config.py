@@ -1,4 +1,4 @@
-"""The scheduler's configuration, and the scheduling profiles that are built from it. config_file.py parses its file.
+"""The scheduler's configuration, and the scheduling profiles that are built from it. config_file.py parses the file.
 
 Upstream: pkg/scheduler/apis/config, pkg/scheduler/scheduler.go.
 """
@@ -149,7 +149,7 @@ def _arguments(config: ProfileConfig, extenders: Sequence[ExtenderConfig]) -> di
     if ignored := [name for extender in extenders for name in extender.ignored_resources]:
         if not _is_enabled("NodeResourcesFit", config):
             raise PluginError("an extender has resources that are ignoredByScheduler, but NodeResourcesFit is disabled")
-        # Upstream's buildExtenders replaces the resources of the arguments too, instead of adding to them.
+        # Like upstream's buildExtenders, this replaces the ignoredResources argument instead of adding to it.
         found.setdefault("NodeResourcesFit", {})["ignored_resources"] = ignored
     return found
 
@@ -196,7 +196,7 @@ class _Registry:
         return name, weight or default
 
     def resolve(self, reference: str) -> str:
-        """Returns the name of the plugin that was created for "package.module:Class". Other references are names."""
+        """Returns the name of the plugin created for "package.module:Class". Other references are returned unchanged."""
         return self._created[reference].plugin.name if reference in self._created else reference
 
     def add(self, given: Any) -> tuple[str, int]:
@@ -240,7 +240,8 @@ def _build_profile(
     }
     scored = [(name, weight) for point, name, weight in single if point == "score"]
     weights = score_weights([*scored, *(entry for entry in everywhere if implements(plugins[entry[0]], "score"))])
-    # Extenders and stand-ins are used at all of their extension points, before the other plugins.
+    # Extenders, and the stand-ins of plugins/missing_state.py, are used at all of their extension points, before the
+    # other plugins.
     first = [*_create_extenders(scheduler_config.extenders), *map(WeightedPlugin, find_missing_states(points))]
     weighted = [WeightedPlugin(plugin, weights.get(name, 1)) for name, plugin in plugins.items()]
     return SchedulingProfile(weighted, name=config.name, order=points, first=first)

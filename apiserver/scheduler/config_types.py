@@ -96,7 +96,7 @@ def decode_strictly(document: Any, kind: str) -> Object:
     """Returns a copy of the document without apiVersion and kind, and without nulls and zero values.
 
     Raises:
-        PluginError: It is of another kind or version, has unknown fields, or has values of a wrong type.
+        PluginError: The document is of another kind or version, has unknown fields, or has values of a wrong type.
     """
     if not isinstance(document, dict):
         raise PluginError(f"expected a mapping, got {type(document).__name__}")

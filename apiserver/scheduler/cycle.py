@@ -42,9 +42,9 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 MANY_COMPARISONS = 50_000
-"""The threshold of rules times nodes above which the evaluation yields to the event loop between nodes."""
+"""The limit on rules × nodes. Above it, the evaluation yields to the event loop between nodes."""
 MAX_NAMED = 10
-"""The maximum number of nodes that a pod may name. With more, it is treated like a pod that names none."""
+"""The maximum number of nodes that a pod's affinity may list by name. With more, all nodes are evaluated."""
 MAX_CLASSES = 64
 """The size of the LRU cache of equivalence classes."""
 
@@ -61,7 +61,7 @@ class ScheduleResult(NamedTuple):
     nomination: Nomination = Nomination()
     # The equivalence key, which is equal for pods that fit on the same nodes. None if the pod has no equivalents.
     equivalence_key: Hashable = None
-    # The events that cause a retry, if a plugin named some for this pod.
+    # The cluster events that requeue the pod, if a plugin specified any.
     queueing_hints: tuple[str, ...] = ()
 
 
@@ -182,7 +182,7 @@ class SchedulingCycle:
     def _search(
         self, state: CycleState, pod: PodInfo, filters: Filters
     ) -> tuple[Candidates, Groups, dict[str, Status]]:
-        """Finds the feasible nodes, and the status of those that only uncached plugins or nominated pods exclude."""
+        """Finds the feasible nodes, and the status of the nodes that only uncached plugins or nominated pods exclude."""
         candidates = self._candidates(pod)
         groups, statuses = candidates.feasible(), self._filter_with_nominated(state, pod, filters, candidates)
         if statuses:
@@ -259,7 +259,8 @@ class SchedulingCycle:
         if found is None or not found.catch_up():
             found = self._copy_equal(key, pod) or self._scan(self._new_candidates(pod, key))
         _lru_put(self._classes, key, found)
-        while next(iter(self._classes.values())).is_outdated:  # these hold an entry per node, and cannot be reused
+        # outdated classes hold an entry per node, and cannot be reused
+        while next(iter(self._classes.values())).is_outdated:
             self._classes.popitem(last=False)
         return found
 
@@ -346,7 +347,7 @@ class SchedulingCycle:
     def _nominate(self, state: CycleState, pod: PodInfo, rejections: NodeToStatus) -> tuple[Nomination, list[str]]:
         """Runs PostFilter plugins until one nominates a node.
 
-        Returns the nomination, and the plugins' reasons if none nominates one.
+        Returns the nomination, and the plugins' reasons if no node was nominated.
         """
         nomination, reasons = Nomination(), []
         for name, method in self._profile.points["post_filter"]:
@@ -359,7 +360,7 @@ class SchedulingCycle:
         return nomination, reasons
 
     def _best(self, groups: Groups, totals: dict[Group, int]) -> str:
-        """Picks one of the nodes with the highest score. They are the highest buckets of some groups."""
+        """Picks one of the nodes with the highest score. Such nodes are always in the highest bucket of their group."""
         tops = {group: max(buckets) for group, buckets in groups.items()}
         best = max(total + tops[group] for group, total in totals.items())
         equal = [groups[group][tops[group]] for group, total in totals.items() if total + tops[group] == best]

@@ -54,8 +54,8 @@ class DeviceClaims:
 
     Attributes:
         resources: The DeviceClass that provides each extended resource.
-        revision: Increments on changes that may affect every node. `stale_nodes` reports those that affect single
-            nodes.
+        revision: Increments on changes that may affect every node. Changes that affect single nodes are reported
+            by `stale_nodes`.
     """
 
     def __init__(self) -> None:

@@ -1,7 +1,7 @@
 """Builds the ResourceClaim for extended resources that a DeviceClass provides, such as `nvidia.com/gpu: 2`.
 
-Each container gets its own request. An init container that exits before the others start reuses their devices. What
-init containers need beyond that is requested once for all of them, because they run sequentially.
+Each container gets its own request. An init container reuses the devices of the containers that start after it exits.
+Any further devices are requested once for all init containers, because these run sequentially.
 
 Upstream: pkg/scheduler/framework/plugins/dynamicresources, as specified in KEP-5004.
 """

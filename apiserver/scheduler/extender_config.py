@@ -39,7 +39,7 @@ class ExtenderConfig(NamedTuple):
         weight: The weight of its scores.
         timeout_s: The timeout of each request, in seconds. A negative value means no limit.
         sends_names: Sends only node names, because the extender caches the nodes (`nodeCacheCapable`).
-        resources: The extender is called only for pods that request one of these resources. If empty, for all pods.
+        resources: The extender is called only for pods that request one of these resources. Empty means all pods.
         ignored_resources: The resources that the scheduler itself does not count.
         is_ignorable: Schedules pods without the extender if it does not respond.
         is_insecure: Skips the verification of the server's certificate.
@@ -47,7 +47,7 @@ class ExtenderConfig(NamedTuple):
         cert_file: The path of the client certificate, for mTLS.
         key_file: The path of its private key.
         server_name: The name that the server's certificate must have. Defaults to the host of the URL.
-        ca_data: The CA bundle in PEM. Like the next two, it takes precedence over the file.
+        ca_data: The CA bundle in PEM. Each `…_data` field takes precedence over its `…_file` field.
         cert_data: The client certificate in PEM.
         key_data: Its private key in PEM.
 

@@ -52,7 +52,7 @@ class PreEnqueuePlugin(NamedPlugin, Protocol):
 
 
 class QueueSortPlugin(NamedPlugin, Protocol):
-    """Orders the queue. A profile has exactly one such plugin, so yours requires that PrioritySort is disabled."""
+    """Orders the queue. A profile has exactly one such plugin, so disable PrioritySort to use your own."""
 
     @abstractmethod
     def sort_key(self, pod: PodInfo, added_s: float, /) -> tuple[Any, ...]:
@@ -301,7 +301,7 @@ class PreBindPlugin(NamedPlugin, Protocol):
 
 
 class BindPlugin(NamedPlugin, Protocol):
-    """Binds pods. Plugins are called in the order of the profile, so yours requires that DefaultBinder is disabled."""
+    """Binds pods. Plugins are called in the order of the profile, so disable DefaultBinder to use your own."""
 
     @abstractmethod
     async def bind(self, state: CycleState, pod: PodInfo, node_name: str, /) -> Status:
@@ -358,7 +358,7 @@ class QueueingHintPlugin(EnqueueExtensions, Protocol):
 
         Args:
             event: One of `events`.
-            *objects: The old and the new version of an updated object, or the only version of any other.
+            *objects: The old and the new version of an updated object, or just the object if it was added or deleted.
 
         Returns:
             True retries the pods that wait for this event. False leaves them waiting.

@@ -48,7 +48,7 @@ class Status(NamedTuple):
         timeout_s: For WAIT, how many seconds the pod may wait.
         allows: The pods waiting in `permit` that may be bound now.
         queueing_hints: For a rejection in `pre_enqueue` or `pre_filter`, the events that cause a retry, instead of the
-            plugin's `events`. One may name an object: "resource.k8s.io/v1/resourceclaims/Add default/gpu".
+            plugin's `events`. An event may name an object: "resource.k8s.io/v1/resourceclaims/Add default/gpu".
 
     Example:
 

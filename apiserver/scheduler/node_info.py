@@ -24,7 +24,7 @@ class NodeInfo:
         unschedulable: Whether it is cordoned.
         allocatable: The resources for pods, by name: CPU in millicores, memory in bytes, others in whole units.
         requested: The sum of its pods' requests, in the same units.
-        scored: The same sum with defaults for containers without requests, as scores use it.
+        scored: The same sum for scoring, with defaults for containers without requests (upstream: NonZeroRequested).
         pods: Its pods, by key.
         pods_with_terms: Its pods that have inter-pod affinity or anti-affinity.
     """

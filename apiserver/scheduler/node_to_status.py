@@ -60,8 +60,8 @@ class NodeToStatus(Mapping[str, Status]):
         nominated: The node for which the pod is already nominated, or "".
         expected: The nominated pods of each node.
         pre_filter_status: The status with which `pre_filter` rejected all nodes, or None.
-        equivalence_key: A key that is equal for pods with the same statuses. None if these depend on more than each node and
-            its nominated pods.
+        equivalence_key: A key that is equal for pods with the same statuses. None if a status depends on more than its node
+            and that node's nominated pods.
     """
 
     nodes: Mapping[str, NodeInfo]

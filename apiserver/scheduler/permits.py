@@ -23,7 +23,7 @@ class Permits:
         return key in self._results
 
     def hold(self, key: PodKey) -> None:
-        """Holds a pod from now on, until `wait` has returned."""
+        """Marks a pod as waiting, from now until `wait` returns."""
         self._results[key] = asyncio.get_running_loop().create_future()
 
     async def wait(self, key: PodKey, held: Status) -> Status:

@@ -18,7 +18,7 @@ from apiserver.scheduler.framework import MAX_NODE_SCORE, Code, Status, error
 log = logging.getLogger(__name__)
 
 BINDING_LIMIT_S = 600.0
-"""The timeout of each async method of a plugin, unless the plugin has another `binding_limit_s`."""
+"""The timeout of each async method of a plugin, unless the plugin sets its own `binding_limit_s`."""
 
 
 class PluginFailure(Exception):
@@ -33,7 +33,7 @@ def running(point: str, name: str) -> str:
 
 
 def describe_exception(name: str, method: Callable[..., Any], cause: Exception) -> str:
-    """Returns the message for a plugin's exception, with the last line that ran in the file of its method."""
+    """Returns the message for a plugin's exception, with the last line that ran in the plugin's own source file."""
     message = f"plugin {name}: {type(cause).__name__}: {cause}"
     code = getattr(inspect.unwrap(method), "__code__", None)
     frames = [(frame.f_code.co_filename, line) for frame, line in traceback.walk_tb(cause.__traceback__)][1:]

@@ -15,7 +15,7 @@ POINTS = {
     "postFilter": "post_filter", "preScore": "pre_score", "score": "score", "reserve": "reserve", "permit": "permit",
     "preBind": "pre_bind", "bind": "bind", "postBind": "post_bind",
 }  # fmt: skip
-"""The extension points: their names in a configuration file, and the methods of plugins."""
+"""Maps the name of each extension point in a configuration file to the name of the plugin method."""
 GROUP_POINTS = ("placementGenerate", "placementScore", "podGroupPostFilter")
 """The extension points for pod groups. They can be configured, but pod groups are not scheduled."""
 

@@ -70,7 +70,7 @@ class PodInfo:
         scheduler_name: The profile that schedules it.
         node_name: Its node, or "".
         requests: The resources that it requests, by name: CPU in millicores, memory in bytes, others in whole units.
-        scored: The same with defaults for containers without requests, as scores use it.
+        scored: The requests for scoring, with defaults for containers without requests.
         tolerations: Its `spec.tolerations`.
         host_ports: The ports that it uses on its node.
         claims: The names of its PersistentVolumeClaims.
@@ -157,7 +157,8 @@ class PodInfo:
         if metadata.get("generation", 1) > 1 and reserved_requests(pod) != self.requests:  # a resize is in progress
             return False
         self.pod = pod
-        self.spec, self.labels = pod["spec"], metadata.get("labels") or {}  # equal, but this frees the old version
+        # the values are equal, but this frees the old pod object
+        self.spec, self.labels = pod["spec"], metadata.get("labels") or {}
         return True
 
     @property

@@ -10,9 +10,9 @@
 
 `active` is a heap, ordered by the profile's sort key. A pod that does not fit anywhere waits for an event that may change this
 (`events` of the plugins that rejected it), and then for its backoff: 1 s, doubling up to 10 s. After an error, only consecutive
-errors count for the backoff, so that a pod that has waited long is not delayed by it. Events that happen while the pod is in
-flight count too, so that none is missed. An event is a string such as "Node/Add"; one about a single object ends with a space and
-its key: "resource.k8s.io/v1/resourceclaims/Add default/gpu".
+errors count for the backoff, so that a pod's earlier rejections do not delay its retry. Events that happen while the pod is in
+flight count too, so that none is missed. An event is a string such as "Node/Add". An event about a single object ends with a
+space and the object's key: "resource.k8s.io/v1/resourceclaims/Add default/gpu".
 
 If a pod does not fit, equivalent pods do not fit either. So they wait together, and only one of them, the probe, is retried after
 an event; the next one follows when the probe has a node. No operation scans all pods.
@@ -49,7 +49,7 @@ def _relevant(info: PodInfo) -> tuple[Any, ...]:
 
 
 def _discard(index: dict[str, dict[Any, None]], event: str, key: Hashable) -> None:
-    """Removes a key from the index, and the event once it is empty, because there are as many events as objects."""
+    """Removes a key from an event's index entry. Empty entries are deleted, because events may name single objects."""
     keys = index.get(event, {})
     keys.pop(key, None)
     if not keys:
@@ -143,9 +143,7 @@ class SchedulingQueue:
         self._waiting: OrderedDict[Hashable, UnschedulableGroup] = OrderedDict()  # ordered by tried_s
         self._waiting_by_event: dict[str, dict[Hashable, None]] = {}  # The keys in _waiting that each event may help.
         self._gated: dict[PodKey, QueuedPod] = {}
-        self._gated_by_event: dict[
-            str, dict[PodKey, None]
-        ] = {}  # The gated pods that are checked again after each event.
+        self._gated_by_event: dict[str, dict[PodKey, None]] = {}  # the gated pods to recheck after each event
         self._in_flight: dict[PodKey, int] = {}  # the event count when each pod was popped
         self._last_events: dict[str, int] = {}  # the event count at the last event of each type
         self._events = 0

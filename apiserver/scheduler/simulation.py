@@ -54,7 +54,7 @@ class Simulation:
         pods: The Pod objects, both pending and bound.
         config: The profiles and plugins. Defaults to kube-scheduler's default profile.
         others: Other objects that plugins read, such as PVCs, PersistentVolumes, PodDisruptionBudgets or Namespaces.
-            Without PVCs, the pods' volumes are ignored. Without ResourceSlices, so are their devices.
+            Without PVCs, the pods' volumes are ignored. Without ResourceSlices, their devices are ignored.
         reschedule: Also reschedules bound pods, except those of DaemonSets.
 
     Raises:

@@ -3,7 +3,7 @@
 A plugin that hangs would block the scheduler's event loop forever. So third-party plugins run in a separate thread, and the
 scheduler blocks until they return, so that nothing changes meanwhile. After the timeout the thread is abandoned, and exits when
 the plugin returns. It is not stopped with an asynchronous exception (CPython's PyThreadState_SetAsyncExc): while the plugin
-waits, that exception is not delivered, and slows down every thread of the process.
+is blocked, that exception stays pending, and slows down every thread of the process.
 """
 
 from __future__ import annotations

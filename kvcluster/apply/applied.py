@@ -1,4 +1,4 @@
-"""The result of applying a request, as passed from apply through member to rpc.
+"""The result of applying a request, which the member hands from the applier to the RPC layer.
 
 Upstream: Result in server/etcdserver/apply.
 """

@@ -108,7 +108,7 @@ _CHECKS: Final[dict[int, Callable[[State, AuthInfo, Any], None]]] = {
 
 
 def check_access(state: State, op: int, auth_info: AuthInfo, request: Any) -> None:
-    """Authorizes an entry for its user, or raises an error. Operations without a check originate in the server."""
+    """Raises an error unless the user may apply the entry. Operations that the server itself proposes are not checked."""
     check = _CHECKS.get(op)
     if check is not None:
         check(state, auth_info, request)
@@ -159,7 +159,7 @@ _CHANGES: Final[dict[int, tuple[Any, Callable[[AuthStore, Any], None]]]] = {
 }
 """op → (message class, handler).
 
-For AUTHENTICATE the password was verified before the proposal, and its field holds the token instead.
+For AUTHENTICATE, the password was verified before the proposal, and the `password` field holds the token instead.
 """
 
 

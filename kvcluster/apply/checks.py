@@ -103,7 +103,7 @@ class _Deletes:
             self._begins = None
 
     def contains(self, key: bytes) -> bool:
-        """Whether a range contains the key. Compares it with the greatest end of the ranges that begin at or before it."""
+        """Whether `key` is in a deleted range: the ranges that begin at or before it are checked by their greatest end."""
         if not self.intervals:
             return False
         if self._begins is None:

@@ -1,6 +1,6 @@
 """Builds a compare-and-swap transaction without protobuf: puts a key if its mod_revision matches, else reads it.
 
-Kubernetes' storage sends it for every create and update. A client in the member's process need not build five nested messages
+Kubernetes sends this txn for every create and update. A client in the member's process need not build five nested messages
 that are parsed again at once: `encode_put_if` returns the request bytes for the log, `plan_put_if` the plan for applying
 them. Tests compare both with the messages of kvcluster.pb.
 

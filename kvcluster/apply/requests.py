@@ -8,7 +8,7 @@ common forms are parsed by hand:
     Compare         1 result  2 target  3 key  4, 5 or 6: the version or revision that `target` names
 
 This covers keys under 128 bytes and values under 16 KB. Everything else is left to the library: other fields or another order,
-malformed input. A test compares both.
+malformed input. A test compares these parsers with the library.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _NEGATIVE: Final = 1 << 63
 _MAX_SIZE: Final = 0x4000
 _LAST_RESULT: Final = 3
 _LAST_REVISION: Final = 2
-"""The highest target of a Compare that is a version or revision."""
+"""The highest Compare.target value that refers to a version or a revision."""
 _EXPECTED: Final = ("version", "create_revision", "mod_revision", "value", "lease")
 """The name of the field with the expected value, indexed by Compare.target."""
 

@@ -67,7 +67,7 @@ class TxnPlan:
 
 
 def plan_txn(request: pb.TxnRequest) -> TxnPlan:
-    # [:] makes a list of a repeated field. Iterating over the field itself takes many times as long.
+    # [:] copies a repeated field into a list. Iterating over the field itself is many times slower.
     compares = [plan_compare(compare) for compare in request.compare[:]]
     success, failure = [_plan_op(op) for op in request.success[:]], [_plan_op(op) for op in request.failure[:]]
     plan = TxnPlan(compares, success, failure)
@@ -103,10 +103,10 @@ def parse_txn(payload: bytes) -> TxnPlan:
 
 
 def _parse_swap(data: bytes) -> TxnPlan | None:
-    """Parses a compare-and-swap: if a condition holds it puts a key, otherwise it does nothing or reads one.
+    """Parses a compare-and-swap: a transaction that puts a key if a condition holds, and else reads at most one key.
 
-    Kubernetes sends one for each write. It needs no further validation. Returns None for all other transactions;
-    raises the errors of `_parse_simple_txn`.
+    Kubernetes sends such a transaction for each write. The result needs no further validation. Returns None for all
+    other transactions; raises the errors of `_parse_simple_txn`.
     """
     success = 2 + data[1]
     size, put = read_varint(data, success + 1)

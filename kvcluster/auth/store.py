@@ -64,8 +64,8 @@ class AuthUser:
 
     Attributes:
         password_hash: Empty for a user who can only log in with a client certificate.
-        since: The auth revision at which the password was set. Older identities may not administer, and older JWTs are
-            invalid.
+        since: The auth revision at which the password was set. Tokens from before it are rejected for admin requests,
+            and JWTs from before it are invalid.
     """
 
     __slots__ = ("name", "password_hash", "roles", "no_password", "since")

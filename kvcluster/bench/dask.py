@@ -1,8 +1,9 @@
-"""Distributed load generation on a Dask cluster, for `--dask ADDRESS`. Requires the package distributed.
+"""Distributed load generation on a Dask cluster, for `--dask ADDRESS`. Requires the `distributed` package.
 
-Each worker is a Dask task that runs `run_worker`. Messages go through Dask's queues, so the cluster needs only this package.
-Hosts share only the wall clock, so that is used (plan.clock): the delivery latencies of watches are only as exact as
-the clock synchronization. CPU time and memory of servers are not measured, because they run elsewhere.
+Each worker is a Dask task that runs `run_worker`. Messages go through Dask's queues, so the Dask cluster needs only
+kvcluster. The wall clock is the only clock that hosts share, so the workers use it (plan.clock): the delivery latencies
+of watches are only as exact as the clock synchronization. The servers' CPU time and memory are not measured, because
+the servers run elsewhere.
 """
 
 from __future__ import annotations

@@ -90,11 +90,11 @@ class Plan:
     # Number of watch streams, and of watchers on each.
     streams: int = 10
     watch_per_stream: int = 10
-    # The watched keys of each watcher: "prefix", "key" or "overlapping" ranges.
+    # What each watcher watches: the whole "prefix", one "key", or "overlapping" ranges.
     watched: Watched = "prefix"
     # Number of different keys that are written for the watchers.
     watched_keys: int = 1000
-    # Number of these writes, unless there is a `duration_s`, and their rate.
+    # Number of puts for the watchers (ignored if `duration_s` is set), and their rate.
     put_total: int = 1000
     put_rate: float = 0.0
     prev_kv: bool = False

@@ -73,7 +73,7 @@ def build_result(
     host: Mapping[str, Any] | None = None,
     server_version: str = "",
 ) -> Result:
-    """Merges the partial results of the workers that finished. Without any, the result has only zeros.
+    """Merges the partial results of the workers that finished. If none finished, all metrics are zero.
 
     `servers` holds {"pid", "cpu_s", "rss_mb"} for each server process.
     """

@@ -2,8 +2,8 @@
 
     run_worker(plan, index, channel):  prepare ─▶ "ready" ─▶ waits for "go" ─▶ warm-up ─▶ measurement ─▶ returns its result
 
-Messages to and from the coordinator go through a Port, so the same function runs in a worker process (workers.py), on a Dask
-cluster (dask.py) and in tests.
+Messages to and from the coordinator go through a WorkerChannel, so the same function runs in a worker process
+(workers.py), on a Dask cluster (dask.py) and in tests.
 """
 
 from __future__ import annotations

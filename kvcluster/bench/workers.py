@@ -101,7 +101,8 @@ class _ProcessWorker(Worker):
 
     def __init__(self, plan: Plan, index: int) -> None:
         super().__init__()
-        context: Any = multiprocessing.get_context(START_METHOD)  # the stubs type it only for a literal
+        # the type stubs know the result only for a literal argument
+        context: Any = multiprocessing.get_context(START_METHOD)
         context.set_forkserver_preload([__name__])
         self.pipe, child_pipe = context.Pipe()
         self.process = context.Process(target=_main, args=(plan, index, child_pipe), daemon=True)
@@ -230,7 +231,7 @@ class BenchRun:
             )
 
     def on_message(self, worker: Worker, kind: str, data: Any) -> None:
-        """Handles a worker's message: a type of worker.WorkerChannel, the final "result", or "failed" with the reason."""
+        """Handles a worker's message: a kind from WorkerChannel.send, the final "result", or "failed" with the reason."""
         self._changed.set()
         if kind == "ready":
             worker.is_ready = True

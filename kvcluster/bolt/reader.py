@@ -1,7 +1,7 @@
 """Reads a bbolt database: the items of its top-level buckets, in the order of their keys.
 
-writer.py describes the pages. The first two are meta pages: the valid one with the higher transaction ID is used. A small
-bucket is inline: its only page is inside the value of its element.
+writer.py describes the page layout. The first two pages are meta pages, of which the valid one with the higher
+transaction ID is used. A small bucket is inline: its only page is stored in the bucket's value in the parent page.
 
 Upstream: go.etcd.io/bbolt.
 """

@@ -3,7 +3,7 @@
     page 0, 1   meta: the root page, the number of pages, and a checksum (FNV-1a)
     page 2 …    the leaf pages of a bucket, then its branch pages, level by level; then the next bucket; last the root bucket
 
-A page has PAGE_BYTES; a larger item overflows into the pages after it. There is no freelist, because no page is free;
+The page size is PAGE_BYTES; a larger item overflows into the pages after it. There is no freelist, because no page is free;
 bbolt rebuilds the list if it is missing. Numbers are little endian.
 
 Upstream: go.etcd.io/bbolt.

@@ -28,7 +28,7 @@ _SECTIONS = {
     "client-transport-security": {
         **{key: key for key in _COMMON_TLS_KEYS},
         "crl-file": "client-crl-file",
-        "allowed-cn": "peer-cert-allowed-cn",  # clients have no flag for it; both are rejected
+        "allowed-cn": "peer-cert-allowed-cn",  # there is no client flag for it; the peer flag is rejected too
         "allowed-hostname": "client-cert-allowed-hostname",
     },
     "peer-transport-security": {
@@ -41,7 +41,10 @@ _SECTIONS = {
 
 
 def read_config_file(path: str) -> tuple[dict[str, Any], list[str]]:
-    """Parses a configuration file into the result of flags.parse_flags. Raises ConfigError, with the file and key."""
+    """Parses a configuration file, and returns the same pair as flags.parse_flags. Raises ConfigError.
+
+    The error names the file and the key.
+    """
     try:
         document = yaml.safe_load(read_text_file(path))
     except OSError as error:

@@ -1,8 +1,8 @@
 """Parses the flags of `kvcluster serve`: etcd's names, in Go's syntax.
 
-    FLAGS     supported    default and help text; the default determines the type. Most are fields of ServerConfig
-    IGNORED   accepted     no effect, in a way that clients cannot observe
-    REJECTED  an error     with the reason, because users who set such a flag rely on it; accepted if it turns something
+    FLAGS     supported, with a default (which determines the type) and a help text. Most are fields of ServerConfig
+    IGNORED   accepted without effect, because clients cannot observe the difference
+    REJECTED  an error that gives the reason, because users who set such a flag rely on it; accepted if it turns a feature
               off
 
 A flag on the command line overrides its environment variable (ETCD_NAME for --name), which overrides the default. With
@@ -103,7 +103,7 @@ REJECTED: dict[str, str] = {
     "enable-lease-checkpoint": "not supported: leases begin anew under a new leader",
     "enable-distributed-tracing": "not supported",
 }
-"""Flags that are rejected, except with a value of OFF."""
+"""Flags that are rejected unless their value is one of OFF, with the reason."""
 
 OFF = ("", "off", "false")
 

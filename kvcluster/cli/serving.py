@@ -127,7 +127,7 @@ async def _serve(config: ServerConfig, compaction: Compaction | None, announce: 
                 config.listen_peer_urls[0],
             )
         GcTuner().start()
-        gc.enable()  # cli/__init__.py has disabled it for the imports and for loading the data
+        gc.enable()  # cli/__init__.py disabled GC for the imports and for loading the data
         announce(f"serving on {server.client_url}")
         tasks.append(asyncio.ensure_future(_report_ready(server)))
         if compaction is not None:
@@ -145,7 +145,7 @@ async def _serve(config: ServerConfig, compaction: Compaction | None, announce: 
 async def _report_ready(server: Server) -> None:
     await server.ready()
     member = server.member
-    # Tools wait for the start of this message, which is etcd's.
+    # Tools wait for this message, so it begins like etcd's.
     log.info(
         "ready to serve client requests: member %s (%x), leader %x, term %d",
         member.name,

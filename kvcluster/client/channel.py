@@ -74,7 +74,7 @@ async def open_channel(
                 await loop.create_connection(lambda: channel, endpoint.host, endpoint.port, ssl=ssl)
             await channel.handshake_done
     except BaseException as error:
-        channel.handshake_done.cancel()  # it is no longer awaited
+        channel.handshake_done.cancel()  # nothing awaits it any more
         channel.close()
         if isinstance(error, TimeoutError):
             raise ConnectionLostError(f"{endpoint} did not respond within {timeout_s:g} s") from None
@@ -187,7 +187,7 @@ class Channel(asyncio.Protocol):
     # -- asyncio.Protocol -------------------------------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast(asyncio.Transport, transport)  # uvloop's transports do not inherit from it
+        self._transport = cast(asyncio.Transport, transport)  # uvloop's transports are not asyncio.Transport subclasses
         self._keepalive_timer = self._loop.call_later(KEEPALIVE_S, self._keepalive)
         self._flush()
 
@@ -198,7 +198,7 @@ class Channel(asyncio.Protocol):
         if self.after_read is not None:
             self.after_read()
         is_drained = self.connection.is_draining and not self.connection.call_count
-        if is_drained or self.connection.is_closed:  # it is closed after a protocol error
+        if is_drained or self.connection.is_closed:  # a protocol error closes the connection
             self._abort()
         elif not self.handshake_done.done():
             self._check_preface(data)

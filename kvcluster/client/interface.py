@@ -70,7 +70,7 @@ class RangeOptions(TypedDict, total=False):
     max_mod_revision: int
     min_create_revision: int
     max_create_revision: int
-    """Return only pairs that were changed or created within these revisions. 0: no limit. `count` ignores them."""
+    """Return only pairs whose mod and create revisions are within these bounds (0: no bound). `count` is unaffected."""
 
 
 class GetResult(NamedTuple):

@@ -90,7 +90,7 @@ class ChannelPool:
         self._channels[index] = channel
 
     def fail_over(self, channel: Channel) -> None:
-        """Makes the next endpoint the current one, if this channel's is current."""
+        """Fails over to the next endpoint, unless `channel` no longer belongs to the current endpoint."""
         if self._channels[self._current] is channel:
             self._advance(self._current)
 

@@ -1,7 +1,7 @@
 """A bounded queue of watch events, with backpressure from the reading task to the connection.
 
 `put` always accepts a batch, and returns False once the limit is reached: then the producer must pause (the remote client cancels
-the watcher on its stream, the embedded one notifies the watch hub) until `on_drained` is called. So an unread watcher uses at
+the watcher on its stream, the embedded client notifies the watch hub) until `on_drained` is called. So an unread watcher uses at
 most the limit plus one batch of memory, and no event is lost.
 
 Only one task may read at a time. After `fail` the reader gets the queued batches, then the error on every further call. After
@@ -18,10 +18,10 @@ from typing import Generic, TypeVar
 T = TypeVar("T")
 
 MAX_QUEUED_BYTES = 8 * 1024 * 1024
-"""The queued bytes of one watcher at which backpressure begins."""
+"""The number of bytes queued for one watcher at which backpressure begins."""
 
 MAX_QUEUED_BATCHES = 4096
-"""The limit on queued batches, because many small ones cost more than their bytes."""
+"""The limit on queued batches, because many small batches use more memory than their payload size suggests."""
 
 
 class WatchQueue(Generic[T]):

@@ -3,9 +3,9 @@
     async with await connect("http://127.0.0.1:2379,http://127.0.0.1:22379") as client:
         await client.put(b"k", b"v")
 
-All calls go to one endpoint, the current one; if it fails, the next one becomes current. Reads are then retried, writes only if
-they certainly did not happen (retry.py, errors.py); for a write that may have happened an error is raised. Watches resume by
-themselves (watch.py). A client belongs to one event loop; in another one its calls raise WrongLoopError.
+All calls go to the current endpoint. If that endpoint fails, the client fails over to the next. Reads are then retried.
+A write is retried only if it certainly had no effect (retry.py, errors.py); otherwise it raises an error. Watches
+resume automatically (watch.py). A client is bound to one event loop; calls from any other loop raise WrongLoopError.
 
 Upstream: client/v3/client.go.
 """

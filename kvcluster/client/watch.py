@@ -9,8 +9,8 @@
     any --close / rejected / compacted--> OVER
 
 As etcd promises, events arrive in order, complete, without duplicates, and revisions are never split. This needs one number per
-watcher: `next_revision`, the revision after the last event delivered (or after that of a progress notification or, for a watch
-from "now", of the server's confirmation). Every new create request starts from it, on any member; a member that is behind makes
+watcher: `next_revision`, the revision after the last event delivered (or after the last progress notification or, for a watch
+from "now", the server's confirmation). Every new create request starts there, on any member; a member that is behind makes
 the watch wait. If that revision has been compacted, the watch fails with CompactedError.
 
 A slow reader does not delay other watchers of the stream. When its queue is full, its watcher is cancelled on the server, and
@@ -129,7 +129,7 @@ class RemoteWatcher(Watcher):
     def fail(self, error: Exception) -> None:
         if not self.created.done():
             self.created.set_exception(error)
-            self.created.exception()  # marks it as retrieved: the opener may have been cancelled
+            self.created.exception()  # marks the exception as retrieved: the caller of `open` may have been cancelled
         self.queue.fail(error)
 
 
@@ -149,7 +149,7 @@ class _Stream:
         self._stream.send(watcher.build_create())
 
     def cancel(self, watcher: RemoteWatcher) -> None:
-        """Cancels a live watcher; one that is not confirmed yet is cancelled after its confirmation."""
+        """Cancels a live watcher. An unconfirmed watcher is cancelled when its confirmation arrives."""
         if watcher.watch_id is not None:
             del self.live[watcher.watch_id]
             self._cancel_id(watcher.watch_id)
@@ -278,7 +278,7 @@ class WatchSession:
         return watcher
 
     def register(self, watcher: RemoteWatcher) -> None:
-        """Requests the watcher on the open stream, or on the next one that opens."""
+        """Sends the watcher's create request on the open stream, or on the next stream that opens."""
         if watcher not in self._watchers:
             return
         if self._stream is not None:

@@ -6,7 +6,7 @@
         await cluster.faults.lose_leader()       # faults.py: crashes, partitions, a full quota
         await cluster.snapshots.reset()          # snapshots.py: back to an earlier state
 
-Members are numbered from 0. They exchange messages in memory, without encoding; everything else is the code of a server.
+Members are numbered from 0. They exchange messages in memory, without encoding; otherwise they run the same code as a server.
 
 A stopped member keeps its log and vote, as a member with a disk would: `start_member` creates a new Member from them, which
 replays the log and catches up. Ports opened by `listen` are opened again with the member.
@@ -14,8 +14,8 @@ replays the log and catches up. Ports opened by `listen` are opened again with t
 An AsyncCluster belongs to the event loop that started it; elsewhere it and its clients raise WrongLoopError. `Cluster`
 (sync.py) can be used from every thread and event loop.
 
-A client that uses the leader moves its watches away from a stopped member at once, and from a member that has had no leader for
-3 election timeouts as soon as another one has a leader (etcd closes such streams too: require-leader).
+A client that follows the leader moves its watches off a stopped member at once. It also moves them off a member that has had no
+leader for 3 election timeouts, as soon as another member has a leader (etcd closes such streams too: require-leader).
 
 Upstream: etcd's tests/framework/integration.
 """
@@ -258,7 +258,7 @@ class AsyncCluster:
 
     @property
     def urls(self) -> list[str]:
-        """The first client URL of each member, by number. It is empty until `listen` has opened one."""
+        """The first client URL of each member, by number. An entry is empty until `listen` opens a port."""
         return [member.ports.opened[0][0] if member.ports.opened else "" for member in self._members.all]
 
     def is_running(self, member: MemberRef) -> bool:
@@ -408,7 +408,7 @@ class AsyncCluster:
         url = await found.ports.open(found.running, found.services, url, tls)
         driver = self._advertise(found, url)
         state = driver.member
-        with suppress(StoppedError):  # it is advertised when the member starts again
+        with suppress(StoppedError):  # the URL is advertised when the member restarts
             await driver.until(lambda: not state.leader or state.is_published)
         return url
 
@@ -582,4 +582,4 @@ def _peer_url(name: str) -> str:
 
 
 def _ignore(applied: Applied) -> None:
-    """Ignores the result: a record that was not replicated now is replicated at the next election."""
+    """Ignores a proposal's result: if the member's attributes are lost now, they are published after the next election."""

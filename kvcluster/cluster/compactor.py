@@ -3,8 +3,8 @@
     revision   keeps the last `retention` revisions; checked every INTERVAL_S
     periodic   keeps the revisions of the last retention period; checked every tenth of the period, at least every 6 minutes
 
-Every member runs one, and only the leader's compacts. `Compactor` decides, without a clock; `run_compactor` polls it. In
-periodic mode a new leader starts without a record of past revisions, so it compacts late rather than early (as etcd).
+Every member runs a compactor, but only the leader compacts. `Compactor` decides, without a clock; `run_compactor` polls it. In
+periodic mode a new leader starts without a record of past revisions, so it compacts late rather than early (as in etcd).
 
 Upstream: server/etcdserver/api/v3compactor.
 """

@@ -2,8 +2,8 @@
 
     data/members.json   data/m0/   data/m1/   data/m2/
 
-`kvcluster snapshot restore` and `kvcluster serve` create member directories without members.json, possibly the data
-directory itself. These are detected too.
+`kvcluster snapshot restore` and `kvcluster serve` create member directories without members.json, and the data
+directory may itself be such a member directory. Both layouts are detected too.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ class MemberSpec(NamedTuple):
 
     Attributes:
         peer_url: The advertised peer URL.
-        has_data: Whether its directory had data. If that is empty now, the member has lost its vote and its log.
+        has_data: Whether its directory had data. If it is empty now, the member has lost its vote and its log.
     """
 
     name: str
@@ -81,7 +81,7 @@ def dir_of(data_dir: Path, name: str) -> Path:
 
 
 def has_data(data_dir: Path, name: str) -> bool:
-    """Whether the member's directory contains anything. The member itself checks whether that is complete."""
+    """Whether the member's directory contains anything. The member itself checks whether the data is complete."""
     directory = dir_of(data_dir, name)
     return directory.exists() and any(directory.iterdir())
 

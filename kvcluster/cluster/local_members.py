@@ -80,7 +80,7 @@ class ClientPorts:
 
 
 class LeaseTime:
-    """A clock Follower that drives a member's leases by the virtual clock, while Raft uses real time."""
+    """Advances a member's lease time with the VirtualClock (as its Follower), while Raft uses real time."""
 
     def __init__(self, clock: VirtualClock, driver: Driver) -> None:
         self._clock = clock
@@ -123,7 +123,7 @@ class LocalMember:
         self.lease_time: LeaseTime | None = None
         self.starts = 0
         self.leaderless_ticks = 0
-        """The number of ticks that it has been without a leader."""
+        """The number of ticks for which the member has had no leader."""
 
     @property
     def running(self) -> Driver:
@@ -133,7 +133,7 @@ class LocalMember:
         return self.driver
 
     async def reopen_ports(self) -> None:
-        """Opens the client ports that it had before a stop. Raises ConfigError if another process has taken one."""
+        """Reopens the member's client ports after a restart. Raises ConfigError if another process has taken a port."""
         await self.ports.reopen(self.running, self.services)
 
 

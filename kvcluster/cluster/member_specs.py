@@ -25,7 +25,7 @@ from kvcluster.process.user_files import read_file
 OFFSETS = (0, 20000, 30000, 40000, 50000)
 """Offsets of the members' client ports from the base port: 2379, 22379, 32379, as in etcd's Procfile.
 
-Peer ports are one above.
+A member's peer port is its client port + 1.
 """
 CHOSEN_PORTS = range(10_000, 32_768)
 """The range for automatically chosen ports. It is below the ephemeral range, because a restart needs the same port."""
@@ -129,7 +129,8 @@ class MemberPlanner:
     def find_lost(self, specs: Sequence[MemberSpec]) -> set[str]:
         """Returns the members that lost their data. Raises ClusterError if the rest have no quorum to replace them.
 
-        As voters with an empty log, they could elect a leader that lacks acknowledged writes.
+        Such members must not simply restart: as voters with an empty log, they could elect a leader that lacks
+        acknowledged writes.
         """
         lost = {spec.name for spec in specs if spec.has_data and not self.has_data(spec.name)}
         if lost and 2 * len(lost) >= len(specs):
@@ -187,7 +188,7 @@ class MemberPlanner:
     async def wait_free(self, specs: Sequence[MemberSpec]) -> None:
         """Waits until the ports of these members are free.
 
-        Raises ClusterError if one stays in use, because its process would be mistaken for the member.
+        Raises ClusterError if a port stays in use, because the process that holds it would be mistaken for the member.
         """
         urls = [urlsplit(url) for spec in specs for url in (*spec.client_urls, spec.peer_url)]
         hint = f"the cluster in {self.data_dir} needs it. Is it running already?"
@@ -202,7 +203,9 @@ class MemberPlanner:
                 await asyncio.sleep(POLL_S)
 
     def _find_ports(self, wanted: Sequence[int], hint: str = "choose others with --base-port") -> list[int]:
-        """Checks that the ports are free, and chooses those that are 0. Raises ClusterError for a port in use, with the hint."""
+        """Checks that the ports are free, and picks a free port for each 0. Raises ClusterError, with `hint`, if one is
+        in use.
+        """
         candidates = iter(SystemRandom().sample(CHOSEN_PORTS, 100 * len(wanted)))
         return [self._find_port([port] if port else islice(candidates, 100), hint) for port in wanted]
 

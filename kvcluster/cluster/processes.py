@@ -232,12 +232,12 @@ class ProcessCluster:
     async def _terminate_all(self) -> None:
         await terminate_processes(self.members)
         proxy = self._directory.proxy()
-        if proxy is not None:  # after the members: a leader transfers leadership through it
+        if proxy is not None:  # after the members: leadership transfer goes through the proxy
             await kill_processes([proxy])
         self._children.reap_all()
 
     async def _start_members(self, specs: Sequence[MemberSpec]) -> None:
-        self._planner.save(specs)  # all at once, so that an interrupted start loses none
+        self._planner.save(specs)  # all at once, so that an interrupted start loses no member
         listening = {spec.name: spec.peer_url for spec in specs}
         if self._has_proxy:
             listening = dict(zip(listening, self._planner.free_peer_urls(len(specs)), strict=True))
@@ -373,7 +373,7 @@ class ProcessCluster:
     async def _join(self, client: RemoteClient, member: MemberProcess, *, is_learner: bool) -> None:
         """Adds a member to the cluster and starts it. Returns when it is a voter or, as a learner, has a leader.
 
-        If that fails, removes it again, because the cluster accepts only a few learners.
+        If that fails, the member is removed again, because the cluster accepts only a few learners.
         """
         is_new = all(each.name != member.name for each in self.members)
         try:

@@ -31,7 +31,7 @@ def send(process: MemberProcess, signum: signal.Signals) -> None:
 
 
 async def terminate_processes(processes: Sequence[MemberProcess], grace_s: float = GRACE_S) -> None:
-    """Sends SIGTERM, also to paused processes, and SIGKILL after grace_s. Raises ClusterError if one survives."""
+    """Sends SIGTERM, even to paused processes, and SIGKILL after grace_s. Raises ClusterError if a process survives."""
     for process in processes:
         send(process, signal.SIGTERM)
         send(process, signal.SIGCONT)
@@ -49,7 +49,7 @@ async def kill_processes(processes: Sequence[MemberProcess]) -> None:
 
 
 async def _wait_exited(processes: Sequence[MemberProcess], timeout_s: float) -> bool:
-    """Returns whether all have exited within that time. It polls, because only the parent is notified of an exit."""
+    """Returns whether all processes exit within the timeout. It polls, because only a parent is notified of an exit."""
     deadline_s = time.monotonic() + timeout_s
     while any(map(is_running, processes)):
         if time.monotonic() > deadline_s:
@@ -66,7 +66,7 @@ async def terminate_cluster(directory: StateDir, grace_s: float = GRACE_S) -> in
     running = [member for member in directory.check_members() if is_running(member)]
     proxy = directory.proxy()
     await terminate_processes(running, grace_s)
-    if proxy is not None:  # after the members: a leader transfers leadership through it
+    if proxy is not None:  # after the members: leadership transfer goes through the proxy
         await kill_processes([proxy])
     directory.clear()
     return len(running)

@@ -16,8 +16,8 @@ MAX_FROZEN_BYTES = 64 << 20
 MEMBER_BYTES = 512 << 10
 """The estimated size of a member without its data.
 
-Each `restore` replaces the members, whose objects may be frozen (see GcTuner). They are collected when the replaced
-members add up to about MAX_FROZEN_BYTES.
+Each `restore` replaces the members, whose objects may be exempt from garbage collection (gc.freeze; see GcTuner). These
+objects are collected when the replaced members add up to about MAX_FROZEN_BYTES.
 """
 
 

@@ -69,12 +69,12 @@ class StateDir:
         """The data of members that were started from a snapshot without a data directory."""
         self.links_file = path / "links.json"
         self.wanted_links_file = path / "links.wanted.json"
-        """The network faults that the proxy must apply next. `links_file` has the current ones (links.py)."""
+        """The network faults that the proxy must apply next. `links_file` holds the faults in effect (links.py)."""
 
     def claim(self) -> MemberProcess | None:
         """Claims the directory for a new cluster. Raises ClusterError while another cluster runs in it.
 
-        Returns the proxy of a cluster whose members have all exited, if it still runs. The caller kills it.
+        Returns the peer proxy of the previous cluster if it has outlived all members, so that the caller can kill it.
         """
         try:
             keep_private(self.path)
@@ -94,7 +94,7 @@ class StateDir:
                     json.dump(
                         {"starting": os.getpid(), "started": process_start_time(os.getpid()), "members": []}, file
                     )
-                shutil.rmtree(self.restored_dir, ignore_errors=True)  # it is stale too
+                shutil.rmtree(self.restored_dir, ignore_errors=True)  # the restored data is stale too
                 return stale_proxy
             except FileExistsError:
                 members, proxy = self.members(), self.proxy()
@@ -114,7 +114,7 @@ class StateDir:
         raise ClusterError(f"state directory {self.path}: another command is using it")
 
     def _check_unused(self) -> None:
-        """Raises ClusterError if the directory has a file that a cluster would replace or remove, and that no cluster wrote."""
+        """Raises ClusterError if a foreign file in the directory has a name that a cluster would overwrite or remove."""
         for path in (self.secret_file, self.ready_file, self.links_file, self.wanted_links_file, self.restored_dir):
             if path.exists():
                 raise ClusterError(f"{path} exists and belongs to no cluster; move it, or use a different --state-dir")
@@ -163,7 +163,7 @@ class StateDir:
         write_private_file(self._file, json.dumps(state, indent=2, default=dict) + "\n")
 
     def save(self, member: MemberProcess) -> None:
-        """Adds a member to cluster.json, or replaces the one with its name."""
+        """Adds a member to cluster.json, or replaces the entry with the same name."""
         with self.locked():
             members = {old.name: old for old in self.members()} | {member.name: member}
             self.write(list(members.values()), self.proxy())
@@ -213,8 +213,9 @@ def locked(directory: Path, *, waits: bool = True) -> Iterator[None]:
 
 
 def is_alive(pid: int, started: str) -> bool:
-    """Whether the process with this pid and start time runs. A zombie does not."""
-    now = process_start_time(pid)  # first, because it is also empty for a process that has just exited
+    """Whether the process with this PID and start time is running. A zombie counts as exited."""
+    # read before the existence check: the result is also "" for a process that has just exited
+    now = process_start_time(pid)
     try:
         os.kill(pid, 0)
     except ProcessLookupError:

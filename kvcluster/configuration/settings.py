@@ -35,11 +35,13 @@ class Form(NamedTuple):
 
 
 class Flag(NamedTuple):
-    """A flag that sets the field that is annotated with it. Its type and its default are those of the field."""
+    """Declares a flag for the field that it annotates. The flag has the field's type and default."""
 
     help: str
     form: Form | None = None
-    """The parser and formatter, unless the value is a string, number or boolean. A tuple without them is repeatable."""
+    """The parser and formatter; None for a string, number or boolean. A tuple field without a Form is a repeatable
+    flag.
+    """
     name: str = ""
     """The name without leading dashes. The default is derived from the field: max-events for max_events."""
     min: int | None = None

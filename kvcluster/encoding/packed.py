@@ -1,9 +1,9 @@
 """In-memory compression of rarely read values, in groups.
 
-Versions of one object, and objects of one kind, are similar: compressed together they shrink to a tenth, in 7 µs each.
-Alone, a value would shrink to no less than a third, in 30 µs. Reading one decompresses its group, in 50 µs, or 150 µs
-if the values are large; an LRU cache holds the decompressed groups. A group stays in memory as long as one of its
-values is referenced.
+Versions of one object, and objects of one kind, are similar: compressed together they shrink to a tenth, at 7 µs per
+value. Compressed alone, a value would shrink to a third at best, and take 30 µs. Reading a value decompresses its whole
+group, which takes 50 µs (150 µs for large values); an LRU cache holds the decompressed groups. A group stays in memory
+as long as any of its values is referenced.
 """
 
 from __future__ import annotations

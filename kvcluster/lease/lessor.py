@@ -67,7 +67,7 @@ class Lessor:
 
     Args:
         ticks_per_second: The unit of logical time.
-        min_ttl_s: Shorter TTLs are raised to this one (etcd: 1.5 election timeouts, rounded up; 2 s by default).
+        min_ttl_s: Shorter TTLs are raised to this minimum (etcd: 1.5 election timeouts, rounded up; 2 s by default).
         slack_ticks: How much longer than its TTL a lease lasts, so that it does not expire early if it began within a
             tick.
     """
@@ -94,7 +94,7 @@ class Lessor:
         self._slack_ticks = slack_ticks
         self._leases: dict[int, Lease] = {}
         self._lease_of: dict[bytes, Lease] = {}
-        self._heap: list[tuple[int, int, Lease]] = []  # (tick, not later than the expiry; grant order; lease)
+        self._heap: list[tuple[int, int, Lease]] = []  # (due tick, at or before the expiry; grant order; lease)
         self._granted = 0
 
     # -- replicated state: changed when entries are applied ---------------------------------------------------------
@@ -141,7 +141,9 @@ class Lessor:
             lease._keys[key] = None
 
     def detach(self, key: bytes, id: int = 0) -> None:
-        """Detaches a key from lease `id` (0: from whichever it has). Does nothing if the key has no lease or another one."""
+        """Detaches a key from lease `id`, or from any lease if `id` is 0. Does nothing if the key is not attached to
+        it.
+        """
         lease = self._lease_of.get(key)
         if lease is not None and (not id or lease.id == id):
             del self._lease_of[key]
@@ -156,7 +158,7 @@ class Lessor:
         for lease in self._leases.values():
             at = self._expiry_of(lease)
             lease.expiry_tick = at + extend_ticks
-            self._heap.append((at, lease._order, lease))  # not later than the expiry after a renewal
+            self._heap.append((at, lease._order, lease))  # without the extension, which a renewal would remove
         heapify(self._heap)
 
     def demote(self) -> None:

@@ -1,6 +1,6 @@
 """One cluster member: Raft, replicated state, leases and watchers in one synchronous object without I/O.
 
-Read member.py first: it explains how to drive a member. Other packages use `apply` and `raft` only through this one.
+Read member.py first: it explains how to drive a member. Other packages use `apply` and `raft` only through this package.
 Upstream: server/etcdserver.
 """
 

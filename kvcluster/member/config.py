@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 
 class MemberRecord(NamedTuple):
-    """A member as its peers see it. It publishes `client_urls` and `name` itself once it runs."""
+    """A member as its peers see it. Each member publishes its own `client_urls` and `name` once it runs."""
 
     id: int
     name: str
@@ -47,15 +47,16 @@ class MemberConfig:
 
     id: int
     members: tuple[MemberRecord, ...]
-    # The id of the existing cluster that this member joins: it waits for the log, and `members` is the membership at that time.
-    # 0: the members start a new cluster.
+    # The id of the existing cluster that this member joins, or 0 if the members start a new cluster. A joining member
+    # waits for the log, and `members` is the membership at the time of joining.
     joins_cluster_id: int = 0
     incarnation: int = 0
     seed: int = 0
     tick_ms: int = 100
     election_ticks: int = 10
     heartbeat_ticks: int = 1
-    # etcd's request timeout: 5 s + 2 election timeouts. Requests that are not applied by then fail with it.
+    # etcd's request timeout: 5 s + 2 election timeouts. Requests that are not applied by then fail with a timeout
+    # error.
     request_timeout_ticks: int = 70
     # A ReadIndex or lease request to the leader is retried after this time without a response (etcd: 500 ms).
     read_retry_ticks: int = 5

@@ -20,8 +20,8 @@ from kvcluster.watch import WatchHub
 def remove_other_members(config: MemberConfig, storage: LogStorage) -> None:
     """Adds an entry to the log that removes all members but `config.id`. Call it before the member is created.
 
-    All entries of the log count as committed. etcd drops the last ones if this member did not know that they were committed, but
-    they may have been acknowledged to clients.
+    All entries of the log count as committed. etcd drops the entries after this member's commit index, but they may
+    have been acknowledged to clients.
     """
     if not storage.last_index():
         return

@@ -69,7 +69,8 @@ class LeaderRequests:
         self._leader = NO_MEMBER
         self._now_tick = 0
         self._stopped: EtcdError | None = None
-        # Each run of a member has its own range of numbers, so that late responses to an earlier run match no request.
+        # Each incarnation of a member has its own range of request numbers, so that late responses to an earlier
+        # incarnation match no request.
         self._number = (config.incarnation & 0xFFFF_FFFF) << 32
         self._pending: dict[int, tuple[int, int, ResponseCallback, int]] = {}  # number → kind, lease, done, deadline
         self._unsent: dict[int, None] = {}

@@ -38,7 +38,7 @@ class Leadership:
         self._stopped: EtcdError | None = None
 
     def move(self, target: int, done: Done) -> None:
-        """Transfers leadership to `target`. Calls done(None) once it leads, or done(error) on failure or timeout."""
+        """Transfers leadership to `target`. Calls done(None) once `target` leads, or done(error) on failure or timeout."""
         if self._stopped is not None:
             done(self._stopped)
         elif self._node.leader != self._config.id:

@@ -117,10 +117,10 @@ class LogCompactor:
 
     @property
     def _is_being_replaced(self) -> bool:
-        """Whether the log begins after the state.
+        """Whether the log begins after the applied index.
 
-        A snapshot of the leader has replaced the log, and is still being written to disk. The state follows in
-        `restored`.
+        This happens while a snapshot from the leader has replaced the log but is still being written to disk.
+        `restored` is called once the state has been replaced too.
         """
         return self._storage.first_index() > self.applied_index + 1
 
@@ -190,7 +190,7 @@ class LogCompactor:
         return count > MAX_PRUNE_ENTRIES
 
     def _trim_spans(self, index: int) -> None:
-        """Updates the groups after entries up to `index` were dropped. The rest of a split group is counted in proportion."""
+        """Updates the entry groups after entries up to `index` were dropped. A partly dropped group's size is prorated."""
         spans = self._spans
         while spans and spans[0][0] <= index:
             self.log_bytes -= spans.popleft()[2]

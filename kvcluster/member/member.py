@@ -1,7 +1,7 @@
 """One member of the cluster, without I/O: Raft, the replicated state, leases and watches. Upstream: EtcdServer.
 
 It gets requests, messages and ticks, and returns what to persist and send. It does no I/O and reads no clock: the same inputs in
-the same order give the same outputs. Its driver (server/driver.py, embedded.py, sim/) does this once per turn, after the inputs:
+the same order give the same outputs. Its driver (server/driver.py, embedded.py, sim/) runs this after each batch of inputs:
 
     while member.has_ready():
         ready = member.ready()
@@ -11,15 +11,15 @@ the same order give the same outputs. Its driver (server/driver.py, embedded.py,
     while member.background(): pass                            # unsynced watchers, compaction; in small steps
 
 Results are passed to `done` callbacks, each called exactly once: from `advance` (applied), `tick` (timed out) or `stop`, or at
-once (rejected; on the leader also lease requests). So code that retries a request in `done` must use a loop, not recursion. It
-may propose, read and subscribe.
+once (rejected; on the leader also lease requests). So code that retries a request in `done` must use a loop, not recursion. A
+`done` callback may propose, read and subscribe.
 
 A `done` that raises has a bug, which must not affect other requests. `on_bug` gets the exception, and the `done` is called once
 more, with an InternalError, so that its client gets a response. By default `on_bug` raises the exception again, for tests. If
 applying an entry raises, the member must be stopped, because its state may differ from that of its peers.
 
 No request waits longer than `request_timeout_ticks`. A write that was not applied by then fails with "request timed out"; it may
-still happen.
+still be applied later.
 """
 
 from __future__ import annotations
@@ -92,7 +92,7 @@ late.
 """
 
 MAX_FORWARDED: Final = 1_000
-"""Limit on decoded requests that other members have forwarded. Beyond it all are dropped, and decoded again when applied."""
+"""Limit on cached decoded forwarded requests. Beyond it the cache is cleared; requests are then decoded when applied."""
 
 
 def _raise(error: Exception) -> None:
@@ -136,7 +136,7 @@ class Member:
         self.has_disk_space = True
         """Set by the driver. If False, new client writes must be rejected."""
         self.disk_problem = ""
-        """Set by the driver. Why nothing can be written to the log at present; "" if writing works."""
+        """Set by the driver. The reason why the log cannot be written at present; "" if writing works."""
         self.now_tick = 0
         self._storage = storage
         snapshot = storage.snapshot()
@@ -144,7 +144,7 @@ class Member:
             load_state(self.applier.state, chunks_of(snapshot.data))
         self.applied_index, self.applied_term = snapshot.index, snapshot.term
         self._replay_end = storage.last_index()
-        """Last entry from before this start; 0 when it has been applied."""
+        """Index of the last entry written before this start; 0 once that entry has been applied."""
         self.log = LogCompactor(config, storage, self.applier.state, snapshot)
         self._snapshot_receiver = SnapshotReceiver()
         self._node = RawNode(
@@ -281,7 +281,7 @@ class Member:
             self._propose_no_space(pb.AlarmRequest.ACTIVATE, lambda applied: None)
 
     def disarm_no_space(self, done: Callable[[Applied], object]) -> None:
-        """Disarms this member's NOSPACE alarm. Those of other members stay active."""
+        """Disarms this member's NOSPACE alarm. The alarms of other members stay active."""
         self._propose_no_space(pb.AlarmRequest.DEACTIVATE, done)
 
     def _propose_no_space(self, action: int, done: Callable[[Applied], object]) -> None:
@@ -369,7 +369,7 @@ class Member:
     def receive(self, message: PeerMessage) -> None:
         """Handles a message from another member.
 
-        Raises ValueError for one that no correct member sends, and LostDataError if the member must be stopped.
+        Raises ValueError for a message that no correct member sends, and LostDataError if the member must be stopped.
         """
         if message.sender == self._lost_leader:
             self._lost_leader = NO_MEMBER
@@ -426,7 +426,7 @@ class Member:
         return can_send or bool(self.leader_requests.outbox) or self._node.has_ready()
 
     def ready(self) -> Ready:
-        """Returns what to persist and send. All requests of this turn are batched: one append, one ReadIndex."""
+        """Returns what to persist and send. All queued requests are batched: one append, one ReadIndex."""
         self._observe_leader()
         node = self._node
         if self.leader != NO_MEMBER:
@@ -504,7 +504,7 @@ class Member:
         is_reading = self._snapshot_receiver.is_reading
         try:
             received = self._snapshot_receiver.step()
-        except CorruptSnapshotError as error:  # this member stays behind until it gets another one
+        except CorruptSnapshotError as error:  # this member stays behind until it gets another snapshot
             self.on_bug(error)
             received = None
         if received is not None:
@@ -614,7 +614,7 @@ class Member:
     def _apply(self, entries: list[Entry]) -> tuple[list[Done], list[Applied]]:
         """Applies entries in order.
 
-        Returns the `done` callbacks and results of those that this member proposed. These are two lists, not one of
+        Returns the `done` callbacks and results of the entries that this member proposed. These are two lists, not one list of
         pairs, because the garbage collector would visit every pair.
         """
         dones: list[Done] = []
@@ -644,7 +644,7 @@ class Member:
             self.store.finish_compaction()  # otherwise data that was compacted long ago would count against the quota
             if self.applied_index >= self._replay_end:
                 self._replay_end = 0
-                self.auth.tokens.clear()  # they may have expired long ago
+                self.auth.tokens.clear()  # tokens created by replayed entries may have expired long ago
         self.log.applied(self.applied_index, len(entries), size)
         return dones, responses
 

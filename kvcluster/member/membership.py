@@ -43,9 +43,9 @@ def add(
 ) -> MembershipChange:
     """Validates and builds the change that adds a member.
 
-    `names` has the names of the members that have started, by id. The new member is not among them. A quorum of the
-    voters and the new member must be connected without it, even if it begins as a learner (etcd 3.6.14). Only a single
-    member may always add another one.
+    `names` has the names of the members that have started, by id. The new member is not among them. The connected
+    voters must form a quorum of the enlarged cluster, even if the new member begins as a learner (etcd 3.6.14). Only a
+    single-member cluster may always add a member.
     """
     if id in membership.members or id in membership.removed:
         raise MemberExistsError

@@ -94,7 +94,7 @@ class Proposals:
         return taken
 
     def find(self, data: bytes) -> tuple[Done, Any, int] | None:
-        """Removes and returns (done, parsed, deadline) of the request of an entry; None if another member or run proposed it."""
+        """Removes and returns (done, parsed, deadline) of the request of an entry; None if it is not pending here."""
         return self.waiting.pop(data[:ENTRY_HEADER_BYTES], None)
 
     def expire(self, now_tick: int) -> list[Done]:
@@ -114,7 +114,7 @@ class Proposals:
         return list(expired.values())
 
     def withdraw(self, done: Done) -> None:
-        """Removes the requests of `done` that are queued but not proposed, without calling it."""
+        """Removes the queued, not yet proposed requests whose callback is `done`, without calling `done`."""
         kept = []
         for data in self.queued:
             header = data[:ENTRY_HEADER_BYTES]
@@ -133,7 +133,7 @@ class Proposals:
         return dones
 
     def new_id(self) -> int:
-        """Returns a positive 63-bit id. It collides with one of another member or run with a probability of 2**-63."""
+        """Returns a positive 63-bit id. It collides with an id of another member or run with a probability of 2**-63."""
         self._number += 1
         digest = hashlib.sha1(self._run + _NUMBER.pack(self._number)).digest()
         return int.from_bytes(digest[:8], "big") >> 1 or 1

@@ -1,4 +1,4 @@
-"""Linearizable reads: all reads of one turn share one ReadIndex request to the leader (Raft thesis 6.4).
+"""Linearizable reads: concurrent reads share one ReadIndex request to the leader (Raft thesis 6.4).
 
     add ──▶ waiting ──on_sent──▶ in flight ──index──▶ held until applied ≥ index ──▶ released
                ▲                     │ no response in time (retry)
@@ -22,7 +22,7 @@ Done = Callable[[EtcdError | None], object]
 class Reads:
     """The pending reads of one member. At most one request is in flight.
 
-    Every request context contains `incarnation`: a response to a request of an earlier run may still arrive, and its
+    Every request context contains `incarnation`: a response to a request from before a restart may still arrive, and its
     index does not include what was written since.
     """
 
@@ -55,7 +55,7 @@ class Reads:
         self._waiting.append((done, deadline_tick))
 
     def next_context(self) -> bytes:
-        """Returns the context of the next request. Call `on_sent` once that has been sent."""
+        """Returns the context of the next ReadIndex request. Call `on_sent` once the request has been sent."""
         self._number += 1
         self._context = b"%d %d" % (self._incarnation, self._number)
         return self._context

@@ -4,7 +4,7 @@ Layout: magic, then three sections: the store, the leases, and everything else a
 its length; store and leases contain checksums of their own.
 
 `StateEncoder` and `StateDecoder` work in steps, because the store is large and in use. Leases and members are small, and are
-copied at the beginning, at the same applied index. `encode_state` and `load_state` do the same at once.
+copied at the beginning, at the same applied index. `encode_state` and `load_state` do the same in one call.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _CHECKSUM: Final = struct.Struct("<I")
 
 
 def encode_state(state: State) -> bytes:
-    """Encodes the whole state at once. Equal states give equal bytes on every member."""
+    """Encodes the whole state in one call. Equal states give equal bytes on every member."""
     return MAGIC + b"".join(map(_encode_section, (state.store.snapshot(), *_small_sections(state))))
 
 

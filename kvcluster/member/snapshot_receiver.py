@@ -37,7 +37,7 @@ class SnapshotReceiver:
     def on_message(self, message: Message) -> None:
         """Starts decoding, unless a newer snapshot is being decoded.
 
-        If the same one arrives again, perhaps from a new leader, the new message replaces the old one.
+        If the same snapshot arrives again, perhaps from a new leader, the new message replaces the old one.
         """
         snapshot = message.snapshot
         assert snapshot is not None
@@ -54,7 +54,7 @@ class SnapshotReceiver:
     def step(self) -> Message | None:
         """Decodes some records.
 
-        Returns the message once its snapshot is complete. Raises CorruptSnapshotError for a corrupt one; the leader
+        Returns the message once its snapshot is complete. Raises CorruptSnapshotError for a corrupt snapshot; the leader
         resends it.
         """
         message, decoder = self._message, self._decoder

@@ -1,7 +1,7 @@
 """Frees compacted versions step by step (physical compaction).
 
 The logical compaction is one assignment in the store: from then on, reads and watches below the compacted revision fail. This
-module walks the HISTORY from its oldest revision to the compacted one and cuts the versions of the keys that changed there. A key
+module walks the history from its oldest revision to the compacted one and drops old versions of the keys changed there. A key
 that did not change in that range has nothing to free, so the work is proportional to the changes since the last compaction.
 
     history   [ 2 ][ 3 ][ 4 ] ...  [ c-1 ][ c ][ c+1 ] ...
@@ -12,7 +12,7 @@ Versions at revision c itself are kept. The next compaction begins there, and th
 A step is limited by the number of records it touches (a revision may have a million) and by the bytes of their values, because
 freeing memory takes time too. For each key it frees the versions within the revisions that it walks, and one before them.
 
-`Store.compact_step(budget)` calls it. Its progress is not visible to clients.
+`Store.compact_step(budget)` runs one step. The progress is not visible to clients.
 
 Upstream: server/storage/mvcc/kvstore_compaction.go.
 """
@@ -70,7 +70,7 @@ class Compaction:
 def drop_records(history: EventHistory, end: int, budget: int) -> dict[bytes, int]:
     """Drops up to `budget` records below revision `end` from the front of the history.
 
-    Returns their keys with the last revision.
+    Returns a dict that maps the key of each dropped record to its last dropped revision.
     """
     changed: dict[bytes, int] = {}
     remaining, size_bytes = budget, 0

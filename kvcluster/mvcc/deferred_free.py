@@ -20,7 +20,7 @@ class DeferredFree:
         self._histories: list[EventHistory] = []
 
     def add(self, index: KeyIndex, history: EventHistory) -> None:
-        """Takes over an index and history that nothing else uses, except for single records."""
+        """Takes ownership of an index and a history. Only their records may still be referenced elsewhere."""
         self._indexes.append(index)
         self._histories.append(history)
 
@@ -38,7 +38,10 @@ class DeferredFree:
 
 
 def _free_index(index: KeyIndex, budget: int) -> bool:
-    """Frees lists, not records, because the history holds most of the records too. Returns whether there is more to do."""
+    """Frees part of the index, and returns whether there is more to do.
+
+    This frees the version lists, but few records, because the history still references most of them.
+    """
     for versions in index.tables:
         while versions and budget > 0:
             key, kept = versions.popitem()

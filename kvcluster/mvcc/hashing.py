@@ -1,6 +1,6 @@
 """Hashes of the store for Hash and HashKV, which compare members with each other.
 
-They depend on what is visible, not on how much of a compaction has been freed. The numbers differ from etcd's (a CRC-32C of its
+The hashes depend on visible data, not on the progress of physical compaction. The numbers differ from etcd's (a CRC-32C of its
 records on disk); clients only compare members with each other.
 
 Upstream: server/storage/mvcc/hash.go.
@@ -23,7 +23,7 @@ _FIELDS: Final = Struct("<IIIqqqq")
 
 
 def hash_at(index: KeyIndex, revision: int) -> int:
-    """Hashes the pairs that a read at `revision` returns, in key order."""
+    """Hashes the key-value pairs that a read at `revision` returns, in key order."""
     crc = crc32(b"store")  # not 0, which clients mistake for a missing field
     versions = (version_at(index.versions_of(key), revision) for key in index.keys_between(b"", FROM_KEY))
     return _add(crc, (kv for kv in versions if kv is not None))

@@ -95,7 +95,7 @@ class EventHistory:
         return found
 
     def records(self, from_revision: int, limit: int) -> list[list[KeyValue]]:
-        """Returns the changed records of each of those revisions, in order; do not change them."""
+        """Returns the changed records of up to `limit` revisions from `from_revision` on, in order. Do not modify them."""
         return [records_of(item) for item in self.items(from_revision, limit)]
 
     def drop_before(self, revision: int) -> None:
@@ -135,7 +135,7 @@ def records_of(item: Item) -> list[KeyValue]:
 
 
 def events_of(item: Item, find_before: FindBefore) -> Batch:
-    """Returns the events of a revision. `find_before` returns the previous version of a stored one."""
+    """Returns the events of a revision. `find_before` returns the version that precedes a stored version."""
     if isinstance(item, tuple):
         return item
     return tuple(Event(PUT if kv.version else DELETE, kv, find_before(kv), True) for kv in records_of(item))

@@ -154,7 +154,7 @@ class KeyIndex:
             del listed[:dropped]
 
     def load(self, kvs: Iterable[KeyValue]) -> None:
-        """Adds versions from a snapshot, each the newest of its key so far; a tombstone if its version is 0."""
+        """Adds versions from a snapshot. Each must be the newest of its key so far. Version 0 marks a tombstone."""
         created: list[bytes] = []  # Live keys are inserted in bulk, which is faster.
         size_bytes = 0
         for kv in kvs:
@@ -171,7 +171,7 @@ class KeyIndex:
             key = kv.key = before.key
             self._append(key, versions, kv)
             if (before.version == 0) != (kv.version == 0):
-                self.live.update(created)  # the key may be one of them
+                self.live.update(created)  # the key may be in `created`
                 created.clear()
                 source, target = (self.dead, self.live) if kv.version else (self.live, self.dead)
                 source.remove(key)

@@ -1,4 +1,4 @@
-"""The versions of one key, oldest first, and the functions that search and cut them.
+"""The versions of one key, oldest first, and the functions that search and compact them.
 
 Most keys have one version, for which a list would take as much memory as the record. So `Versions` is either the single KeyValue,
 or a list of two or more. Compaction turns a list of one back into the KeyValue.

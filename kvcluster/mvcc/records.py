@@ -41,7 +41,7 @@ WIRE_CACHE_BYTES: Final = 16 << 20
 """Limit on the cached encoded bytes of all records of the process together."""
 
 SMALL_BYTES: Final = 4096
-"""Size up to which an event's bytes are not counted.
+"""Size up to which an event's encoded bytes do not count towards WIRE_CACHE_BYTES.
 
 At most two blocks of events (history.py) have such bytes. Responses to range reads share larger values with the store
 instead of copying them.
@@ -218,7 +218,7 @@ def _wire_for(event: Event, kv: KeyValue) -> bytes:
 
 
 def _add_to_cache(owner: KeyValue | Event, size_bytes: int) -> None:
-    """Accounts for cached bytes. Over the limit it evicts the oldest, but never the newest."""
+    """Accounts for cached bytes. Over the limit it evicts the oldest cache entries, but never the newest entry."""
     global _wire_cache_bytes
     _wire_cache.append((owner, size_bytes))
     _wire_cache_bytes += size_bytes

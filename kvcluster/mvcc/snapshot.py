@@ -1,4 +1,4 @@
-"""The snapshot format of the MVCC store, encoded at once or incrementally while the store is in use.
+"""The snapshot format of the MVCC store, encoded in one call or incrementally while the store is in use.
 
 Layout, little endian (version 1):
 
@@ -14,7 +14,7 @@ a compaction has made invisible are not written even if they are not freed yet, 
 `SnapshotEncoder` and `SnapshotDecoder` work in steps, with the bytes in chunks. The encoder writes the state of the revision at
 which it began. Versions never change, so the store only has to keep them meanwhile: it delays its physical compaction. Keys that
 are added, deleted or put again do not disturb the encoder, which visits all keys in order and reads at the old revision.
-`encode_snapshot` does the same at once, with equal bytes.
+`encode_snapshot` produces the same bytes in one call.
 
 The decoder checks everything: the length first, then that each record is plausible, the checksum last. Any corruption and unknown
 versions raise CorruptSnapshotError. Its results may be used only after the last step.
@@ -56,7 +56,7 @@ _SINGLE: Final = Struct("<IIIqqqq")
 
 
 def encode_snapshot(index: KeyIndex, history: EventHistory, revision: int, compacted_revision: int) -> bytes:
-    """Encodes the whole snapshot at once."""
+    """Encodes the whole snapshot in one call."""
     base: list[KeyValue] = []
     for key in index.keys_between(b"", FROM_KEY) if compacted_revision > 0 else ():
         kv = version_at(index.versions_of(key), compacted_revision)
@@ -67,11 +67,11 @@ def encode_snapshot(index: KeyIndex, history: EventHistory, revision: int, compa
 
 
 def encode_versions(versions: Iterable[KeyValue], compacted_revision: int, bump_revision: int = 0) -> bytes:
-    """Encodes the snapshot of a store with these versions, given in revision order. Compacted ones may be missing.
+    """Encodes the snapshot of a store with these versions, in revision order. Compacted versions may be missing.
 
-    `bump_revision` is added to the store's revision, and everything before the new revision is then compacted. So are
-    revisions before a gap, which etcd leaves when it bumps the revision. The newest revision always has a change: if
-    etcd has dropped its tombstones, it gets a tombstone of a key that never existed.
+    `bump_revision` is added to the store's revision, and everything before the new revision is then compacted.
+    Revisions before a gap, which etcd leaves when it bumps the revision, are compacted too. The newest revision must
+    have a change: if etcd has dropped that revision's tombstones, a tombstone is added for a key that never existed.
     """
     batches: dict[int, list[KeyValue]] = {}
     for kv in versions:
@@ -113,8 +113,8 @@ class SnapshotEncoder:
     """Incremental form of `encode_snapshot`, which produces chunks. Created by Store.begin_snapshot.
 
     When `step` has returned False, the joined `chunks` are the snapshot. They are never joined here, because
-    allocating, filling and freeing a large block of memory is slow. The creator must not free anything that is visible
-    now before the last step.
+    allocating, filling and freeing a large block of memory is slow. Until the last step, the store must not free any
+    version that was visible when the encoder was created.
     """
 
     __slots__ = ("chunks", "size_bytes", "_buffer", "_index", "_history", "_revision", "_compacted_revision", "_work")
@@ -177,14 +177,14 @@ class SnapshotEncoder:
         return len(data)
 
     def _base_pairs(self) -> Iterator[KeyValue | None]:
-        """Yields the base pairs in key order, and None for a key without one."""
+        """Yields the base pairs in key order, and None for a key that has no base pair."""
         index, compacted_revision = self._index, self._compacted_revision
         key = b""
         while keys := index.keys_from(key, STRIDE):
             for key in keys:
                 kv = version_at(index.versions_of(key), compacted_revision)
                 yield kv if kv is not None and kv.mod_revision < compacted_revision else None
-            key += b"\0"  # the smallest key after it
+            key += b"\0"  # the smallest key after the last one visited
 
 
 class SnapshotDecoder:
@@ -304,7 +304,7 @@ class SnapshotDecoder:
         self.index.load(kvs)
         for kv in kvs:
             self.history.append_records(kv)
-        self._left_records -= max(len(kvs) - 1, 0)  # `step` counts one
+        self._left_records -= max(len(kvs) - 1, 0)  # `step` counts one more record
         return offset - begin
 
     def _read_record(self) -> KeyValue:

@@ -40,7 +40,7 @@ from kvcluster.mvcc.walk import HistoryWalk
 
 FIRST_REVISION: Final = 1
 COMPACT_RECORDS: Final = 500
-"""Number of records that one step of a compaction frees, or of a load reads: one or two milliseconds of work."""
+"""Number of records that one step frees (compaction) or reads (loading): one or two milliseconds of work."""
 NEVER_COMPACTED: Final = -1
 
 
@@ -119,7 +119,7 @@ class Store:
         return RangeResult(kvs, count, self.revision, more)
 
     def check_revision(self, revision: int) -> None:
-        """Raises CompactedError or FutureRevisionError if a read at `revision` (> 0) would."""
+        """Raises CompactedError or FutureRevisionError if `revision` (> 0) cannot be read."""
         if revision > self.revision:
             raise FutureRevisionError
         self._check_not_compacted(revision)
@@ -205,7 +205,7 @@ class Store:
         return self._compaction.step(self._index, self._history, self.compacted_revision, budget)
 
     def finish_compaction(self) -> None:
-        """Frees at once what `compact_step` would free in steps."""
+        """Runs the pending physical compaction to completion, unless a snapshot or a HistoryWalk delays it."""
         while not self._holds and not self._is_held and self.compact_step():
             pass
 
@@ -246,7 +246,7 @@ class Store:
     def begin_snapshot(self) -> SnapshotEncoder:
         """Starts a snapshot of the current state that is written in steps while the store is in use.
 
-        Delays physical compaction until `end_snapshot`. Raises RuntimeError while another one is being written.
+        Delays physical compaction until `end_snapshot`. Raises RuntimeError while another snapshot is being written.
         """
         if self._txn is not None:
             raise RuntimeError("a transaction is open")
@@ -288,7 +288,7 @@ class Store:
     def adopt(self, decoded: SnapshotDecoder) -> None:
         """Replaces the content by that of a finished decoder. `compact_step` frees the old content.
 
-        If a snapshot is being written it becomes useless; the caller must still end it.
+        A snapshot that is being written becomes useless, but the caller must still call `end_snapshot`.
         """
         if self._txn is not None:
             raise RuntimeError("a transaction is open")

@@ -79,10 +79,11 @@ class Txn:
     def range(
         self, key: bytes, range_end: bytes = b"", *, revision: int = 0, limit: int = 0, count_only: bool = False
     ) -> RangeResult:
-        """Reads like Store.range. The newest state includes changes of this transaction; a given revision does not.
+        """Reads like Store.range. Only a read of the newest state includes the changes of this transaction.
 
-        A given revision is compared with the state before the transaction. Raises CompactedError, FutureRevisionError. A negative
-        one means the newest, as in Store.range, but raises CompactedError once the store has been compacted (as in etcd).
+        An explicit `revision` must not be above the revision before the transaction. Raises CompactedError or
+        FutureRevisionError. A negative revision means the newest state, as in Store.range, but raises CompactedError
+        once the store has been compacted (as in etcd).
         """
         self._must_be_open()
         if revision > self._begin_revision:

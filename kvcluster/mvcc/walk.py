@@ -44,7 +44,7 @@ class HistoryWalk:
                     if kv is not None and kv.mod_revision < self.compacted_revision:
                         base.append((kv.mod_revision, key, kv))
                     yield None
-                key += b"\0"  # the smallest key after it
+                key += b"\0"  # the smallest key after the last one visited
             base.sort(key=lambda entry: entry[:2])
         previous, sub_revision = 0, 0
         for revision, _, kv in base:

@@ -44,7 +44,8 @@ async def send_hello(
 ) -> tuple[HelloResponse, bytes]:
     """Performs the dialer's side of the handshake. Returns the response and its payload.
 
-    Raises PeerAuthenticationError (a ValueError) without a valid proof, ValueError, IncompleteReadError.
+    Raises PeerAuthenticationError (a ValueError) if the peer sends no valid proof, ValueError for an invalid response,
+    and IncompleteReadError if the connection closes early.
     """
     writer.write(hello)
     response, _, payload = await _read_response(reader)

@@ -12,10 +12,10 @@ Deliver = Callable[[PeerMessage], object]
 
 
 class MemoryNetwork:
-    """An in-memory network. It delivers in order, in the next turn of the event loop, unless `links` injects a fault.
+    """An in-memory network. It delivers in order, in the next event loop iteration, unless `links` injects a fault.
 
-    Messages to a missing member are lost, even if it rejoins while they are in flight: it may have reverted to an
-    earlier state, and they would prove that it has lost data.
+    Messages to a missing member are lost, even if the member rejoins while they are in flight: it may have reverted to
+    an earlier state, and the old messages would make it conclude that it has lost data.
     """
 
     def __init__(self) -> None:

@@ -24,7 +24,7 @@ The dialer uses the newest protocol version that both sides support, and sends n
 versions means version 1. Rules for changes, which make rolling upgrades possible (docs/store.md):
 
 - The handshake never changes, except that a WELCOME may get more bytes at its end.
-- A new message that members can do without has a first byte of FIRST_OPTIONAL_KIND or more. Members skip unknown ones.
+- A new optional message has a first byte of FIRST_OPTIONAL_KIND or more. Members skip unknown optional messages.
 - Every other change raises `newest` of VERSIONS, and the dialer uses it only if the acceptor has that version.
 - A release still supports the newest version of the release before it.
 
@@ -78,7 +78,10 @@ class IncompatibleVersionError(ValueError):
 
 
 class Hello(NamedTuple):
-    """The handshake's greeting. With `is_meeting`, the sender's addresses follow, for a member that does not know it."""
+    """The first message of the handshake.
+
+    With `is_meeting` it is a MEET: the acceptor does not know the sender yet, so the sender's addresses follow.
+    """
 
     cluster_id: int
     sender: int

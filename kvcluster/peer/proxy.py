@@ -2,10 +2,10 @@
 
     python -m kvcluster.peer.proxy DIR
 
-    a member ──▶ the URL that another one advertises: the proxy ──▶ the URL that the other one listens on
+    a member ──▶ the proxy, at the peer's advertised URL ──▶ the peer's listen URL
 
 DIR/links.wanted.json has the settings (links.py). After changing it, send SIGHUP: the proxy renames it to links.json once
-the settings apply. It learns from the handshake (protocol.py) which member connects, so members must use a secret and no TLS.
+the settings apply. The proxy identifies the dialer from the handshake (protocol.py), so members must use a secret and no TLS.
 
 A cut link loses all messages, but stays connected, as when a cable is pulled; new connections are closed.
 

@@ -1,6 +1,6 @@
 """Peer transport over TCP, with bounded buffers. It may drop messages, and never blocks.
 
-Each member has one outgoing link to every other member. The link reconnects by itself, writes once per turn, and drops
+Each member has one outgoing link to every other member. The link reconnects by itself, batches its writes, and drops
 messages while it is down or has more than `max_buffer_bytes` unsent (Raft resends what matters). It never sends a
 message twice, because Raft cannot recognize a duplicate of a forwarded proposal. Incoming connections only receive.
 
@@ -69,7 +69,7 @@ log = logging.getLogger(__name__)
 PING_S = 5.0
 """Time between measurements of the round trip to another member."""
 MAX_LINKS = 64
-"""Limit on links. Further members get one only when the log or a snapshot contains them, not by a MEET."""
+"""Limit on links. Beyond it, a MEET creates no link; only members in the log or in a snapshot get a link."""
 MAX_UNAUTHENTICATED = 64
 """Limit on unauthenticated incoming connections. The oldest are closed, so that they cannot lock members out."""
 
@@ -143,7 +143,7 @@ class TcpPeerTransport:
         self.addresses = peers.get(member_id, ())
         """The addresses of this member."""
         self.sent_bytes: Counter[int] = Counter()
-        """Bytes by peer; the next counters are by peer too.
+        """Bytes sent, by peer id. The following counters are by peer id too.
 
         During the handshake the sender counts as member 0, as in etcd.
         """
@@ -169,13 +169,13 @@ class TcpPeerTransport:
             link.start()
 
     def set_peers(self, peers: Mapping[int, Addresses], removed: Iterable[int]) -> None:
-        """Updates the links after a change of members.
+        """Updates the links after a membership change.
 
         Removed members are rejected when they connect. Other members not in `peers` keep their links: this member may
-        still be reading the part of the log before they were added.
+        not yet have applied the entries that added them.
 
-        A new address is used for the next connection. The present one is kept: the member listens at the new address only
-        after its restart, and a leader that was cut off until then would lose its quorum.
+        A new address is used for the next connection. The current connection is kept: the member listens at the new
+        address only after its restart, and a leader that was cut off until then would lose its quorum.
         """
         self._removed = dict.fromkeys(removed)
         for id in [id for id in self._links if id in self._removed]:
@@ -255,8 +255,9 @@ class TcpPeerTransport:
     def on_unverified(self, member_id: int, error: PeerAuthenticationError | IncompatibleVersionError) -> None:
         """Handles a peer that failed to authenticate, or has an incompatible protocol version. This is logged once.
 
-        Another process may be using the port of a stopped member, so a member that was accepted before keeps running. A
-        starting member that cannot reach a quorum because of it has the wrong secret or version, and stops.
+        Another process may be using the port of a stopped member, so this member keeps running if any peer has accepted
+        it before. A starting member that cannot reach a quorum because of such failures has the wrong secret or
+        version, and stops.
         """
         if member_id not in self._unverified:
             log.warning("peer %x: %s", member_id, error)
@@ -450,7 +451,8 @@ class _Incoming(asyncio.Protocol):
         self._timer: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast(asyncio.Transport, transport)  # uvloop's are not instances of it
+        # uvloop's transports are not instances of asyncio.Transport
+        self._transport = cast(asyncio.Transport, transport)
         self._owner._incoming[self] = None
         unauthenticated = [incoming for incoming in self._owner._incoming if not incoming.sender]
         for oldest in unauthenticated[:-MAX_UNAUTHENTICATED]:
@@ -530,7 +532,7 @@ class _Incoming(asyncio.Protocol):
         elif owner.is_removed(hello.sender):
             self._reject(MemberRemovedError.message, is_proved=True)
         elif hello.sender == owner.member_id or not (hello.is_meeting or owner.has_peer(hello.sender)):
-            # Perhaps not known yet: it may have been added a moment ago. It will send a MEET.
+            # The sender may have been added a moment ago, unknown to this member. It will retry with a MEET.
             self._reject(f"member {hello.sender:x} is not in this cluster", is_final=False, is_proved=True)
         elif not owner.incarnations.matches(hello.sender, hello.incarnation):
             self._reject(lost_state_message(hello.sender), is_proved=True)
@@ -568,7 +570,7 @@ class _Incoming(asyncio.Protocol):
         self._transport.write(data)
 
     def _send_pong(self) -> None:
-        """Sends a PONG, unless the peer has stopped reading them."""
+        """Sends a PONG, unless the peer has stopped reading."""
         assert self._transport is not None
         if not self._transport.get_write_buffer_size():
             self._transport.write(PONG)

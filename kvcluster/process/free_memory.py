@@ -1,10 +1,11 @@
 """Returns free memory to the operating system with glibc's malloc_trim.
 
-The memory allocator of glibc keeps what was freed between blocks that are still in use. Without this module, a server that has
-dropped a gigabyte of old versions would need that gigabyte until it exits. Returning it takes 0.1 ms for each megabyte, and the
-process waits for that long. So a shrinking store returns its memory in steps.
+glibc's allocator keeps freed memory that lies between blocks still in use. Without this module, a server that has
+dropped a gigabyte of old versions would hold that gigabyte until it exits. Trimming blocks the process for 0.1 ms per
+megabyte, so a shrinking store returns its memory in steps.
 
-Python's own allocator, for blocks of up to 512 bytes, returns only megabytes in which nothing is in use. That is not tunable.
+Python's own allocator, for blocks of up to 512 bytes, returns only 1 MB arenas that are entirely free. That is not
+tunable.
 """
 
 from __future__ import annotations

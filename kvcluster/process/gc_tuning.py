@@ -1,19 +1,22 @@
 """Tunes Python's garbage collector to avoid long GC pauses in a server with millions of records.
 
-A collection visits every tracked object of its generation. Records are such objects, live for hours, and are never part of a
-reference cycle: reference counting frees them. Visiting them costs 50 ns each, so a full collection of a million keys pauses for
-100 ms or more.
+A collection visits every tracked object of its generation. The store's records are tracked objects that live for hours
+and are never part of a reference cycle: reference counting frees them. Visiting them costs 50 ns each, so a full
+collection of a million keys pauses for 100 ms or more.
 
-    young objects are collected often, the middle generation soon after     some ten thousand objects, some milliseconds
-    a collection that took longer than SLOW_COLLECTION_S found many live objects       gc.freeze(): they are never visited again
-    all others                                                              are collected as usual, and are few
+The young generation is therefore collected often, and the middle generation soon after, so that a collection visits
+tens of thousands of objects in a few milliseconds. A collection that takes longer than SLOW_COLLECTION_S has found many
+live objects; gc.freeze() then exempts them from all later collections. The few remaining objects are collected as
+usual.
 
-The price: a cycle that becomes garbage after it was frozen is not freed before the server stops. Only objects that exist while a
-store grows by some ten thousand records are frozen; a small server freezes nothing except what existed at its start. Connections,
-calls and watchers are short-lived and break their own cycles when they close (ServerConnection.break_cycles); a test checks it.
+The trade-off: a cycle that becomes garbage after it was frozen is not freed until the server stops. Objects are frozen
+only while a store grows by tens of thousands of records; a small server freezes only what existed at its start.
+Connections, calls and watchers are short-lived and break their own cycles when they close
+(ServerConnection.break_cycles); a test checks this.
 
-The collector belongs to the process, and freezing affects all of its objects. So only our own commands use this module, and
-embedded clusters with `tune_gc=True`. The last one that stops restores the thresholds and unfreezes everything.
+The collector belongs to the process, and freezing affects all of its objects. So only our own commands, and embedded
+clusters with `tune_gc=True`, use this module. The last GcTuner to stop restores the thresholds and unfreezes
+everything.
 """
 
 from __future__ import annotations
@@ -26,8 +29,8 @@ from typing import Any
 YOUNG = 10_000
 """Number of new objects, minus freed ones, between two collections of the young generation.
 
-Each collection also visits the objects of all requests that are being served, some thousand in a busy API server. With
-less than half of this number, that server spends a tenth of its time on collections.
+Each collection also visits the objects of all requests in flight, a few thousand in a busy API server. With a threshold
+below half of this value, such a server spends a tenth of its time on collections.
 """
 
 MAX_YOUNG_EMBEDDED = 160_000

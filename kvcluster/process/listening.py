@@ -129,8 +129,9 @@ def _is_pod(transport: asyncio.Transport) -> bool:
     with socket.socket(fileno=os.dup(transport.get_extra_info("socket").fileno())) as connection:
         (process,) = struct.unpack_from("i", connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
     try:
-        return bool(process) and _count_filters(process) > _count_filters(os.getpid())  # 0: in another container
-    except OSError:  # it has exited, and may have left the connection to a child
+        # the PID is 0 for a peer in another container
+        return bool(process) and _count_filters(process) > _count_filters(os.getpid())
+    except OSError:  # the peer has exited, and may have left the connection to a child
         return True
 
 

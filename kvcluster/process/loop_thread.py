@@ -30,7 +30,7 @@ Result = TypeVar("Result", covariant=True)
 
 
 class Service(Protocol):
-    """Runs in an event loop between `start` and `stop`."""
+    """An object that runs in an event loop between `start` and `stop`."""
 
     async def start(self) -> None: ...
 
@@ -94,7 +94,8 @@ class LoopThread:
             task.add_done_callback(functools.partial(_copy_outcome, outcome))
             outcome.add_done_callback(lambda _: None if task.done() else loop.call_soon_threadsafe(task.cancel))
 
-        # asyncio.run_coroutine_threadsafe takes a coroutine, which an interrupt (Ctrl-C) before the call would leave behind.
+        # asyncio.run_coroutine_threadsafe is not used: Ctrl-C just before that call would leave a coroutine that is
+        # never awaited.
         loop.call_soon_threadsafe(begin)
         return outcome
 
@@ -152,7 +153,7 @@ async def _cancel_other_tasks() -> None:
 
 
 class LoopCaller:
-    """Calls the methods of an object in the event loop of a thread, and waits for the results. `blocking` creates them."""
+    """Base class whose methods, created by `blocking`, call an object in a thread's event loop and wait for the result."""
 
     _thread: LoopThread
     _inner: Any
@@ -254,7 +255,7 @@ class AsyncFacade(SyncFacade[Any]):
 
 
 class Handle(LoopCaller):
-    """Blocking facade of an object in the loop, such as a rule or a node. Coroutines block too; `with` works."""
+    """A blocking facade for an object in the loop, such as a fault rule or a node. It also works with `with`."""
 
     def __init__(self, thread: LoopThread, inner: Any) -> None:
         self._thread = thread

@@ -22,13 +22,13 @@ Data = bytes | bytearray | memoryview
 
 
 class PacedTls(asyncio.Protocol):
-    """The protocol of a TLS transport, and the transport of the real protocol.
+    """An adapter that acts as the protocol of a TLS transport, and as the transport of the application's protocol.
 
     The queue has no limit of its own: as with any transport, the writer obeys `pause_writing` or checks
-    `get_write_buffer_size`. Transport methods that do not concern the queue are those of the TLS transport.
+    `get_write_buffer_size`. Transport methods that do not concern the queue are delegated to the TLS transport.
 
     Args:
-        build: Creates the real protocol.
+        build: Creates the application's protocol.
     """
 
     _transport: asyncio.Transport
@@ -45,7 +45,7 @@ class PacedTls(asyncio.Protocol):
     # ---- as the protocol of the TLS transport ----
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast(asyncio.Transport, transport)  # uvloop's are not instances of it
+        self._transport = cast(asyncio.Transport, transport)  # uvloop's transports are not subclasses of it
         self._transport.set_write_buffer_limits(high=CHUNK_BYTES)
         self._protocol.connection_made(cast(asyncio.Transport, self))
 
@@ -77,7 +77,7 @@ class PacedTls(asyncio.Protocol):
         protocol, self._protocol = self._protocol, asyncio.Protocol()  # breaks the reference cycle
         protocol.connection_lost(error)
 
-    # ---- as the transport of the real protocol ----
+    # ---- as the transport of the application's protocol ----
 
     def write(self, data: Data) -> None:
         if self._is_closing:

@@ -1,6 +1,6 @@
 """Private files and temporary directories for secrets, and the list of paths that are hidden from pods.
 
-Everything that writes secrets to a file does it here. The directories are removed even if their process was killed.
+All secrets are written to files through this module. The directories are removed even if their process was killed.
 
 Processes in pods have the permissions of this user, so nodes hide the listed paths from them. The list contains:
 
@@ -38,16 +38,15 @@ directories that users create, such as a data directory named kvcluster-data.
 TEMP_SUFFIX = ".kvcluster-draft"
 """The suffix of files that are still being written.
 
-No user would choose it, which matters because old ones are removed.
+No user would choose this suffix, which matters because abandoned files that have it are removed.
 """
 MIN_AGE_S = 5.0
-"""Younger files and directories are not removed: the process that creates one may not have locked it yet."""
+"""Younger files and directories are not removed, because their creator may not have locked them yet."""
 MISSING_PATH_TTL_S = 60.0
 """How long a path stays on the list although there is no such file: a cluster that is starting may write it later."""
 
 _LIST = "private"
-"""The directory with a symlink for each listed path. It is lost on reboot, so processes also add the paths they read.
-"""
+"""The directory with a symlink for each hidden path. A reboot clears it, so processes also add the paths they read."""
 
 
 def keep_private(path: str | Path) -> None:
@@ -68,7 +67,7 @@ def keep_private(path: str | Path) -> None:
 
 
 def private_paths() -> list[str]:
-    """Returns the hidden paths as absolute paths, without those inside other ones. Some may not exist."""
+    """Returns the hidden paths as absolute paths, omitting those inside another hidden path. Some may not exist."""
     directory = _temporary_dir()
     found = [str(directory)]
     for entry in os.scandir(directory / _LIST) if (directory / _LIST).exists() else ():
@@ -173,9 +172,9 @@ def _release_dir(path: str, lock: int | None) -> None:
 def remove_dir(path: str | Path) -> bool:
     """Removes a directory that may contain files of other processes, such as pods. Returns whether all of it is gone.
 
-    Mounts in it are unmounted, so that their contents stay. If that is impossible, nothing is removed. Pods may have
-    made directories read-only, and put symlinks to the user's files in them. The permissions of those files do not
-    change, as they did with `tempfile.TemporaryDirectory` before Python 3.11.8 and 3.12.1.
+    Mounts inside it are unmounted first, so that their contents are not deleted. If that fails, nothing is removed.
+    Pods may have made directories read-only, and put symlinks to the user's files in them. The permissions of those
+    files are left unchanged, whereas `tempfile.TemporaryDirectory` changed them before Python 3.11.8 and 3.12.1.
     """
     mounts = _find_mounts(os.path.realpath(path))
     if mounts and subprocess.run(["umount", "--lazy", *mounts[::-1]], capture_output=True).returncode:

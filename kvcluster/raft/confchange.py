@@ -1,8 +1,8 @@
 """Configuration changes, one member at a time (Raft thesis 4.1).
 
 The initial voters come from the storage, or from a snapshot. A change is an entry of type CONF_CHANGE.
-A leader has at most one in progress, and each changes one member, so that any quorum of the old configuration overlaps
-any quorum of the new one. It takes effect when it is applied: the caller then calls `RawNode.apply_conf_change` with
+A leader has at most one change in progress, and each affects one member, so that any quorum of the old configuration overlaps
+any quorum of the new one. A change takes effect when it is applied: the caller then calls `RawNode.apply_conf_change` with
 the new configuration.
 
 Upstream: the package confchange.

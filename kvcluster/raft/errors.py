@@ -17,7 +17,7 @@ class ProposalDropped(RaftError):
 
 
 class StepRejected(RaftError):
-    """No correct member would send the received message to this one. The error message says why."""
+    """No correct member would send the received message to this member. The error message says why."""
 
 
 class LogLost(StepRejected):

@@ -58,7 +58,8 @@ def handle_append(raft: Raft, m: Message) -> None:
     """Appends the entries if they match this log; otherwise rejects them with a hint where the logs may match."""
     log = raft.log
     if m.index < log.committed:
-        # An outdated append. Everything committed matches, and reaches further than this append.
+        # An outdated append. The committed entries match the leader's log, and reach beyond the append's previous
+        # index.
         follow(raft, m.sender)
         raft.send(APP_RESP, m.sender, index=log.committed)
         return

@@ -5,7 +5,7 @@
                     reported applied     a quorum
 
 Conflicts between logs are resolved in follower.py and leader.py, and replication.py decides what is committed. Committed entries
-are never replaced; an append that tries to raises RuntimeError, because it means that one term had two leaders.
+are never replaced; an append that would replace one raises RuntimeError, because it means that one term had two leaders.
 
 Upstream: log.go.
 """
@@ -69,9 +69,9 @@ class RaftLog:
             return False
 
     def contradicts(self, index: int, term: int) -> bool:
-        """Returns whether a log with that entry differs from this one at or before `index`, which is committed here.
+        """Returns whether a log with the entry (index, term) conflicts with this log, in which `index` is committed.
 
-        If the entry is compacted, only a term above that of the last compacted entry shows it.
+        If `index` is compacted, a conflict is detected only if `term` is above the term of the last compacted entry.
         """
         try:
             return self.term(index) != term
@@ -94,7 +94,7 @@ class RaftLog:
     def find_conflict_by_term(self, index: int, term: int) -> tuple[int, int]:
         """Returns the newest (index, term) at or below `index` whose term is at most `term`. Later entries cannot match.
 
-        The rejection of an append contains it, so that the leader skips a whole term per round trip instead of one entry
+        The rejection of an append carries this hint, so that the leader skips a whole term per round trip instead of one entry
         (Raft 5.3). The term is 0 if it is not known: compacted, or index 0.
         """
         while index > 0:
@@ -151,7 +151,7 @@ class RaftLog:
         return True
 
     def commit_to(self, index: int) -> None:
-        """Advances `committed`, never lowers it. Raises RuntimeError above the last entry: entries have been lost."""
+        """Advances `committed`, never lowers it. Raises RuntimeError above the last entry, which means data loss."""
         if index > self.committed:
             if index > self.last_index():
                 raise RuntimeError(f"commit {index} is above the last entry {self.last_index()}: was the log lost?")

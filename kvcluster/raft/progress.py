@@ -6,7 +6,7 @@
       │ or acknowledged              SNAPSHOT ◀── (from either) the entries it needs are compacted
       └───────────────────────────────┘
 
-PROBE: it is unknown where its log differs from the leader's. One append is sent at a time, the next after an append or heartbeat
+PROBE: the follower's last matching index is unknown. One append is sent at a time, the next after an append or heartbeat
 response. REPLICATE: the logs match. Appends are sent without waiting for responses (pipelining), and `next` advances when they
 are sent. SNAPSHOT: nothing is sent until the snapshot has arrived or has timed out.
 
@@ -51,10 +51,10 @@ class Progress:
         self.match = match
         self.next = next
         self.state = PROBE
-        self.sent_commit = 0  # the newest commit index that was sent to it in an append
+        self.sent_commit = 0  # the newest commit index that was sent to the member in an append
         self.pending_snapshot = 0  # SNAPSHOT: the index of the snapshot that was sent
-        self.snapshot_ticks = 0  # SNAPSHOT: ticks since then
-        self.recent_active = False  # whether it has responded since the last check of the quorum
+        self.snapshot_ticks = 0  # SNAPSHOT: ticks since the snapshot was sent
+        self.recent_active = False  # whether the member has responded since the last quorum check
         self.probe_sent = False  # PROBE: whether an append is unacknowledged
         self.inflights = Inflights(max_inflight_messages)
 
@@ -114,9 +114,10 @@ class Progress:
         return True
 
     def try_decrease(self, rejected: int, match_hint: int) -> bool:
-        """Lowers `next` after the member rejected an append after `rejected`. Its log may match up to `match_hint`.
+        """Lowers `next` after a rejected append whose previous index was `rejected`.
 
-        Returns False for an outdated rejection: the network may duplicate, delay and reorder messages.
+        The member's log may match up to `match_hint`. Returns False for an outdated rejection: the network may
+        duplicate, delay and reorder messages.
         """
         if self.state is REPLICATE:
             if rejected <= self.match:

@@ -1,6 +1,6 @@
 """RawNode: the single-threaded interface of one Raft member, without I/O or clock. Upstream: rawnode.go.
 
-How to use it: call the inputs (tick, step, propose, …) in any order. After a turn of inputs:
+How to use it: call the inputs (tick, step, propose, …) in any order. After each batch of inputs (a turn):
 
     while node.has_ready():
         ready = node.ready()
@@ -13,7 +13,7 @@ How to use it: call the inputs (tick, step, propose, …) in any order. After a 
 
 Persist before sending and before applying: a message may say "I have this entry" or "I voted", and a Ready may contain the same
 entry both to persist and as committed (a single voter commits when it appends; a follower may learn both from one append). Inputs
-are allowed between `ready` and `advance` (while waiting for a disk), another `ready` is not.
+are allowed between `ready` and `advance` (while waiting for a disk), but another `ready` is not.
 
 If the network duplicates a PROP, the proposal is appended twice: proposals have no identity here.
 

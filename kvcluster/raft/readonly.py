@@ -2,8 +2,8 @@
 
 A batch of reads joins the newest round, with the commit index of that moment. Heartbeats carry the round's number. A member that
 acknowledges round n still followed this leader after every round <= n had begun, so acknowledgements are cumulative, and
-quorum.committed_index computes the confirmed round like the commit index of the log. Contexts are never sent, so two members may
-use the same ones.
+quorum.committed_index computes the confirmed round like the commit index of the log. Read contexts are not sent, so members may
+use the same context.
 
 Rounds end with the leader's term: step.py drops responses from an older term.
 """
@@ -18,7 +18,7 @@ from kvcluster.raft.quorum import committed_index
 
 
 class PendingRead(NamedTuple):
-    """A batch that waits for its round. `index` is the response to `context` of member `requester`."""
+    """A batch of reads that waits for its heartbeat round. `index` is the read index for `context` of `requester`."""
 
     round: int
     index: int  # type: ignore[assignment]  # Raft's term; shadows tuple.index

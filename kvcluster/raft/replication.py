@@ -1,7 +1,7 @@
-"""Replicates a leader's log to the other members and commits entries. The Raft must be in the role LEADER.
+"""Replicates a leader's log to the other members and commits entries. All functions require the role LEADER.
 
-Appends are sent once per turn: whatever makes one possible (a proposal, an acknowledgement, a commit) sets `append_due`, and
-taking a Ready calls `flush`. So a turn with a hundred proposals and four acknowledgements sends one message per member, with
+Appends are batched: each event that calls for an append (a proposal, an acknowledgement, a commit) sets `append_due`, and
+taking a Ready calls `flush`. So a hundred proposals and four acknowledgements result in one message per member, with
 entries and commit index.
 
 Upstream: sendAppend and maybeCommit in raft.go.
@@ -18,7 +18,7 @@ from kvcluster.raft.types import APP, HEARTBEAT, SNAP, TIMEOUT_NOW, EntryType, M
 
 
 def append_data(raft: Raft, datas: Sequence[bytes], type: int = EntryType.NORMAL) -> None:
-    """Appends one entry for each of `datas` to the leader's own log, and counts them as stored by itself.
+    """Appends one entry for each of `datas` to the leader's own log, and advances the leader's match index.
 
     A single voter commits them here. They are returned in the same Ready for persisting, and the caller applies them after that.
     Raises ProposalDropped if the limit of uncommitted data is reached.
@@ -41,7 +41,7 @@ def append_data(raft: Raft, datas: Sequence[bytes], type: int = EntryType.NORMAL
 
 
 def flush(raft: Raft) -> None:
-    """Adds the heartbeats and appends of this turn to the outbox."""
+    """Adds the pending heartbeats and appends to the outbox."""
     if raft.heartbeat_due:
         raft.heartbeat_due = False
         _broadcast_heartbeat(raft)
@@ -66,7 +66,7 @@ def try_send_append(raft: Raft, id: int, progress: Progress, *, probe: bool = Fa
     """Sends what `id` needs next: an append, or a snapshot if the next entry is compacted.
 
     Returns False if there is nothing to send or sending is paused. With `probe`, a member in REPLICATE gets an append in any case
-    (without entries if the window is full): its rejection shows whether earlier ones were lost.
+    (without entries if the window is full): a rejection shows that earlier appends were lost.
     """
     is_replicating = progress.state is REPLICATE
     if progress.is_paused and not (probe and is_replicating):

@@ -130,7 +130,7 @@ def _validate(raft: Raft, m: Message) -> None:
 
 
 def _check_committed(raft: Raft, m: Message) -> None:
-    """Raises LogLost if an append contradicts a committed entry. Every leader has all of those (Raft 5.4.3)."""
+    """Raises LogLost if an append contradicts a committed entry. A leader has all committed entries (Raft 5.4.3)."""
     log = raft.log
     index = min(m.index + len(m.entries), log.committed)
     term = m.entries[index - m.index - 1].term if index > m.index else m.log_term
@@ -164,7 +164,7 @@ def _respond_to_old_term(raft: Raft, m: Message) -> None:
 def _respond_to_vote(raft: Raft, m: Message) -> None:
     """Grants one vote per term, and only to a member whose log is at least as up to date (Raft 5.4.1).
 
-    The response to a granted pre-vote has the requested term, all others this member's own.
+    The response to a granted pre-vote has the requested term. All other responses have this member's term.
     """
     is_pre_vote = m.type is PRE_VOTE
     can_vote = (

@@ -31,7 +31,7 @@ class LogStorage(Protocol):
 
     @property
     def wants_snapshot(self) -> bool:
-        """Whether a snapshot was requested that does not exist."""
+        """Whether Raft has requested a snapshot and none exists yet."""
 
     def initial_state(self) -> tuple[HardState, ConfState]:
         """Returns the persisted hard state and configuration that the node starts with."""
@@ -71,7 +71,7 @@ class LogStorage(Protocol):
         """
 
     def append(self, entries: Sequence[Entry]) -> None:
-        """Adds entries, and replaces existing ones from the first one's index on.
+        """Adds entries, and replaces existing entries from the index of the first new entry on.
 
         Raises:
             ValueError: The entries would leave a gap.

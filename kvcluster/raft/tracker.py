@@ -40,7 +40,7 @@ class Tracker:
             self.progress[id] = Progress(match, last_index + 1, limit)
 
     def committed(self) -> int:
-        """Returns the newest index that a quorum has."""
+        """Returns the highest index that is replicated on a quorum."""
         progress = self.progress
         return committed_index(self.voters, {id: progress[id].match for id in self.voters})
 

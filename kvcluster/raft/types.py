@@ -1,6 +1,6 @@
 """The data types of Raft: entries, messages and states, as named tuples. Upstream: raftpb.
 
-Members in the same process may share a message, and a network may send it twice: never change one.
+Members in the same process may share a message, and a network may send it twice: never modify a message.
 
 Which message uses which field (to, sender and term are always filled; term is 0 in PROP, TRANSFER_LEADER):
 
@@ -79,7 +79,7 @@ class Role(IntEnum):
     LEADER = 3
 
 
-# Python 3.11 reads MessageType.APP ten times slower than APP, and every message needs many of them.
+# Python 3.11 reads MessageType.APP ten times slower than APP, and handling a message takes many such reads.
 (PROP, APP, APP_RESP, PRE_VOTE, PRE_VOTE_RESP, VOTE, VOTE_RESP, HEARTBEAT, HEARTBEAT_RESP, SNAP, READ_INDEX, READ_INDEX_RESP,
  TRANSFER_LEADER, TIMEOUT_NOW) = MessageType  # fmt: skip
 FOLLOWER, PRE_CANDIDATE, CANDIDATE, LEADER = Role
@@ -158,7 +158,7 @@ class Message(NamedTuple):
 
 
 new_tuple = tuple.__new__
-"""Creates a named tuple from its class and all its fields, in a third of the time: Entry(...) runs a Python function."""
+"""A fast constructor that takes a named tuple's class and fields. Entry(...) runs Python code, and takes 3x as long."""
 
 
 def build_entries(term: int, first_index: int, datas: Sequence[bytes], type: int = 0) -> list[Entry]:

@@ -1,6 +1,6 @@
 """The entries and the snapshot that are not persisted yet. Upstream: log_unstable.go.
 
-    storage:   … 5 6 7 8            (8 may be about to be replaced: the unstable entry counts)
+    storage:   … 5 6 7 8            (8 may be about to be replaced: the unstable entry takes precedence)
     unstable:          8'9'10'      offset = 8
 
 The caller gets these entries in a Ready, and reports them persisted with `advance`. In between, more may have been added, or a
@@ -25,7 +25,7 @@ class Unstable:
         self.snapshot: Snapshot | None = None
 
     def append(self, entries: Sequence[Entry]) -> None:
-        """Adds `entries`, and replaces everything from the first one's index on. There must be no gap."""
+        """Adds `entries`, and replaces everything from the index of the first new entry on. There must be no gap."""
         position = entries[0][1] - self.offset
         count = len(self.entries)
         if position == count:
@@ -38,7 +38,7 @@ class Unstable:
             self.entries.extend(entries)
 
     def stable_to(self, index: int, term: int) -> None:
-        """Marks the entries up to `index` as persisted, if the one there still has that term."""
+        """Marks the entries up to `index` as persisted, if the entry at `index` still has that term."""
         position = index - self.offset
         entries = self.entries
         if not 0 <= position < len(entries) or entries[position][0] != term:

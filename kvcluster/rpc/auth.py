@@ -110,7 +110,8 @@ class AuthService:
             else:
                 self._password_queue.run(call, lambda: hash_password(password, self._bcrypt_cost), propose)
 
-        # Checked before hashing too, and not only when the change is applied: only administrators may cause that work.
+        # Checked before hashing, and not only when the change is applied, so that only administrators can trigger
+        # bcrypt.
         self._authorizer.check(call, self._auth.check_admin, start_hashing)
 
     # ---- tokens ----
@@ -124,7 +125,8 @@ class AuthService:
                 raise error
             hashed = self._auth.password_hash(request.name)
         except AuthFailedError:
-            # There is no such user. The response must take as long as for a wrong password, against user enumeration.
+            # There is no such user. To prevent user enumeration, the response must take as long as for a wrong
+            # password.
             hashed = dummy_hash(self._bcrypt_cost)
         except EtcdError as rejection:
             call.fail(*status_of(rejection))

@@ -23,7 +23,7 @@ from kvcluster.rpc.tokens import Tokens
 from kvcluster.wire import ServiceCall
 
 GATEWAY_METADATA_KEY: Final = "grpcgateway-accept"
-"""Metadata of calls from the JSON gateway. In etcd they show the gateway's certificate, not that of the client."""
+"""Metadata key that marks JSON gateway calls. In etcd such calls carry the gateway's certificate, not the client's."""
 
 
 def token_of(call: ServiceCall) -> str | None:
@@ -111,7 +111,7 @@ class RpcAuthorizer:
             call.fail(*status_of(applied.error))
 
     def check(self, call: ServiceCall, check: Callable[[AuthInfo], None], then: Callable[[], object]) -> None:
-        """Calls then() if `check` accepts the user, or without authentication; otherwise the call fails with its error."""
+        """Calls then() if `check` accepts the user or authentication is disabled. Otherwise fails the call."""
         if not self.auth.is_enabled:
             then()
             return

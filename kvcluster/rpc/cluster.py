@@ -76,7 +76,7 @@ class ClusterService:
         )
 
     def _names(self) -> dict[int, str]:
-        """Returns the names by id. A member that has not started, and does not count as started, has an empty one."""
+        """Returns the member names by id. With strict checks, a member that has not started has an empty name."""
         unnamed = "" if self._is_strict else "not started"
         return {record.id: record.name or unnamed for record in self._member.members()}
 
@@ -127,7 +127,7 @@ class ClusterService:
         )
 
     def member_promote(self, call: ServiceCall, request: pb.MemberPromoteRequest) -> None:
-        """Promotes a learner, after querying the leader whether it has caught up."""
+        """Promotes a learner, after asking the leader whether the learner has caught up."""
         member = self._member
 
         def on_result(result: LeaseResponse | EtcdError) -> None:

@@ -1,4 +1,4 @@
-"""Decodes requests; a malformed one fails the call with the error that grpc-go returns.
+"""Decodes requests; a malformed request fails the call with the error that grpc-go returns.
 
 Upstream: server/etcdserver/api/v3rpc/codec.go and interceptor.go.
 """

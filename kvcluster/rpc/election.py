@@ -30,7 +30,7 @@ def _if_still_candidate(leader: pb.LeaderKey, op: pb.RequestOp) -> pb.TxnRequest
 
 
 class ElectionService:
-    """The RPCs of the service, as recipes (recipe.py). `observe` serves a stream, the others unary calls."""
+    """The Election RPCs, as coroutines that recipe.py runs. `observe` serves a stream; the others serve unary calls."""
 
     __slots__ = ("_member",)
 

@@ -1,4 +1,4 @@
-"""Fair queuing of expensive requests: a work budget per event loop turn, shared fairly between clients.
+"""Fair queuing of expensive requests: a work budget per event loop iteration (turn), shared between clients.
 
 A request of fifty bytes may read the whole store, and one packet may contain a thousand of them. So requests that may be large
 run here:
@@ -8,8 +8,8 @@ run here:
 
 Work is counted in bytes and keys, never in time. The next client served is the one with the lowest total cost after its next
 request (fair queuing), so a small request overtakes the large ones of all other clients. Every AGING_TURNS turns, the
-one that has waited longest is served first, so that new clients with small requests cannot starve it. A single request is never
-divided: a turn takes as long as the budget and its largest request.
+client that has waited longest is served first, so that new clients with small requests cannot starve it. A request is never
+split, so a turn can exceed its budget by the cost of one request.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ Cost = Callable[[], int]
 
 
 class FairQueue:
-    """The queue of one member. `call.peer` identifies the client: each connection counts as one."""
+    """The fair queue of one member. `call.peer` identifies the client: each connection counts as one client."""
 
     __slots__ = ("left", "_is_due", "_limit", "_member", "_number", "_order", "_spent", "_start", "_turns", "_waiting")
 

@@ -28,7 +28,7 @@ def check(call: ServiceCall, payload: bytes) -> None:
 
 
 class WatchHealth:
-    """The stream of Health.Watch. It sends the status once, which does not change while the stream is open."""
+    """The stream of Health.Watch. The status never changes while the stream is open, so it is sent once."""
 
     def __init__(self, call: ServiceCall) -> None:
         self._call = call

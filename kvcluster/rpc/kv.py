@@ -1,7 +1,7 @@
 """The KV service: Range, Put, DeleteRange, Txn, Compact.
 
 A response consists of the member's header for the revision and the body that kvcluster.apply encoded. Writes go through
-the log; reads wait for a read barrier, unless the client requests a serializable one.
+the log; reads wait for a read barrier, unless the client requests a serializable read.
 
 Upstream: server/etcdserver/api/v3rpc/key.go.
 """
@@ -42,7 +42,7 @@ from kvcluster.timing.histogram import READ_BUCKETS_S, Histogram
 from kvcluster.wire import ServiceCall
 
 SMALL_BYTES: Final = 4096
-"""Responses up to this size count as free."""
+"""Responses up to this size are not charged to the fair queue."""
 
 
 class KvService:
@@ -74,7 +74,7 @@ class KvService:
     def _propose(self, call: ServiceCall, op: int, payload: bytes, request: Any) -> None:
         if self._auth.is_enabled:
             self._authorizer.propose(call, op, payload, partial(self._respond, call), request)
-        else:  # as the authorizer does, with one call fewer
+        else:  # inlined from RpcAuthorizer.propose, to save a call
             self._member.propose(op, payload, partial(self._respond, call), request)
 
     def put(self, call: ServiceCall, payload: bytes) -> None:
@@ -93,7 +93,7 @@ class KvService:
             return
         if self._auth.is_enabled:
             self._propose(call, ops.PUT, payload, request)
-        else:  # as the authorizer does, with one call fewer
+        else:  # inlined from RpcAuthorizer.propose, to save a call
             self._member.propose(ops.PUT, payload, partial(self._respond, call), request)
 
     def delete_range(self, call: ServiceCall, payload: bytes) -> None:
@@ -174,7 +174,8 @@ class KvService:
     ) -> None:
         """Runs a read.
 
-        `respond` reads and replies, `check` authorizes at the time of the read, and `cost` estimates a large one.
+        `respond` reads and replies, `check` authorizes at the time of the read, and `cost` estimates the cost of a
+        large read for the fair queue.
         """
         if check is not None:
             respond = partial(self._authorizer.check, call, check, respond)
@@ -186,7 +187,7 @@ class KvService:
     def _begin_read(
         self, call: ServiceCall, respond: Callable[[], object], cost: Callable[[], int] | None, error: EtcdError | None
     ) -> None:
-        """Responds now, or when it is this client's turn. `error` is that of the read barrier."""
+        """Responds now, or when the fair queue serves this client. `error` is the read barrier's error, if any."""
         if error is not None:
             call.fail(*status_of(error))
         elif cost is not None or self._fair_queue.left <= 0:

@@ -30,7 +30,7 @@ class LeaseService:
         self._require_leader_streams: dict[KeepAliveStream, None] = {}
 
     def grant(self, call: ServiceCall, payload: bytes) -> None:
-        """Grants a lease. For ID 0 it chooses an id before proposing, so that all members apply the same one."""
+        """Grants a lease. For ID 0 it chooses an id before proposing, so that all members apply the same id."""
         request = decode_unary(pb.LeaseGrantRequest.FromString, payload, call, self._member)
         if request is None:
             return
@@ -125,7 +125,7 @@ class KeepAliveStream:
     def __init__(
         self, call: ServiceCall, member: Member, authorizer: RpcAuthorizer, group: dict[KeepAliveStream, None]
     ) -> None:
-        """Creates the stream. `group` holds the streams that require a leader; this one removes itself when it closes."""
+        """Creates the stream. `group` holds the streams that require a leader; a stream leaves it when it closes."""
         self._call = call
         self._member = member
         self._authorizer = authorizer

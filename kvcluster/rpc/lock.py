@@ -1,7 +1,7 @@
 """The Lock service: the mutex of clientv3/concurrency, run server-side (upstream: server/etcdserver/api/v3lock).
 
 A client that wants the lock puts its own key, name/lease in hexadecimal, and holds the lock when no older key with that name
-exists. So clients queue in the order of create revisions, and each waits for the previous one.
+exists. So clients queue in the order of create revisions, and each waits for its predecessor.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ def create_if_missing(key: bytes, value: bytes, lease: int) -> pb.TxnRequest:
 
 
 class LockService:
-    """The RPCs of the service, as recipes (recipe.py)."""
+    """The Lock RPCs, as coroutines that recipe.py runs."""
 
     __slots__ = ("_member",)
 
@@ -49,7 +49,7 @@ class LockService:
         self._member = member
 
     async def lock(self, session: RecipeSession, request: pb.LockRequest) -> None:
-        """Replies when the client holds the lock. The returned key exists as long as its lease, and proves that it is held."""
+        """Replies when the client holds the lock. The returned key proves ownership, and exists as long as its lease."""
         await session.use_lease(request.lease)
         key = own_key(request.name, session.lease)
         prefix, end = prefix_of(request.name)

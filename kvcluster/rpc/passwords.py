@@ -24,7 +24,7 @@ DEFAULT_COST: Final = 10
 """etcd's --bcrypt-cost: 2**10 rounds, about 50 ms of CPU time."""
 
 MAX_PASSWORD_BYTES: Final = 72
-"""Maximum password length. bcrypt ignores the rest of a longer one."""
+"""Maximum password length. bcrypt ignores the bytes beyond it."""
 
 MAX_CONCURRENT: Final = 2
 """Number of threads that hash or compare."""

@@ -1,9 +1,9 @@
-"""The storage quota (--quota-backend-bytes): rejects writes that exceed it or the disk, and raises NOSPACE.
+"""The storage quota (--quota-backend-bytes): rejects writes if the quota or disk is full, and raises NOSPACE.
 
-As in etcd each member checks this before a request enters the log, so requests in flight may exceed the limit slightly.
-Requests through members with a higher limit or none activate the alarm once they are applied. The alarm stays active
-until an administrator disarms it, unless a full disk has raised it (server/disk_writer.py). Costs are etcd's: the most
-that an entry may add.
+As in etcd, each member checks the quota before a request enters the log, so requests in flight may exceed the limit
+slightly. Writes through members with a higher limit, or without a limit, activate the alarm once they are applied here.
+The alarm stays active until an administrator disarms it, unless a full disk has raised it (server/disk_writer.py). As
+in etcd, the cost of a request is the maximum number of bytes that it may add.
 
 Upstream: server/storage/quota.go.
 """

@@ -3,7 +3,7 @@
     barrier ─▶ pin the revision ─▶ chunk, chunk, …  until the client's buffer is full ─▶ header, more, count ─▶ end
 
 The first chunk has FIRST_KEYS keys; later ones grow or shrink towards half of the largest request size. If the revision is
-compacted before the end, the stream fails with that error.
+compacted before the end, the stream fails with CompactedError.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ MAX_KEYS: Final = 10_000
 
 
 class RangeStream:
-    """One stream (wire's StreamHandler)."""
+    """The handler of one RangeStream call (implements ServerStreamHandler)."""
 
     def __init__(self, call: ServiceCall, member: Member, authorizer: RpcAuthorizer, fair_queue: FairQueue) -> None:
         self._call = call

@@ -30,7 +30,7 @@ SESSION_TTL_S: Final = 60
 """TTL of the lease that is granted if the client gives none (default of etcd's clientv3/concurrency)."""
 
 MAX_BUFFERED: Final = 100
-"""Maximum number of deliveries that a recipe has not read yet; the hub keeps the rest."""
+"""Maximum number of event batches that a recipe has not read yet. The watch hub holds back further events."""
 
 Outcome = Callable[[Any, Exception | None], None]
 
@@ -195,7 +195,7 @@ class RecipeSession:
     def _auth_info(self) -> AuthInfo | None:
         """Returns the user for the next step, or None without authentication.
 
-        A recipe may wait for hours. It must survive unrelated permission changes, while relevant ones apply to it.
+        A recipe may wait for hours. Each step uses the current permissions, so unrelated auth changes do not fail it.
         """
         auth = self.member.auth
         if not auth.is_enabled:
@@ -283,7 +283,7 @@ class RecipeSession:
         return RecipeStep(start)
 
     async def use_lease(self, lease: int) -> None:
-        """Keeps the lease alive until the call completes. For 0 it grants a new one with SESSION_TTL_S."""
+        """Keeps the lease alive until the call completes. If `lease` is 0, grants a new lease with SESSION_TTL_S."""
         if not lease:
             lease = self.member.new_lease_id()
             request = pb.LeaseGrantRequest(ID=lease, TTL=SESSION_TTL_S)
@@ -291,9 +291,9 @@ class RecipeSession:
         self.lease = lease
 
     async def wait_deleted(self, prefix: bytes, prefix_end: bytes, max_create_revision: int) -> None:
-        """Waits until no key with the prefix has a create revision up to the given one.
+        """Waits until no key with the prefix has a create revision up to `max_create_revision`.
 
-        Watches only the newest of them, so that a deletion wakes only the next one in the queue.
+        Watches only the newest such key, so that a deletion wakes only the next waiter in the queue.
         """
         newest = pb.RangeRequest(
             key=prefix, range_end=prefix_end, max_create_revision=max_create_revision, limit=1,

@@ -47,7 +47,7 @@ def _services() -> list[str]:
 
 
 class ReflectionStream:
-    """Sends one response per request, even for invalid ones. The files that a file imports are sent only once per stream."""
+    """Sends one response per request, even for unknown names. Imported files are sent only once per stream."""
 
     def __init__(self, call: ServiceCall) -> None:
         self._call = call

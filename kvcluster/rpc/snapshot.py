@@ -2,7 +2,7 @@
 
     request ─▶ the member builds the file in the background ─▶ pieces, until the client's buffer is full ─▶ checksum ─▶ end
 
-The pieces have no header; each contains the number of remaining bytes and the storage version, as the file does.
+The pieces have no header; each contains the number of remaining bytes and the file's storage version.
 
 Upstream: server/etcdserver/api/v3rpc/maintenance.go.
 """
@@ -25,7 +25,7 @@ STEP_ITEMS: Final = 1000
 
 
 class SnapshotStream:
-    """One stream (wire's StreamHandler)."""
+    """The handler of one Snapshot call (implements ServerStreamHandler)."""
 
     def __init__(self, call: ServiceCall, member: Member, authorizer: RpcAuthorizer) -> None:
         self._call = call

@@ -1,7 +1,7 @@
 """Auth tokens for --auth-token: simple and JWT.
 
     simple   16 letters, a dot, a number. The letters are replicated, and expire on a member that has not seen them for
-             --auth-token-ttl. The number is the log index that a member must have applied to have them.
+             --auth-token-ttl. The number is the log index that a member must have applied to know the token.
     jwt      signed claims: username, revision, exp. Nothing is replicated; every member has the public key.
 
 `find` returns an AuthInfo, or None for an invalid token.

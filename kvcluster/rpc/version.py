@@ -1,6 +1,6 @@
 """The etcd version that this server reports.
 
-Clients enable features by version, so it must not promise missing ones. 3.5.13 and later promise watch progress
+Clients enable features by version, so it must not imply missing features. 3.5.13 and later promise watch progress
 requests (kube-apiserver checks this), and 3.6 the new fields of Status. 3.7 would promise different responses
 (keys_only without leases); its RangeStream is served anyway.
 

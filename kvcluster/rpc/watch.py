@@ -6,7 +6,7 @@
 
 An event response consists of header bytes, watch-id bytes, and the event bytes that all watchers share. A stream with more than
 HIGH_WATER_BYTES in its buffer accepts no events: its watchers become unsynced in the hub, and are resumed when the buffer drains.
-So a slow client costs its own buffer and a number per watcher. A client that sends requests without reading the responses loses
+So a slow client costs its buffer and one revision per watcher. A client that sends requests without reading the responses loses
 its stream after MAX_UNREAD_RESPONSES.
 
 A progress notification is a response without events: everything up to its revision has been delivered. It goes through the same
@@ -128,7 +128,7 @@ class WatchService:
 
 
 class ServerWatchStream:
-    """One stream: wire's StreamHandler, and an EventReceiver of the hub."""
+    """One Watch stream. It implements ServerStreamHandler, and the watch hub's EventReceiver."""
 
     def __init__(self, call: ServiceCall, service: WatchService) -> None:
         self._call = call
@@ -160,7 +160,7 @@ class ServerWatchStream:
                 self._progress()
 
     def _create(self, request: pb.WatchCreateRequest) -> None:
-        """Creates a watcher. A rejected one does not use up an id."""
+        """Creates a watcher. A rejected request does not use up an id."""
         authorizer = self._service.authorizer
         user = ""
         if authorizer.auth.is_enabled:
@@ -274,7 +274,7 @@ class ServerWatchStream:
         return True
 
     def _send_fragments(self, watcher: StreamWatcher, revision: int, events: bytes) -> None:
-        """Sends the fragments without anything in between, because clients join consecutive ones."""
+        """Sends the fragments without anything in between, because clients join consecutive fragments."""
         header = self._member.header(revision)
         fragments = split_events(events, self._service.max_response_bytes)
         for fragment in fragments[:-1]:

@@ -33,7 +33,7 @@ from kvcluster.process.user_files import read_file
 CA_DAYS = 3650
 LEAF_DAYS = 365
 BACKDATE = datetime.timedelta(minutes=5)
-"""Certificates are already valid this long before they are created, because the clocks of clients and servers differ."""
+"""How long certificates are backdated, to tolerate clock skew between clients and servers."""
 
 _PrivateKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
 _PEM = serialization.Encoding.PEM
@@ -245,8 +245,8 @@ _SUBJECT_LISTS = (
 class CertificateRequest(NamedTuple):
     """A certificate signing request (PKCS #10).
 
-    Of its subject alternative names, `names` has the DNS names and IP addresses, and `others` the email addresses and
-    URIs.
+    Its subject alternative names are split: `names` holds the DNS names and IP addresses, and `others` holds the email
+    addresses and URIs.
     """
 
     common_name: str

@@ -23,16 +23,16 @@ from kvcluster.process.user_files import read_file
 log = logging.getLogger(__name__)
 
 ALPN = ["http/1.1", "h2"]
-"""The ALPN protocols, in order of preference. gRPC clients offer only h2; curl and browsers offer both.
+"""The ALPN protocols, in order of preference.
 
-They get HTTP/1.1, which serves /health and JSON.
+gRPC clients offer only h2. curl and browsers offer both and get HTTP/1.1, which serves /health and JSON.
 """
 RELOAD_TICKS = 10
-"""Ticks between two checks whether the files have changed."""
+"""The number of ticks between checks for changed files."""
 
 
 class ReloadingTls:
-    """The TLS context of new connections. Call `tick` with every tick of the member to load files that were replaced."""
+    """The reloadable TLS context for new connections. Call `tick` on each tick of the member to pick up changed files."""
 
     def __init__(self, files: TlsFiles, client_context: Any = None) -> None:
         """Loads the files. Raises ConfigError if they are invalid.

@@ -1,7 +1,7 @@
 """The etcd server: event loop, sockets and HTTP around a member.
 
 server, joining                     builds everything from a configuration; joins an existing cluster
-driver                              runs the member, once per turn of the event loop
+driver                              runs the member, once per event loop iteration
 data_dir, disk_writer, restoring    the WAL on disk; restores a snapshot into a data directory
 listener, connections               the client port, and its gRPC connections
 http1, gateway, health, metrics     HTTP/1.1 on the client port

@@ -4,12 +4,13 @@
         │                                          └──LINGER_S──▶ aborted
         └──anything else──▶ passed to the HTTP/1.1 side, with the bytes read so far
 
-While the socket's buffer is full, nothing is written. Messages wait in the queues of their streams, where the watch service
-notices it and stops sending; all others wait in the output of kvcluster.wire, which is limited too (WireLimits). Above
-MAX_UNREAD_BYTES on all connections together, the server closes those whose clients read nothing.
+While the socket's buffer is full, nothing is written. Messages wait in the queues of their streams, so the watch
+service sees the backlog and stops sending. All other frames wait in the output buffer of kvcluster.wire, which is
+limited too (WireLimits). Above MAX_UNREAD_BYTES on all connections together, the server closes the connections whose
+clients read nothing.
 
-To close a connection, the server half-closes it and waits until the client closes its side. If it closed the socket while
-bytes from the client are unread, the kernel would discard responses that the client has not read yet.
+To close a connection, the server half-closes it and waits until the client closes its side. If it closed the socket
+while bytes from the client are unread, the kernel would discard responses that the client has not read yet.
 
 Upstream: server/embed/serve.go, which detects the protocol with cmux.
 """
@@ -40,7 +41,7 @@ Above it, the connections of clients that have read nothing for STALLED_S are cl
 """
 STALLED_S = 2.0
 CHECK_S = 1.0
-"""Interval between checks of that limit. With 10,000 connections a check takes 6 ms."""
+"""Interval between checks of MAX_UNREAD_BYTES. With 10,000 connections a check takes 6 ms."""
 SNIFF_S = 30.0
 """Timeout for the first bytes, which identify the protocol."""
 LINGER_S = 1.0
@@ -137,7 +138,8 @@ class ClientProtocol(asyncio.Protocol):
         """Timer that aborts the connection if the client sends no preface or request, or stays open after `close`."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self.transport = cast(asyncio.Transport, transport)  # uvloop's are not instances of it
+        # uvloop's transports are not instances of asyncio.Transport
+        self.transport = cast(asyncio.Transport, transport)
         self.transport.set_write_buffer_limits(high=WRITE_BUFFER_BYTES)
         self._port.connections[self] = None
         self._port.is_empty.clear()
@@ -159,7 +161,7 @@ class ClientProtocol(asyncio.Protocol):
         self._driver.wake()
 
     def _continue_later(self) -> None:
-        """Pauses reading and handles the remaining input in the next turn: a packet may hold thousands of requests."""
+        """Pauses reading until the next loop iteration, because one packet may hold thousands of requests."""
         transport = self.transport
         if transport is not None and not transport.is_closing():
             transport.pause_reading()
@@ -205,19 +207,21 @@ class ClientProtocol(asyncio.Protocol):
             self._driver.mark_dirty(self)
 
     def flush(self) -> None:
-        """Writes all output of the turn at once."""
+        """Writes all pending output. The driver calls this once per event loop iteration."""
         self._is_dirty = False
         wire, transport = self.wire, self.transport
         if wire is None or transport is None or self._is_closing or (self.is_paused and not wire.is_closed):
             return
         if transport.is_closing():
-            return  # lost: until `connection_lost` is called, a write lets Python 3.12 watch the closed socket
+            # the connection is lost: before `connection_lost`, a write would make Python 3.12 poll the closed socket
+            return
         data_bytes = wire.http2.outbox.data_bytes
         output = wire.take_output()
         if output:
             if data_bytes > SHARED_BYTES * len(output):
                 size = sum(map(len, output))
-                for piece in output:  # not `writelines`: in Python 3.12, asyncio's never returns if a piece is empty
+                # not `writelines`, which never returns in Python 3.12's asyncio if a piece is empty
+                for piece in output:
                     transport.write(piece)
             else:
                 data = b"".join(output)

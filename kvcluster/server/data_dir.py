@@ -67,7 +67,7 @@ class DataDir:
         return int(self._member["log_id"])
 
     def find_config(self, client_urls: tuple[str, ...], incarnation: int) -> MemberConfig | None:
-        """Returns the configuration of a restarting member, with its current name and client URLs; None for a new one."""
+        """Returns the configuration of a restarting member, with its current name and client URLs; None on a first start."""
         if not self._member:
             return None
         records = [

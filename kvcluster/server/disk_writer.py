@@ -28,13 +28,13 @@ log = logging.getLogger(__name__)
 
 RETRY_S = 1.0
 FAST_S = 0.0005
-"""Longest fsync of a fast disk. Switching to another thread and back takes as long."""
+"""Maximum fsync latency of a disk that counts as fast. Switching to another thread and back takes as long."""
 RECENT = 16
 """The fastest of this many fsyncs is compared with FAST_S. On a busy host the others include waiting for a CPU."""
 
 
 class DiskWriter:
-    """Syncs the WAL of one member. `failed` is called with the error that made it unwritable."""
+    """Syncs the WAL of one member. `failed` is called with the error if the WAL can no longer be written."""
 
     def __init__(self, storage: DiskStorage, member: Member, failed: Callable[[Exception], object]) -> None:
         self.fast_s, self.retry_s = FAST_S, RETRY_S
@@ -53,7 +53,7 @@ class DiskWriter:
         self._recent_s: deque[float] = deque(maxlen=RECENT)
 
     def try_sync(self) -> bool:
-        """Makes all changes so far durable at once if the disk is fast. Returns False if `sync` has to do it."""
+        """Syncs inline if the disk is fast. Returns False if the caller must use `sync` to make the changes durable."""
         if min(self._recent_s, default=self.fast_s) >= self.fast_s:
             return False
         try:
@@ -63,7 +63,7 @@ class DiskWriter:
         return not self._storage.is_full
 
     def sync(self, done: Callable[[], object]) -> None:
-        """Calls done() in the event loop once all changes so far are durable. Call it again only after that."""
+        """Calls done() in the event loop once all changes so far are durable. Do not call `sync` again before that."""
         self._requests.put(done)
 
     def _work(self) -> None:

@@ -4,14 +4,14 @@
                                                        → flush: every connection with output writes once
                                                        → background work, within a budget
 
-    running ──stop──▶ stopped        everything that waits fails with "server stopped"
+    running ──stop──▶ stopped        all pending requests fail with "server stopped"
        └────a turn raises, or fail()──▶ stopped, and `failed` has the error
 
 Everything runs in one event loop without blocking. Call `wake` after giving the member input: it schedules one turn, however
 often it is called. Connections with output call `mark_dirty`.
 
 With a log on disk, a Ready that must be durable waits for the disk. Inputs that arrive meanwhile are collected in the next Ready,
-so all requests that arrive during one fsync share the next (group commit). If the disk is fast, the event loop
+so all requests that arrive during one fsync share the next fsync (group commit). If the disk is fast, the event loop
 itself syncs small Readies.
 
     ready → storage → a leader's entries to the peers ──fsync on another thread──▶ the other messages → advance
@@ -45,7 +45,7 @@ log = logging.getLogger(__name__)
 MAX_READIES = 64
 """Limit on Readies per turn; the rest waits for the next turn, so that sockets are served in between."""
 SMALL_BYTES = 64 << 10
-"""Size of new log entries that are synced in the event loop if the disk is fast."""
+"""Maximum size of new log entries that are synced in the event loop if the disk is fast."""
 
 
 def log_bug(error: Exception) -> None:
@@ -84,9 +84,9 @@ class Driver:
         """Future with the error that stopped the member. A `stop` without an error cancels it."""
         self.disk = DiskWriter(storage, member, self.fail) if isinstance(storage, DiskStorage) else None
         self._is_syncing = False
-        """Whether a Ready is being written to the disk. The member returns no other one before `advance`."""
+        """Whether a Ready is being written to the disk. The member returns no other Ready before `advance`."""
         self._durable: Ready | None = None
-        """The Ready that was being written, from when it is durable until the next turn."""
+        """The Ready that has become durable, until the next turn finishes it."""
         self._known_leader = 0
         self._known_alarms: set[tuple[int, int]] = set()
         self._is_scheduled = False
@@ -114,7 +114,7 @@ class Driver:
         self.wake()
 
     def stop(self, error: EtcdError | None = None) -> None:
-        """Fails everything that waits with `error` (default: server stopped) and stops. Idempotent."""
+        """Fails all pending requests with `error` (default: server stopped) and stops. Idempotent."""
         self._is_running = False
         self._is_stopped = True
         if self._timer is not None:
@@ -181,7 +181,7 @@ class Driver:
             self.loop.call_soon(self._turn)
 
     def deliver(self, message: PeerMessage) -> None:
-        """Passes a message from another member to this one."""
+        """Passes a message from a peer to this member."""
         if self.is_paused:
             self._held.append(message)
         elif self._is_running:

@@ -34,7 +34,7 @@ PREFIXES = ("/v3/", "/v3beta/", "/v3alpha/")
 LARGE_BYTES = 64 * 1024
 """Larger responses are converted to JSON on a thread, because that takes milliseconds."""
 _encoder = TransientThreadPool(1, "json")
-"""The JSON encoder's pool. It has one thread, as each competes for the GIL. A disconnect drops a queued request."""
+"""The JSON encoder's pool: one thread, because threads compete for the GIL. A disconnect drops a queued request."""
 TOO_DEEP = "the body is nested too deeply"
 MAX_STREAM_DOCUMENT_BYTES = 4 * 1024 * 1024
 """Maximum size of one request of a stream, as JSON."""
@@ -178,7 +178,7 @@ def _choose_fields(document: dict[str, Any], descriptor: Any) -> dict[str, Any]:
 
 
 def _choose_value(value: Any, field: Any) -> Any:
-    """Validates one value of a field. Raises BadRequest for invalid base64, or an enum that is no name or integer."""
+    """Validates one value of a field. Raises BadRequest for invalid base64, or an unknown or non-integer enum value."""
     if field.message_type is not None:
         return _choose_fields(value, field.message_type) if isinstance(value, dict) else value
     if field.type == field.TYPE_BYTES and value is not None:
@@ -475,7 +475,10 @@ class Gateway:
             self._driver.wake()
 
     def _reject(self, call: QueuedCall, handler: ServerStreamHandler, error: BadRequest) -> None:
-        """Fails a stream because of an invalid request, and notifies the service. As in etcd, it is sent as UNKNOWN."""
+        """Fails a stream because of an invalid request, and notifies the service.
+
+        As in etcd, INVALID_ARGUMENT is reported as UNKNOWN.
+        """
         if call.is_active:
             code = grpc_codes.UNKNOWN if error.code == grpc_codes.INVALID_ARGUMENT else error.code
             call.finish(code, str(error))

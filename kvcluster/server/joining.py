@@ -49,7 +49,7 @@ async def build_joining_config(
 ) -> MemberConfig:
     """Builds the configuration of a joining member. Raises ConfigError.
 
-    A lagging member may not have the new one in its membership yet, so the first response that matches is used.
+    A lagging member may not know the new member yet, so the first response that matches is used.
     """
     mismatch: ConfigError | None = None
     async for membership in _fetch_memberships(config, client_context, secret):

@@ -33,7 +33,7 @@ log = logging.getLogger(__name__)
 MAX_SOCKET_PATH_BYTES = 107
 """Maximum length of a Unix socket's path on Linux; 103 on macOS."""
 TURN_REQUESTS = 1000
-"""Limit on frames and messages of a connection handled in one turn of the event loop: some tens of milliseconds."""
+"""Limit on a connection's frames and messages per event loop iteration: some tens of milliseconds of work."""
 TLS_HANDSHAKE = b"\x16"
 """The first byte of every TLS connection (RFC 8446, 5.1)."""
 ACCEPT_BACKOFF_S = 1.0

@@ -20,7 +20,7 @@ from kvcluster.wal import find_snapshot
 
 HASH_BYTES = 32
 SECTOR_BYTES = 512
-"""The size of a database is a multiple of this, so a longer file has a hash at its end."""
+"""The size of a database is a multiple of this, so extra bytes at the end of a file are its hash."""
 
 
 def check_hash(file: bytes, *, skip: bool = False) -> bytes:

@@ -2,7 +2,7 @@
 
     start: bind all sockets ─▶ member ─▶ driver ─▶ connect to the other members ─▶ serve clients
     ready: a leader is known, and the cluster has this member's name and client URLs
-    stop:  transfer leadership, accept no connections, fail everything that waits with "server stopped", close the sockets
+    stop:  transfer leadership, accept no connections, fail pending requests with "server stopped", close the sockets
 
 Without --data-dir the log is in memory, and a stopped member cannot restart. With it, see data_dir.py.
 
@@ -98,7 +98,7 @@ class Server:
         config = self.config
         sockets: list[socket.socket] = []
         by_address: dict[str, socket.socket] = {}
-        """URLs with http and https may have the same address, except with port 0."""
+        """An http URL and an https URL with the same address share one socket, except with port 0."""
         try:
             for url in config.listen_client_urls:
                 address = url.partition("://")[2]
@@ -219,7 +219,7 @@ class Server:
             self._campaigning = asyncio.ensure_future(self._campaign_first(self._peers, ids[1:]))
 
     def _observe_membership(self) -> None:
-        """Connects to new members, and stops this one if it was removed."""
+        """Connects to new members, and stops this member if it was removed."""
         member = self.member
         if member.is_removed:
             self.driver.fail_soon(MemberRemovedError())
@@ -259,7 +259,7 @@ class Server:
     async def ready(self) -> None:
         """Returns once this member can serve: a leader is known, and the cluster has this member's URLs.
 
-        Raises the error of `failed`, StoppedError. Limit the time with asyncio.timeout.
+        Raises the error of `failed`, or StoppedError. Limit the time with asyncio.timeout.
         """
         member = self.member
         waiting = asyncio.ensure_future(self.driver.until(lambda: bool(member.leader) and member.is_published))

@@ -117,7 +117,7 @@ class LeaseExpiry:
         return lease in self._seen.get(id, {})
 
     def observe_response(self, operation: Operation, *, is_alive: bool, had_seen_revocation: bool) -> None:
-        """Checks a lease response. `had_seen_revocation` is `has_seen_revocation` for its member before the call."""
+        """Checks a lease response. `had_seen_revocation`: the member had committed the revocation before the call."""
         if is_alive and had_seen_revocation:
             raise Violation(f"a revoked lease is reported as alive: {operation}")
         if not is_alive and not any(operation.lease in seen for seen in self._seen.values()):
@@ -127,7 +127,7 @@ class LeaseExpiry:
 class Kind(IntEnum):
     PUT = 0
     DELETE = 1
-    SWAP = 2  # a transaction: put if mod_revision is the expected one
+    SWAP = 2  # compare-and-swap: a transaction that puts if mod_revision equals `expected`
     READ = 3  # linearizable
     STALE_READ = 4  # serializable: may read a past revision
     GRANT = 5

@@ -23,7 +23,7 @@ class Disk:
         self._random = random
         self._usual_sync_steps = sync_steps
         self._files: dict[str, Any] = {}
-        """The files by name: a bytearray for each append-only file, bytes for each that was written at once."""
+        """The files by name: a bytearray for each append-only file, bytes for each file that `write` created."""
         self._synced_bytes: dict[str, int] = {}
         self._overwritten: dict[str, list[bytes]] = {}
         """The versions of each overwritten file since its last `write`. They are not durable."""

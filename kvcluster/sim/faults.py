@@ -79,7 +79,7 @@ def stop(target: FaultTarget, random: Random, host: SimulatedHost) -> None:
 
 
 def crash(target: FaultTarget, random: Random, host: SimulatedHost) -> None:
-    """Crashes the member in the middle of its next turn."""
+    """Crashes the member at a random point of its next Ready cycle."""
     if host.is_up:
         host.crash_point = random.choice(list(CrashPoint))
 

@@ -40,7 +40,7 @@ MAX_TURNS = 10_000
 
 
 class CrashPoint(IntEnum):
-    """The point in its turn at which a member crashes. Only data that was synced before is sure to survive."""
+    """The point in the Ready cycle at which a member crashes. Only data that was synced before is sure to survive."""
 
     BEFORE_PERSIST = 0
     BEFORE_SYNC = 1
@@ -120,12 +120,12 @@ class SimulatedHost:
         return self.member is not None and now >= self.paused_until
 
     def receive(self, message: PeerMessage) -> None:
-        """Queues a message for the next turn. It is lost if the host is down."""
+        """Queues a message for the next step. It is lost if the host is down."""
         if self.member is not None:
             self._inbox.append(message)
 
     def step(self, now: int) -> None:
-        """Runs one step: clock, messages, turn."""
+        """Runs one step: delivers ticks and messages, then handles the member's Readies."""
         if not self.is_running(now) or self.member is None:
             return
         self.due_ticks += now % self.steps_per_tick == 0
@@ -217,7 +217,7 @@ class SimulatedHost:
         return True
 
     def compacted(self, subscription: Subscription, compact_revision: int) -> None:
-        """Handles a compacted start revision: the next turn watches again from the oldest available one."""
+        """Handles a compacted start revision: the next step watches again from the oldest available revision."""
         self._resubscribe_from = compact_revision
 
 

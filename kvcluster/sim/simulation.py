@@ -176,7 +176,7 @@ class Simulation:
             self._compare_logs()
 
     def _observe(self, id: int, host: SimulatedHost) -> None:
-        """Passes the changes of a member in its turn to the checkers."""
+        """Passes the changes that a member made in this step to the checkers."""
         member = host.member
         if member is None:
             self._seen.pop(id, None)

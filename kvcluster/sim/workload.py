@@ -61,7 +61,7 @@ class WorkloadOptions:
 
 
 class SimulatedClient:
-    """One sequential client. `seen` has each register's mod_revision at its last read, which swaps expect."""
+    """One sequential client. `seen` has each register's last read mod_revision, which compare-and-swap expects."""
 
     __slots__ = ("number", "member", "pending", "seen", "lease", "queried_lease", "calls")
 

@@ -10,8 +10,8 @@
 
     mode        passes by itself      waits that are skipped when the loop is idle
     "real"      yes                   none
-    "manual"    no                    of work, up to SHORT_S; otherwise no pod could start
-    "auto"      yes                   of work; before a long one, clients have QUIET_S to act
+    "manual"    no                    waits for work timers, up to SHORT_S (otherwise no pod could start)
+    "auto"      yes                   waits for work timers; before a longer skip, clients have QUIET_S to act
 
 There are two kinds of timers. Work timers are pending actions, such as a retry or an eviction. Routine timers are periodic
 or distant, such as heartbeats and schedules. They are created with `clock.routine`, and the clock never skips to them.
@@ -89,7 +89,7 @@ class _Timer:
         self.is_cancelled = False
 
     def cancel(self) -> None:
-        """Releases the callback at once, because the timer may stay in its heap for long."""
+        """Cancels the timer and releases its callback at once, because the timer may stay in its heap for a long time."""
         self.is_cancelled = True
         self.callback, self.args = _do_nothing, ()
 
@@ -132,7 +132,7 @@ class _Timers:
         return timer
 
     def _purge(self) -> None:
-        """Removes cancelled timers. While the time stands still, those behind a pending one would pile up."""
+        """Removes cancelled timers. While time stands still, they would pile up in the heap behind a pending timer."""
         self.heap[:] = [entry for entry in self.heap if not entry[2].is_cancelled]
         heapq.heapify(self.heap)
         self._purge_at = max(2 * len(self.heap), MIN_PURGE)

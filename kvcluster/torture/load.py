@@ -1,7 +1,7 @@
 """The chaos test's clients: load clients that write and read, and observers that record the history by watching.
 
-Each uses one member only, even while it is down: a client that changes members would never see a stale response. Every written
-value is unique, so that a write that was applied twice is detected.
+Each client is pinned to one member, even while that member is down: with failover it would never see a stale response. Every
+written value is unique, so that a write that was applied twice is detected.
 
 Upstream: etcd's tests/robustness/traffic.
 """
@@ -20,7 +20,7 @@ REGISTERS = [b"r%d" % number for number in range(5)]
 PAIR = (b"p0", b"p1")
 """Keys that are always written together, in one transaction."""
 TIMEOUT_S = 2.0
-"""The timeout of a call. Afterwards its result is unknown: it may still take effect, once."""
+"""The timeout of a call. The outcome of a timed-out call is unknown: it may still take effect, at most once."""
 MAX_THINK_TIME_S = 0.02
 RETRY_S = 0.05
 MAX_REPLAY = 500
@@ -31,7 +31,7 @@ FAILURES = (KvClusterError, OSError, TimeoutError)
 
 
 class LoadProgress:
-    """Counts the acknowledged calls of each member. `more` waits for further ones."""
+    """Counts the acknowledged calls of each member. `more` waits for additional calls."""
 
     def __init__(self, members: Iterable[str]) -> None:
         self.acknowledged = dict.fromkeys(members, 0)

@@ -25,7 +25,7 @@ _WRITE = os.O_WRONLY | getattr(os, "O_BINARY", 0)
 PREALLOCATE_BYTES = 256 << 10
 """Number of zeros that are preallocated ahead of the log, so that most syncs write only data.
 
-A file that grows also needs a commit of the file system's metadata, which takes as long again.
+A file that grows also needs a commit of the file system's metadata, which doubles the sync time.
 """
 
 
@@ -45,11 +45,11 @@ class _OpenFile:
 
 
 class Files(Protocol):
-    """Files by name. Every method may raise OSError.
+    """The file operations that the WAL needs, on files identified by name. Every method may raise OSError.
 
-    After a crash, a file that was appended to has any length between that at its last `sync` and the newest one, and any 512-byte
-    sectors of the new part may contain zeros instead of what was written. Whole sectors of zeros may follow. Everything else is
-    durable when the method returns.
+    After a crash, a file that was appended to has any length between its length at the last `sync` and its latest
+    length. Any 512-byte sector of the unsynced data may contain zeros instead of what was written, and whole sectors of
+    zeros may follow. Everything else is durable when the method returns.
     """
 
     def names(self) -> list[str]:
@@ -68,18 +68,18 @@ class Files(Protocol):
         """
 
     def write(self, name: str, chunks: Iterable[bytes]) -> None:
-        """Atomically creates or replaces a file: after a crash there is the old or the new one."""
+        """Atomically creates or replaces a file: after a crash it has either the old or the new content."""
 
     def overwrite(self, name: str, data: bytes) -> None:
-        """Replaces the beginning of a file that `write` has created: less than a sector, without waiting for the disk.
+        """Overwrites the start (less than a sector) of a file that `write` has created, without syncing.
 
-        After a crash there is any of the contents since that `write`.
+        After a crash the file may have any of the contents that it has had since that `write`.
         """
 
     def rewrite(self, name: str, data: bytes) -> None:
         """Rewrites the start of a file in place with the data read from it, and truncates the rest.
 
-        This needs no space.
+        This needs no free disk space.
         """
 
     def truncate(self, name: str, size_bytes: int) -> None:
@@ -102,7 +102,7 @@ class DirFiles:
     """
 
     def __init__(self, directory: Path, *, is_synced: bool = True) -> None:
-        """Creates the directory if there is none. Raises ConfigError if another process uses it, OSError."""
+        """Creates the directory if there is none. Raises ConfigError if another process uses it, or OSError."""
         self._directory = directory
         self._sync = _sync if is_synced else _do_not_sync
         new = [path for path in (directory, *directory.parents) if not path.exists()]
@@ -210,7 +210,7 @@ class DirFiles:
             self._sync_dir(directory.parent)
 
     def _sync_dir(self, directory: Path | None = None) -> None:
-        """Makes the names in a directory durable, by default in this one."""
+        """Fsyncs a directory, so that its entries are durable. The default is the WAL's directory."""
         if not hasattr(os, "O_DIRECTORY"):  # Windows cannot open directories
             return
         descriptor = os.open(directory or self._directory, os.O_RDONLY | os.O_DIRECTORY)

@@ -3,7 +3,7 @@
     frame     header: size of the payload u32, number of blank sectors u32, checksum of the body u32, checksum of the header u32
               body: payload, and zeros up to the next multiple of SECTOR_BYTES
 
-A frame is begun only when the one before it is durable. So only the last one can be incomplete after a crash: the file ends
+A frame is begun only when its predecessor is durable. So only the last frame can be incomplete after a crash: the file ends
 within it, or sectors of it were never written and contain zeros. This torn write was never acknowledged, and is truncated.
 Anything else that does not match its checksum is corruption of acknowledged data, and an error.
 
@@ -60,7 +60,7 @@ def _check(data: bytes, number: int, offset: int) -> tuple[str | None, int]:
     """Validates the frame at `offset`.
 
     Returns:
-        (None, its end) if it is complete, ("", where a next one could begin) if it is incomplete, or (the reason, 0) if
+        (None, its end) if it is complete, ("", where the next frame could begin) if it is incomplete, or (the reason, 0) if
         it is corrupt.
     """
     if len(data) - offset < SECTOR_BYTES:

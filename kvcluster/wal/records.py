@@ -6,7 +6,7 @@ It consists of these records:
   before the segment.
 - The hard state: term u64, vote u64, commit u64.
 - Entries: type u8, term u64, count u32, a length u32 for each, then the data. Consecutive entries of the same term and
-  type share one record. The first entry of a segment follows the one in its header.
+  type share one record. The first entry of a segment follows the entry named in the segment header.
 
 Upstream: server/storage/wal/walpb, which uses a different format.
 """

@@ -1,7 +1,7 @@
 """WAL recovery: reads the files after a restart, and detects what is missing or corrupt.
 
 The result is the newest snapshot whose entry is in the log, and the entries. A snapshot file that was written just before a
-crash, and whose entry is not in the log yet, is kept until there is a newer one. An incomplete end of the log is removed if it
+crash, and whose entry is not in the log yet, is kept until there is a newer snapshot. A torn tail of the log is removed if it
 was never synced.
 
 Upstream: ReadAll in server/storage/wal/wal.go, and repair.go.
@@ -58,7 +58,7 @@ class Recovery:
     """
 
     def __init__(self, files: Files, names: Sequence[str], *, must_exist: bool) -> None:
-        """Reads the files in `names`, which lists all. With `must_exist`, a log was created here before.
+        """Recovers the log. `names` lists all files of the directory. With `must_exist`, a missing log is an error.
 
         Raises CorruptLogError, ConfigError or OSError.
         """
@@ -113,7 +113,8 @@ class Recovery:
                 raise CorruptLogError(name, "is empty")
             self._files.remove(name)  # begun just before a crash
             return
-        if is_last:  # it need not be durable: the process may have exited before its fsync, or that has failed
+        # rewritten to make it durable: the process may have exited before the fsync, or the fsync may have failed
+        if is_last:
             self._files.rewrite(name, data[:size])
         try:
             previous, payloads[0] = decode_segment_header(payloads[0])
@@ -146,7 +147,7 @@ class Recovery:
             )
 
     def _has(self, position: LogPosition) -> bool:
-        """Returns whether the log contains this entry, or begins after it."""
+        """Returns whether the log contains this entry, or begins immediately after it."""
         count = position.index - self.previous.index
         if not 0 < count <= len(self.entries):
             return position == self.previous

@@ -5,16 +5,18 @@
     synced                                         how far the log was written: name and size of the newest segment
     disk-alarm                                     empty; exists while the member's NOSPACE alarm is due to a full disk
 
-Everything recent is also in memory, where raft reads it. Changes are collected until `sync`, which appends them as one frame to
-the newest segment: one write and one fsync for all requests of a turn. A new segment begins when the newest has `segment_bytes`,
-when entries are replaced, and when a snapshot from the leader replaces the whole log. Its header names the entry before it, after
-which the log is truncated. If the log does not have that entry, it is a snapshot's, and the log begins there.
+Recent entries are also in memory, where raft reads them. Changes are collected until `sync`, which appends them as one
+frame to the newest segment: one write and one fsync for a whole batch of requests. A new segment begins when the newest
+has `segment_bytes`, when entries are replaced, and when a snapshot from the leader replaces the whole log. A segment's
+header names the preceding entry, and recovery truncates the log after that entry. If the log lacks that entry, it is
+the last entry of a snapshot, and the log restarts there.
 
     changes ──sync──▶ newest segment                        ──▶ segments and snapshots that are not needed any more are removed
     create_snapshot ──save_snapshot──▶ snapshot file  ──next sync──┘
 
-The file `synced` shows whether the end of the log is missing. It is written after every fsync of the log, without one of its own:
-after a power cut it may name an earlier position, but never a later one. recovery.py reads the files after a restart.
+The file `synced` shows whether the end of the log is missing. It is written after every fsync of the log, but is not
+fsynced itself: after a power failure it may name an earlier position, but never a later one. recovery.py reads the
+files after a restart.
 """
 
 from __future__ import annotations
@@ -32,9 +34,9 @@ from kvcluster.wal.recovery import CHECKSUM_BYTES, SYNCED, Recovery, encode_sync
 
 SEGMENT_BYTES = 16 << 20
 MAX_LOG_BYTES = 256 << 20
-"""Size of the segments since the last snapshot at which a new one is made in any case."""
+"""Size of the segments since the last snapshot at which a new snapshot is due, however large the last one was."""
 RESERVE_BYTES = 1 << 20
-"""Size of a file that is deleted when the disk is full, so that the member can still reject, delete and compact."""
+"""Size of a reserve file, which is deleted when the disk is full, so that the member can still delete and compact."""
 _NO_SPACE = (errno.ENOSPC, errno.EDQUOT)
 _RESERVE = "reserve"
 _DISK_ALARM = "disk-alarm"
@@ -43,10 +45,10 @@ _DISK_ALARM = "disk-alarm"
 class DiskStorage:
     """The durable LogStorage.
 
-    Entries that were dropped from memory stay on the disk until a snapshot contains them; `wants_snapshot` is also True
-    if there are too many.
+    Entries that were dropped from memory stay on the disk until a snapshot contains them. `wants_snapshot` is also True
+    if too many entries have been written since the last snapshot.
 
-    One thread calls the methods of LogStorage, even while another one is in `sync` or `save_snapshot`.
+    One thread calls the methods of LogStorage, even while another thread is in `sync` or `save_snapshot`.
     """
 
     def __init__(
@@ -57,7 +59,7 @@ class DiskStorage:
         voters: Iterable[int] = (),
         learners: Iterable[int] = (),
         *,
-        # A snapshot is made after this many entries, if they also take twice as much space as the last one.
+        # A snapshot is taken after this many entries, if they also take twice as much space as the last snapshot.
         snapshot_entries: int = 10_000,
         # Size at which a new segment begins.
         segment_bytes: int = SEGMENT_BYTES,
@@ -152,7 +154,7 @@ class DiskStorage:
     def set_disk_alarm(self, is_active: bool) -> None:
         """Records whether the member's NOSPACE alarm is due to a full disk, and not to the quota or an administrator."""
         self.has_disk_alarm = is_active
-        with suppress(OSError):  # then it is known only until a restart
+        with suppress(OSError):  # if this fails, the flag is lost at the next restart
             if is_active:
                 self._files.write(_DISK_ALARM, [])
             else:
@@ -163,8 +165,8 @@ class DiskStorage:
     def sync(self) -> None:
         """Makes all changes so far durable.
 
-        Raises OSError. If the disk is full, nothing has changed, and it can be called again; `is_full` is set a little
-        earlier.
+        Raises OSError. If the disk is full, nothing has changed, and `sync` can be called again. `is_full` is set
+        before that happens, when the reserve file is given up.
 
         After a failed fsync it always fails: the system may have dropped the data, so the state on disk is unknown.
         """
@@ -201,7 +203,7 @@ class DiskStorage:
 
     def _write(self, changes: Sequence[HardState | Sequence[Entry] | LogPosition | Snapshot]) -> None:
         hard_state, previous = self._synced_state, self._end
-        entries: list[Entry] = []  # those after `previous`
+        entries: list[Entry] = []  # the entries after `previous`
         for change in changes:
             if isinstance(change, HardState):
                 hard_state = change
@@ -274,7 +276,7 @@ class DiskStorage:
         self._newest_saved = max(self._newest_saved, position)
 
     def _remove_old(self) -> None:
-        """Removes snapshots that are older than the newest in the log, and segments that it contains."""
+        """Removes older snapshot files, and the segments that the newest snapshot covers."""
         newest = self._newest_saved
         for old in [saved for saved in self._saved if saved < newest]:
             self._files.remove(snapshot_name(old))

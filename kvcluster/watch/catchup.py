@@ -36,7 +36,7 @@ class EventBatch:
     def add(self, revision: int, piece: bytes | Event, max_bytes: int) -> int:
         """Adds an event and returns its size, which is 0 for an Event because that belongs to the store.
 
-        If `max_bytes` is reached, closes the portion before the event's revision and returns 0.
+        If `max_bytes` is reached, closes the batch before the event's revision and returns 0.
         """
         if self._size_bytes >= max_bytes and revision != self._last:
             self.close(revision)
@@ -49,7 +49,7 @@ class EventBatch:
         return size_bytes
 
     def close(self, end: int) -> None:
-        """Closes the portion before revision `end`; one that begins later stays empty."""
+        """Closes the batch before revision `end`. A batch that starts at or after `end` stays empty."""
         self.end = max(self.start, end)
         self.is_closed = True
 
@@ -69,7 +69,7 @@ def collect(
     batches: Sequence[Batch],
     limits: CatchUpLimits,
 ) -> dict[tuple[WatcherGroup, int], EventBatch]:
-    """Returns the portions of `batches`, keyed by (group, next revision). `first` is the first batch's revision.
+    """Splits `batches`, the events of each revision from `first` on, into one EventBatch per (group, next revision).
 
     The next revision of every subscription must be within first .. first + len(batches) - 1.
     """
@@ -95,7 +95,7 @@ def collect(
 def _add(
     event: Event, revision: int, table: GroupTable, by_group: dict[WatcherGroup, list[EventBatch]], max_bytes: int
 ) -> int:
-    """Adds an event to the portions of all groups that want it. Returns the total size added."""
+    """Adds an event to the EventBatches of all groups that match it. Returns the total size added."""
     size_bytes = 0
     is_delete = event.type == DELETE
     for group in table.find(event.kv.key):

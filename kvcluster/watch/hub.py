@@ -13,9 +13,9 @@ Streams, watch ids, fragments and progress notifications belong to kvcluster.rpc
                               any --cancel--> GONE <------------------'
 
 The member calls `publish` for every revision, at once and in order, and `flush` after the last revision that was committed
-together; `catch_up` as long as it returns True, each time a limited amount of work. Receivers call `resume` when they can accept
-more. So a watcher costs one call of its receiver for everything that a turn committed, not one per event. This does not delay
-events, because the results of a turn leave the member together anyway.
+together. It calls `catch_up`, which does bounded work, until that returns False. Receivers call `resume` when they can accept
+more. So a watcher costs one call of its receiver for each batch of committed entries, not one per event. This does not delay
+events, because the results of a batch leave the member together anyway.
 
 Guarantees for each subscription: it gets exactly the matching events from its start revision on, in order, without loss or
 duplicates, whole revisions in one delivery, until it is cancelled or compacted. Revisions whose events are all filtered out are
@@ -122,7 +122,7 @@ class WatchHub:
     def resume(self, subscription: Subscription) -> None:
         """Resumes a subscription whose receiver returned False and can accept events again.
 
-        Does nothing if it was not full, or if the subscription is cancelled.
+        Does nothing if the receiver was not full, or if the subscription is cancelled.
         """
         if subscription.is_full and subscription.state is WatcherState.UNSYNCED:
             subscription.is_full = False
@@ -207,8 +207,8 @@ class WatchHub:
     def catch_up(self) -> bool:
         """Serves some of the unsynced watchers. Returns whether there is more to do.
 
-        Takes the watchers that have waited longest and walks the history from the position of the first one; all of them that are
-        within that walk are served. The others keep their place at the front.
+        Takes the watchers that have waited longest, and reads the history from the first watcher's next revision. All
+        chosen watchers whose next revision is in the range read are served. The others keep their place at the front.
         """
         self.flush()
         if not self._ready:
@@ -291,7 +291,7 @@ class WatchHub:
         elif subscription.state is WatcherState.FUTURE:
             del self._future[bisect_left(self._future, _sort_key(subscription), key=_sort_key)]
         else:
-            self._ready.pop(subscription, None)  # not in it while its receiver is full
+            self._ready.pop(subscription, None)  # a subscription is not in `_ready` while its receiver is full
 
     def _start_future(self) -> None:
         """Starts the watchers that wait for the next revision or an earlier one; the latter read the history."""

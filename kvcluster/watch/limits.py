@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True)
 class CatchUpLimits:
-    """Limits of one call of `WatchHub.catch_up`; the rest waits for the next one. Raises ValueError for values below 1.
+    """Limits of one call of `WatchHub.catch_up`; the rest waits for the next call. Raises ValueError for values below 1.
 
     Attributes:
         max_batch_revisions: The revisions of the history that one call walks, and so the most that one delivery spans

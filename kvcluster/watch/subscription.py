@@ -30,7 +30,7 @@ class EventReceiver(Protocol):
         """
 
     def compacted(self, subscription: Subscription, compact_revision: int) -> None:
-        """Handles the compaction of the next event. The subscription has been cancelled."""
+        """Reports that the next event has been compacted. The subscription has been cancelled."""
 
 
 class WatcherState(Enum):
@@ -67,7 +67,7 @@ class Subscription:
         self.order = order
         self.start_revision = start_revision
         self.state = WatcherState.GONE
-        self.next_revision = next_revision  # used while future or unsynced: a synced one is always up to date
+        self.next_revision = next_revision  # used only while future or unsynced: a synced watcher is always up to date
         self.is_full = False
 
     def __repr__(self) -> str:
@@ -93,7 +93,7 @@ class WatcherGroup:
         self.synced: list[Subscription] = []  # in order of creation
         self.size = 0  # number of its subscriptions, in any state
         self.pending: list[Any] = []  # events that are published and not flushed: bytes or Events
-        self.pending_revision = 0  # revision of the last of them
+        self.pending_revision = 0  # revision of the last pending event
 
     def add_synced(self, subscription: Subscription) -> None:
         insort(self.synced, subscription, key=_order)

@@ -1,4 +1,4 @@
-"""Encodes and decodes HTTP/2 header blocks with the hpack library, and caches decoded ones where that is safe.
+"""Encodes and decodes HTTP/2 header blocks with the hpack library, and caches decoded blocks where that is safe.
 
 A gRPC client repeats the same block for every call. A block has the same meaning as long as the dynamic table has not
 changed (RFC 7541 §2.3), so results are cached until a block changes the table. The blocks that we send never change the

@@ -201,9 +201,9 @@ class Http2:
         return data[common:]
 
     def _receive_rest(self, stream: Http2Stream, data: bytes, at: int) -> int:
-        """Handles the DATA frame at `at`, which ends the stream that the peer has just opened, as in nearly all requests.
+        """Handles the DATA frame at `at`, which ends a stream that the peer has just opened. This is the common case.
 
-        Returns the position after it, or `at` if `_receive_data` has to handle it.
+        Returns the position after the frame, or `at` if `_receive_data` has to handle it.
         """
         length = data[at] << 16 | data[at + 1] << 8 | data[at + 2]
         end = at + 9 + length
@@ -306,7 +306,7 @@ class Http2:
         return headers
 
     def _check_not_idle(self, stream_id: int) -> None:
-        """Ignores a frame for a closed stream, and raises Http2ConnectionError for an idle one (§5.1)."""
+        """Ignores a frame for a closed stream, and raises Http2ConnectionError for an idle stream (§5.1)."""
         if stream_id > self._highest_id or not stream_id & 1:  # only clients open streams, with odd ids
             raise Http2ConnectionError(PROTOCOL_ERROR, f"a frame for stream {stream_id}, which was never opened")
 

@@ -11,7 +11,7 @@ Only DATA is flow-controlled. HEADERS and control frames go to `output` at once;
 
 The peer may allow more than our memory can hold, so `output` takes at most MAX_OUTPUT_BYTES of DATA; `take` drains it.
 
-Messages that a stream sends in the same turn share DATA frames: a watch stream sends one for each of its many watchers, and every
+A stream's messages between two calls of `take` share DATA frames: a watch stream sends one message per watcher, and every
 frame costs both sides time. A frame can grow until it is full or `take` is called. Its place in `output` is that of its first
 message, so the order within the stream is kept.
 
@@ -230,7 +230,7 @@ class Outbox:
             stream.is_slow = True
 
     def _open_frame(self, stream: Http2Stream, length: int, pieces: list[bytes]) -> None:
-        """Begins a new DATA frame that can grow. The stream's previous one, if any, is full and gets closed."""
+        """Begins a new DATA frame that can grow. The stream's previous frame, if any, is full and gets closed."""
         if stream.frame:
             self._close_frame(stream)
         else:

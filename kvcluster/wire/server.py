@@ -42,7 +42,7 @@ MAX_STATUS_MESSAGE_BYTES: Final = 8 * 1024
 
 @dataclass(frozen=True)
 class RequestHeaders:
-    """The decoded headers of a request. They are cached, because clients send the same ones for each call.
+    """The decoded headers of a request. They are cached, because clients repeat them for each call.
 
     Attributes:
         path: The name of a method, or b"" if no method can handle the request. The method is looked up for each

@@ -61,8 +61,7 @@ class Http2Stream:
         self.queued_bytes = 0
         self.is_slow = False
         self.end: bytes | None = None
-        """The encoded trailers to send after the queue: b"" to half-close without any, None while the stream is open.
-        """
+        """The encoded trailers to send after the queue: b"" to half-close without trailers, None if still open."""
         self.local_ended = False
         self.remote_ended = False
         self.is_paused = False

@@ -23,7 +23,7 @@ from apiserver.objects.meta import LabelSelector, format_time, milli_value, pars
 AUTOSCALERS = "autoscaling/v2/horizontalpodautoscalers"
 PERIOD_S = 15.0
 ZERO = "ScaledToZero"
-"""The condition that distinguishes a target that the HPA scaled to zero from one that a user did."""
+"""The condition that tells whether the HPA, and not a user, scaled the target to zero."""
 
 
 class _Desired(NamedTuple):
@@ -62,7 +62,7 @@ class HorizontalPodAutoscalerController(Controller):
         self._autoscalers.add_handler(on_add=self._added, on_delete=self._deleted)
 
     def _added(self, autoscaler: Object) -> None:
-        """Schedules the first sync. Updates trigger none: a changed HPA waits for its next period."""
+        """Schedules the first sync. Updates do not trigger a sync: a changed HPA waits for its next period."""
         self.queue.add_after(key_of(autoscaler), PERIOD_S, is_routine=True)
 
     def _deleted(self, autoscaler: Object) -> None:
@@ -191,7 +191,7 @@ class HorizontalPodAutoscalerController(Controller):
     def _pod_selector(self, key: str, autoscaler: Object, scale: Object, status: Object) -> LabelSelector:
         """Returns the target's pod selector.
 
-        Raises _SyncAbortedError if it has none, or if another HPA selects the same pods.
+        Raises _SyncAbortedError if the target has no selector, or if another HPA selects the same pods.
         """
         expression = scale["status"].get("selector", "")
         if not expression:

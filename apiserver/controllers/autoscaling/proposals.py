@@ -28,7 +28,7 @@ class ScaleTarget(NamedTuple):
 
     namespace: str
     load: ScaledWorkload
-    # The number of pods in its status.
+    # The `status.replicas` of the workload's scale.
     current: int
     # The pod selector, as a string.
     selector: str

@@ -23,7 +23,7 @@ from apiserver.objects.meta import milli_value, parse_time
 CPU_INITIALIZATION_S = 300.0
 """The CPU initialization period: an unready pod's CPU usage is ignored for up to this many seconds."""
 INITIAL_READINESS_S = 30.0
-"""The initial readiness delay, in seconds. A pod that became unready this soon after its start was never ready."""
+"""The initial readiness delay, in seconds. A pod that became unready within it counts as never having been ready."""
 
 
 class MetricError(Exception):
@@ -113,7 +113,7 @@ def by_total(load: ScaledWorkload, usage: int, target: int) -> Proposal:
 
 
 def by_per_pod_average(load: ScaledWorkload, usage: int, target: int) -> Proposal:
-    """Proposes replicas so that each pod has a share `target` of the total. `load.replicas` is the current count."""
+    """Proposes replicas so that each pod's share of the total is `target`. `load.replicas` is the current count."""
     if not load.replicas:
         return Proposal(math.ceil(usage / target), usage)
     is_near = load.tolerance.covers(usage / (target * load.replicas))
@@ -190,7 +190,7 @@ def _check_pods(load: ScaledWorkload) -> None:
 
 
 def _requested(pod: Object, resource: str, container: str) -> int:
-    """Returns the pod's requests for a resource, of one container or ("") of all. Raises MetricError."""
+    """Returns the requests for a resource of one container, or of all if `container` is "". Raises MetricError."""
     total = 0
     for each in long_running_containers(pod):
         if container in ("", each["name"]):

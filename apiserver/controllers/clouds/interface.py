@@ -1,6 +1,6 @@
 """The cloud provider interface. To support another cloud, implement `Cloud`.
 
-Methods must be idempotent. One that raises is retried later.
+Methods must be idempotent. A call that raises is retried later.
 
 Upstream: k8s.io/cloud-provider, cloud.go.
 """
@@ -18,7 +18,7 @@ class Instance(NamedTuple):
 
     Attributes:
         provider_id: A unique ID, "CLOUD://…".
-        addresses: The addresses for the Node's status. If empty, those that the kubelet reports are kept.
+        addresses: The addresses for the Node's status. If empty, the kubelet's addresses are kept.
         is_running: False if the instance is shut down and may be started again.
     """
 

@@ -86,6 +86,6 @@ def _wants_balancer(service: Object) -> bool:
 
 
 def _is_backend(node: Object) -> bool:
-    """Returns whether the node is a load balancer backend. Unready nodes are, since their pods may still respond."""
+    """Returns whether the node is a load balancer backend. Unready nodes count, since their pods may still respond."""
     is_excluded = EXCLUDED in (node["metadata"].get("labels") or {})
     return not is_deleting(node) and not is_excluded and find_condition(node, "Ready") is not None

@@ -47,7 +47,7 @@ class LocalCloud(Cloud):
     Args:
         lost: The names of the nodes that have stopped permanently.
         connect: Opens a TCP connection to an address and port in the pod network.
-        connect_datagrams: The same for UDP. With None, load balancers have no UDP ports.
+        connect_datagrams: Opens a UDP socket in the same way. If None, load balancers have no UDP ports.
     """
 
     def __init__(
@@ -77,7 +77,7 @@ class LocalCloud(Cloud):
     # Load balancers ---------------------------------------------------------------------------------------------------
 
     async def ensure_load_balancer(self, service: Object, nodes: Sequence[Object]) -> list[Object]:
-        """Listens on the Service's ports. Raises OSError if they are not free on any address.
+        """Listens on the Service's ports. Raises OSError if no address has all of them free.
 
         The Service distributes the connections to pods, so `nodes` is unused.
         """

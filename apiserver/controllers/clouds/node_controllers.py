@@ -1,6 +1,6 @@
 """The cloud node controllers: initialize nodes from their instances, and delete nodes whose instance is gone.
 
-A kubelet registers its node with the taint UNINITIALIZED, which keeps pods away until the node has the data of its instance.
+A kubelet registers its node with the taint UNINITIALIZED, which keeps pods away until the node is initialized.
 
 Upstream: k8s.io/cloud-provider, controllers/node and controllers/nodelifecycle.
 """

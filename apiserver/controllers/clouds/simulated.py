@@ -31,7 +31,7 @@ def simulated_cloud() -> dict[str, Callable[[ControllerContext], Controller]]:
 
 
 class SimulatedCloud(Cloud):
-    """Allocates load balancer addresses. It lists Services to find those that are already in use."""
+    """Allocates load balancer addresses. It lists Services to find the addresses that are already in use."""
 
     def __init__(self, client: Client) -> None:
         self._client = client

@@ -37,7 +37,12 @@ _Response = TypeVar("_Response", pb.PreparedClaims, pb.UnpreparedClaims)
 
 
 class PreparedDevice(NamedTuple):
-    """A prepared device. `requests` are the claim's requests that get it, or empty for all. See cdi.py for `cdi_ids`."""
+    """A device that a DRA driver has prepared.
+
+    Attributes:
+        requests: The requests of the ResourceClaim that the device serves; empty means all of them.
+        cdi_ids: Its CDI device IDs (see cdi.py).
+    """
 
     driver: str
     pool: str
@@ -82,7 +87,7 @@ class Claims:
     async def prepare(self, pod: Object, *, is_running: bool = False) -> None:
         """Prepares the pod's claims. Raises DriverError.
 
-        `is_running` means that its containers already have their devices.
+        `is_running` means that the pod's containers already have their devices.
         """
         if not pod["spec"].get("resourceClaims") and not extended_resource_claim(pod):
             return
@@ -149,7 +154,10 @@ class Claims:
         return {name: self._select(pod, name, requests) for name, requests in wanted.items()}
 
     def find(self, pod: Object, name: str, request: str) -> list[PreparedDevice]:
-        """Returns the devices of a request, or of all with "". `name` is the claim's name in the pod's spec."""
+        """Returns the devices of one request of a claim, or of all requests if `request` is "".
+
+        `name` is the claim's name in the pod's spec.
+        """
         claims = [each.claim_name for each in pod_claims(pod) if each.name == name]
         known = [each for each in claims if (pod["metadata"]["namespace"], each) in self._claims]
         return [device for each in known for device in self._select(pod, each, [request])]
@@ -172,7 +180,7 @@ class Claims:
     # ------------------------------------------------------------------------------------------------ claims
 
     async def _read(self, pod: Object) -> list[Object]:
-        """Fetches the pod's claims. Raises DriverError if the pod may not use one, or if its driver is missing."""
+        """Fetches the pod's claims. Raises DriverError if the pod may not use a claim, or if a driver is missing."""
         claims = []
         try:
             async for _, claim in read_claims(pod, partial(self._client.get, CLAIMS)):

@@ -40,7 +40,7 @@ _Response = TypeVar("_Response", pb.PreparedClaims, pb.UnpreparedClaims)
 
 
 class DraDriver:
-    """One socket of a driver."""
+    """One endpoint (socket) of a registered DRA driver."""
 
     def __init__(self, name: str, service: str, socket: DriverSocket) -> None:
         self.name = name
@@ -115,7 +115,7 @@ class Drivers:
                 return
             except (StatusError, ServerUnreachableError) as error:
                 log.info("the ResourceSlices of %s cannot be deleted: %s", name or self._node, error)
-                if isinstance(error, StatusError) and error.code in (403, 404):  # Nodes may not do this.
+                if isinstance(error, StatusError) and error.code in (403, 404):  # Retrying would not help.
                     return
             failures += 1
             await self._clock.routine.sleep(backoff_s(failures, INITIAL_BACKOFF_S, MAX_BACKOFF_S))

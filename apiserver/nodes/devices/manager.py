@@ -108,7 +108,7 @@ class DeviceManager:
             await self._registry.run()
 
     async def cleanup_loop(self) -> None:
-        """Releases the devices of terminated pods, until cancelled. All pods of the node must be known."""
+        """Releases the devices of terminated pods until cancelled. Start it only once all pods of the node are known."""
         while True:
             running = {pod["metadata"]["uid"] for pod in self._pods()}
             terminated = sorted((self.claims.pods() | self.plugins.pods()) - running)
@@ -192,7 +192,7 @@ class DeviceManager:
         ]
 
     async def release(self, uid: str) -> None:
-        """Releases the devices after all containers of the pod have exited. Raises RuntimeFailure; retry then."""
+        """Releases a pod's devices after all its containers have exited. Raises RuntimeFailure, which is retryable."""
         self.plugins.release(uid)
         try:
             await self.claims.release(uid)

@@ -84,7 +84,7 @@ class PodResources:
         )
 
     def _find_claimed(self, pod: Object, container: Object) -> dict[str, list[PreparedDevice]]:
-        with suppress(DriverError):  # Its claims are not prepared yet.
+        with suppress(DriverError):  # The pod's claims are not prepared yet.
             return self._claims.devices(pod, container)
         return {}
 

@@ -190,7 +190,7 @@ async def _timeout(clock: TimerClock, timeout_s: float) -> AsyncIterator[None]:
 
 @contextmanager
 def _open_socket(path: Path) -> Iterator[str]:
-    """Yields a short path to an existing socket. A driver's symlinks cannot lead to sockets outside its directory."""
+    """Yields a short path to an existing socket. Symlinks are confined to the socket's directory."""
     if not os.path.exists("/proc/self/fd"):
         yield str(path)
         return
@@ -212,7 +212,7 @@ def _short_path(path: Path) -> Iterator[str]:
     try:
         directory = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
     except OSError:
-        yield str(path)  # Connecting to it fails with the right error.
+        yield str(path)  # Using this path fails with the appropriate error.
         return
     try:
         yield f"/proc/self/fd/{directory}/{path.name}"

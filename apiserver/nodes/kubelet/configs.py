@@ -217,7 +217,10 @@ def find_unsupported(pod: Object) -> ActionFailure | None:
 
 
 def limits_of(resources: Object) -> Limits:
-    """Returns a container's limits, or else its pod's. `resources` is as in ContainerTracker."""
+    """Returns a container's limits, with the pod-level limits as defaults.
+
+    `resources` holds the container's requests and limits, and the pod-level resources under the key POD.
+    """
     requests = resources.get("requests") or {}
     shared = (resources.get(POD) or {}).get("limits") or {}
     limits = {**shared, **(resources.get("limits") or {})}

@@ -133,7 +133,7 @@ async def _check_grpc_health(target: HandlerTarget, grpc: Object) -> ActionFailu
     """Calls Health.Check. Field 1 of the request is the service's name, field 1 of the response its status."""
     from google.protobuf.wrappers_pb2 import StringValue  # noqa: PLC0415 - protobuf is slow to load
 
-    request = StringValue(value=grpc.get("service") or "").SerializeToString()  # has the same field as the request
+    request = StringValue(value=grpc.get("service") or "").SerializeToString()  # wire-compatible with the request
     reader, writer = await target.runtime.connect(target.sandbox_id, grpc["port"])
     response: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
     connection = ClientConnection(authority=f"{target.address}:{grpc['port']}")

@@ -4,7 +4,7 @@
                                       ▲                          │
                                       └─── RuntimeView ◄─────────┘
 
-After a restart, the kubelet continues with the pods that still run. Containers without a pod in the API are removed.
+After a restart, the kubelet adopts the pods that are still running. Containers without a pod in the API are removed.
 
 Upstream: pkg/kubelet/kubelet.go.
 """

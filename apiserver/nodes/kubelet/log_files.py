@@ -91,7 +91,7 @@ class _Formatter:
 def _find_tail(file: BinaryIO, lines: int, chunk_bytes: int) -> int:
     """Returns the offset of the last `lines` lines of the file."""
     offset = file.seek(0, os.SEEK_END)
-    wanted = lines + 1  # Includes the newline before the first of them.
+    wanted = lines + 1  # One more, for the newline that precedes the first requested line.
     while offset > 0:
         start = max(offset - chunk_bytes, 0)
         file.seek(start)

@@ -55,7 +55,7 @@ def measured_containers(
 
 
 class Monitoring:
-    """The monitoring endpoints of a node. `workers` is as in KubeletPodAccess; `settings` are KubeletConfiguration fields."""
+    """The monitoring endpoints of a node. `workers` are the pod workers by UID; `settings` is served at /configz."""
 
     def __init__(self, node: str, runtime: Runtime, workers: Mapping[str, PodWorker], settings: Object) -> None:
         self._node = node

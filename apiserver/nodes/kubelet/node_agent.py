@@ -82,7 +82,7 @@ class NodeAgent:
         self._recorder.event(node, "Normal", "Starting", "Starting kubelet.")
 
     async def run(self) -> None:
-        """Renews the lease every 10 s, and writes the status when it has changed, is overwritten or is five minutes old."""
+        """Renews the Lease every 10 s, and writes the status if it has changed, was overwritten, or is 5 min old."""
         while True:
             timer = self._clock.routine.call_later(RENEW_INTERVAL_S, self._is_due.set)
             await self._clock.routine.sleep(MIN_INTERVAL_S)
@@ -105,7 +105,7 @@ class NodeAgent:
         with ignoring("NotFound"):
             node = await self._client.get(NODES, self._identity.name)
         if node is None:
-            return  # a deleted Node leaves the cluster until the kubelet is restarted
+            return  # a deleted Node is not registered again until the kubelet restarts
         await self._registration.renew(node)
         devices = self._devices()
         has_changed = problems != self._problems or devices != self._reported_devices
@@ -125,7 +125,7 @@ class NodeAgent:
             "addresses": [
                 *(
                     [{"type": "InternalIP", "address": identity.host}] if identity.host else ()
-                ),  # API servers use the first
+                ),  # API servers use the first InternalIP
                 {"type": "InternalIP", "address": identity.address},
                 {"type": "Hostname", "address": identity.host or identity.name},
             ],

@@ -1,6 +1,6 @@
 """Relists the runtime's sandboxes and containers after each change, like the kubelet's PLEG.
 
-One list serves all requests that arrived since the last one, so many pods that start together need few calls.
+Relist requests are coalesced, so many pods that start together need few calls to the runtime.
 
 Upstream: pkg/kubelet/pleg.
 """
@@ -19,7 +19,7 @@ log = logging.getLogger(__name__)
 
 RETRY_S = 1.0
 RELIST_S = 10.0
-"""The longest time between two lists, because a runtime that has crashed reports no changes."""
+"""The maximum interval between relists. Polling is needed because a crashed runtime reports no changes."""
 
 
 class PodContents(NamedTuple):

@@ -58,7 +58,7 @@ class Volumes:
         sources: The objects whose content becomes files.
         on_change: Called when `refresh` must rewrite files.
         runtime: Mounts tmpfs volumes.
-        root: The directory for drivers, to which some hostPath volumes map.
+        root: The node's directory for device drivers, to which hostPath volumes under /var/lib/kubelet map.
 
     Attributes:
         paths: The directory or file of each volume.
@@ -210,7 +210,7 @@ class Volumes:
 def _share(files: Files, *, world_readable: bool) -> Files:
     """Makes the files readable for the pod's fsGroup.
 
-    `world_readable` is needed if the group cannot own them.
+    `world_readable` is needed if the files cannot be chowned to that group.
     """
     added = 0o444 if world_readable else 0o440
     return {name: file._replace(mode=file.mode | added) for name, file in files.items()}

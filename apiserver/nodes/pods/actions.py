@@ -19,10 +19,10 @@ class PodAction(NamedTuple):
     """An action to run once. `name` is its container's name or ""; `id` is the runtime ID of the container or sandbox.
 
     mount             prepare the pod's volumes
-    run_sandbox       create and start a sandbox. attempt: the number of earlier ones
+    run_sandbox       create and start a sandbox. attempt: the number of earlier sandboxes
     pull              pull the container's image, according to its pull policy. The result is the image ID
     start             create and start the container. attempt: its restart count; detail: the image ID
-    hook              run a hook. detail: "postStart" or "preStop"; time_s: its timeout, 0: none
+    hook              run a hook. detail: "postStart" or "preStop"; time_s: its timeout, or 0 for none
     probe             run a probe. detail: "startup", "readiness" or "liveness"; time_s: its timeout
     resize            resize the running container. detail: the new resources, as JSON
     stop              stop the container. time_s: the grace period between TERM and KILL
@@ -58,7 +58,7 @@ class ActionFailure(NamedTuple):
 class StepContext:
     """The state that the state machine's components share: the current time, the next deadline and the pending events.
 
-    `due_s` is the latest time at which to continue, or None to wait for a change.
+    `due_s` is the deadline for the next step, or None to wait for a change.
     """
 
     __slots__ = ("due_s", "events", "now_s")

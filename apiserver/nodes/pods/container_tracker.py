@@ -218,7 +218,7 @@ class ContainerTracker:
             self.waiting = None
 
     def restart(self, next_s: float) -> None:
-        """Allows an exited container to restart from `next_s` on, whatever its policy, when all containers restart."""
+        """Prepares an exited container for a restart of all containers: it may start at `next_s`, whatever its policy."""
         if self.current is None:
             return
         self._discarded_attempt, self.kill_deadline_s = self.current.attempt, None

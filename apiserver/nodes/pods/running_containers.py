@@ -20,7 +20,10 @@ RESTARTING_POLICIES = ("Always", "OnFailure")
 
 
 class RunningContainers:
-    """Handles the running containers of a PodStateMachine, whose `context` it shares. `size` has the pod's latest spec."""
+    """Handles the running containers of a PodStateMachine.
+
+    `context` is shared with the state machine. `size` provides the pod's latest spec and its allocated resources.
+    """
 
     def __init__(self, context: StepContext, size: PodSize) -> None:
         self._context = context
@@ -44,7 +47,10 @@ class RunningContainers:
             yield from self.stop(tracker, tracker.kill_deadline_s)
 
     def stop(self, tracker: ContainerTracker, deadline_s: float, *, may_signal: bool = True) -> Iterator[PodAction]:
-        """Yields the next action to stop a container within its grace period: the preStop hook, then SIGTERM in turn."""
+        """Yields the next action to stop a container within its grace period: first the preStop hook, then SIGTERM.
+
+        If `may_signal` is false, SIGTERM is withheld until the grace period ends.
+        """
         if not tracker.is_running or tracker.current is None:
             return
         termination = tracker.termination

@@ -9,8 +9,9 @@ The order of events:
     volumes ─► sandbox ─► init containers, one after the other; sidecars among them keep running ─► the other containers
             ─► stop: preStop hooks and TERM to the containers; then to sidecars, the last one first ─► the sandbox stops
 
-Decisions depend on the current state of the runtime, and not on earlier actions, so that a restarted kubelet can continue with
-its pods. For every action that `advance` returns, the caller must call `finish`, after `on_runtime_change` shows its effect.
+Decisions are level-triggered: they depend on the current state of the runtime, not on earlier actions, so a restarted
+kubelet can adopt its pods. For every action that `advance` returns, the caller must first report the action's effect
+with `on_runtime_change`, and then call `finish`.
 
 Upstream: pkg/kubelet/kuberuntime. The rules and messages follow Kubernetes 1.36.
 """
@@ -286,7 +287,7 @@ class PodStateMachine:
         yield from self._running.keep(tracker)
 
     def _start(self, tracker: ContainerTracker) -> Iterator[PodAction]:
-        """Yields the next action towards a running container, a pull or a start, or nothing while it must wait."""
+        """Yields the next action that starts a container (an image pull or the start), unless it must wait."""
         if tracker.is_busy or not self.has_volumes or self._is_in_back_off(tracker):
             return
         tracker.is_busy = True

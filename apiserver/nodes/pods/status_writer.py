@@ -21,7 +21,7 @@ log = logging.getLogger(__name__)
 INITIAL_BACKOFF_S = 0.2
 MAX_BACKOFF_S = 30.0
 WATCH_LAG_S = 1.0
-"""The first backoff after a 404 or 409. If the pod really is gone, the watch reports that first, and no retry is sent."""
+"""The initial backoff after a 404 or 409. If the pod is gone, the watch reports the deletion before the retry."""
 
 
 class StatusWriter:
@@ -125,7 +125,10 @@ class StatusWriter:
         return response
 
     async def _send(self, send: Callable[[], Awaitable[Object]]) -> Object | None:
-        """Returns the response, or None if the pod is gone. Only the watch decides that: a proxy can also send a 404."""
+        """Sends a request with retries. Returns the response, or None once the watch has reported the pod's deletion.
+
+        A 404 does not prove that the pod is gone, because a proxy can also send one.
+        """
         failures, rejection = 0, ""
         while not self._is_deleted:
             first_s = INITIAL_BACKOFF_S

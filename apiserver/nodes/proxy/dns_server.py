@@ -47,7 +47,7 @@ IDLE_S = 10.0
 
 
 def find_resolvers() -> list[tuple[str, int]]:
-    """Returns the host's resolvers. The file is read each time, because laptops change networks."""
+    """Returns the host's resolvers. resolv.conf is read each time, because laptops change networks."""
     return [(address, PORT) for address in read_resolver().servers]
 
 

@@ -42,7 +42,7 @@ Records = list[tuple[str, str]]
 class ClusterNames:
     """Resolves DNS queries in the cluster `domain` from the informer caches of Services and EndpointSlices.
 
-    `changes` counts the updates of both caches. Responses stay the same as long as it does.
+    `changes` counts the updates of both caches. Responses can be cached until the counter changes.
     """
 
     def __init__(self, services: Informer, slices: Informer, domain: str = "cluster.local") -> None:
@@ -111,7 +111,7 @@ class ClusterNames:
         return None
 
     def _find_in_service(self, service: Object, inner: list[str]) -> Records | None:
-        """Resolves the labels before a Service's name. A headless Service without ready pods has no name."""
+        """Resolves the labels that precede a Service's name. A headless Service without ready pods gives NXDOMAIN."""
         spec, name = service["spec"], self._name_of(service)
         if spec.get("type") == "ExternalName":
             return [] if inner else [("CNAME", spec["externalName"].rstrip(".") + ".")]

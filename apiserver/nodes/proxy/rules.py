@@ -2,8 +2,9 @@
 
     packet to 10.96.0.20:80 ─► find ─► map addresses ─► chain default/web/http ─► new destination 10.244.0.2:8080
 
-The rules only apply to the first packet of a connection: the kernel tracks connections. So changed rules break no connection, and
-the number of Services does not matter. Each port of a Service has a chain, and only changed chains are written.
+The rules apply only to the first packet of a connection; conntrack handles the rest. So a rule change breaks no
+connection, and throughput does not depend on the number of Services. Each port of a Service has a chain, and only
+changed chains are written.
 
 Upstream: pkg/proxy/nftables.
 """

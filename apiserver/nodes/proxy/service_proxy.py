@@ -164,7 +164,7 @@ class ServiceProxy:
     # DNS --------------------------------------------------------------------------------------------------------------
 
     async def _publish_dns(self, endpoint: Endpoint) -> None:
-        """Publishes the DNS server as a Service. This is only for users: names also work without it."""
+        """Publishes the DNS server as a Service. This is informational: name resolution works without the Service."""
         try:
             await publish_dns_server(self._client, self._network.dns_address, endpoint)
         except (StatusError, ServerUnreachableError) as error:

@@ -69,10 +69,10 @@ class NodeRegistration:
             await self._clock.sleep(backoff_s(failures, INITIAL_BACKOFF_S, MAX_BACKOFF_S))
 
     async def renew(self, node: Object) -> None:
-        """Renews the Lease, or creates it. It is deleted with the Node. After an error, the next call reads it again."""
+        """Renews or creates the Lease, which is owned by the Node. After an error, the next call reads the Lease again."""
         lease, self._lease = self._lease, None
         lease = await self._write_lease(lease, node)
-        # They are half of the object, and an update without them keeps them.
+        # managedFields are half of the Lease's size, and the server keeps them if an update omits them.
         lease["metadata"].pop("managedFields", None)
         self._lease = lease
 
@@ -82,7 +82,7 @@ class NodeRegistration:
 
     @property
     def is_report_due(self) -> bool:
-        """Whether the last report is so old that another is due, although nothing has changed."""
+        """Whether a periodic status report is due, even if nothing has changed."""
         return self._clock.monotonic_s() - self._reported_s >= REPORT_INTERVAL_S
 
     async def report(self, node: Object, status: Object) -> Object:

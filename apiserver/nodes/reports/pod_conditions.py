@@ -139,7 +139,7 @@ def build_pod_conditions(
 
 
 def keep_times(status: Object, before: Object) -> None:
-    """Copies startTime, and lastTransitionTime of conditions whose status is unchanged, from `before`. Changes `status`."""
+    """Copies startTime, and the lastTransitionTime of unchanged conditions, from `before` into `status`."""
     known = {condition["type"]: condition for condition in before.get("conditions") or ()}
     for condition in status.get("conditions") or ():
         old = known.get(condition["type"])
@@ -170,7 +170,7 @@ def is_reported(status: Object, stored: Object) -> bool:
 def patch_of(status: Object, before: Object | None) -> Object:
     """Builds a strategic merge patch for the status. `before` is None if the stored status is unknown.
 
-    It is unknown after a failed write or another client's write. The patch also removes conditions that no longer
+    That is the case after a failed write or another client's write. The patch also removes conditions that no longer
     apply, and fields that a condition no longer has, such as its reason.
     """
     wanted = status.get("conditions") or []

@@ -54,7 +54,7 @@ class Resizing:
     def follow(self, pod: Object, rejection: ResizeRejection | None, *, is_done: bool) -> Iterator[ResizeEvent]:
         """Yields the events after a change of the pod or the node's free resources.
 
-        `is_done` is whether the resize has been applied.
+        `is_done` means that the resize has been applied.
         """
         self.rejection = rejection
         if rejection is not None:

@@ -14,14 +14,14 @@ LAST_S = 300.0
 RESET_AFTER_S = 600.0
 
 RESTARTING_ALL = "RestartingAllContainers"
-"""The status reason of containers that are terminated, and then wait, because of RESTART_ALL."""
+"""The status reason of containers that a RestartAllContainers rule has terminated, and that wait for their restart."""
 RESTARTING_ALL_MESSAGE = "The container is removed because RestartAllContainers in place"
 RESTARTING_ALL_CODE = 137
 _CONDITION = "AllContainersRestarting"
 
 
 def restart_conditions(spec: Object, phase: str, *, is_restarting: bool) -> dict[str, Readiness]:
-    """Builds the condition of a pod with a RESTART_ALL rule. `is_restarting` is true during such a restart."""
+    """Builds the condition of a pod with a RestartAllContainers rule. `is_restarting` is true during such a restart."""
     if not can_restart_all(spec):
         return {}
     if phase in ("Succeeded", "Failed"):

@@ -153,7 +153,7 @@ class SecurityProfile(NamedTuple):
 
 
 class Security(NamedTuple):
-    """The security context of a container. If `user` or `group` is None, the image's applies.
+    """The security context of a container. If `user` or `group` is None, the image's value applies.
 
     If `apparmor` is None, the runtime's default applies on hosts with AppArmor. Privileged containers have no masked or
     read-only paths.
@@ -335,7 +335,7 @@ class Runtime(Protocol):
             sub_path: A directory in the tmpfs, which is created if it is missing.
 
         Returns:
-            The sub_path for `Mount`. This process may see different contents there.
+            The sub_path for `Mount`. The tmpfs may not be visible to this process.
         """
 
     async def mount_image(self, image: str, directory: str, sub_path: str = "") -> str:
@@ -346,7 +346,7 @@ class Runtime(Protocol):
         """
 
     async def remove_dir(self, path: str) -> None:
-        """Removes a directory of the node with all that containers have written to it, also as other users."""
+        """Removes a directory of the node recursively, including files that containers have written as other users."""
 
     async def create_container(self, sandbox_id: str, config: ContainerConfig) -> str:
         """Creates a container and returns its ID."""

@@ -21,7 +21,7 @@ BINARIES: Mapping[str, Mapping[str, tuple[str, ...]]] = {
         "uidmap": ("newuidmap", "newgidmap"),
     },
 }
-"""The needed binaries of each package, by runtime."""
+"""The required binaries, by runtime and Debian package."""
 SYSTEM_DIRS = "/usr/sbin:/sbin"
 """Directories with binaries that unprivileged users often lack in their PATH."""
 PLUGIN_DIRS = ("/usr/lib/cni", "/opt/cni/bin")

@@ -40,12 +40,12 @@ class Behavior(NamedTuple):
     """The behavior of one container.
 
     Attributes:
-        end: How it exits on its own.
+        end: How the container exits on its own.
         on_term: How it exits after SIGTERM. It is killed if this takes longer than the grace period.
         start_s: The delay before the pod creates its containers. With inf, it waits until another rule applies.
         pull_failure: Why its image cannot be pulled.
         is_ready: The result of its readiness probe.
-        once_for: The rule that makes it exit only once. With None, it exits after every start.
+        once_for: The rule that makes the container exit only once. With None, `end` applies to every run.
     """
 
     end: Exit

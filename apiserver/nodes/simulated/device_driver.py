@@ -143,7 +143,7 @@ class DeviceDriver:
         except StatusError as error:
             if error.reason != "AlreadyExists":
                 raise
-            # No patch: it would keep fields that the new object does not have.
+            # Update instead of patching, because a patch would keep fields that the new object does not have.
             metadata = (await self._client.get(resource, obj["metadata"]["name"]))["metadata"] | obj["metadata"]
             del metadata["resourceVersion"]
             return await self._client.update(resource, {**obj, "metadata": metadata}, dry_run=self._dry_run)

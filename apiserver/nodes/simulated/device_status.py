@@ -30,7 +30,7 @@ log = logging.getLogger(__name__)
 CLAIMS = resource_name("resource.k8s.io/v1/resourceclaims")
 KEY = ("driver", "pool", "device", "shareID")
 ATTEMPTS = 5
-"""The number of immediate attempts of a write that conflicts."""
+"""The number of attempts without backoff for a write that gets a conflict."""
 RETRY_S = 1.0
 
 
@@ -56,7 +56,7 @@ class DeviceStatus:
         self._delayed: dict[tuple[str, ...], TimerHandle] = {}  # Pending retries by ResourceClaim and device.
 
     def prepare_claims(self) -> None:
-        """Prepares devices with binding conditions from now on."""
+        """Starts watching ResourceClaims, to prepare the allocated devices that have binding conditions."""
         if not self._is_preparing:
             self._is_preparing = True
             self._informers.informer(CLAIMS).add_handler(on_change=self._prepare)

@@ -2,13 +2,13 @@
 
 A user names a preset (device_presets.py), or gives the objects in a file:
 
-    DeviceClass    created as it is
+    DeviceClass    created unchanged
     ResourceSlice  every node gets one, or only the node that spec.nodeName names. The driver sets its name, owner and pool.
                    A slice with `allNodes`, `nodeSelector` or `perDeviceNodeSelection` belongs to the first node
     Node           labels and status.capacity of every node, or only of the node that metadata.name names
 
-The file can also come from a real cluster: `kubectl get nodes,deviceclasses,resourceslices -o yaml`. Then node-0 is like its
-first node, and so on.
+The file can also come from a real cluster: `kubectl get nodes,deviceclasses,resourceslices -o yaml`. Then node-0
+copies its first node, and so on.
 """
 
 from __future__ import annotations
@@ -145,7 +145,7 @@ class NodeDevices:
 
     @property
     def drivers(self) -> set[str]:
-        """The drivers that the node has."""
+        """The names of the node's DRA drivers."""
         return {spec["driver"] for spec in self._specs}
 
     @property
@@ -170,7 +170,11 @@ class NodeDevices:
         return found[0]
 
     def with_partitions(self, key: Key) -> frozenset[Key]:
-        """Returns the device and its partitions: it consumes a whole counter set, and they consume shares of that set."""
+        """Returns the device and its partitions.
+
+        A partitionable device consumes a whole counter set. Its partitions are the devices that consume shares of that
+        set.
+        """
         counters = {each["name"]: each["counters"] for spec in self._specs for each in spec.get("sharedCounters") or ()}
         consumed = {
             _key(spec, device): {each["counterSet"]: each["counters"] for each in device.get("consumesCounters") or ()}

@@ -216,7 +216,7 @@ class Fleet:
     # ------------------------------------------------------------------------------------------------ events
 
     def _node_added(self, node: Object) -> None:
-        """Handles the pods of a Node that was deleted and created again: their changes were ignored meanwhile."""
+        """Resyncs the pods of a recreated Node, because their changes were ignored while the Node was missing."""
         for pod in self._pods_on(node["metadata"]["name"]):
             self._pod_changed(pod)
 

@@ -1,14 +1,14 @@
 """Registration, lease renewal and status heartbeats of simulated nodes.
 
-Every node renews its lease every RENEW_INTERVAL_S. Renewals are spread over the interval in groups, one every
-GROUP_INTERVAL_S. A group needs one timer and, if the API server is in the same process, one call. The work queue holds the
-numbers of the groups that are due, and the names of nodes with work of their own: a status report, or a renewal that
-the batch left out.
+Every node renews its lease every RENEW_INTERVAL_S. Renewals are spread over the interval in groups, with one group
+every GROUP_INTERVAL_S. A group needs one timer and, if the API server is in the same process, one call. The work queue
+holds the numbers of the groups that are due, and the names of nodes that need individual requests: a status report, or
+a renewal that the batch left out.
 
 A node whose Node object is deleted is no longer simulated: its lease is not renewed, and its pods are left to the pod
 garbage collector. If a Node of that name is created, the simulation resumes. A node restores its conditions and
-addresses if another client changes them. It accepts changes to its resources, which stand for different hardware. A
-failed node (node_handle.py) sends nothing.
+addresses if another client changes them. It keeps changes to its capacity, so that tests can simulate different
+hardware. A failed node (node_handle.py) sends nothing.
 
 Upstream: pkg/kubelet/kubelet_node_status.go.
 """
@@ -286,7 +286,7 @@ class SimulatedNodes:
         self._renew_after(node, RENEW_INTERVAL_S * self._random())
 
     def _renew_after(self, node: SimulatedNode, delay_s: float) -> None:
-        """Renews the lease together with those of the group whose time is nearest to `delay_s` seconds from now."""
+        """Schedules the node's next lease renewal in the group whose time is nearest to `delay_s` seconds from now."""
         now_s = self._clock.monotonic_s()
         node.group = number = round((now_s + delay_s) / GROUP_INTERVAL_S)
         if number not in self._groups:
@@ -297,7 +297,7 @@ class SimulatedNodes:
     async def _renew_group(self, number: int) -> None:
         due = [
             node for node in self._groups.pop(number)[0] if node.group == number
-        ]  # The other nodes have renewed meanwhile.
+        ]  # Nodes that have moved to another group have renewed meanwhile.
         try:
             renewed = await self._renew(LEASE_NAMESPACE, [node.name for node in due if self._only_renews(node)])
         except Exception as error:  # a store error; each node retries on its own

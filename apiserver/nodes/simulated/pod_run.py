@@ -61,7 +61,7 @@ SHORT_S = 1.0
 LONG_S = 3600.0
 KILLED = 137
 IMAGE_USER = "1000"
-"""The user of every image. The real one is unknown, and most images for runAsNonRoot set one."""
+"""The assumed user of every image. The real user is unknown, and most images meant for runAsNonRoot set one."""
 UNHEALTHY = "Readiness probe failed: HTTP probe failed with statuscode: 503"
 
 
@@ -388,7 +388,7 @@ class PodRun:
         self.settle()
 
     def _prepare(self, mount: PodAction, now_s: float) -> None:
-        """Makes volumes and devices available, if the pod has some."""
+        """Simulates mounting the pod's volumes and preparing its devices, if it has any."""
         machine, references = self.state_machine, self._context.references
         if machine.is_deleted or not references.has_volumes(machine.pod):
             machine.finish(mount, now_s)
@@ -411,7 +411,7 @@ class PodRun:
         return None
 
     def _pull(self, action: PodAction) -> ActionFailure:
-        """Fails a pull. All other images count as present on the node and are never pulled."""
+        """Simulates a failed image pull. Pulls never succeed here, because all other images count as already present."""
         failure, image = (
             self._behaviors[action.name].pull_failure,
             self.state_machine.trackers[action.name].spec.get("image", ""),
@@ -445,7 +445,8 @@ class PodRun:
     def _run_hook(self, action: PodAction, now_s: float) -> None:
         """Simulates a hook.
 
-        Sleeps take their time, commands that are known to fail do so, and the rest succeed at once.
+        A sleep action takes its configured time, a command that is known to fail does fail, and other hooks succeed at
+        once.
         """
         handler = self.state_machine.trackers[action.name].spec["lifecycle"][action.detail]
         end = predict_exit("", (handler.get("exec") or {}).get("command") or ("true",)) or SUCCESS

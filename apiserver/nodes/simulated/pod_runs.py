@@ -17,13 +17,16 @@ from kvcluster.process.tasks import Tasks
 log = logging.getLogger(__name__)
 
 FindBehaviors = Callable[[Object, Container[object]], Mapping[str, Behavior]]
-"""A callback that returns the behavior of each container by name, given the pod and `done`. See `find_behaviors`."""
+"""A callback that returns the behavior of each container by name.
+
+It takes the pod and `done`, the one-time rules that were already applied. See `find_behaviors` in behaviors.py.
+"""
 
 
 JITTER_S, MAX_JITTER_S = 0.001, 0.1
-"""The jitter for each busy pod, and its maximum. Pod starts and container stops get a random delay of up to that.
+"""The jitter per busy pod, and the maximum jitter. Pod starts and container stops get a random delay within it.
 
-So thousands of pods do not write their status at once, and a test with one pod does not wait.
+Thousands of pods therefore do not write their status at once, and a test with one pod does not wait.
 """
 REJECT_AFTER_S = 1.0
 """The delay before a rejected pod fails. It prevents a hot loop with a controller that replaces the pod at once."""
@@ -77,7 +80,7 @@ class PodRuns:
         return run
 
     def stop(self, pod: Object, *, is_gone: bool = False) -> None:
-        """Stops the simulation of a pod: it has nothing more to do, is gone, or its node has failed."""
+        """Stops the simulation of a pod that is idle or deleted, or whose node has failed."""
         uid = pod["metadata"]["uid"]
         if uid in self._new:
             self._new.pop(uid)[1].cancel()

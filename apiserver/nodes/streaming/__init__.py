@@ -2,12 +2,12 @@
 
     client ══ WebSocket or SPDY ══ API server, which proxies bytes ══ kubelet, with this package ══ a process or port of the pod
 
-One connection carries several streams. When the client disconnects, the pod still gets what has arrived (streams.py).
+One connection carries several streams. After a disconnect, the pod still gets the buffered input (streams.py).
 The protocol depends on the client:
 
     kubectl, exec and attach        WebSocket, a channel byte before each message               channels.py
     kubectl, port-forward           SPDY in the messages of a WebSocket                         spdy_streams.py
-    kubectl up to 1.29, client-go   SPDY on the connection itself                               the same
+    kubectl up to 1.29, client-go   SPDY on the connection itself                               spdy_streams.py
 
 Modules are loaded on first use, because most API servers serve no streams.
 

@@ -5,7 +5,7 @@
     GET /attach/NAMESPACE/POD/CONTAINER            as exec
     GET /portForward/NAMESPACE/POD                 as exec; see ports.py
     GET /stats/summary                             CPU and memory that the containers use, as JSON
-    GET …                                          further endpoints of some kubelets
+    GET …                                          the paths in `handlers`, such as /metrics
 
 Upstream: pkg/kubelet/server.
 """
@@ -47,7 +47,7 @@ class KubeletServer:
         access: Handles the requests for the pods that `find_pod` returns.
         find_pod: Returns a pod by namespace and name, or None if this kubelet does not run it. It may raise
             RejectedError.
-        pages: The handlers of further paths.
+        handlers: The handlers of further paths.
         check: Raises RejectedError to deny a request. With None, any client that can connect may do everything.
     """
 

@@ -2,7 +2,7 @@
 
 Each connection to a port has two streams: one for its data, and one for an error. With SPDY the client opens them when it needs
 them, with the headers port, requestid and streamtype. In a WebSocket there is one connection for each port in the query; channels
-2n and 2n + 1 belong to the n-th port, and both begin with its number.
+2n and 2n + 1 belong to the n-th port, and both begin with the port number.
 
 The API server itself uses `Upgrade: tcp`, a kvcluster extension: the upgraded connection carries the bytes of one port.
 

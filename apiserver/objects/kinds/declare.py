@@ -59,7 +59,7 @@ def declare(
         check_name: Returns the errors of an object's name.
         validate: The kind's validation. Validation of metadata is added.
         validate_update: The kind's validation of updates. Validation of metadata is added.
-        any_finalizer: Whether finalizers need no domain, as in all kinds of some groups.
+        any_finalizer: Whether finalizers may lack a domain. Implied for the groups in `_ANY_FINALIZER`.
 
     Raises:
         KeyError: Kubernetes has no such resource.

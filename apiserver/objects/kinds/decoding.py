@@ -116,7 +116,8 @@ def decode_object(
     """Converts a parsed body or the result of a patch to canonical form in place. Returns the warnings.
 
     `parsed` is the parsed body, or the duplicate fields of the patch. `known` is the object before the change, in
-    canonical form; its values replace equal ones of `obj`, which are not checked again. Raises BadRequest.
+    canonical form. Where a value of `obj` equals that of `known`, the known value is reused and not checked again.
+    Raises BadRequest.
     """
     metadata = obj.get("metadata")
     if isinstance(metadata, dict) and metadata.get("managedFields") == []:
@@ -163,7 +164,7 @@ def _decode(
 
 
 def _check_custom_type(obj: dict[str, Any], body: bytes, group: str, version: str, kind: str) -> None:
-    """Rejects a custom resource with another apiVersion or kind, or without them. Only built-in kinds may omit them."""
+    """Rejects a custom resource whose apiVersion or kind is wrong or missing. Only built-in kinds may omit them."""
     expected = join_api_version(group, version)
     given_kind, given_version = obj.get("kind") or "", obj.get("apiVersion") or ""
     if not isinstance(given_kind, str) or not isinstance(given_version, str):
@@ -184,7 +185,7 @@ def _check_custom_type(obj: dict[str, Any], body: bytes, group: str, version: st
 
 
 def check_type_meta(obj: dict[str, Any], group: str, version: str, kind: str, also: tuple[str, ...] = ()) -> None:
-    """Fills in apiVersion and kind. Raises BadRequest if the body has other ones."""
+    """Fills in apiVersion and kind. Raises BadRequest if the body has a different apiVersion or kind."""
     expected = join_api_version(group, version)
     given_kind, given_version = obj.get("kind"), obj.get("apiVersion")
     if given_version in [join_api_version(group, other) for other in also]:

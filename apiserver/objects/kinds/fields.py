@@ -127,7 +127,7 @@ def domain_path(value: str, path: str) -> list[Cause]:
 
 
 def unique(value: Hashable, path: str, seen: set[Any]) -> list[Cause]:
-    """Rejects a value that is in `seen`, and adds it there."""
+    """Rejects a value that is already in `seen`; otherwise adds it to `seen`."""
     if value in seen:
         return [duplicate(path, value)]
     seen.add(value)

@@ -39,8 +39,8 @@ def check_path_segment(name: str) -> list[str]:
 class Validator:
     """A `validate` hook that checks metadata, then the rules of the kind.
 
-    Updates use `metadata` and `rules` directly. These accept the old name, because a stored object may predate the rule
-    for it.
+    Updates call `metadata` and `rules` directly. `metadata` only requires the name to be a valid path segment, because
+    a stored object may predate the kind's rule for names.
     """
 
     __slots__ = ("rules", "_check_name", "_namespaced", "_any_finalizer")
@@ -196,7 +196,7 @@ def validate_finalizer(finalizer: str, path: str) -> list[Cause]:
 
 
 def warnings_for_finalizers(obj: Object, old: Object | None) -> list[str]:
-    """Warns about added finalizers without a domain. This is the `warn` hook of kinds that allow them."""
+    """Warns about added finalizers without a domain. This is the `warn` hook of kinds that allow such finalizers."""
     existing = () if old is None else old["metadata"].get("finalizers") or ()
     added = sorted({*(obj["metadata"].get("finalizers") or ())}.difference(existing))
     why = "prefer a domain-qualified finalizer name to avoid accidental conflicts with other finalizer writers"

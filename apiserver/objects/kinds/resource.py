@@ -11,7 +11,7 @@ The following hooks mutate `obj`, which is a private copy. No hook mutates `old`
     prepare_create(obj)               sets server-controlled fields: removes the status, sets the phase …
     prepare_update(obj, old)          restores what an update may not change, such as the status
     prepare_status_update(obj, old)   restores what a write to /status may not change, such as the spec
-    prepare_delete(obj, now)          makes the first delete's changes besides metadata.deletionTimestamp
+    prepare_delete(obj, now)          on the first delete, sets fields besides metadata.deletionTimestamp
     stamp(obj, old, now)              sets server-side timestamps, after prepare_…; `old` is None on create
 
 The following hooks are read-only. The validating hooks return or yield the errors:
@@ -33,7 +33,7 @@ private copy and return the object in the other version.
 
 A view can have hooks of its own (`HubConversion.has_own_strategy`), which receive objects of its own version. The versions
 of a custom resource are such views, because their schemas differ. Their to_hub and from_hub also prune and set defaults
-(custom/resources.py). If the CRD has a conversion webhook, the registry calls it, and then `prune`. Their
+(custom/resources.py). If the CRD has a conversion webhook, the registry calls the webhook, then `prune`. Their
 field_labels read objects of their own version.
 
 Upstream: apiserver/pkg/registry/rest (RESTCreateStrategy, RESTUpdateStrategy).
@@ -80,8 +80,8 @@ class ScalePaths(NamedTuple):
 class SubresourceStrategy(NamedTuple):
     """The hooks of a subresource that updates some fields of the object, such as pods/resize.
 
-    They replace prepare_update and validate_update. `fields` holds the fields that the subresource can change, and
-    therefore own; None means all.
+    They replace prepare_update and validate_update. `fields` holds the fields that a write to the subresource can
+    change, and therefore own in managedFields; None means all fields.
     """
 
     prepare: Callable[[Object, Object], None]
@@ -150,7 +150,7 @@ class Resource:
     is_garbage_collected: bool = True  # propagationPolicy has an effect
     orphans_dependents: bool = False  # a delete without a propagationPolicy orphans the dependents
     delete_warning: str = ""  # the Warning header for a delete without a propagationPolicy
-    # The fields that a write to /status cannot own.
+    # The fields that a write to /status cannot own in managedFields.
     status_reset_fields: FieldNode = field(default_factory=lambda: {"f:spec": {}})
     deprecation: str = ""  # the Warning header on every response
     scale: ScalePaths | None = None
@@ -176,7 +176,8 @@ class Resource:
     custom_list_kind: str = ""  # the list kind, if it is not the kind with the suffix "List"
     own_type: Callable[[], Type] | None = None  # builds the type, if schemas.json does not have it
     openapi_schema: Mapping[str, Any] | None = None  # the openAPIV3Schema of a custom resource
-    # Estimates an object's validation time, in bytes of JSON that take as long to decode. None means it is negligible.
+    # Estimates the time to validate an object, as the size in bytes of JSON that takes as long to decode. None means
+    # that the time is negligible.
     effort: Callable[[Object], int] | None = None
     is_custom: bool = False  # declared by a CRD: no protobuf, no strategic merge patches
     is_terminating: bool = False  # its CRD is being deleted, so creates are rejected

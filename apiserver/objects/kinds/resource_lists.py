@@ -84,7 +84,7 @@ def resource_list(quantities: Object | None, path: str, check_name: Callable[[st
 
 
 def round_quantities(quantities: Object | None) -> None:
-    """Rounds quantities up to thousandths, in place. Only those with the suffix n or u (nano, micro) are finer."""
+    """Rounds quantities up to thousandths, in place. Only the suffixes n and u (nano, micro) need rounding."""
     for name, value in (quantities or {}).items():
         if value[-1:] in "nu" and quantities is not None:
             thousandths = (parse_quantity(value) / _MILLI).to_integral_value(ROUND_CEILING)

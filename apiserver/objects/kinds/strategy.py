@@ -1,6 +1,6 @@
 """The default REST strategy, and other hooks that several kinds share. resource.py describes the hooks.
 
-Users write the spec, controllers the status: a write of the object cannot change the status, and a write to /status can change
+Users write the spec, and controllers the status. An ordinary update cannot change the status. A write to /status can change
 only the status and, as in Kubernetes, some metadata.
 
 Upstream: apiserver/pkg/registry/rest.

@@ -35,7 +35,7 @@ UNSET = "<unset>"
 UNKNOWN = "<unknown>"
 
 SHOWN = 3
-"""The number of items that a cell shows of a long list."""
+"""The number of items that a cell shows before it truncates a list."""
 
 
 class Table(NamedTuple):
@@ -146,7 +146,7 @@ def container_columns(template: str = "spec.template", *, priority: int = 1) -> 
 
 
 def workload_columns(spec: str = "spec") -> tuple[Cell, ...]:
-    """Returns the Containers, Images and Selector columns. `spec` is the path of the template's and selector's parent."""
+    """Returns the Containers, Images and Selector columns. `spec` is the path of the field with template and selector."""
     return *container_columns(f"{spec}.template"), wide("Selector", f"{spec}.selector", None, show=format_selector)
 
 

@@ -59,7 +59,7 @@ def find_schema_errors(shape: Shape, obj: Any, *, allow_duplicates: bool = False
 def fits_shape(shape: Shape, obj: dict[str, Any]) -> bool:
     """Returns whether an object has no schema errors, apart from duplicate items and metadata.
 
-    Most fields have been checked by an earlier write, so the valid ones are remembered.
+    Most fields have been checked by an earlier write, so the hashes of valid fields are cached.
     """
     for key, value in obj.items():
         if key != "metadata" and (fingerprint := hash((key, sorted_json(value)))) not in shape.fitting:
@@ -134,7 +134,7 @@ def _check_items(shape: Shape, items: list[Any], allow_duplicates: bool) -> list
 
 
 def _check_identity(shape: Shape, item: Any) -> str:
-    """Returns why an item of a SET or a LIST_MAP has no label, or "" (upstream: listItemToPathElement)."""
+    """Returns why an item of a SET or a LIST_MAP cannot be identified, or "" (upstream: listItemToPathElement)."""
     if shape.kind == SET:
         return _NO_SCALAR.get(type(item), "")
     if not isinstance(item, dict):

@@ -18,7 +18,7 @@ from apiserver.objects.meta.codec import go_format, go_quote
 MAX_PATH_CHARS = 1000
 """Length limit for a parent path. A map key can be very long, and it is in the path of every field below it."""
 RATCHETED = "Ratcheted"
-"""The reason of an error in an unchanged value, which is only a warning."""
+"""The reason of an error in a value that an update did not change. Validation ratcheting makes it a warning."""
 
 
 def child(path: str, name: str) -> str:

@@ -1,8 +1,8 @@
 """Decodes and encodes JSON and YAML, with limits on size and depth.
 
-JSON parsers silently keep the last of two equal keys, but the API server has to report them (`duplicate field "spec.x"`). To
-parse every body a second time would cost more than the rest of a write. So the number of quotes in the body is compared with that
-in the encoded result: if they differ, a key may have been dropped, and a slower parser finds it.
+JSON parsers silently keep the last of two equal keys, but the API server has to report duplicates (`duplicate field
+"spec.x"`). Parsing every body twice would cost more than the rest of a write. So the quotes are counted in the body and
+in the re-encoded result. If the counts differ, a key may have been dropped, and a slower parser looks for it.
 
 Errors are BadRequest, or 413 for a body that is too large, with kube-apiserver's messages.
 
@@ -28,7 +28,7 @@ MAX_DUPLICATES = 100
 MAX_OBJECTS = 100_000
 """Maximum number of JSON objects in a body. A storable object (1.5 MB) has fewer; millions take minutes to process."""
 MAX_PATHS_CHARS = 32 * 1024 * 1024
-"""Limit for the total length of all key paths in a body. Duplicates beyond it are not detected."""
+"""Limit for the total length of all key paths in a body. Duplicate keys beyond this limit are not detected."""
 _SUMMARY_BYTES = 30
 
 
@@ -99,7 +99,7 @@ def go_float(value: int | float) -> int | float:
 
 
 _NUMBER_SHAPES = bytes.maketrans(b"123456789]}", b"000000000,,")
-"""Turns all digits into 0, and all ends of values into commas. A regular expression would take ten times as long."""
+"""Maps every digit to 0, and `]` and `}` to commas. A regular expression would take ten times as long."""
 
 
 def shorten_floats(obj: dict[str, Any]) -> None:
@@ -147,7 +147,7 @@ _ESCAPES = {"\a": r"\a", "\b": r"\b", "\f": r"\f", "\n": r"\n", "\r": r"\r", "\t
 
 
 def go_quote(text: str) -> str:
-    """Quotes a string like %q."""
+    """Quotes a string like Go's %q."""
     text = text.replace("\\", "\\\\").replace('"', '\\"')
     return f'"{text if text.isprintable() else "".join(map(_escape, text))}"'
 
@@ -338,7 +338,7 @@ def _with_duplicates(body: bytes, value: dict[str, Any]) -> Decoded:
         return Decoded(value)
     try:
         found, key_positions = _find_duplicates(body)
-    except RecursionError:  # in a value that a later key replaces
+    except RecursionError:  # the nesting is in a value that a later duplicate key replaces
         raise bad_request("json: exceeded max depth") from None
     return Decoded(value, tuple(found), key_positions)
 

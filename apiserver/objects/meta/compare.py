@@ -160,7 +160,7 @@ def by_current_schema(shape: Shape, fields: Node) -> Node:
 
 
 def named_parents(shape: Shape, fields: Node) -> Node:
-    """Adds the parents that the schema names: `.spec` for `.spec.x`."""
+    """Returns the field set with the parents that are struct fields as members too: `.spec` for `.spec.x`."""
     steps: Node = {}
     for label, node in fields.items():
         if label == SELF:

@@ -46,7 +46,7 @@ _DESCRIPTORS = {
 
 
 class CronError(ValueError):
-    """An invalid schedule. The most common messages are those of robfig/cron."""
+    """An invalid schedule. For the most common errors, the message is the same as in robfig/cron."""
 
 
 class Schedule(NamedTuple):

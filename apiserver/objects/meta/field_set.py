@@ -50,7 +50,7 @@ def make_node(member: bool, steps: Node) -> Node | None:
 
 
 def union(left: Node, right: Node) -> Node:
-    """Returns the members of at least one set. The result is `left` itself if that has all members of `right`."""
+    """Returns the union of two sets. The result is `left` itself if `right` is a subset of it."""
     if not left:
         return right
     joined = left

@@ -1,4 +1,4 @@
-"""Field ownership across API versions: the fields of a manager are paths in the version that it has used.
+"""Field ownership across API versions: a field manager owns paths in the API version that it wrote.
 
 Field sets are never converted. Instead, objects are converted to the version of a manager, and compared or pruned there.
 
@@ -31,7 +31,7 @@ class FieldVersion(NamedTuple):
         shape: The shape of its objects.
         convert: Converts an object of any version to this one, without mutating it. The object may lack any field except
             apiVersion and kind. Raises StatusError.
-        is_reset: Whether the fields that the write cannot change, such as the status, are also ignored in this version.
+        is_reset: Whether the write's reset fields, which it cannot change (such as status), are ignored in this version too.
     """
 
     name: str
@@ -41,7 +41,7 @@ class FieldVersion(NamedTuple):
 
 
 FindVersion = Callable[[str], FieldVersion | None]
-"""A function that returns the version for an apiVersion, or None if its managers are obsolete. It may raise StatusError."""
+"""A function that returns the FieldVersion of an apiVersion, or None if that is obsolete. It may raise StatusError."""
 
 
 @contextmanager

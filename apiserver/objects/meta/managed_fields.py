@@ -7,7 +7,7 @@ version.
     Apply     owns the fields in its configuration. It fails if it would change fields of other managers, unless it is forced.
               It removes fields that were in its previous configuration and are not in the new one, if no other manager owns them
 
-The fields of each entry are those of its own apiVersion (field_versions.py).
+The field paths of each entry refer to the entry's own apiVersion (field_versions.py).
 
 Upstream: apimachinery pkg/util/managedfields; structured-merge-diff, package merge.
 """
@@ -75,8 +75,8 @@ class WriteContext(NamedTuple):
 
     Attributes:
         now: The time of the write, as a string.
-        reset: The fields that it cannot change, with everything below them.
-        only: If not empty, the only fields that it can change.
+        reset: The fields that the write cannot change, with everything below them.
+        only: If not empty, the only fields that the write can change.
         find_version: Finds the versions of other entries. If it is None, all versions have the same fields.
     """
 
@@ -200,7 +200,7 @@ def _strip(fields: Node) -> Node:
 # Other versions -------------------------------------------------------------------------------------------------------
 
 OtherVersions = dict[str, tuple[FieldVersion, Object]]
-"""The versions of managers, except that of the write, each with the live object in that version."""
+"""The API versions of the managers, other than the version of the write, each with the live object converted to it."""
 
 
 def _find_version(shape: Shape, writer: WriteContext, api_version: str) -> FieldVersion | None:
@@ -208,7 +208,7 @@ def _find_version(shape: Shape, writer: WriteContext, api_version: str) -> Field
 
 
 def _find_others(shape: Shape, live: Object, managed: Managed, writer: WriteContext) -> tuple[Managed, OtherVersions]:
-    """Returns the managers without the obsolete ones, and their other versions. Raises the errors of conversions."""
+    """Returns the managers whose version is not obsolete, and their `OtherVersions`. Raises conversion errors."""
     others: OtherVersions = {}
     for manager, owned in managed.items():
         if owned.api_version != writer.api_version and owned.api_version not in others:
@@ -221,7 +221,7 @@ def _find_others(shape: Shape, live: Object, managed: Managed, writer: WriteCont
 
 
 def _by_current_schemas(shape: Shape, managed: Managed, others: OtherVersions) -> Managed:
-    """Adapts the managers to values that have become atomic. Returns `managed` itself if there are none."""
+    """Adapts each manager's fields to values that have become atomic. Returns `managed` itself if nothing changes."""
     adapted = {}
     for manager, owned in managed.items():
         own_shape = others[owned.api_version][0].shape if owned.api_version in others else shape
@@ -273,8 +273,8 @@ def create_entries(shape: Shape, obj: Object, writer: WriteContext) -> list[Obje
 def update_entries(shape: Shape, old: Object, new: Object, writer: WriteContext, requested: Any = None) -> list[Object]:
     """Returns the managedFields entries after an update. `requested` is the managedFields in the request.
 
-    An object without entries gets none by updates, only by its first Apply. An object that cannot be converted to
-    the version of a manager loses all entries, and the update succeeds (upstream: UpdateNoErrors).
+    Updates do not add entries to an object that has none; only its first Apply does. If the object cannot be converted
+    to the version of a manager, it loses all entries, and the update succeeds (upstream: UpdateNoErrors).
     """
     known = (old.get("metadata") or {}).get("managedFields") or []
     if writer.subresource or requested is None or requested == known:
@@ -322,14 +322,14 @@ def _update(shape: Shape, old: Object, new: Object, managed: Managed, writer: Wr
         managed = _remove_ownership(managed, changed, writer.api_version, keep=manager)
         previous = managed.get(manager)
         fields = changed if previous is None else union(previous.fields, changed)
-        if previous is None or fields is not previous.fields:  # it has new fields
+        if previous is None or fields is not previous.fields:  # the manager has gained fields
             fields = in_order(fields)
         managed[manager] = Owned(fields, writer.now, writer.api_version)
     return managed
 
 
 def _remove_ownership(managed: Managed, fields: Node, api_version: str, keep: Manager | None = None) -> Managed:
-    """Removes fields from all managers of a version but one, and the entries of managers without fields."""
+    """Removes fields from all managers of a version except `keep`. Drops managers that are left without fields."""
     left: Managed = {}
     for manager, owned in managed.items():
         is_kept = manager == keep or owned.api_version != api_version
@@ -448,7 +448,7 @@ def _apply(
 
 
 def _prune(shape: Shape, merged: Object, last: Owned, owners: Managed, writer: WriteContext) -> Object:
-    """Removes the fields of the previous configuration, `last`, that none of the owners has."""
+    """Removes the fields of the previous configuration, `last`, that no manager owns now."""
     held: dict[str, Node] = {}
     for owned in owners.values():
         held[owned.api_version] = union(held.get(owned.api_version, LEAF), owned.fields)
@@ -458,7 +458,7 @@ def _prune(shape: Shape, merged: Object, last: Owned, owners: Managed, writer: W
 
 
 def check_live(shape: Shape, live: Object) -> None:
-    """Raises a 500 if a stored custom resource does not fit its shape. Nothing can be applied to it then."""
+    """Raises a 500 if a stored custom resource does not match its schema. Server-side apply is then impossible."""
     if not fits_shape(shape, live):
         raise _untyped("live", live, find_schema_errors(shape, _without_entries(live), allow_duplicates=True))
 

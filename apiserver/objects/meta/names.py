@@ -104,7 +104,7 @@ def check_dns1123_subdomain(value: str) -> list[str]:
 
 
 def check_long_name(value: str) -> list[str]:
-    """Like check_dns1123_subdomain, for the kinds whose message has the limit in bytes."""
+    """Like `check_dns1123_subdomain`, but the error message states the limit in bytes, as some kinds do."""
     return _problems(value, MAX_SUBDOMAIN, _DNS1123_SUBDOMAIN, _SUBDOMAIN_RULE, "bytes")
 
 

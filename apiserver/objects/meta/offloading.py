@@ -24,7 +24,7 @@ _is_tentative = ContextVar("is_tentative", default=False)
 
 
 class TooSlowError(Exception):
-    """A function that `offload_if_slow` has called on the event loop needs a thread."""
+    """Raised by a function that `offload_if_slow` called on the event loop, to be called again in a thread."""
 
 
 def yaml_weight(body: bytes) -> int:
@@ -40,9 +40,9 @@ async def offload(size_bytes: int, function: Callable[P, T], *arguments: P.args,
 
 
 async def offload_if_slow(size_bytes: int, function: Callable[[A], T], argument: A) -> T:
-    """Works like `offload`, for a function without side effects whose time does not depend on the size alone.
+    """Works like `offload`, for a function without side effects whose run time does not depend on the size alone.
 
-    While `is_tentative`, the function may raise TooSlowError. It is then called again, in a thread.
+    If `is_tentative()` is true, the function may raise TooSlowError. It is then called again, in a thread.
     """
     if size_bytes <= LARGE_BYTES:
         token = _is_tentative.set(True)

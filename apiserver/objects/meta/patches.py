@@ -113,7 +113,7 @@ def _apply(document: Any, operation: dict[str, Any], budget: list[int]) -> Any:
 
 
 def _find(document: Any, pointer: str) -> tuple[Any, str]:
-    """Resolves a JSON pointer (RFC 6901) to an object or list and a key in it. Ignores all before the first slash."""
+    """Resolves a JSON pointer (RFC 6901) to (object or list, key). Ignores anything before the first slash."""
     _, *steps = pointer.split("/")
     if not steps:
         raise _OperationError

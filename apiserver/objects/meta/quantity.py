@@ -129,7 +129,10 @@ def _parse(text: str) -> tuple[Decimal, str]:
 
 
 def parse_amount(text: str) -> Amount:
-    """Parses a quantity, and caps only binary ones. Raises ValueError with Kubernetes' message. Upstream: ParseQuantity."""
+    """Parses a quantity, like upstream's ParseQuantity. Raises ValueError with Kubernetes' message.
+
+    Only quantities with a binary suffix are capped at 2^63-1.
+    """
     match = _SHAPE.fullmatch(text) if 0 < len(text) <= _MAX_CHARS else None
     if match is None:
         raise ValueError(FORMAT_ERROR)

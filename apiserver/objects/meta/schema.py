@@ -8,14 +8,14 @@ Types are built lazily from a compact table of this form:
         "r": ["containers"],                                      required fields
         "z": ["nodeName"],                                        fields that are omitted if they are "", 0 or false
         "g": {"protocol": "v1.Protocol"},                         Go's names of types that are strings, lists or maps
-        "e": {"emptyDir": "VolumeSource"},                        the embedded structs in which Go has the field
+        "e": {"emptyDir": "VolumeSource"},                        the embedded Go structs that contain the field
         "p": ["metadata"],                                        fields that are always present: they are not pointers in Go
         "a": 1}}                                                  atomic: has one owner in server-side apply
 
 A type is written `string`, `bytes`, `int32`, `int64`, `double`, `boolean`, `quantity`, `time`, `microtime`,
 `int-or-string`, `raw` (any JSON), `[T]`, `{T}` (a map with string keys) or the name of an entry. Field options: s = patch
 strategy, k = patch merge key, l = list or map type (atomic, set, map), m = list map keys,
-d = the default of a field that is such a key.
+d = the default of a field that is a list map key.
 
 `typed` uses these types to decode objects, `strategic` and `shape` to merge them.
 
@@ -86,7 +86,7 @@ class Type:
         self.drops_zero: frozenset[str] = frozenset()  # fields that are omitted if they are "", 0 or false
         self.present: frozenset[str] = frozenset()  # fields that are always present
         self.is_atomic = False
-        self.list_type = ""  # only for a nested list; otherwise the Field has it
+        self.list_type = ""  # only for a list inside a list or map; otherwise see Field.list_type
         self.list_map_keys: tuple[str, ...] = ()
         self.decode: Callable[[dict[str, Any]], list[str]] | None = None
 
@@ -111,7 +111,7 @@ class Field:
         self.list_map_keys: tuple[str, ...] = tuple(options.get("m", ()))
         self.default: Any = options.get("d")
         self.go_name = ""  # the Go name of its type, if that is a named type
-        self.embedded: tuple[str, ...] = ()  # the embedded structs in which Go has the field
+        self.embedded: tuple[str, ...] = ()  # the embedded Go structs that contain the field
 
     def __repr__(self) -> str:
         return f"Field({self.name}: {self.type.name})"

@@ -119,7 +119,7 @@ def shape_of(type_: Type, *, is_custom: bool = False) -> Shape:
     if not is_custom:
         return _shape(type_, None, _shapes, root=True)
     metadata = type_.fields.get("metadata")
-    if metadata is not None:  # a built-in type
+    if metadata is not None:  # metadata is a built-in type, so its shape is cached
         _shape(metadata.type, metadata, _shapes, is_custom=True)
     return _shape(type_, None, {}, is_custom=True)
 
@@ -156,7 +156,7 @@ def _shape(
             elif field is not None and shapes is _shapes and key in type_.item.required:
                 shape.key_defaults[key] = (
                     "" if field.type.kind == STRING else 0
-                )  # openapi-gen makes Go's zero the default
+                )  # openapi-gen makes Go's zero value the default
     return shape
 
 
@@ -192,7 +192,7 @@ def added(shape: Shape, value: Any) -> Node:
             label, below = steps.get(key) or shape.find_step(key)
             node[label] = LEAF_NODE if below.kind == LEAF else added(below, inner)
     else:
-        item = shape.item if kind == MAP else shape  # DEDUCED: the same for everything inside
+        item = shape.item if kind == MAP else shape  # everything inside a DEDUCED value is DEDUCED too
         is_leaf = item is None or item.kind == LEAF
         for key, inner in value.items():
             node[f"f:{key}"] = LEAF_NODE if is_leaf or item is None else added(item, inner)

@@ -86,7 +86,7 @@ def _unknown_directive(patch: dict[str, Any]) -> StatusError:
 
 
 def _lookup(type_: Type | None, key: str) -> tuple[Field | None, Type | None]:
-    """Returns the field of a struct and its type. The field is None for a map, and without a type."""
+    """Returns the Field and the type for a key. The Field is None unless `type_` is a struct with that key."""
     if type_ is None:
         return None, None
     if type_.kind == STRUCT:
@@ -254,7 +254,7 @@ def _set_order(
 def _order(named: list[Any], unpatched: list[Any], order: _Indexes, before: _Indexes, key: str = "") -> list[Any]:
     """Merges two lists: `named`, sorted by `order`, and `unpatched`, sorted by `before`.
 
-    The next item comes from `unpatched` only if both candidates are in `before`, and this one is earlier there.
+    The next item comes from `unpatched` only if both candidates are in `before`, and the unpatched item is earlier there.
     """
 
     def position(value: Any, where: _Indexes) -> float:

@@ -86,7 +86,7 @@ def canonical_time(text: str) -> str:
 
 
 def canonical_micro_time(text: str) -> str:
-    """Converts a timestamp to the canonical form of metav1.MicroTime. Raises ValueError without six fractional digits."""
+    """Converts a timestamp to the canonical metav1.MicroTime. Raises ValueError unless it has six fractional digits."""
     if _CANONICAL_MICROS.fullmatch(text, 19):
         try:
             canonical_time(f"{text[:19]}Z")

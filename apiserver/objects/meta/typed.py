@@ -146,7 +146,7 @@ _specs: ResultCache[bytes] = ResultCache()
 
 
 def _decode_with_spec(obj: dict[str, Any], type_: Type, spec_type: Type, unknown: list[str]) -> None:
-    """Decodes the spec last. If it is equal to an earlier one, as in pods of the same workload, uses the cached result."""
+    """Decodes an object, with its spec last. Decoded specs are cached, because pods of a workload have equal specs."""
     spec = obj.pop("spec")
     _decode_struct(obj, type_, None, type_, unknown)
     key = _specs.key_of(spec_type, spec)
@@ -172,7 +172,8 @@ _LEVELS = 2
 def decode_changed(obj: dict[str, Any], type_: Type, known: dict[str, Any]) -> list[str]:
     """Like `decode_typed`, but takes unchanged values from `known`, the object before the change, in canonical form.
 
-    `obj` may share values with other objects, such as `known` and a patch: they are copied before they are converted.
+    `obj` may share values with other objects, such as `known` or a patch, so values are copied before they are
+    converted.
     """
     if type_.decode is not None:
         obj.update(deep_copy(obj))
@@ -219,7 +220,7 @@ def _changes(obj: dict[str, Any], known: dict[str, Any], depth: int, levels: lis
 
 
 def _is_same(value: Any, before: Any) -> bool:
-    """Compares equal values again as JSON, because in Python, True == 1."""
+    """Returns whether two values are equal as JSON. `==` alone is not enough, because True == 1 in Python."""
     if type(value) is not type(before) or value != before:
         return False
     if type(value) is str:

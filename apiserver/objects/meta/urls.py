@@ -28,7 +28,7 @@ class Url(NamedTuple):
     """A parsed URL. Two URLs are equal if Go prints them alike.
 
     Attributes:
-        authority: The user information with its "@", after "//" if the URL has that.
+        authority: The "//", if the URL has it, followed by any user information with its "@".
         path: The escaped path.
         query: The query with its "?".
         fragment: The escaped fragment.
@@ -58,7 +58,7 @@ def parse_url(text: str) -> Url:
 
 
 def _escape(text: str, extra: str = "") -> str:
-    """Returns a valid encoding as it is, and otherwise encodes anew. `extra` are further characters that need no escape."""
+    """Percent-encodes a string, unless it is already validly encoded. `extra` lists more characters to leave unescaped."""
     is_encoded = _ENCODED.fullmatch(text)
     return text if is_encoded else percent_encode(unquote_to_bytes(text), safe=f"$&+,/:;=@{extra}")
 

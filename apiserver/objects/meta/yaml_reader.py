@@ -3,7 +3,7 @@
     yes, on, y …     booleans, as in YAML 1.1
     010, 0x8, 0b1    numbers, but 1:30 is a string (in YAML 1.1, it is a number with base 60)
     2020-01-01       a string, like every date
-    <<: *defaults    adds the missing fields of a map from another one
+    <<: *defaults    a merge key: copies missing fields from another map
 
 Values are built directly from the parser's events, and counted. A value that aliases repeat is counted each time, because a few
 lines of aliases can represent more than fits into memory.

@@ -18,7 +18,7 @@ class _Dumper(getattr(yaml, "CSafeDumper", yaml.SafeDumper)):  # type: ignore[mi
         return True
 
 
-# PyYAML has to quote more strings, which Kubernetes' clients would otherwise read as booleans or numbers.
+# Make PyYAML also quote strings that Kubernetes' clients would otherwise read as booleans or numbers.
 _Dumper.add_implicit_resolver("tag:yaml.org,2002:bool", re.compile("[yYnN]$"), list("yYnN"))
 _Dumper.add_implicit_resolver("tag:yaml.org,2002:float", NUMBER, list("+-.0123456789"))
 

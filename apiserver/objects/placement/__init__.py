@@ -13,7 +13,7 @@ devices           CEL selectors and taints of devices
 services          headless Services, endpoint readiness and the addresses of ServiceCIDRs
 quotas            the ResourceQuota usage of an object
 
-They expect valid objects; validation is in objects/kinds. Upstream: mostly k8s.io/component-helpers.
+These helpers expect valid objects; validation is in objects/kinds. Upstream: mostly k8s.io/component-helpers.
 """
 
 from __future__ import annotations

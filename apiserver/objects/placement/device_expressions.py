@@ -5,7 +5,7 @@
     capacity[domain].name       a quantity
     allowMultipleAllocations    a boolean
 
-The domain of names without one is the name of the driver. A domain that a device does not have is an empty map.
+Unqualified names are in the driver's domain. A domain that a device does not have is an empty map.
 
 Upstream: dynamic-resource-allocation/cel/compile.go.
 """
@@ -133,7 +133,7 @@ class CompiledSelector:
 
 
 def _find_size(path: list[str]) -> int | None:
-    """Returns the maximum size of a part of the device. All attributes have the same, whatever their names."""
+    """Returns the maximum size of the value at a path in `device`. All attributes have the same maximum size."""
     if path[1:2] == ["attributes"] and len(path) == 4 and path[3] != "@keys":
         path = [*path[:3], "@values"]
     return find_size(_DEVICE, path) if path[0] == "device" else None

@@ -1,6 +1,6 @@
 """DRA devices: CEL selectors, such as `device.attributes["gpu.example.com"].model == "a"`, and taints.
 
-`device_expressions` is loaded with the first selector, because most clusters have none.
+`device_expressions` is imported lazily, because most clusters have no device selectors.
 
 Upstream: dynamic-resource-allocation/cel and dynamic-resource-allocation/resourceslice/tracker.
 """

@@ -28,7 +28,7 @@ def host_ports(spec: Object) -> tuple[HostPort, ...]:
 
 
 def have_conflict(ports: Iterable[HostPort], other_ports: Iterable[HostPort]) -> bool:
-    """Whether two pods cannot run on the same node: they use a port for the same protocol, on the same or on any address."""
+    """Whether the host ports of two pods conflict: same port and protocol, on the same address or on 0.0.0.0."""
     other_ports = tuple(other_ports)
     return any(
         port[1:] == other[1:] and (port[0] == other[0] or ANY_ADDRESS in (port[0], other[0]))

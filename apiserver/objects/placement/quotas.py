@@ -169,7 +169,7 @@ def _device_usage(claim: Object, devices: DeviceObjects, now_s: float) -> Object
 
 
 def _usage_of_owner(claim: Object, devices: DeviceObjects, now_s: float) -> Mapping[str, str]:
-    """Returns the usage of the pod that owns a ResourceClaim for extended resources. Only its first one counts."""
+    """Returns the usage of the pod that owns an extended-resource claim, if this is the pod's first such claim."""
     if not _is_for_extended_resources(claim):
         return {}
     owners = [devices.pods.get(reference["uid"]) for reference in claim["metadata"].get("ownerReferences") or ()]
@@ -192,7 +192,7 @@ def _by_age(obj: Object) -> tuple[str, str]:
 
 
 def missing_quantities(pod: Object, names: Iterable[str]) -> dict[str, list[str]]:
-    """Returns the cpu and memory requests and limits that a quota requires, each with the containers that lack it."""
+    """Maps each cpu or memory request or limit that a quota requires to the containers that do not set it."""
     spec = pod["spec"]
     needed = [name for name in names if name in _REQUIRED]
     shared = spec.get("resources") or {}

@@ -1,6 +1,7 @@
 """Container restart policy: decides whether a container that has exited is restarted.
 
-The first of its restartPolicyRules that matches the exit code decides; then its own restartPolicy; then that of the pod.
+The first of the container's restartPolicyRules that matches the exit code decides. If none matches, the container's
+restartPolicy applies, or else the pod's.
 
 Upstream: pkg/api/v1/pod/util.go.
 """

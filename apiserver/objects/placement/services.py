@@ -34,7 +34,7 @@ def networks_of(service_cidr: Object) -> list[Network]:
 
 
 def assignable_offsets(network: Network) -> range:
-    """Returns the offsets of the addresses for Services: all but the network's own, and the IPv4 broadcast address."""
+    """Returns the offsets of a network's assignable IPs: all but the network address and IPv4 broadcast address."""
     return range(1, network.num_addresses - (1 if network.version == 4 else 0))
 
 

@@ -100,9 +100,10 @@ def find_mismatch(volume: Object, claim: Object) -> str:
 
 
 def volume_matches_claim(volume: Object, claim: Object) -> bool:
-    """Whether a PV is a candidate for a PVC that names none. Upstream: FindMatchingVolume.
+    """Whether a PV is a candidate for a PVC without a volumeName. Upstream: FindMatchingVolume.
 
-    A PV that is reserved for the PVC need not have its class, labels or access modes. Any other must be available.
+    A PV that is pre-bound to the PVC need not match its class, selector or access modes. Any other PV must be
+    Available.
     """
     if not is_prebound_to(volume, claim):
         if not is_free_volume(volume) or storage_class_of(volume) != storage_class_of(claim):

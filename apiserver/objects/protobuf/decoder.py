@@ -1,12 +1,13 @@
-"""Decodes protobuf messages into plain objects, equal to what decoding the same object from JSON gives.
+"""Decodes protobuf messages into plain objects, the same as if they had been sent as JSON.
 
     pod = decode_message("core.v1.Pod", body)       # without apiVersion and kind, which are in the envelope
 
-The reader of a message is built from the table when it is first needed: one loop over the bytes, and a dict from tag to field.
-The loop itself reads scalars and single messages, which are nearly all fields; each other field has a function that reads it.
+The reader of a message is built from the message table (table.py) when it is first needed. It is one loop over the
+bytes, with a dict from tag to field. The loop itself reads scalars and single messages, which are nearly all fields;
+each other field has a function that reads it.
 
-Zero values of fields that Go always writes are left out, as in Go's JSON (`?` in the table). Unknown fields are skipped.
-Invalid bytes always raise ProtobufError, never another exception.
+Zero values of fields that Go always writes are left out, as in Go's JSON (`?` in the table). Unknown fields are
+skipped. Invalid bytes always raise ProtobufError, never another exception.
 
 Upstream: the generated Unmarshal methods in k8s.io/api (generated.pb.go).
 """

@@ -33,7 +33,7 @@ Body = Callable[[Any], bytes]
 
 
 def encode_message(name: str, obj: Object) -> bytes:
-    """Encodes an object as the message `name`. Raises KeyError for a name that is not in the table."""
+    """Encodes an object as the message `name`. Raises KeyError for an unknown message (see table.py)."""
     return writer(name)(obj)
 
 
@@ -85,7 +85,7 @@ def _writer(entries: dict[str, _Entry], inlines: list[tuple[int, Body]] | None) 
     def write_with_inlines(obj: Object) -> bytes:
         chunks = [write(obj)]
         for number, inner in inlines or ():
-            body = inner(obj)  # it encodes only its own fields
+            body = inner(obj)  # an inlined message picks its own fields from the outer object
             if body:
                 chunks.append(delimited(number, body))
         return b"".join(chunks)

@@ -1,7 +1,7 @@
 """The fields of each protobuf message of the Kubernetes API, loaded lazily from a generated table.
 
 `messages.json` is written by `make kinds`; do not edit it by hand. It has one message per line. A message has the
-name of its type in apiserver.objects.kinds ("core.v1.Pod"), a field its name in JSON:
+name of its type in apiserver.objects.kinds ("core.v1.Pod"), and a field has its JSON name:
 
     "core.v1.Probe": {"probeHandler": "1 inline core.v1.ProbeHandler",
                       "initialDelaySeconds": "2 int32?",
@@ -54,7 +54,7 @@ def has_message(name: str) -> bool:
 
 
 def fields_of(name: str) -> tuple[WireField, ...]:
-    """Returns the fields of a message. Raises KeyError for one that is not in the table."""
+    """Returns the fields of a message. Raises KeyError if the message is not in the table."""
     return tuple(_field(field, entry) for field, entry in messages()[name].items())
 
 

@@ -36,7 +36,7 @@ class DeviceMatch(NamedTuple):
 
 
 class MatchingDevices(NamedTuple):
-    """The matching devices of a pool, including those for which a selector fails. `has_errors` says whether any does."""
+    """The devices of a pool that match, or for which a selector raises an error. `has_errors` flags the latter."""
 
     devices: list[PoolDevice]
     has_errors: bool

@@ -30,11 +30,12 @@ class DeviceInventory:
 
     def __init__(self) -> None:
         self._slices: dict[str, Slice] = {}
-        # The slices by pool, by node, and those that are not local to one node. The inner keys are slice names.
+        # Three indexes: the slices by pool, the slices by node, and the slices that are not local to one node. The
+        # inner keys are slice names.
         self._of_pool: dict[PoolId, dict[str, Slice]] = {}
         self._of_node: dict[str, dict[str, Slice]] = {}
         self._shared: dict[str, Slice] = {}
-        # The cached pools: by node, and by pool and the slices of it that a node reaches.
+        # The cached pools: `_found` by node name, and `_built` by pool ID and the slices that a node reaches.
         self._found: dict[str, NodePools] = {}
         self._built: dict[PoolId, dict[tuple[Slice, ...], Pool | None]] = {}
         self._classes: dict[str, Object] = {}

@@ -16,7 +16,7 @@ from apiserver.scheduler.devices.inventory import DeviceInventory
 from apiserver.scheduler.devices.pools import PoolDevice
 
 Scopes = Mapping[int, Sequence[str]]
-"""The names of the requests that each constraint applies to, by constraint index. Empty means all of the claim."""
+"""The names of the requests that each constraint applies to, by constraint index. Empty means all requests."""
 
 
 @dataclass(eq=False, slots=True)

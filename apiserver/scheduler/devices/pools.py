@@ -1,6 +1,6 @@
 """Assembles ResourceSlices into resource pools, and validates them.
 
-A driver publishes a pool in one or more slices of the same generation. While the driver replaces them, those with an older
+A driver publishes a pool in one or more slices of the same generation. While the driver replaces them, slices of an older
 generation are ignored. Devices are allocated only from pools that are complete and valid.
 
 Upstream: k8s.io/dynamic-resource-allocation/structured/internal/stable/pools_stable.go.
@@ -141,7 +141,7 @@ class Pool:
 
 
 def build_pool(reachable: Sequence[Slice], all_slices: Sequence[Slice], node: NodeLike) -> Pool | None:
-    """Builds a pool from the slices that the node reaches and all its slices.
+    """Builds a pool as one node sees it, from the slices that the node reaches and from all slices of the pool.
 
     Returns None if the reachable slices are outdated.
     """

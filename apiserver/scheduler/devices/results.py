@@ -79,7 +79,7 @@ def _result(pick: Pick, new_uid: Callable[[], str]) -> Object:
 
 
 def _config(spec: Object, requests: list[DeviceRequest]) -> list[Object]:
-    """Returns the configurations of the classes, each once, then those of the claim.
+    """Returns the configurations of the DeviceClasses, once per class, followed by the claim's own.
 
     An entry without `requests` applies to all requests.
     """

@@ -47,7 +47,10 @@ class PartialAllocation:
         self._counters: dict[PoolId, Counter[CounterName]] = {}
 
     def take(self, request: DeviceRequest, device: PoolDevice) -> str:
-        """Picks a device that matches the request. Returns "" or the reason why it cannot. Raises DeviceAllocationError."""
+        """Picks a device that matches the request. Returns "", or the reason why the device cannot be picked.
+
+        Raises DeviceAllocationError.
+        """
         holders = self._holders.get(device.id)
         if holders and (not request.is_admin or request.claim in holders):
             return IN_USE

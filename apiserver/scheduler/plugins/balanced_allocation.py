@@ -40,7 +40,7 @@ class NodeResourcesBalancedAllocation:
 
 
 def _balance(node: NodeInfo, resources: Sequence[str], extra: Mapping[str, int]) -> int:
-    """Returns the balance with `extra` requests added: 100 for equal utilization, 50 for one full and one idle."""
+    """Returns the balance with `extra` requests added: 100 for equal utilization, 50 for a full and an idle resource."""
     shares = []
     for resource in resources:
         capacity = node.allocatable.get(resource, 0)
@@ -50,6 +50,6 @@ def _balance(node: NodeInfo, resources: Sequence[str], extra: Mapping[str, int])
     if len(shares) > 2:
         mean = sum(shares) / len(shares)
         deviation = sqrt(sum((share - mean) ** 2 for share in shares) / len(shares))
-    else:  # the standard deviation of two numbers is half their difference; that of one is 0
+    else:  # the standard deviation of two numbers is half their difference; for a single number it is 0
         deviation = abs(shares[0] - shares[-1]) / 2 if shares else 0.0
     return int((1 - deviation) * MAX_NODE_SCORE)

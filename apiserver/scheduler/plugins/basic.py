@@ -40,7 +40,7 @@ class SchedulingGates:
 
 
 class PrioritySort:
-    """Schedules pods with a higher spec.priority first, and equal ones in the order in which they were added."""
+    """Schedules pods with a higher spec.priority first, and pods of equal priority in the order of their arrival."""
 
     name = "PrioritySort"
     events = ()

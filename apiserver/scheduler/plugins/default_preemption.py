@@ -75,7 +75,7 @@ def select_victims(
 
 
 def rank(candidate: Candidate) -> tuple[Any, ...]:
-    """Returns a sort key for all criteria but the last one. Smaller is better."""
+    """Returns a sort key for all selection criteria except the victims' start time. Smaller is better."""
     victims = candidate.victims
     priorities = [victim.priority + 2**31 for victim in victims]  # so that more victims have a larger sum
     return candidate.violations, priorities[0] if priorities else 0, sum(priorities), len(victims)
@@ -132,7 +132,10 @@ class DefaultPreemption:
         return Nomination(reason=f"preemption: {fit_message(len(rejections), counts)}")
 
     def _candidates(self, pod: PodInfo, rejections: NodeToStatus, counts: Counter[Status]) -> list[Candidate]:
-        """Finds candidates on 10 % of the nodes, but at least 100, as upstream. Counts rejected nodes in `counts`."""
+        """Finds candidates on up to 10 % of the nodes, or 100 nodes if that is more, as upstream.
+
+        Rejected nodes are counted in `counts`.
+        """
         pdbs = list(self._pdbs())
         versions = [pdb["metadata"].get("resourceVersion") for pdb in pdbs]
         preemptors = (rejections.equivalence_key, pod.priority, *versions)

@@ -44,7 +44,7 @@ log = logging.getLogger(__name__)
 NOT_AVAILABLE = unresolvable("resourceclaim not available on the node")
 STALE_CLAIM = unresolvable("cannot schedule extended resource claim")
 RULES_OF_CONSTRAINTS = 100
-"""The cost of each constraint between the devices of a claim, as a number of rules."""
+"""The estimated cost of each device constraint in a claim, in the unit of `RuleCountPlugin.rules`."""
 TIMEOUT_MARGIN_S = 60.0
 """The seconds that `pre_bind` may take in addition to the binding timeout."""
 
@@ -89,7 +89,7 @@ class DynamicResources:
             event.set()
 
     def queueing_hint(self, event: str, *objects: Object) -> bool:
-        """Returns whether an event may make a pod schedulable. A ResourceClaim change does only if it frees devices."""
+        """Returns whether an event may make a pod schedulable. A ResourceClaim change counts only if it frees devices."""
         if not event.startswith(CLAIMS):
             return True
         return allocation_of(objects[0]) is not None and (len(objects) == 1 or allocation_of(objects[1]) is None)
@@ -101,7 +101,7 @@ class DynamicResources:
         return found if isinstance(found, Status) else SUCCESS
 
     def _claims_of(self, pod: PodInfo) -> list[Object] | Status:
-        """Returns the pod's claims, or the rejection if it has to wait for one."""
+        """Returns the pod's claims, or the rejection if the pod has to wait for a claim."""
         if "resourceClaims" not in pod.spec or not self._is_used:
             return []
         found = {}
@@ -212,7 +212,7 @@ class DynamicResources:
         return selector_matches(selector, node.name, node.labels) and self._is_usable(claim)
 
     def score(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> int:
-        """Prefers nodes where requests get the devices that they name first."""
+        """Prefers nodes where requests get their earlier `firstAvailable` alternatives."""
         search: DeviceSearch | None = state[self.name]
         return 0 if search is None else search.scores.get(node.name, 0)
 
@@ -285,7 +285,8 @@ class DynamicResources:
         for claim in search.claims:
             uid = claim["metadata"]["uid"]
             if earlier := [task for task, written_uid in self._writes.items() if written_uid == uid]:
-                await asyncio.wait(earlier)  # they could undo the next write, or what this pod relies on
+                # pending writes could undo the next write, or state that this pod relies on
+                await asyncio.wait(earlier)
             assumed = decided.get(uid)
             written = await writer.bind(claim, allocation_of(assumed) if assumed else None, pod)
             self._devices.confirm(written["metadata"]["uid"], written)
@@ -337,7 +338,7 @@ class DynamicResources:
             task.add_done_callback(self._writes.pop)
 
     async def _try(self, request: Awaitable[None]) -> None:
-        """Logs a failed request. The pod's next attempt retries it."""
+        """Awaits a request, and logs its failure. The pod's next attempt retries the request."""
         try:
             await request
         except (StatusError, ServerUnreachableError) as failure:

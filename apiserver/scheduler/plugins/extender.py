@@ -8,8 +8,7 @@
 An extender with managedResources is called only for pods that request one of them. If an `ignorable` extender does not respond,
 the decision is made without it; otherwise the pod is retried later.
 
-The wire format is that of k8s.io/kube-scheduler/extender/v1. The case of
-field names is ignored, as by Go's encoding/json.
+The wire format is that of k8s.io/kube-scheduler/extender/v1. Field names are case-insensitive, as in Go's encoding/json.
 
 Upstream: pkg/scheduler/extender.go.
 """
@@ -37,7 +36,7 @@ log = logging.getLogger(__name__)
 
 Object = dict[str, Any]
 POINTS_PER_SCORE = 10
-"""The factor from an extender's scores (at most 10) to a plugin's (at most 100)."""
+"""The factor that converts an extender's score (at most 10) to a plugin's score (at most 100)."""
 
 
 class ExtenderResult(NamedTuple):
@@ -92,7 +91,7 @@ class Extender:
         return not self._config.resources or any(name in pod.requests for name in self._config.resources)
 
     async def _post(self, verb: str, message: Object) -> Any:
-        """Returns the decoded response. Raises ServerUnreachableError unless it has status 200 and a JSON body."""
+        """Returns the decoded response. Raises ServerUnreachableError unless the status is 200 and the body is JSON."""
         if self._transport is None:
             raise ServerUnreachableError(f'Post "{self._config.url}/{verb}": unsupported protocol scheme or no host')
         headers = [("Content-Type", "application/json")]
@@ -169,7 +168,7 @@ class Extender:
         return self._result.scores.get(node.name, 0) * POINTS_PER_SCORE
 
     def reserve(self, state: CycleState, pod: PodInfo, node_name: str) -> Status:
-        """Rejects a node that was not in the request to the extender, because it did not fit then."""
+        """Rejects a node that the extender has not seen, because the node was infeasible when the request was sent."""
         result = self._result
         is_known = result is None or result.pod != pod.key or node_name in result.sent_nodes
         return SUCCESS if is_known else unschedulable("the nodes have changed meanwhile")

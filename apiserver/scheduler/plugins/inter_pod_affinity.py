@@ -1,11 +1,13 @@
 """InterPodAffinity: places pods in the same topology domain (host, zone, …) as other pods, or in another one.
 
-Filters: every required affinity term needs a matching pod in the node's domain, unless the terms match the pod itself and no
-other pod; a required anti-affinity term excludes domains with a matching pod; and the required anti-affinity terms of existing
-pods exclude the pods that they match. Scores: the weights of preferred terms, both the pod's own and those of existing pods.
+In filtering, every required affinity term needs a matching pod in the node's domain, unless the terms match the pod itself and no
+other pod. A required anti-affinity term excludes domains with a matching pod. The required anti-affinity terms of existing
+pods exclude the pods that they match.
 
-For each equivalence class, matching pods and weights are summed up by domain. For the key kubernetes.io/hostname, every node is
-a domain.
+Scoring sums the weights of preferred terms, both the pod's own and those of existing pods.
+
+For each equivalence class of pods (candidates.py), matching pods and weights are summed by domain. For the key
+kubernetes.io/hostname, every node is a domain.
 
 The order and wording of the reasons are kube-scheduler's.
 

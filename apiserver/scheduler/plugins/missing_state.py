@@ -1,7 +1,8 @@
-"""Fails pods like kube-scheduler does if a profile runs a plugin without the step that prepares its cycle state.
+"""Stand-in plugins that reproduce kube-scheduler's errors when a plugin's PreFilter or PreScore is disabled.
 
-Such a profile is valid, but a filter without its PreFilter fails for every pod. A score without its PreScore fails if
-more than one node is feasible. The plugins here do not need these steps, so this stand-in reports their errors.
+Such a profile is valid, but upstream a filter without its PreFilter fails for every pod, because its cycle state is
+missing. A score without its PreScore fails if more than one node is feasible. Our plugins do not need these steps, so
+the stand-ins report the errors instead.
 
 Upstream: getPreFilterState and getPreScoreState of the plugins in pkg/scheduler/framework/plugins.
 """

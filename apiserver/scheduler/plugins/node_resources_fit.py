@@ -113,4 +113,5 @@ class NodeResourcesFit:
                     weights += weight
         if not weights:
             return 0
-        return (2 * total + weights) // (2 * weights) if self._has_shape else total // weights  # only curves round
+        # only RequestedToCapacityRatio rounds
+        return (2 * total + weights) // (2 * weights) if self._has_shape else total // weights

@@ -1,10 +1,12 @@
 """PodTopologySpread: spreads pods that match a selector over zones, hosts or other domains.
 
-DoNotSchedule filters: no domain may get more than maxSkew pods above the emptiest domain. ScheduleAnyway scores: domains with
-fewer matching pods are better. Pods without constraints are spread over hosts and zones by Kubernetes' default constraints:
-together with the pods of the same ReplicaSet, StatefulSet or ReplicationController, otherwise with those of the same Services.
+DoNotSchedule constraints filter nodes: no domain may get more than maxSkew pods above the emptiest domain.
+ScheduleAnyway constraints score nodes: domains with fewer matching pods are better. Pods without constraints are spread
+over hosts and zones by Kubernetes' default constraints. These count the pods of the same ReplicaSet, StatefulSet or
+ReplicationController, or else the pods of the same Services.
 
-For each equivalence class, the matching pods are counted by domain. For the key kubernetes.io/hostname, every node is a domain.
+For each equivalence class of pods (candidates.py), the matching pods are counted by domain. For the key
+kubernetes.io/hostname, every node is a domain.
 
 The rules are specified in KEP-895, KEP-3022 (minDomains), KEP-3094 (inclusion policies).
 
@@ -133,7 +135,7 @@ class SpreadTracker:
         self._domains = [Domains() for _ in self._constraints]
         self._needs_all_labels = needs_all_labels
         self._node_domains: dict[str, list[NodeDomain]] = {}
-        self._matching: dict[str, list[int]] = {}  # for nodes with matching pods: their number, for each constraint
+        self._matching: dict[str, list[int]] = {}  # by node: the number of matching pods for each constraint
         self._no_pods = [0] * len(self._constraints)
         self._selects_nodes = not pod.spec.keys().isdisjoint(("nodeSelector", "affinity"))
         self._is_by_owner = all(constraint.selector is None for constraint in self._constraints)

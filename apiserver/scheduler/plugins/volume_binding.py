@@ -7,8 +7,8 @@
     pre_bind    sets the PV's claimRef, or the PVC's selected node for the provisioner; then waits until all PVCs are
                 bound
 
-apiserver/objects/placement/volumes.py matches PVCs and PVs. apiserver/controllers/volume_binder.py binds them, or a
-real kube-controller-manager does.
+apiserver/objects/placement/volumes.py matches PVCs and PVs. The PV controller binds them: either
+apiserver/controllers/volume_binder.py or a real kube-controller-manager.
 
 The order and wording of the reasons are kube-scheduler's.
 
@@ -48,7 +48,7 @@ NO_VOLUME = unresolvable("node(s) didn't find available persistent volumes to bi
 NO_CAPACITY = unresolvable("node(s) did not have enough free storage")
 
 ByHost = Mapping[str, list[Object]]
-"""The available PVs by the only host that reaches them. The key "" holds those that several hosts may reach."""
+"""The available PVs, by the only host that reaches them. The key "" holds the PVs that several hosts may reach."""
 
 
 class VolumeReservation(NamedTuple):
@@ -80,7 +80,7 @@ class UnboundClaim(NamedTuple):
 class PodVolumes(NamedTuple):
     """A pod's bound PVs (None if missing) and unbound PVCs.
 
-    `chosen` has the PV for each unbound PVC on each feasible node. None means that one is provisioned.
+    `chosen` has the PV for each unbound PVC on each feasible node. None means that a PV must be provisioned.
     """
 
     bound: list[Object | None]

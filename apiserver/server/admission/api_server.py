@@ -1,7 +1,8 @@
 """ApiServerAddresses admission plugin: only administrators may change the endpoints of default/kubernetes.
 
-Unlike other endpoints, they may have loopback addresses, because the API server may listen on one. Without this plugin
-the owner of the namespace could reach every process on that host through the Service, such as the store.
+Unlike other endpoints, these may have loopback addresses, because the API server may listen on loopback. Without this
+plugin, the owner of the namespace could use the Service to reach any process on the API server's host, such as the
+store.
 """
 
 from __future__ import annotations

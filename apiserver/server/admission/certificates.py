@@ -2,7 +2,7 @@
 
     create                  records the requesting user, whatever the body says
     update of /approval     needs the verb `approve` on the signer, or on all signers of its domain (DOMAIN/*)
-    update of /status       needs the verb `sign` on them, if the certificate or a condition changes
+    update of /status       needs the verb `sign` in the same way, if the certificate or a condition changes
 
 A change of a PodCertificateRequest's status needs `sign`, too, and a ClusterTrustBundle of a signer needs `attest`.
 

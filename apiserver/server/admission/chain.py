@@ -91,7 +91,7 @@ class Attributes:
 
 
 class Companion(NamedTuple):
-    """Another changed object to store in the same transaction. It carries the stored resourceVersion."""
+    """Another changed object to store in the same transaction. `obj` has the resourceVersion that was read."""
 
     resource_name: str
     obj: Object
@@ -128,7 +128,7 @@ class PluginStep(NamedTuple):
         resources: Names such as "pods", "pods/binding" or "ingresses.networking.k8s.io". Empty means all resources and
             subresources.
         applies_to: A predicate on (operation, resource, subresource) that replaces `resources`.
-        only_if_exists: A resource, such as "limitranges". The step is skipped while it has no objects.
+        only_if_exists: A resource, such as "limitranges". The step is skipped while no such objects exist.
     """
 
     step: Step
@@ -168,8 +168,8 @@ class Steps(NamedTuple):
 class Chain(dict[tuple[str, Resource, str], Steps]):
     """The ordered steps of all plugins for each (operation, resource, subresource), selected lazily and cached.
 
-    The predicate `lacks` reports whether a resource has no objects. Call `clear` when its result or that of `concerns`
-    changes.
+    The predicate `lacks` reports whether a resource has no objects. Call `clear` when the result of `lacks` or of a
+    step's `applies_to` changes.
     """
 
     def __init__(self, plugins: Iterable[Plugin], lacks: Callable[[str], bool] = lambda name: False) -> None:

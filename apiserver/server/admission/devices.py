@@ -25,7 +25,7 @@ GROUP = "resource.k8s.io"
 CLAIMS, TEMPLATES = f"resourceclaims.{GROUP}", f"resourceclaimtemplates.{GROUP}"
 ADMIN_ACCESS = "resource.kubernetes.io/admin-access"
 NODE_NAME = "authentication.kubernetes.io/node-name"
-"""The user extra key that holds the node name of a service account token's pod."""
+"""The key in a user's `extra` that names the node of the pod to which a service account token is bound."""
 
 _KEYS = ("driver", "pool", "device", "shareID")
 

@@ -24,7 +24,7 @@ from apiserver.objects.meta import LARGE_BYTES, Object, label_selector_of, offlo
 from apiserver.server.admission.chain import UPDATE, Attributes
 
 EXEMPT_GROUP = "admissionregistration.k8s.io"
-"""The API group that is exempt from webhooks and policies, so that one that denies everything can be deleted."""
+"""The API group that is exempt from webhooks and policies, so that a webhook or policy can always be deleted."""
 
 
 class MatchRule(NamedTuple):
@@ -76,7 +76,7 @@ def _parse_rules(rules: Iterable[Object] | None) -> tuple[MatchRule, ...]:
 
 
 def _is_own_write(operation: str, resource: Resource, subresource: str) -> bool:
-    """Returns whether this is an update by the server for a subresource that clients can only create, such as pods/binding."""
+    """Returns whether this is the server's internal update for a create-only subresource, such as pods/binding."""
     declared = resource.find_subresource(subresource) if operation == UPDATE and subresource else None
     return declared is not None and not {"patch", "update"} & set(declared.verbs)
 
@@ -179,7 +179,7 @@ MAX_INLINE_COST = 50_000
 async def evaluate_with_budget(evaluate: Callable[[Any], T]) -> T:
     """Calls a function that evaluates CEL expressions with a cost Budget.
 
-    If it is too expensive for the event loop, it is rerun in a thread.
+    If the evaluation is too expensive for the event loop, the function is called again in a thread.
     """
     from apiserver.objects.meta.cel import Budget
 

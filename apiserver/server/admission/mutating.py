@@ -24,9 +24,10 @@ _PROTECTED_METADATA = (
 
 
 def decode_patched(attributes: Attributes, version: Resource, patched: Any, *, is_strict: bool = False) -> None:
-    """Converts the result of a patch to canonical form, in place. It has the form that `reviews.show` returns.
+    """Converts the result of a patch to canonical form, in place.
 
-    With `is_strict`, an unknown field of a built-in kind is an error. Raises DecodeError, or StatusError Invalid.
+    `patched` has the form that `reviews.show` returns. With `is_strict`, an unknown field of a built-in kind is an
+    error. Raises DecodeError, or StatusError Invalid.
     """
     if not isinstance(patched, dict):
         raise DecodeError("the result of the patch is not an object")
@@ -49,7 +50,10 @@ def decode_patched(attributes: Attributes, version: Resource, patched: Any, *, i
 
 
 def _decode_custom(attributes: Attributes, version: Resource, patched: Object) -> None:
-    """Decodes only the metadata, without its malformed fields. Upstream decodes an Unstructured, which keeps the rest."""
+    """Decodes only the metadata of a custom resource, and drops malformed metadata fields.
+
+    Upstream decodes into an Unstructured, which also leaves the other fields unchanged.
+    """
     api_version, kind = patched.get("apiVersion", ""), patched.get("kind")
     if not kind:
         raise DecodeError("Object 'Kind' is missing")
@@ -71,7 +75,7 @@ def _decode_custom(attributes: Attributes, version: Resource, patched: Object) -
 async def replace(attributes: Attributes, version: Resource, changed: Object) -> None:
     """Replaces the object with `changed`, which is in `version` and was decoded by `decode_patched`.
 
-    Raises StatusError if protected metadata has changed, and the errors of a conversion webhook.
+    Raises StatusError if protected metadata has changed. Errors of a conversion webhook propagate.
     """
     obj = attributes.obj
     if attributes.subresource == "scale":
@@ -118,7 +122,7 @@ class Reinvocation:
     """Tracks which webhooks or policies have run, and which must be reinvoked. Each is identified by a key."""
 
     def __init__(self) -> None:
-        self.is_needed = False  # one has changed the object, so all plugins must run again
+        self.is_needed = False  # the object was mutated, so all plugins must run again
         self.waiting: set[object] = set()  # keys to reinvoke after a later change
         self.outdated: set[object] = set()  # waiting keys whose object has changed since
 

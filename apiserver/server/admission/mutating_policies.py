@@ -1,7 +1,7 @@
 """MutatingAdmissionPolicy admission plugin: CEL expressions mutate objects before they are stored.
 
-Policies run in the order of their names. If one changes the object, the plugins of this server run again, and so do the earlier
-policies whose reinvocationPolicy is IfNeeded.
+Policies run in the order of their names. If a policy changes the object, the built-in plugins run again, and so do the
+earlier policies whose reinvocationPolicy is IfNeeded.
 
 Upstream: apiserver/pkg/admission/plugin/policy/mutating.
 """

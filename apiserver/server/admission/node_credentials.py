@@ -2,9 +2,9 @@
 
     serviceaccounts/token        bound to a pod of the node, for an audience that the pod's volumes need
     podcertificaterequests       for a pod of the node, from a signer that the pod's volumes name
-    certificatesigningrequests   to the signers for kubelets: only in the name of the node
+    certificatesigningrequests   for the kubelet signers, only with the node's user name as common name
 
-A role can grant further audiences and signers, with the verbs below. `node_restriction` names the source of the messages.
+A role can grant further audiences and signers, with the verbs below. The other rules are in `node_restriction`.
 
 Upstream: plugin/pkg/admission/noderestriction.
 """
@@ -174,7 +174,8 @@ async def _check_pod_certificate(allows: Allows, attributes: Attributes, node: s
 async def _get_named(attributes: Attributes, field: str, plural: str, namespace: str) -> Object:
     """Returns the object that a PodCertificateRequest names in the spec fields `field` + "Name" and `field` + "UID".
 
-    Raises StatusError 500 if there is none, as Kubernetes does: a cache may be stale, so the kubelet should retry.
+    Raises StatusError 500 if the object does not exist, as Kubernetes does: a cache may be stale, so the kubelet should
+    retry.
     """
     name, uid = (attributes.obj["spec"].get(field + suffix, "") for suffix in ("Name", "UID"))
     found = await attributes.objects.find_cached(plural, namespace, name)

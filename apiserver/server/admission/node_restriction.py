@@ -206,7 +206,7 @@ async def _check_csi_node(attributes: Attributes, node: str) -> None:
 
 
 async def _check_slice(attributes: Attributes, node: str) -> None:
-    """Checks the node name of a ResourceSlice. It is immutable, so updates are left to the authorizer."""
+    """Checks the node name of a ResourceSlice. The field is immutable, so updates are left to the authorizer."""
     if attributes.operation != UPDATE and _node_name(attributes.obj or attributes.old) != node:
         verb = attributes.operation.lower()
         raise reject(attributes, f"can only {verb} ResourceSlice with the same NodeName as the requesting node")

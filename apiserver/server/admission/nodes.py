@@ -1,6 +1,7 @@
 """TaintNodesByCondition admission plugin: taints new nodes until a controller finds them ready.
 
-Simulated nodes are ready when they register, and get no taint: removing it would double their cost.
+Simulated nodes are ready when they register, so they are not tainted. Removing the taint would double the cost of
+registering a node.
 
 Upstream: plugin/pkg/admission/nodetaint.
 """

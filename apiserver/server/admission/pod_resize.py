@@ -1,7 +1,7 @@
 """Admission plugins that deny in-place pod resizes which the node cannot carry out.
 
-NodeDeclaredFeatureValidator denies a resize if the kubelet is too old for it. PodResizeValidator denies it if it
-exceeds the node's allocatable resources, even without other pods.
+NodeDeclaredFeatureValidator denies a resize if the kubelet is too old to support it. PodResizeValidator denies a resize
+if the pod alone would exceed the node's allocatable resources.
 
 Upstream: plugin/pkg/admission/nodedeclaredfeatures and podresize.
 """

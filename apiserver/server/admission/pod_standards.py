@@ -1,6 +1,6 @@
 """Checks pods against the Pod Security Standards "baseline" and "restricted" of Kubernetes 1.37.
 
-A namespace may select the standards of an older version. In this module, a version is the minor version of Kubernetes 1.
+A namespace may select the standards of an older version. A version here is the minor version: 37 means 1.37.
 
 Upstream: pod-security-admission/policy.
 """
@@ -266,7 +266,7 @@ def _volume_types(pod: Pod) -> PodViolation | None:
 
 
 def _unset(pod: Pod, field: str) -> list[str]:
-    """Returns the containers without a value of the field, if the pod itself has none either."""
+    """Returns the containers that do not set securityContext.`field`, or [] if the pod sets that field."""
     setter_names = {name for name, _ in pod.setters(field)}
     return [] if "" in setter_names else [each["name"] for each in pod.containers() if each["name"] not in setter_names]
 

@@ -90,9 +90,10 @@ def _mounts_token(spec: Object, account: Object) -> bool:
 
 
 def _mount_token(spec: Object, uid: str) -> None:
-    """Mounts a projected token. `uid` is that of the ServiceAccount.
+    """Mounts a projected service account token. `uid` is the UID of the ServiceAccount.
 
-    All its pods get equal volumes, so that equal specs stay equal, and are validated and kept in memory once.
+    All pods of a ServiceAccount get the same volume name, so that equal specs stay equal. Equal specs are validated
+    only once, and share memory.
     """
     volumes = spec.get("volumes") or []
     name = next((volume["name"] for volume in volumes if volume.get("name", "").startswith(TOKEN_VOLUME)), "")

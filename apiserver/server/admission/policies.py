@@ -1,7 +1,7 @@
 """Logic shared by mutating and validating admission policies: bindings, parameters and CEL variables.
 
 A policy applies to a request if one of its bindings matches. A binding may select parameters, which are objects of the policy's
-paramKind. Then the policy is evaluated once for each of them.
+paramKind. The policy is then evaluated once for each parameter object.
 
 Upstream: apiserver/pkg/admission/plugin/policy/generic.
 """

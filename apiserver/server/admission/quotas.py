@@ -45,7 +45,7 @@ async def _charge(attributes: Attributes) -> list[Companion]:
 
 
 async def _charge_moved_pod(attributes: Attributes) -> list[Companion]:
-    """Charges a pod update that adds or removes activeDeadlineSeconds: only that can change its quota scope."""
+    """Charges a pod update that adds or removes activeDeadlineSeconds. No other update changes the quota scope."""
     had, has = ("activeDeadlineSeconds" in pod["spec"] for pod in (attributes.old or attributes.obj, attributes.obj))
     return await _charge(attributes) if has != had else []
 

@@ -20,7 +20,7 @@ VERSIONS = ("v1", "v1beta1")
 
 
 def build_request(attributes: Attributes, version: Resource, uid: str = "") -> Object:
-    """Builds the `request` of a review, without the objects. It is also a CEL variable.
+    """Builds the `request` field of an AdmissionReview, without the objects. CEL expressions also use the result.
 
     `version` is the version of the objects in the review.
     """

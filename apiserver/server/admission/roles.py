@@ -4,7 +4,7 @@
     RoleBinding, ClusterRoleBinding    the user needs the verb `bind` on the role, or every permission in it
     aggregationRule                    the user needs all permissions, because it may select any role later
 
-An update that changes the labels of a role is checked too: by its labels, an aggregationRule may add its rules to other roles.
+An update that changes the labels of a role is checked too: an aggregationRule selects roles by their labels.
 
 Unlike kube-apiserver, this server validates the object first.
 

@@ -1,7 +1,7 @@
 """MutatingAdmissionWebhook and ValidatingAdmissionWebhook: webhooks mutate or deny objects before they are stored.
 
-    mutating     called serially, in the order of their configurations' names. If one changes the object, the plugins
-                 of this server run again, and so do the earlier webhooks whose reinvocationPolicy is IfNeeded
+    mutating     called serially, in the order of their configurations' names. If one changes the object, the built-in
+                 plugins run again, and so do the earlier webhooks whose reinvocationPolicy is IfNeeded
     validating   called in parallel, after the last change of the object
 
 The failurePolicy of a webhook determines what happens if it cannot be reached, or its response is invalid.

@@ -48,7 +48,7 @@ CHECK_S = 10.0
 RETRY_S = 0.5
 """The interval between checks of an unavailable server."""
 TOP_PRIORITY = 1 << 31
-"""The priority of the group apiregistration.k8s.io, which has no APIService itself: above all others."""
+"""The priority of the group apiregistration.k8s.io, which has no APIService itself and ranks above all other groups."""
 _JSON = "application/json"
 _AMBIGUOUS_PATH = re.compile(r"//|/\.\.?(/|$)")
 """Ambiguous path segments: the backend might resolve them to a resource other than the one authorized here."""
@@ -101,7 +101,7 @@ class ApiAggregator:
     # ---- APIServices ----
 
     def set_services(self, services: list[Object]) -> None:
-        """Receives all APIServices after each change. Starts checking new ones, and stops checking deleted ones."""
+        """Receives all APIServices after each change, and starts or stops their availability checks."""
         self._priorities = {GROUP: TOP_PRIORITY}
         wanted: dict[str, Object] = {}
         for service in services:
@@ -167,7 +167,7 @@ class ApiAggregator:
             index = await read_json(upstream, "/openapi/v3", remote.tls)
             url = find_openapi_url(index, path)
             document = await read_json(upstream, "/openapi/v2", remote.tls)
-            found = await asyncio.to_thread(read_openapi, document)  # it may be large
+            found = await asyncio.to_thread(read_openapi, document)  # the document may be large
         except (ConnectionError, StatusError):
             pass
         remote.openapi_url, remote.openapi = url, found
@@ -218,7 +218,9 @@ class ApiAggregator:
         return add_groups(await _read(own, "/apis"), extensions, self._priorities)
 
     async def _merge_openapi(self, own: Serve, extensions: list[Extension]) -> OpenApiDocument:
-        """Merges the OpenAPI v2 documents of all servers. They are large, so the result is cached until one changes."""
+        """Merges the OpenAPI v2 documents of all servers. The result is large, so it is cached until a document
+        changes.
+        """
         local = (await _get(own, "/openapi/v2")).body
         sources: list[object] = [local, *(each.openapi for each in extensions)]
         if len(sources) != len(self._merged_sources) or any(map(operator.is_not, sources, self._merged_sources)):

@@ -93,7 +93,7 @@ def add_openapi(document: Object, extensions: Iterable[Extension]) -> Object:
 def read_resources(found: Any) -> list[Object] | None:
     """Returns the entries of an APIResourceList, or None if it is invalid.
 
-    One faulty server must not break discovery for all.
+    One faulty server must not break discovery for all API groups.
     """
     entries = found.get("resources") if isinstance(found, dict) else None
     if not isinstance(entries, list):

@@ -32,11 +32,11 @@ GROUP = "networking.k8s.io"
 DEFAULT_SERVICE_CIDR = "kubernetes"
 EPOCH = "1970-01-01T00:00:00Z"
 GRACE_S = 60
-"""The grace period before a repair deletes the address of a missing Service: a server may be about to store it."""
+"""The grace period before a repair deletes the IPAddress of a missing Service, which may be about to be stored."""
 MAX_PROBES = 1 << 16
 """The number of allocated addresses to probe before a network counts as full."""
 MIN_STATIC, MAX_STATIC = 16, 256
-"""The limits for the size of the static band, which is otherwise a sixteenth of its network."""
+"""The size limits of the static band: the first sixteenth of a network, preferred for requested IPs (KEP-3070)."""
 MIN_IPV6_PREFIX = 64
 """Kubernetes stores a ServiceCIDR with a shorter IPv6 prefix, but allocates nothing from it."""
 
@@ -45,7 +45,7 @@ ClusterIpsByService = Mapping[tuple[str, str], Sequence[str]]
 
 
 class Repairs(NamedTuple):
-    """The IPAddress objects to delete, and those to create afterwards, with the namespace and name of their Service."""
+    """A repair plan: `stale` IPAddress objects to delete, then `missing` IPs to create, each with its Service's key."""
 
     stale: list[Stored]
     missing: dict[str, tuple[str, str]]
@@ -101,9 +101,10 @@ class ClusterIpAllocator:
         return str(address)
 
     async def allocate_next(self, service: Object, version: int, dry_run: bool) -> str:
-        """Allocates the first free address after a position that depends on the service's name. Raises 500 if there is none.
+        """Allocates the first free address after an offset derived from the Service's name.
 
-        A dry run allocates nothing and returns the address of the network, as Kubernetes does.
+        Raises StatusError 500 if the range is full. A dry run allocates nothing and returns the network address, as
+        Kubernetes does.
         """
         networks = await self._networks(version)
         if dry_run and networks:
@@ -164,7 +165,7 @@ class ClusterIpAllocator:
         return Repairs(stale, missing)
 
     async def repair(self, repairs: Repairs) -> None:
-        """Deletes and creates IPAddress objects. One that has changed since it was read is kept."""
+        """Deletes and creates IPAddress objects. An object that has changed since it was read is not deleted."""
         for stored in repairs.stale:
             await self._store().remove(stored)
         for ip, service in repairs.missing.items():
@@ -188,7 +189,11 @@ def _parent_service(address: Object) -> tuple[str, str] | None:
 
 
 def _is_ready(service_cidr: Object) -> bool:
-    """Returns whether a ServiceCIDR may be used. One without a condition is ready, because no controller may run."""
+    """Returns whether a ServiceCIDR may be used.
+
+    A ServiceCIDR without a Ready condition counts as ready, because the controller that sets the condition may not be
+    running.
+    """
     condition = find_condition(service_cidr, "Ready") or {"status": "True"}
     return condition.get("status") == "True" and not service_cidr["metadata"].get("deletionTimestamp")
 

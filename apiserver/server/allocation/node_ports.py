@@ -5,7 +5,7 @@ server replaces it only if it has not changed since the server read it, so no po
 service are allocated by one write. Each write has a new uid, by which a server recognizes its own write if the store responds
 with an error.
 
-Ports that a server allocated before it crashed stay allocated: a range has thousands of ports.
+If a server crashes before it stores the Service, the allocated ports leak. This is acceptable: a range has thousands of ports.
 
 Upstream: pkg/registry/core/service/portallocator.
 """
@@ -56,9 +56,10 @@ class NodePortAllocator:
             raise PortTakenError(port, OUT_OF_RANGE.format(self.ports[0], self.ports[-1]))
 
     async def allocate(self, wanted: Iterable[int], count: int, seed: str) -> list[int]:
-        """Allocates the `wanted` ports and `count` free ones. Returns the free ones.
+        """Allocates the `wanted` ports and `count` additional free ports. Returns the additional ports.
 
-        `seed` determines where in the range the search starts. Raises PortTakenError, or 500 if the range is full.
+        `seed` determines where in the range the search starts. Raises PortTakenError, or StatusError 500 if the range
+        is full.
         """
         wanted = tuple(dict.fromkeys(wanted))
         for port in wanted:
@@ -156,7 +157,9 @@ class NodePortAllocator:
 
 
 def _decode(value: bytes) -> int:
-    """Returns the bits of a RangeAllocation; 0 for one that cannot be decoded, which the next write replaces."""
+    """Returns the bitmap of a RangeAllocation, or 0 if the value cannot be decoded. The next write replaces such a
+    value.
+    """
     try:
         return int.from_bytes(b64decode(orjson.loads(value).get("data") or ""), "big")
     except (ValueError, AttributeError):

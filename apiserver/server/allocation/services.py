@@ -70,7 +70,7 @@ class ServiceRanges(NamedTuple):
 
 @dataclass
 class _Reservation(Reservation):
-    """The addresses and ports that one write of a service has allocated, and those that it will release (unused)."""
+    """The addresses and ports that one write of a Service has allocated, and the old ones that it no longer uses."""
 
     dry_run: bool
     allocated_addresses: list[str] = field(default_factory=list)
@@ -93,9 +93,9 @@ class ServiceAllocator:
 
     @asynccontextmanager
     async def reserve(self, service: Object, old: Object | None, dry_run: bool) -> AsyncIterator[Reservation]:
-        """Sets the addresses and ports of the service, in place.
+        """Sets the addresses and ports of the Service, in place.
 
-        Raises StatusError: Invalid if one is in use, or status 500 if the range is exhausted.
+        Raises StatusError: Invalid if a requested address or port is in use, or status 500 if the range is exhausted.
         """
         reservation, before = _Reservation(dry_run), (old or {}).get("spec") or {}
         may_be_stored = False
@@ -133,7 +133,9 @@ class ServiceAllocator:
         await self._ports.mark_allocated(await self._find_used_ports())
 
     async def needs_repair(self) -> bool:
-        """Returns whether the watch caches show missing or stale IPAddress objects. A pending write may cause that."""
+        """Returns whether the watch caches show missing or stale IPAddresses. A pending write may cause a false
+        positive.
+        """
         addresses, services = [await self._registry.cache(self._resource(*each)) for each in (_ADDRESSES, _SERVICES)]
         return any(self._addresses.plan_repairs(addresses.page().items, _cluster_ips_by_service(services.objects())))
 
@@ -311,7 +313,8 @@ def _port_numbers(spec: Object) -> list[int]:
 def _ports_to_allocate(spec: Object) -> list[tuple[int, list[int]]]:
     """Returns the index of each port that needs a node port, with the indexes of its duplicates for other protocols.
 
-    Ports with the same number share a node port. If the first already has one, it is copied to the others, in place.
+    Ports with the same number share a node port. If the first such port already has a node port, that is copied to the
+    duplicates, in place.
     """
     ports = spec.get("ports") or []
     first: dict[int, int] = {}

@@ -211,7 +211,7 @@ class AccessControl:
         return data
 
     def trust_clients(self, authority: bytes) -> None:
-        """Accepts client certificates of this CA (PEM), besides those of proxies."""
+        """Accepts client certificates from this CA (PEM), in addition to the certificates of front proxies."""
         if self._proxies is not None and authority:
             self._proxies.trust_clients(authority)
 
@@ -235,7 +235,7 @@ class AccessControl:
         return Credentials(identity.ca, "", admin.certificate, admin.key)
 
     def kubelet_certificate(self, identity: ServerIdentity) -> bytes:
-        """Returns the client certificate and key for kubelets, in PEM; b"" if the server has no CA of its own."""
+        """Returns the API server's client certificate and key for kubelets, in PEM; b"" if it has no CA of its own."""
         if not identity.authority:
             return b""
         from kvcluster.security.pki import KeyPair, issue_client

@@ -45,7 +45,7 @@ async def bootstrap(registry: Registry, kv: Client, objects: Iterable[InitialObj
     for resource, service in services:
         try:
             await registry.create(resource, service["metadata"]["namespace"], service)
-        except StatusError as error:  # another server may have created it, or have taken the address for it
+        except StatusError as error:  # another server may have created the Service or allocated its IP
             if error.reason != "AlreadyExists" and "already allocated" not in error.message:
                 raise
 
@@ -72,7 +72,7 @@ def _decode(resource: Resource, obj: Object) -> Object:
 
 
 async def _put(kv: Client, missing: list[tuple[bytes, bytes]]) -> None:
-    """Stores new objects in one transaction; if another server has stored some of them, one by one."""
+    """Stores new objects in one transaction. If another server has already stored any of them, stores them one by one."""
     response = await kv.txn(
         [Compare(key, "mod", "==", 0) for key, _ in missing], [PutOp(key, value) for key, value in missing], []
     )

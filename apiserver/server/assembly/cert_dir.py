@@ -59,7 +59,7 @@ class CertDir:
     def ensure_serving(self, ca: KeyPair, names: Sequence[str]) -> KeyPair:
         """Returns the serving certificate. It is generated if it is missing.
 
-        A generated one is also replaced if it lacks a name or expires soon.
+        A generated certificate is also replaced if it lacks one of `names` or expires soon.
         """
         found = self._find(SERVING)
         if found is not None and (not is_generated(found, ca) or covers(found, names)):
@@ -72,7 +72,7 @@ class CertDir:
         return "" if found is None else choose_server_name(found.certificate, host)
 
     def ca_bundle(self, ca: KeyPair) -> bytes:
-        """Returns the certificates that clients have to trust, in PEM: the cluster CA, and those that the user has supplied."""
+        """Returns the certificates that clients must trust, in PEM: the cluster CA and any user-supplied certificates."""
         certificates = [ca.certificate]
         if files := self.supplied_serving_files(ca):
             certificates += (read_file(path) for path in (self._files(CLUSTER_CA)[0], files[0]) if path.exists())

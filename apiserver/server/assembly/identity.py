@@ -1,4 +1,7 @@
-"""Certificates and keys of the API server and its administrator, as bytes: plain HTTP needs no cryptography."""
+"""Certificates and keys of the API server and its administrator.
+
+They are plain bytes, so that a server without TLS does not need to import `cryptography`.
+"""
 
 from __future__ import annotations
 

@@ -64,8 +64,8 @@ class ServerNetwork(NamedTuple):
 class InitialObject(NamedTuple):
     """An object to create at startup.
 
-    `update` takes this object and the stored one, and returns the new version, or None to keep the stored one. Without
-    `update`, an existing object is always kept.
+    `update` takes the wanted object and the stored object. It returns the updated object, or None if no update is
+    needed. Without `update`, an existing object is never changed.
     """
 
     group: str
@@ -109,7 +109,7 @@ def merge(wanted: Object, found: Object) -> Object | None:
 
 
 def _merge_slice(wanted: Object, found: Object) -> Object | None:
-    """Merges an EndpointSlice, unless it has another IP family and thus belongs to another server."""
+    """Merges an EndpointSlice, unless the stored slice has a different IP family and thus belongs to another server."""
     return merge(wanted, found) if found.get("addressType") == wanted["addressType"] else None
 
 

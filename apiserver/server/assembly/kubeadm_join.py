@@ -1,6 +1,6 @@
 """The objects that `kubeadm join` needs: cluster-info, the kubelet configuration, and the RBAC rules for them.
 
-    cluster-info, in kube-public    the address and the CA; world-readable, and tokens sign it
+    cluster-info, in kube-public    the address and the CA; world-readable, and signed with bootstrap tokens
     kubeadm-config, kubelet-config  read with a bootstrap token
     roles and bindings              the section "joining" of auth/bootstrap_policy.json
 
@@ -23,7 +23,7 @@ POD_NETWORK = "10.128.0.0/9"
 
 
 def node_join_objects(network: ServerNetwork, ca: bytes) -> Iterator[InitialObject]:
-    """Yields the objects. `ca` is the CA that signed the serving certificate, in PEM."""
+    """Yields the ConfigMaps that `kubeadm join` reads. `ca` is the CA that signed the serving certificate, in PEM."""
     host = f"[{network.host}]" if ":" in network.host else network.host
     server = {"certificate-authority-data": b64encode(ca).decode(), "server": f"https://{host}:{network.port}"}
     kubeconfig = {"apiVersion": "v1", "kind": "Config", "clusters": [{"name": "", "cluster": server}]}

@@ -1,8 +1,8 @@
-"""Batched renewal of node Leases: equivalent to one PUT per node, but many are stored in one transaction.
+"""Batched renewal of node Leases: equivalent to one PUT per node, but many Leases are stored in one transaction.
 
-Otherwise, 5,000 nodes that renew their Leases every ten seconds would keep half a core busy. Some Leases are skipped,
-and their holders must send a request: those that do not exist, have just changed or have other field managers, and all
-Leases while webhooks or policies match them.
+Without batching, 5,000 nodes that renew their Leases every ten seconds would keep half a core busy. A Lease is skipped
+if it does not exist, has just changed or has other field managers. All Leases are skipped while webhooks or policies
+match them. The holder of a skipped Lease must renew it with an ordinary request.
 """
 
 from __future__ import annotations

@@ -26,13 +26,14 @@ log = logging.getLogger(__name__)
 
 REPAIR_S = 10.0
 RECREATED = ("namespaces", "servicecidrs", "endpoints", "endpointslices", "configmaps", "services")
-"""The resources whose initial objects are recreated while the server runs. The others are only at its next start."""
+"""The resources whose initial objects are recreated while the server runs. Others are recreated at the next start."""
 
 
 class RepairLoop:
     """Repairs every REPAIR_S seconds, and after a client has created or updated an IPAddress.
 
-    To learn of those writes, it is the registry's Allocator for `storage_prefix`. It allocates nothing.
+    To be notified of those writes, the loop acts as the registry's Allocator for `storage_prefix`. It allocates
+    nothing.
     """
 
     storage_prefix = "/registry/ipaddresses"
@@ -52,7 +53,7 @@ class RepairLoop:
         """Leaves a deleted IPAddress to the periodic repair. As in Kubernetes, its address is free until then."""
 
     async def run(self, objects: Sequence[InitialObject]) -> None:
-        """Repairs until cancelled. Objects that exist are not updated, since they may be those of another server."""
+        """Repairs until cancelled. Existing objects are not updated, because another server may have written them."""
         recreated = [initial._replace(update=None) for initial in objects if initial.plural in RECREATED]
         while True:
             with suppress(TimeoutError):

@@ -232,8 +232,8 @@ class ApiServer:
     def signing(self) -> tuple[bytes, bytes]:
         """Returns the (certificate, private key) of the CA that signs CSRs, in PEM.
 
-        It is the server's own CA, or without TLS one that is created now. Raises LookupError if the serving certificate
-        comes from a file.
+        This is the server's own CA. A server without TLS creates a CA on the first call. Raises LookupError if the
+        serving certificate comes from a file.
         """
         if self._signing is None:
             if self._config.access.serves_tls:
@@ -254,7 +254,7 @@ class ApiServer:
 
     @cached_property
     def credentials(self) -> Credentials:
-        """The credentials for the administrator's kubeconfig; with TLS, created on demand. Use it after `start`."""
+        """The credentials for the administrator's kubeconfig. Certificates are issued on first use, after `start`."""
         credentials = self._access.credentials(self._identity)
         if not self._identity.serving:
             return credentials
@@ -297,9 +297,10 @@ class ApiServer:
         return InProcessTransport(self._pipeline, self._loop, user, shares_objects=shares_objects, running=running)
 
     async def renew_leases(self, namespace: str, names: Iterable[str], user_agent: str) -> set[str]:
-        """Renews many Leases at once, for nodes in this process. Returns the names of the renewed ones.
+        """Renews many Leases at once, for nodes in this process. Returns the names of the renewed Leases.
 
-        The remaining Leases need a request each (see lease_renewals.py). With an audit log, all of them do.
+        Each remaining Lease needs its own request (see lease_renewals.py). With an audit log, this method renews no
+        Leases.
         """
         if self._auditor is not None:
             return set()

@@ -96,7 +96,9 @@ class ApiServerTls:
         return tuple(os.stat(file).st_mtime_ns for file in self._files or ())
 
     def check_files(self) -> str:
-        """Loads certificates whose files have changed. Returns the error if that fails; the old ones are then kept."""
+        """Reloads the certificate if its files have changed. On failure, keeps the old certificate and returns the
+        error.
+        """
         try:
             mtimes = self._read_mtimes()
             if mtimes == self._mtimes or self._files is None:

@@ -26,7 +26,7 @@ log = logging.getLogger(__name__)
 MAX_BUFFERED_BYTES = 64 * 1024 * 1024
 """The maximum size of the lines that are buffered for a slow disk. Further lines are dropped."""
 _STAMP_GLOB = "0000-00-00T00-00-00.000000".replace("0", "[0-9]")
-"""A glob for the timestamp in the names of rotated logs. It matches none of the user's files."""
+"""A glob for the timestamp in the names of rotated logs. It is strict, so that unrelated files are never deleted."""
 DAY_S = 86_400
 
 

@@ -29,7 +29,7 @@ class AuthorizationRequest(NamedTuple):
     version: str = ""
     # Set only for a non-resource request.
     path: str = ""
-    # The node that the field selector spec.nodeName requires; "" without one.
+    # The node name in the request's spec.nodeName field selector; "" if there is no such selector.
     selected_node: str = ""
 
 

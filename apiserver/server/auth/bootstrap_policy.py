@@ -1,7 +1,7 @@
 """The RBAC bootstrap policy: the default roles and role bindings of a cluster.
 
-bootstrap_policy.json contains them in a short form. When a server starts, `reconcile` adds what existing ones lack, and
-keeps additions by users. Objects with the annotation autoupdate: "false" are not changed.
+bootstrap_policy.json contains them in a short form. When a server starts, `reconcile` adds missing rules and subjects
+to the existing objects, and keeps additions by users. Objects with the annotation autoupdate: "false" are not changed.
 
 Upstream: plugin/pkg/auth/authorizer/rbac/bootstrappolicy.
 """
@@ -32,7 +32,7 @@ _EVENTS: PolicyRule = {
 
 
 def parse_rule(short_form: str) -> PolicyRule:
-    """Parses a rule in the short form, such as "get,list core pods", which the file's `about` key describes."""
+    """Parses a rule in the short form, such as "get,list core pods". See `about` in bootstrap_policy.json."""
     if short_form == "events":
         return {field: list(values) for field, values in _EVENTS.items()}
     verbs, groups, resources, *names = short_form.split(" ")
@@ -115,7 +115,7 @@ def read_default_role(name: str) -> list[PolicyRule]:
 
 
 def reconcile(wanted: Object, found: Object) -> Object | None:
-    """Returns a copy of `found` with what it lacks of `wanted`, or None if it lacks nothing."""
+    """Returns a copy of `found` with the missing rules, subjects and metadata of `wanted`; None if nothing changes."""
     metadata = found["metadata"]
     if (metadata.get("annotations") or {}).get(AUTOUPDATE) == "false":
         return None

@@ -86,7 +86,7 @@ _CSV_LINE = re.compile(f"{_CSV_FIELD}(?:,{_CSV_FIELD})*")
 
 
 def parse_tokens(content: str, path: str = "") -> dict[str, User]:
-    """Parses a token file. As in upstream's tokenfile.NewCSV, blanks belong to the fields. Raises TokenFileError."""
+    """Parses a token file. As in upstream's tokenfile.NewCSV, spaces are part of the fields. Raises TokenFileError."""
     found: dict[str, User] = {}
     for number, line in enumerate(content.splitlines(), 1):
         if not line:

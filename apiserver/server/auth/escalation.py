@@ -43,7 +43,7 @@ def break_down(rule: PolicyRule) -> list[PolicyRule]:
 
 
 _UNNAMED = ["\0"]
-"""A name that no rule contains. The empty name is unsuitable: a rule with it allows only requests without a name."""
+"""A resource name that no rule contains. "" would not work, because a rule can list "" to allow unnamed requests."""
 
 
 def _request(permission: PolicyRule) -> AuthorizationRequest:

@@ -33,7 +33,7 @@ class ProxyHeaders(NamedTuple):
 
 
 class _Issuers(NamedTuple):
-    """The CAs that have issued a certificate, and its Common Name."""
+    """Whether the proxies' CA or the clients' CA has issued a certificate, and the certificate's Common Name."""
 
     is_from_proxy_ca: bool
     is_from_client_ca: bool

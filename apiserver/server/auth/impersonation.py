@@ -7,7 +7,7 @@
     Impersonate-Extra-K  any number    userextras/K VALUE    (authentication.k8s.io)
 
 Constrained impersonation (KEP-5284) is tried first. It needs the verb `impersonate:MODE` instead, with all resources in
-authentication.k8s.io, and the verb `impersonate-on:MODE:VERB` on what the request is for.
+authentication.k8s.io, and the verb `impersonate-on:MODE:VERB` on the target of the request.
 
     mode                 impersonates
     associated-node      the node to which the requester's service account token is bound
@@ -44,7 +44,7 @@ from apiserver.server.auth.user import (
 )
 
 IMPERSONATION = "impersonate-"
-"""The prefix of all these headers."""
+"""The common prefix of the impersonation headers."""
 USER = "impersonate-user"
 GROUP = "impersonate-group"
 UID = "impersonate-uid"
@@ -59,7 +59,7 @@ _UNCONSTRAINED = ""
 MAX_CHECKS = 256
 """Maximum number of permissions that a request may need."""
 MANY_VALUES = 4
-"""With this many groups or extras, a constrained mode first asks for the permission for the name "*"."""
+"""With at least this many groups or extras, a constrained mode first checks the permission for the wildcard "*"."""
 
 Decide = Callable[[AuthorizationRequest], Decision]
 
@@ -186,7 +186,7 @@ def _find_node(user_name: str) -> str:
 
 
 def _find_account(user_name: str) -> tuple[str, str] | None:
-    """Returns the namespace and name of a service account, or None unless the username has valid ones."""
+    """Returns the namespace and name in a service account's username, or None if they are missing or invalid."""
     account = find_service_account(user_name)
     return (
         None if account is None or check_dns1123_label(account[0]) or check_dns1123_subdomain(account[1]) else account
@@ -194,7 +194,7 @@ def _find_account(user_name: str) -> tuple[str, str] | None:
 
 
 def _all_groups(wanted: User, mode: str) -> tuple[str, ...]:
-    """Adds the groups that all such users have, such as system:authenticated."""
+    """Returns the impersonated user's groups, including implicit groups such as system:authenticated."""
     groups = wanted.groups
     if mode in (_ASSOCIATED_NODE, _ARBITRARY_NODE):
         groups = (NODE_GROUP,)

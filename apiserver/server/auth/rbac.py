@@ -134,7 +134,7 @@ class _UserRoles(NamedTuple):
     """The roles of a user in a namespace.
 
     Attributes:
-        found: Each role with its binding, and the index of the user among the subjects.
+        found: For each role: its binding, the index of the user among the binding's subjects, and its rules.
         grants: The rules of all roles.
         errors: A message for each bound role that does not exist.
     """

@@ -164,7 +164,10 @@ class ServiceAccountTokens:
         return isinstance(issuer, str) and (issuer == LEGACY_ISSUER or issuer in self._issuers)
 
     async def verify(self, token: str, audiences: Sequence[str]) -> Verified:
-        """Returns the user and the common audiences. Requires `has_known_issuer`. Raises InvalidTokenError."""
+        """Returns the token's user, and the `audiences` that the token is valid for.
+
+        Call it only if `has_known_issuer` is true. Raises InvalidTokenError.
+        """
         claims = self._signed.get(token)
         if claims is None:
             claims = self._check_signature(token)

@@ -25,7 +25,7 @@ NO_EXTRA: Mapping[str, tuple[str, ...]] = {}
 
 
 class User(NamedTuple):
-    """A user, as the API server sees one after authentication.
+    """An authenticated user of the API server.
 
     Use it to make requests as someone other than the administrator, for example to test RBAC rules.
 

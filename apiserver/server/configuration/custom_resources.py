@@ -43,7 +43,7 @@ GROUP = "apiextensions.k8s.io"
 VERSION = "v1"
 PLURAL = "customresourcedefinitions"
 RETRY_S = 0.5
-"""The backoff between retries, while the store is unreachable or finalizers keep objects."""
+"""The backoff between retries, while the store is unreachable or finalizers block the deletion of objects."""
 
 
 class CustomResources:
@@ -55,7 +55,7 @@ class CustomResources:
         self._resource = builtin.builtin(GROUP, VERSION, PLURAL)
         self._watch = ConfigurationWatch(registry, self._resource, self._on_change)
         self._crds: list[Object] = []
-        self._declared: dict[str, tuple[Any, list[Resource]]] = {}  # by uid: (what they depend on, the resources)
+        self._declared: dict[str, tuple[Any, list[Resource]]] = {}  # by uid: (their inputs, the resources)
         # By uid: (generation, condition NonStructuralSchema).
         self._structural: dict[str, tuple[int, Object | None]] = {}
         self._published: dict[str, str] = {}  # by uid: the resourceVersion that is served
@@ -109,7 +109,7 @@ class CustomResources:
             if wanted[metadata["uid"]] != crd.get("status"):
                 try:
                     await self._write_status(crd, wanted[metadata["uid"]])
-                except StatusError as error:  # for example, a webhook has denied it
+                except StatusError as error:  # for example, a webhook has denied the write
                     rejected = error
             if metadata.get("deletionTimestamp") and FINALIZER in (metadata.get("finalizers") or ()):
                 self._remove_objects(crd)
@@ -189,7 +189,7 @@ class CustomResources:
                 known = (depends_on, _declare(crd, depends_on, known))
             declared[metadata["uid"]] = known
             if self._settled.get(metadata["uid"]) == version:
-                self._published[metadata["uid"]] = version  # this version of the CRD is done
+                self._published[metadata["uid"]] = version  # this version needs no more work
         self._published = {uid: version for uid, version in self._published.items() if uid in declared}
         if declared.keys() == self._declared.keys() and all(declared[uid] is self._declared[uid] for uid in declared):
             return False
@@ -230,7 +230,7 @@ class CustomResources:
 
     async def _delete_remaining(self, resource: Resource) -> bool:
         if resource.stored not in {each.stored for each in self._registry.catalog.resources(resource.group)}:
-            return True  # another server deleted them
+            return True  # another server has deleted the objects
         page = await self._registry.list(resource)
         if page.items:
             await self._registry.delete_collection(resource, "", DeleteOptions(), None)
@@ -259,7 +259,7 @@ def _declare(crd: Object, depends_on: Any, known: tuple[Any, list[Resource]] | N
         if is_terminating and not resources:  # no version is served, but the objects have to be deleted
             versions = [{**each, "served": each.get("storage", False)} for each in crd["spec"]["versions"]]
             resources = declare_custom({**crd, "spec": {**crd["spec"], "versions": versions}})
-    except Exception:  # a newer server may have accepted it
+    except Exception:  # a newer server may have accepted the CRD
         log.exception("the CRD %s cannot be served", crd["metadata"]["name"])
         return []
     return as_terminating(resources) if is_terminating else resources

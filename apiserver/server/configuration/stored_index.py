@@ -1,6 +1,6 @@
 """An index of stored objects, such as roles, that is synced from their watch caches.
 
-Before each decision, `refresh` applies the changes that the caches have received since the last one. If a cache has
+Before each decision, `refresh` applies the changes that the caches have received since the previous call. If a cache has
 lost its watch on the store, it relists, and the index keeps its last state until then.
 
 Upstream uses informers for this.
@@ -33,7 +33,7 @@ class ObjectIndex(Protocol):
 
 @dataclass(slots=True)
 class _IndexedCache:
-    """A watch cache, and the listing and revision up to which it is indexed."""
+    """A watch cache and how far it is indexed: the cache's relist count (`listing`) and its revision."""
 
     plural: str
     cache: WatchCache

@@ -1,7 +1,7 @@
 """Watches the stored objects that configure this server, such as webhook configurations.
 
-An object written through this server takes effect before the client gets the response. One written by another server on the same
-store takes effect when the watch cache receives it.
+An object written through this server takes effect before the client gets the response. An object written by another
+server on the same store takes effect when the watch cache receives it.
 
 Upstream: apiserver/pkg/admission/configuration.
 """
@@ -81,7 +81,7 @@ class ConfigurationWatch:
         self._seen = state
         try:
             self._on_change([stored.obj for stored in cache.page().items])
-        except Exception:  # a newer server may have accepted it
+        except Exception:  # a newer server may have accepted an object that this server cannot use
             log.exception("%s cannot be used", self.resource.plural)
 
     def _on_event(self, lines: EncodedLines) -> bool:
@@ -108,7 +108,7 @@ class ConfigurationWatch:
 class _PropagationHook:
     """Makes the registry wait, at the end of each write of a resource, until the write has taken effect.
 
-    It is called as an Allocator, the registry's only hook around writes, and allocates nothing.
+    It implements Allocator, because that is the registry's only hook around writes. It allocates nothing.
     """
 
     def __init__(self, watch: ConfigurationWatch) -> None:

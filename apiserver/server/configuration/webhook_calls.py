@@ -104,7 +104,7 @@ class WebhookCalls:
 
 
 def _service_url(service: Object) -> str:
-    """Returns the URL that errors show; the webhook's certificate must be valid for its host."""
+    """Returns the URL of a webhook's Service, for error messages. The webhook's certificate must match its host."""
     port, path = service.get("port") or 443, service.get("path") or "/"
     return f"https://{service['name']}.{service['namespace']}.svc:{port}{path}"
 

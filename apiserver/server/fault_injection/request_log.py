@@ -25,7 +25,7 @@ from apiserver.server.registry import Registry
 from kvcluster.timing.clock import Clock
 
 MAX_REQUESTS = 10_000
-"""The number of requests to keep, plus as many from built-in components. Beyond it, the oldest is dropped."""
+"""The number of requests to keep before the oldest is dropped. Built-in components have a separate log of this size."""
 MAX_CONTENT_BYTES = 32 * 1024 * 1024
 """The total size of the bodies that are kept. Beyond it the oldest bodies are dropped."""
 
@@ -50,7 +50,7 @@ class LoggedRequest:
         user: The name of the user.
         user_agent: The User-Agent header.
         status: The HTTP status code; 0 if there was no response.
-        faults: The faults that were injected, such as "fail 500"; for a watch, also later ones.
+        faults: The faults that were injected, such as "fail 500". For a watch, the list grows while it is open.
 
     Example:
 
@@ -80,7 +80,7 @@ class LoggedRequest:
         self.faults = request.faults
         self._media_type = request.headers.get("content-type", "")
         self._body: bytes | None = request.body
-        # The object that was written. Usually the watch cache has the same bytes.
+        # Keep the written object. This is cheap, because the watch cache usually holds the same bytes.
         is_write = response is not None and request.method != "GET" and response.status < 300
         self._response_body: bytes | None = response.body if is_write and response is not None else b""
 
@@ -182,7 +182,7 @@ class RequestLog:
         self._registry = registry
         self._clock = clock
         self._number = 0
-        self._in_flight: dict[int, tuple[float, Request]] = {}  # in flight, with the time of arrival
+        self._in_flight: dict[int, tuple[float, Request]] = {}  # by number, with the arrival time
         self._requests: deque[LoggedRequest] = deque(maxlen=size)
         self._own: deque[LoggedRequest] = deque(maxlen=size)
         self._with_bodies: deque[LoggedRequest] = deque()
@@ -318,5 +318,5 @@ class RequestLog:
 
 
 def _in_order(requests: Iterable[LoggedRequest]) -> list[LoggedRequest]:
-    """Sorts requests by arrival. They are kept in the order of their responses."""
+    """Sorts requests by arrival. The log stores them in the order in which their responses began."""
     return sorted(requests, key=lambda logged: logged.number)

@@ -41,7 +41,7 @@ class WatchFaults:
         self._clock = clock
         self._running: dict[WatchBody, None] = {}
         self._holding: dict[FaultRule, float | None] = {}  # with the delay in seconds
-        self._expired: dict[FaultRule, int] = {}  # with the oldest resourceVersion that is left
+        self._expired: dict[FaultRule, int] = {}  # with the oldest resourceVersion that is still valid
 
     def follow(self, request: Request, response: Response) -> Response:
         """Wraps the response to a watch, so that faults can terminate or delay it."""
@@ -80,7 +80,7 @@ class WatchFaults:
 
     async def expire(self, **match: Unpack[WatchMatch]) -> FaultRule:
         rule = self._rule("expire_watches", match, lambda rule: self._expired.pop(rule, None))
-        # The revision is bumped, so that even the newest resourceVersion is too old, but not that of a new list.
+        # Bump the revision, so that every existing resourceVersion is too old, while a new list gets a valid one.
         oldest = await self._registry.raise_revision()
         self._expired[rule] = oldest
         for watch in self._matching(rule):

@@ -47,7 +47,7 @@ async def admit(request: Request, auth: AuthChain) -> None:
 def try_admit(request: Request, auth: AuthChain) -> bool:
     """Works like `admit`, but returns False if a token needs asynchronous verification."""
     request.auth = auth
-    if request.user is ANONYMOUS_USER:  # a caller in the same process has set the user already
+    if request.user is ANONYMOUS_USER:  # otherwise an in-process caller has already set the user
         check_origin(request.headers, is_open=auth.is_open, may_be_sandboxed=has_key(request.info))
         user = auth.authenticator.find_user(request.headers, request.certificate)
         if user is None:
@@ -71,7 +71,7 @@ def _check_user(request: Request, auth: AuthChain) -> None:
 
 
 def authorize(request: Request, verb: str = "") -> None:
-    """Raises Forbidden if the authorizer denies the request. `verb` overrides the request's own."""
+    """Raises Forbidden if the authorizer denies the request. `verb` overrides the request's verb."""
     authorizer = request.auth.authorizer
     attributes = authorization_request(request, verb)
     if not authorizer.allows(attributes):
@@ -79,7 +79,7 @@ def authorize(request: Request, verb: str = "") -> None:
 
 
 def authorization_request(request: Request, verb: str = "") -> AuthorizationRequest:
-    """Returns the authorization attributes of a request. `verb` overrides the request's own."""
+    """Returns the authorization attributes of a request. `verb` overrides the request's verb."""
     info = request.info
     verb = verb or info.verb
     if not info.version:
@@ -111,7 +111,7 @@ def selected(query: Mapping[str, str], field: str) -> str:
 # Origin checks --------------------------------------------------------------------------------------------------------
 
 MAX_HOST_CHARS = 300
-"""A length above that of any hostname with a port. The Host header is truncated to it, because results are cached."""
+"""The length to which the Host header is truncated before it becomes a cache key. Any valid host and port fit."""
 LOCAL_SUFFIXES = (".localhost", ".local", ".internal", ".svc", ".test", ".localdomain", ".lan")
 
 

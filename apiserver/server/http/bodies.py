@@ -165,9 +165,9 @@ async def read_object(
 ) -> Object:
     """Decodes the body of a create or an update, and drops duplicate owner references.
 
-    `known` is the stored object. Its subtrees replace equal ones in the body, which then need no check; they are
-    read-only. Warnings are added to the request, and the client gets them even if the object is rejected. Raises
-    BadRequest, UnsupportedMediaType or TooLarge.
+    `known` is the stored object. Subtrees of the body that equal those of `known` are not checked again: the result
+    shares them with `known`, so they are read-only. Warnings are added to the request, and the client gets them even if
+    the object is rejected. Raises BadRequest, UnsupportedMediaType or TooLarge.
     """
     media = body_media(request.headers.get("content-type", ""), is_custom=resource.is_custom)
     if media == PROTOBUF:
@@ -324,7 +324,7 @@ _WHOLE_FLOAT = re.compile(rb"[:\[,]\s*-?[0-9]+(\.0+|[eE]\+?[0-9]+)\s*[,}\]]")
 
 
 def _with_integers(value: Any) -> Any:
-    """Converts numbers such as 3.0 to integers. Only strategic merge patches are treated so."""
+    """Converts numbers such as 3.0 to integers. This applies only to strategic merge patches."""
     if isinstance(value, dict):
         return {name: _with_integers(each) for name, each in value.items()}
     if isinstance(value, list):
@@ -349,7 +349,7 @@ def _read_configuration(body: bytes, field_validation: str) -> tuple[Object, lis
     try:
         decoded = decode_json(body) if is_json else decode_yaml(body)
         if decoded.duplicates:
-            decoded = decode_yaml(body)  # its errors have line numbers
+            decoded = decode_yaml(body)  # YAML errors have line numbers
     except StatusError as error:
         if error.code != 400:
             raise

@@ -4,7 +4,7 @@ aiohttp parses HTTP/1.1, rejects malformed requests, and queues pipelined ones. 
 
 Timeouts are checked once a second for all connections: a request that takes too long gets 504, and a connection that
 sends no request, or does not read its response, is closed. A watch is closed when WATCH_BUFFER_BYTES are buffered for
-its client. If more than MAX_UNREAD_BYTES are buffered for all clients together, the connections with the most are
+its client. If more than MAX_UNREAD_BYTES are buffered for all clients together, the connections with the largest buffers are
 closed. When a client disconnects, its request is cancelled, but a write that has begun is completed (see pipeline.py).
 
 Upstream: Go's net/http server, as configured in apiserver/pkg/server/secure_serving.go.
@@ -54,9 +54,9 @@ _aiohttp_log.addFilter(_NoProtocolErrors())
 class HttpConnection(web.RequestHandler):
     """A client's connection.
 
-    aiohttp has a task for each connection, which waits in `_waiter` for the next of `_messages`, and starts another
-    task for each request. This takes longer than most responses. So that task is woken only for upgrades and pipelined
-    requests. `_serve` serves all others.
+    aiohttp runs a task for each connection. That task waits on `_waiter` for the next request in `_messages`, and
+    starts another task for each request. This overhead exceeds the cost of most responses, so aiohttp's task is woken
+    only for upgrades and pipelined requests. `_serve` serves all other requests.
 
     `expires_s` is the deadline for the current response, or else for the start of the next request. RequestConnection
     describes the other attributes.
@@ -71,8 +71,8 @@ class HttpConnection(web.RequestHandler):
             loop=loop,
             access_log=None,  # type: ignore[arg-type]
             logger=_aiohttp_log,
-            keepalive_timeout=NEVER_S,  # `expire` does this
-            lingering_time=0,  # Exchange does this, with limits
+            keepalive_timeout=NEVER_S,  # `expire` closes idle connections instead
+            lingering_time=0,  # Exchange drains unread bodies instead, with limits
             max_line_size=MAX_LINE_BYTES,
             max_field_size=MAX_LINE_BYTES,
             auto_decompress=False,  # a small body could expand to a huge one, and no client compresses its bodies
@@ -88,7 +88,7 @@ class HttpConnection(web.RequestHandler):
         """Applies backpressure: waits while the write buffer is full. Raises ConnectionError if the client disconnects."""
         await StreamWriter(
             self, self._loop
-        ).drain()  # not kept, so that there is no reference cycle (kvcluster/process/gc_tuning.py)
+        ).drain()  # the writer is not stored, to avoid a reference cycle (kvcluster/process/gc_tuning.py)
 
     @property
     def address(self) -> str:
@@ -126,7 +126,7 @@ class HttpConnection(web.RequestHandler):
         try:
             stays_open = await exchange.send(await exchange.get_response())
         except asyncio.CancelledError:  # the client disconnected
-            return  # not re-raised: the task would retain the exception, and its traceback the response
+            return  # not re-raised: the task would keep the exception, whose traceback references the response
         finally:
             self.finish_exchange()
             if not stays_open:

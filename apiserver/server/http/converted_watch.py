@@ -5,7 +5,7 @@
 Each such watch has its own task, which waits for the webhook. If the webhook fails, the watch terminates with an ERROR event.
 
 Fields of the requested version can only be selected after the conversion. Such a watch tracks the objects that its client
-has received, to detect when one enters or leaves the selection.
+has received, to detect when an object enters or leaves the selection.
 
 Upstream: apiextensions-apiserver/pkg/apiserver/conversion.
 """

@@ -104,7 +104,7 @@ def _aggregated(request: Request, catalog: Catalog, format: ResponseFormat, *, c
     body, etag = _cached(catalog, f"aggregated/{core}", format.media, lambda: aggregated_discovery(catalog, core=core))
     content_type = AGGREGATED_MEDIA_TYPE.replace(JSON, format.media)
     if "profile=nopeer" in request.headers.get("accept", ""):
-        content_type += ";profile=nopeer"  # only this server's own resources, and it has no others
+        content_type += ";profile=nopeer"  # no peer servers' resources are merged anyway
     headers = {"Content-Type": content_type, "ETag": etag, "Vary": "Accept", "Cache-Control": "public"}
     return _not_modified(request, etag) or Response(200, headers, body)
 
@@ -210,7 +210,7 @@ def _openapi_media(accept: str, protobuf: str) -> str:
         if media in ("*/*", "application/*", JSON):
             return JSON
         if media in (protobuf, protobuf.replace("@", ".")):
-            return protobuf.replace("@", ".")  # Go's client requests the other name, but cannot parse it in a response
+            return protobuf.replace("@", ".")  # Go's client requests the name with "@", but cannot parse it
     raise not_acceptable(f"only the following media types are accepted: {JSON}, {protobuf}")
 
 
@@ -220,7 +220,7 @@ def _openapi_media(accept: str, protobuf: str) -> str:
 def find_openid_document(request: Request, accounts: ServiceAccountTokens, url: str) -> Response | None:
     """Returns the OIDC discovery document and the JWKS, with which relying parties verify service account tokens.
 
-    `url` is the server's own. The JWKS URL has the address that the client used, because pods and processes on the host
+    `url` is the server's URL. The JWKS URL has the address that the client used, because pods and processes on the host
     reach the server by different addresses.
     """
     if request.method not in ("GET", "HEAD"):

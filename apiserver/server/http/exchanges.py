@@ -219,7 +219,7 @@ class Exchange:
         return f"{common}{own}{framing}\r\n".encode()
 
     async def _write(self, *data: bytes | memoryview) -> None:
-        """Writes without a copy, and waits until the client has read most of it. Raises ConnectionResetError."""
+        """Writes without copying, and waits for the write buffer to drain. Raises ConnectionResetError."""
         transport = self._connection.transport
         if transport is None or transport.is_closing():
             raise ConnectionResetError
@@ -229,7 +229,7 @@ class Exchange:
         await self._connection.drain()
 
     async def _drain_body(self) -> bool:
-        """Drains more of a rejected body. Returns whether that was the whole body.
+        """Reads and discards the rest of a rejected body, within limits. Returns whether the end was reached.
 
         A client that is still sending when its connection is closed may not see the response.
         """
@@ -318,7 +318,7 @@ def _sanitize(value: str) -> str:
 
 
 async def _compress(response: Response) -> Response:
-    """Compresses the body with gzip, level 1, like kube-apiserver, unless another server has done so."""
+    """Compresses the body with gzip at level 1, like kube-apiserver, unless it is already encoded."""
     if "Content-Encoding" in response.headers:
         return response
     body = response.whole_body

@@ -25,7 +25,7 @@ _POST_START_HOOKS = (
     "apiservice-registration-controller", "apiservice-discovery-controller", "kube-apiserver-autoregistration",
     "apiservice-openapi-controller", "apiservice-openapiv3-controller",
 )  # fmt: skip
-"""The post-start hooks of kube-apiserver whose work this server does too."""
+"""The post-start hooks of kube-apiserver that have an equivalent in this server."""
 _STARTUP = (*(f"poststarthook/{hook}" for hook in _POST_START_HOOKS), "autoregister-completion")
 _LIVENESS = ("ping", "log", "etcd", *_STARTUP)
 CHECKS = {

@@ -4,9 +4,10 @@
     writes    --max-mutating-requests-inflight    everything else
 
 Watches, logs, exec sessions and proxied requests are not counted, because they may take hours. The server's own clients are
-always served, and so are administrators, except on a server without access control, where every client is one.
+always served, and so are administrators, except on a server without access control, where every client is an administrator.
 
-When these seats are taken, the requests that keep a cluster alive get reserved ones, in four priority levels:
+Each request in flight occupies a seat. When all seats are taken, requests that keep a cluster alive get reserved seats,
+in four priority levels:
 
     system-leases    Leases of nodes, and the leader elections of system components
     system           other requests of system components: kubelets, scheduler, controllers
@@ -78,7 +79,7 @@ class InFlight:
         self._by_flow: Counter[Flow] = Counter()
 
     def try_enter(self, request: Request) -> Seat | None:
-        """Counts an authorized request. Returns its seat, for `leave`, or None if there is none for it."""
+        """Admits an authorized request. Returns its seat, which must be passed to `leave`, or None if no seat is free."""
         kind = READ_ONLY if request.method in READ_ONLY_METHODS else MUTATING
         if request.info.is_long_running:
             return ""
@@ -132,7 +133,7 @@ def _identify(request: Request) -> tuple[str, bool]:
     if NODE_GROUP in user.groups or user.name in _SYSTEM_USERS or user.name.startswith(_SYSTEM_ACCOUNTS):
         return user.name, True
     if user.name.startswith(SERVICE_ACCOUNT_PREFIX):
-        return user.name.rpartition(":")[0], False  # its namespace, whose owner can create any number of accounts
+        return user.name.rpartition(":")[0], False  # one flow per namespace: its owner can add accounts
     return user.name, False
 
 

@@ -76,7 +76,7 @@ def negotiate(
             if _supports(media, clause.parameters, forms, is_custom=is_custom, is_watch=is_watch):
                 return ResponseFormat(clause.parameters.get("as", OBJECT), media)
     is_known = any(clause.media_type == "*/*" or clause.media_type in MEDIA_TYPES for clause in clauses)
-    has_streams = TABLE in forms and PARTIAL_LIST in forms  # lists have them, single objects do not
+    has_streams = TABLE in forms and PARTIAL_LIST in forms  # only list endpoints have stream types
     if not is_known and not is_custom:
         listed = ", ".join((*MEDIA_TYPES, *STREAM_TYPES) if has_streams else MEDIA_TYPES)
         message = f"406: Not Acceptable\n\nAvailable representations: {listed}"
@@ -109,7 +109,7 @@ def _supports(
 
 
 def watch_content_type(format: ResponseFormat) -> str:
-    """Returns the Content-Type of a watch: that of an object for JSON, and a stream type for protobuf."""
+    """Returns the Content-Type of a watch: plain for JSON, and with ";stream=watch" for protobuf."""
     return STREAM_TYPES[1] if format.media == PROTOBUF else format.media
 
 

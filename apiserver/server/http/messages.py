@@ -30,8 +30,8 @@ CHUNK_BYTES = 32 * 1024
 async def send_messages(incoming: web.BaseRequest, response: Response, offered: str) -> web.StreamResponse:
     """Sends a response over a WebSocket, until it is complete or the client disconnects.
 
-    `offered` has the client's subprotocols, separated by commas. Raises Forbidden if a log cannot be sent in any of
-    them. For other responses, the first one is accepted.
+    `offered` lists the client's subprotocols, separated by commas. For a log, raises Forbidden if none of them is
+    supported. For other responses, the first offered subprotocol is accepted.
     """
     is_log = response.headers["Content-Type"] == LOG_TYPE
     names = [name.strip() for name in offered.split(",")]

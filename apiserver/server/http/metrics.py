@@ -66,7 +66,7 @@ class ServerCollector(Collector):
             for bound, bucket_count in zip((*map(str, BUCKETS_S), "+Inf"), buckets, strict=False):
                 total += bucket_count
                 rows.append((bound, total))
-            if total:  # watches have none
+            if total:  # no durations are recorded for watches
                 durations.add_metric(key, rows, buckets[-1])
         yield durations
 

@@ -51,7 +51,7 @@ from apiserver.server.registry import (
 
 Handler = Callable[[Registry, Request, RequestTarget], Awaitable[Response]]
 Handlers = Mapping[str, Mapping[str, Handler]]
-"""Handlers by name and verb. The name is that of a subresource, or PLURAL or PLURAL.GROUP of a resource that is not stored."""
+"""Handlers by name and verb. The name is a subresource, or PLURAL[.GROUP] for a resource that is not stored."""
 
 # Reads ----------------------------------------------------------------------------------------------------------------
 
@@ -161,7 +161,7 @@ async def patch(registry: Registry, request: Request, target: RequestTarget) -> 
         obj = decoded_patch.apply(old)
         if not isinstance(obj, dict) or not isinstance(obj.get("metadata"), dict):
             raise bad_request("the result of the patch is not an object with metadata")
-        if kind == "strategic":  # changes the fields of the Go type, which has neither apiVersion nor kind
+        if kind == "strategic":  # upstream patches the Go type, which has neither apiVersion nor kind
             obj["apiVersion"], obj["kind"] = resource.api_version, resource.kind
         try:
             warnings = decode_object(

@@ -1,10 +1,10 @@
 """Parses the path, query and headers of a request, and reads its body within limits.
 
-Clients send the same headers and URLs repeatedly. Parsed ones are cached, up to a limit, so that most requests cost two
-dictionary lookups.
+Clients send the same headers and URLs repeatedly. The parsed results are cached, up to a limit, so that parsing most
+requests costs two dictionary lookups.
 
-The pipeline reads the body after authorization. All unfinished bodies together have a limit: when it is reached, the connection
-with the oldest body is closed. So clients that send slowly cannot use up the memory.
+The pipeline reads the body after authorization. The total size of all unfinished bodies is limited, so that slow
+clients cannot exhaust memory. At the limit, the connection with the oldest unfinished body is closed.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ MAX_CACHED = 1024
 MAX_CACHED_BYTES = 4096
 MAX_PARAMETERS = 1000
 _ALL_VALUES = {"command": "\0", "exclude": "\0", "ports": ","}
-"""The parameters that keep all their values, with the separator. No argument of a command contains a NUL."""
+"""The repeatable query parameters, each with the separator that joins its values. Command arguments contain no NUL."""
 _JOINED = ("accept", "accept-encoding", "sec-websocket-protocol", "x-stream-protocol-version")
 _LISTS = ("impersonate-", "x-remote-")
 """The prefixes of headers that keep all their repeated values."""
@@ -55,7 +55,7 @@ class RequestConnection(Protocol):
 
 
 class Headers(NamedTuple):
-    """Parsed headers. `values` has them by lower-case name, like `Request.headers`."""
+    """Parsed headers. `values` is keyed by lower-case name, like `Request.headers`."""
 
     values: Mapping[str, str]
     accepts_gzip: bool

@@ -74,7 +74,7 @@ class Pipeline:
         extension: The handler for API groups of extension servers.
         scheme: The scheme of the server's URL: "http" or "https".
         in_flight: The limits on concurrent requests.
-        interceptor: Middleware around every request. It may be replaced at any time; requests in flight keep theirs.
+        interceptor: Middleware around every request. Replacing it does not affect requests in flight.
         auditor: The middleware that writes the audit log.
     """
 
@@ -131,7 +131,7 @@ class Pipeline:
                 return None
             _, target, counts = found
             response = None if target.resource.deprecation else find_object(self._registry, request, target)
-        except Exception:  # `handle` responds with it
+        except Exception:  # `handle` will produce the error response
             return None
         if response is None or len(response.body) > max_bytes:
             return None
@@ -170,7 +170,7 @@ class Pipeline:
         result: asyncio.Future[Response] = asyncio.get_running_loop().create_future()
         self._writes[result] = asyncio.create_task(self._write(request, seat, result))
         try:
-            return await result  # like asyncio.shield, which takes twice as long
+            return await result  # works like asyncio.shield, at half the cost
         except asyncio.CancelledError:
             if not result.cancelled():
                 _close_unread(result.result())
@@ -197,7 +197,7 @@ class Pipeline:
             await cancel_tasks(late)
 
     async def _dispatch(self, request: Request, seat: Seat) -> Response:
-        """Serves an authorized request. `seat` is what it occupies in `in_flight`."""
+        """Serves an authorized request, and then releases its `seat` in the max-in-flight limiter."""
         started_s = perf_counter()
         counts = None
         try:
@@ -223,9 +223,9 @@ class Pipeline:
         return response
 
     def _route(self, request: Request) -> tuple[Handler, RequestTarget, Series] | None:
-        """Returns the handler, the target and the metrics of a request; None for a path that is not below a served group version.
+        """Returns the handler, target and metrics of a request, or None if the path is not in a served group version.
 
-        Raises NotFound for a resource that is not served, MethodNotAllowed.
+        Raises NotFound for a resource that is not served, or MethodNotAllowed.
         """
         info, catalog = request.info, self._registry.catalog
         if catalog is not self._routed:  # custom resources have changed

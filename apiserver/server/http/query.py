@@ -45,7 +45,7 @@ class SelectionPredicate(NamedTuple):
 
     @property
     def namespace_filter(self) -> Callable[[Stored], bool] | None:
-        """The filter for a caller that reads only this namespace; None if it selects all objects there."""
+        """The filter for a caller that already restricts the list to the namespace; None if there are no selectors."""
         return self.accepts if self.key[1] or self.key[2] else None
 
 
@@ -108,7 +108,7 @@ def _read_namespace(stored: Stored) -> str:
 
 
 def _content(resource: Resource, stored: Stored) -> Object:
-    """Returns the object that `Resource.field_labels` read."""
+    """Returns the form of the object that the functions in `Resource.field_labels` expect."""
     return (as_served(resource, stored) if resource.is_custom else stored).content
 
 

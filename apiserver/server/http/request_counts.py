@@ -36,11 +36,13 @@ class Labels(NamedTuple):
 
 
 Variant = tuple[str, bool, bool]
-"""What distinguishes the labels of requests with the same route: the label dry_run, whether the request is a
-server-side apply, and whether it selects one custom resource by name.
+"""The query-dependent inputs to the labels of a request.
+
+They are the dry_run label, whether the request is a server-side apply, and whether it selects one custom resource by
+name.
 """
 PLAIN: Variant = ("", False, False)
-"""The variant of requests without a query. A valid server-side apply has one, with its field manager."""
+"""The variant of requests without a query. A valid server-side apply always has a query, for its field manager."""
 
 
 def request_variant(request: Request, resource: Resource) -> Variant:

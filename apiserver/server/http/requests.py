@@ -24,7 +24,7 @@ REQUEST_TIMEOUT_S = 60.0
 """The default of kube-apiserver's --request-timeout, after which the status is 504. A client may request less."""
 NAMESPACES = "namespaces"
 OTHER_VERB = ""
-"""The verb of OPTIONS and all methods without one. Roles allow it with "*" only."""
+"""The verb for HTTP methods that have no Kubernetes verb, such as OPTIONS. Only the RBAC wildcard "*" allows it."""
 _VERBS = {"POST": "create", "GET": "get", "HEAD": "get", "PUT": "update", "PATCH": "patch", "DELETE": "delete"}
 _NAMESPACE_SUBRESOURCES = ("status", "finalize")
 _PREFIXES = ("proxy", "watch")
@@ -40,7 +40,7 @@ class RequestInfo(NamedTuple):
         group: The API group; "" for the core group.
         version: The API version; "" for a non-resource request.
         resource: The resource's plural.
-        namespace: The namespace. A request for a Namespace object has it here and as `name`.
+        namespace: The namespace. For a Namespace object, it equals `name`.
         name: The name in the path; "" for a collection.
         subresource: The subresource, such as "status".
         is_long_running: Whether it is a watch or a stream, which may stay open for hours.
@@ -155,7 +155,7 @@ class Request:
 
     @property
     def url(self) -> str:
-        if not self._url:  # a caller in the same process gives none
+        if not self._url:  # in-process callers pass no URL
             query = urlencode(list(self.query.items()))
             self._url = quote(self.path, safe="/:*@!$&'()+,;=~") + (f"?{query}" if query else "")
         return self._url

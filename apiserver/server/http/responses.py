@@ -70,7 +70,7 @@ YAML_FACTOR = 8
 ENCODE_BATCH_SIZE = 200
 """The number of objects of a list that are encoded in protobuf before other requests are served."""
 SHARED_CHUNK_BYTES, CHUNK_BYTES, SLOW_CHUNK_BYTES = 4 * CHUNKED_LIST_BYTES, CHUNKED_LIST_BYTES, CHUNKED_LIST_BYTES // 8
-"""Chunk sizes of a long list: for encoded objects, with shared chunks and without; and for other objects."""
+"""The chunk sizes of a long list: for stored JSON with shared chunks, for stored JSON, and for slower encodings."""
 META_VERSION, PARTIAL_MESSAGE = "meta.k8s.io/v1", "meta.v1.PartialObjectMetadata"
 
 READ_FORMS = (OBJECT, TABLE, PARTIAL)
@@ -106,7 +106,7 @@ class BodyStream(Protocol):
 
 
 class Tunnel(NamedTuple):
-    """An upstream connection that is joined to the client's after an upgrade. `join` describes `waits`."""
+    """A backend connection that is joined to the client's after an upgrade. See `upgrading.join` for `waits`."""
 
     reader: asyncio.StreamReader
     writer: asyncio.StreamWriter
@@ -253,7 +253,7 @@ class Responder:
         return size_of(items) * (YAML_FACTOR if media == YAML else 1)
 
     async def page(self, page: Page) -> Response:
-        """Responds with a list, or one page of it. Its JSON items are joined once and cached until it changes."""
+        """Responds with a list, or one page of it. The joined JSON items are cached until the list changes."""
         resource, (form, media) = self._resource, self.format
         metadata: Object = {"resourceVersion": str(page.revision)}
         if page.token:
@@ -287,7 +287,7 @@ class Responder:
                 and size_of_page(page) <= MAX_SHARED_BYTES
             ):
                 encoding = encoding._replace(chunk_bytes=SHARED_CHUNK_BYTES)
-        shared = page.shared if form == OBJECT else None  # tables contain ages
+        shared = page.shared if form == OBJECT else None  # tables are not shared: their ages change
         headers, kind = self._headers, ChunkedList
         if accepts_gzip(request.headers.get("accept-encoding", "")):
             headers, kind = {**headers, "Content-Encoding": "gzip", "Vary": "Accept-Encoding"}, CompressedList
@@ -354,7 +354,7 @@ def _list_head(resource: Resource, metadata: Object) -> Object:
 def _item(resource: Resource, stored: Stored) -> Object:
     """Returns the object as an item of a list.
 
-    As in kube-apiserver, only those of custom resources have kind and apiVersion.
+    As in kube-apiserver, items have kind and apiVersion only if they are custom resources.
     """
     obj = stored.obj
     return obj if resource.is_custom else {key: obj[key] for key in obj if key not in ("kind", "apiVersion")}
@@ -419,7 +419,7 @@ def object_or_table_response(request: Request, obj: Object, table: Table, now_s:
 
 
 def _include_object(request: Request) -> str:
-    """Returns what the rows of a Table contain of their objects. Raises Invalid."""
+    """Parses includeObject, which selects how much of its object each Table row contains. Raises Invalid."""
     include = request.query.get("includeObject") or INCLUDE_METADATA
     if include not in (INCLUDE_METADATA, INCLUDE_NONE, INCLUDE_OBJECT):
         detail = "must be 'Metadata', 'Object', 'None', or empty"

@@ -14,9 +14,9 @@ from apiserver.server.http.objects import COLLECTION_HANDLERS, OBJECT_HANDLERS, 
 from apiserver.server.http.requests import NAMESPACES, OTHER_VERB, Request, RequestInfo, RequestTarget
 
 PROXY = "proxy"
-"""The only subresource of built-in resources that takes every method and a longer path."""
+"""The only subresource of built-in resources that accepts every HTTP method and additional path segments."""
 _ACROSS_NAMESPACES = ("list", "watch")
-"""The only verbs that a namespaced resource has without a namespace."""
+"""The only verbs that a namespaced resource supports across all namespaces."""
 
 
 def find_handler(resource: Resource, request: Request, handlers: Handlers) -> Handler:
@@ -88,7 +88,9 @@ def _check_custom_path(resource: Resource, info: RequestInfo) -> None:
 
 
 def find_target(resource: Resource, request: Request) -> RequestTarget:
-    """Returns the object or collection of a request that has a handler. Checks what `find_handler` does not depend on.
+    """Returns the object or collection that a request addresses.
+
+    Also makes the checks that depend on the individual request, which the cached result of `find_handler` cannot cover.
 
     Raises:
         StatusError: NotFound or MethodNotAllowed.

@@ -37,11 +37,11 @@ def sandbox_headers(headers: Iterable[tuple[str, str]]) -> list[tuple[str, str]]
         for name, value in headers
         if name.lower() in _PER_RESPONSE_HEADERS or name.lower().startswith(_PER_RESPONSE_PREFIXES)
     ]
-    return [*kept, ("Content-Security-Policy", SANDBOX)]  # a further policy can only restrict more
+    return [*kept, ("Content-Security-Policy", SANDBOX)]  # a second policy can only add restrictions
 
 
 def key_of(info: RequestInfo) -> str:
-    """Returns the first path segment after …/proxy/ in the requests of a page from that backend. It begins with "~"."""
+    """Returns the key of a backend: the path segment after …/proxy/ in its pages' requests. It begins with "~"."""
     backend = "/".join((info.group, info.resource, info.namespace, info.name))
     return f"~{hmac.digest(_SECRET, backend.encode(), 'sha256').hex()[:32]}"
 

@@ -133,7 +133,7 @@ class WatchBodyStream:
     def _initial_chunks(self, page: Page) -> Iterator[EncodedLines]:
         """Yields the initial events in chunks, which are cached for watches that start at the same state.
 
-        The watches of all informers do so after a restart.
+        After a restart, the watches of all informers start at the same state.
         """
         items = page.items
         render = self.render
@@ -225,7 +225,7 @@ class WatchBodyStream:
 
 
 async def read_stream(stream: BodyStream) -> AsyncIterator[EncodedLines]:
-    """Yields everything that a connection would send. Raises ServerUnreachableError if it would be dropped."""
+    """Yields everything that a connection would send. Raises ServerUnreachableError if the stream is aborted."""
     try:
         async for lines in stream.initial():
             yield lines

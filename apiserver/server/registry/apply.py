@@ -93,7 +93,7 @@ async def apply_object(
             return await registry.create(resource, namespace, obj, options), True
         except StatusError as error:
             if error.reason != "AlreadyExists":
-                raise  # otherwise another client has created it meanwhile: update it
+                raise  # on AlreadyExists, another client has just created the object, so retry the update
     raise conflict(resource.group, resource.plural, name)
 
 

@@ -3,7 +3,7 @@
     KEEP         nothing: the object is being deleted already, and the request does not shorten its grace period
     MARK         set the deletionTimestamp: finalizers or a grace period delay the removal, which other clients complete
     REMOVE       remove the object
-    MARK_FIRST   mark the object, so that watches see it, and then remove it: a pod that no node has to stop
+    MARK_FIRST   mark the object, so that watches see it, and then remove it; for a pod that no node has to stop
 
 A second delete may shorten a grace period, never lengthen it.
 
@@ -83,7 +83,10 @@ def check_preconditions(resource: Resource, obj: Object, options: DeleteOptions)
 
 
 def is_gone(resource: Resource, obj: Object) -> bool:
-    """Returns whether an object is being deleted and has no finalizers or grace period left. Then the update removes it."""
+    """Returns whether an object is being deleted and has no finalizers or grace period left.
+
+    An update that leaves an object in this state removes the object.
+    """
     metadata = obj["metadata"]
     if not metadata.get("deletionTimestamp"):
         return False
@@ -137,7 +140,10 @@ def plan(resource: Resource, obj: Object, options: DeleteOptions, now_s: float) 
 def _mark_graceful(
     obj: Object, grace_s: Callable[[Object, int | None], int], options: DeleteOptions, now_s: float
 ) -> str:
-    """Returns MARK after setting or shortening the grace period, KEEP if it is already shorter, REMOVE if it is over."""
+    """Sets or shortens the grace period, and returns MARK.
+
+    Returns KEEP if the request does not shorten the current grace period, and REMOVE if that period is already 0.
+    """
     metadata = obj["metadata"]
     requested = options.grace_period_s
     if requested is not None and requested < 0:

@@ -21,7 +21,10 @@ DELETE_BATCH_SIZE = 100
 
 
 async def delete_oldest(registry: Registry, kv: Client, limit: int) -> None:
-    """Deletes the oldest objects above the limit, down to 90% of it, so that most checks have nothing to delete."""
+    """Deletes the oldest objects of each resource that exceeds the limit.
+
+    It deletes down to 90% of the limit, so that most checks have nothing to delete.
+    """
     for resource, cache in registry.caches():
         if resource.lifetime_s and len(cache) > limit:
             items = sorted(cache.page().items, key=attrgetter("revision"))

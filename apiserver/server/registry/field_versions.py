@@ -44,7 +44,7 @@ class VersionConverter:
         self._results: dict[tuple[str, str], Object | StatusError] = {}  # by target version and source object
 
     def __call__(self, api_version: str) -> FieldVersion | None:
-        """Returns a version, as `FindVersion` requires."""
+        """Returns the FieldVersion for an apiVersion, or None. This implements `FindVersion`."""
         resource = self._resource
         if not resource.is_custom:
             target = self._find_builtin(api_version)
@@ -59,7 +59,10 @@ class VersionConverter:
         return FieldVersion(api_version, target.shape, partial(self._convert_custom, target), is_reset)
 
     def _find_builtin(self, api_version: str) -> Resource | None:
-        """Returns a served version. Kubernetes finds none in another group, so an event drops such managers."""
+        """Returns a served version in the same API group, or None.
+
+        Kubernetes does not look in other groups either, so an Event loses the managers that used its other API group.
+        """
         versions, group = self._registry.versions_of(self._resource), self._resource.group
         return next((each for each in versions if each.api_version == api_version and each.group == group), None)
 
@@ -96,7 +99,10 @@ class VersionConverter:
 
 
 async def run_converting(size_bytes: int, function: Callable[P, T], *arguments: P.args, **named: P.kwargs) -> T:
-    """Calls a function that uses a VersionConverter, again after each call of a webhook. `size_bytes` is as in `offload`."""
+    """Calls a function that uses a VersionConverter, and reruns it after each webhook call that it needs.
+
+    `size_bytes` is as in `offload`.
+    """
     for _ in range(MAX_CONVERSIONS):
         try:
             return await offload(size_bytes, function, *arguments, **named)
@@ -106,7 +112,7 @@ async def run_converting(size_bytes: int, function: Callable[P, T], *arguments: 
 
 
 def _decoded(resource: Resource, obj: Object) -> Object:
-    """Returns an incomplete object as Kubernetes' Go type has it. Pruning keeps a field that has a zero value here."""
+    """Adds to a partial object the zero values that its Go type would have. Pruning keeps fields with such values."""
     decode_object(obj, resource.schema, resource.version, resource.kind, field_validation="Ignore")
     add_zero_values(obj, resource.schema)
     return obj

@@ -34,7 +34,7 @@ class Leases:
                 id = self._find(lifetime_s)
                 if not id:
                     now_s = self._clock.monotonic_s()
-                    # A retry may grant a second lease. The one without objects just expires.
+                    # A retry may grant a second lease. The unused lease just expires.
                     id = (await read_with_retries(lambda: self._kv.grant(lifetime_s + LEASE_REUSE_S))).id
                     self._newest[lifetime_s] = (id, now_s)
         return id

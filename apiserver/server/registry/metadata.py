@@ -1,7 +1,7 @@
 """Sets server-managed metadata: UID, generated names, timestamps, generation and managedFields.
 
 Field managers are recorded in the requested version, before admission and the hooks of the kind change the object. A write to
-the object does not change the owners in its status, and a write to /status changes only those.
+the object does not change the owners of status fields, and a write to /status changes only those owners.
 
 Upstream: apiserver/pkg/registry/rest (meta.go, create.go, update.go) and apimachinery/pkg/util/managedfields.
 """
@@ -41,7 +41,7 @@ _STATUS: FieldNode = {"f:status": {}}
 
 
 MAX_KEYS = 100_000
-"""The maximum number of keys whose objects are counted. Beyond it, all counts are reset."""
+"""The maximum number of keys for which `Identities` counts created objects. Beyond it, all counts are reset."""
 
 
 class Identities:
@@ -80,7 +80,7 @@ class Identities:
 
 
 def fill_new(resource: Resource, obj: Object, namespace: str, uid: str, now: str) -> None:
-    """Sets the metadata of a new object, all but its name."""
+    """Sets the server-managed metadata of a new object, except its name."""
     metadata = obj["metadata"]
     for field in _SET_BY_CREATE:
         metadata.pop(field, None)
@@ -112,7 +112,7 @@ def check_names(resource: Resource, metadata: Object, namespace: str, name: str)
 
 
 def check_new_revision(metadata: Object) -> None:
-    """Rejects a new object with the resourceVersion of another one. Kubernetes ignores a non-numeric value here."""
+    """Rejects a new object that has a resourceVersion. Kubernetes ignores a non-numeric value here."""
     with contextlib.suppress(ValueError):
         if parse_revision(metadata.get("resourceVersion") or ""):
             raise bad_request("resourceVersion should not be set on objects to be created")
@@ -211,7 +211,7 @@ def track_create(resource: Resource, obj: Object, options: WriteOptions, now: st
 
 
 def track_update(resource: Resource, obj: Object, old: Object, writer: WriteContext) -> None:
-    """Updates the managedFields of a changed object, which has those that the client sent."""
+    """Updates the managedFields of a changed object. On entry, `obj` has the managedFields that the client sent."""
     metadata = obj["metadata"]
     sent: Any = metadata.get("managedFields")
     entries: list[Object] = []
@@ -227,9 +227,10 @@ def track_update(resource: Resource, obj: Object, old: Object, writer: WriteCont
 
 
 def _can_track(resource: Resource, *objects: Object) -> bool:
-    """Returns whether the objects fit their shape. If not, the write drops all managedFields (upstream: UpdateNoErrors).
+    """Returns whether the objects fit the resource's shape, which is the schema that the field manager uses.
 
-    Only a custom resource may not fit: it can predate its schema, or have a set of objects.
+    If they do not, the write drops all managedFields (upstream: UpdateNoErrors). Only a custom resource can fail to
+    fit: it may predate its schema, or have a list of type `set` whose items are objects.
     """
     return not resource.is_custom or all(fits_shape(resource.shape, each) for each in objects)
 

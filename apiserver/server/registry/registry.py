@@ -106,7 +106,7 @@ class Allocator(Protocol):
     def reserve(self, obj: Object, old: Object | None, dry_run: bool) -> AbstractAsyncContextManager[Reservation]:
         """Sets the reserved values in the object before validation. `old` is None for a create. Raises StatusError.
 
-        When the context exits, they are released, unless the object was stored.
+        When the context exits, the values are released, unless the object was stored.
         """
         ...
 
@@ -138,7 +138,7 @@ class Registry(ServedResources):
     def extend(
         self, plugins: Sequence[Plugin], allocators: Mapping[str, Allocator], lacks: Callable[[str], bool]
     ) -> None:
-        """Sets the admission plugins and allocators, which need the registry themselves.
+        """Sets the admission plugins and allocators. They need the registry, so the constructor cannot take them.
 
         `allocators` are keyed by the storage prefix of their resource. `lacks` is as in Chain.
         """
@@ -246,9 +246,9 @@ class Registry(ServedResources):
             await validate(attributes)
 
     def form_new(self, resource: Resource, obj: Object) -> bytes:
-        """Encodes a new object of the server itself for the store.
+        """Encodes a new object that the server itself creates, for the store.
 
-        It skips admission and validation, and keeps its status.
+        The object skips admission and validation, and keeps its status.
         """
         now = format_time(self.clock.now_s())
         status = obj.pop("status", None)
@@ -343,7 +343,7 @@ class Registry(ServedResources):
         self, attributes: Attributes, find_causes: FindCauses, steps: Steps, before: Stored | None
     ) -> Stored | None:
         resource, obj = attributes.resource, attributes.obj
-        if resource.effort is not None:  # a schema, which may take long
+        if resource.effort is not None:  # schema validation may be slow
             causes = await offload_if_slow(resource.effort(obj), find_causes, obj)
         elif len(obj["metadata"].get("labels") or ()) > MANY_LABELS:
             causes = await offload(LARGE_BYTES + 1, find_causes, obj)
@@ -517,9 +517,9 @@ class Registry(ServedResources):
         needs_owners: bool,
         also: Sequence[Replacement] = (),
     ) -> Stored | None:
-        """Stores `obj`, which is read-only afterwards. Returns None if `old`, or one of the other objects, has changed.
+        """Stores `obj`, which is read-only afterwards. Returns None if `old` or an object in `also` has changed.
 
-        Writes an object that is too large for the store without its managedFields, unless it `needs_owners`.
+        If the object is too large for the store, it is written without managedFields, unless `needs_owners` is true.
         Raises RequestEntityTooLarge.
         """
         store, lifetime_s = self.store(resource), resource.lifetime_s
@@ -567,7 +567,7 @@ def _prepare_update(resource: Resource, subresource: str, obj: Object, old: Obje
 
 
 def _warn_of_ratcheted(causes: list[Cause], warn: Callable[[str], object]) -> list[Cause]:
-    """Reports the ratcheted causes as warnings, and returns the others."""
+    """Reports ratcheted causes (errors in unchanged fields) as warnings, and returns the other causes."""
     for cause in causes:
         if cause.reason == RATCHETED:
             warn(f"{cause.field}: {cause.message}")
@@ -579,7 +579,7 @@ def _causes_of_update(write: Write, old: Object, is_checked: bool, obj: Object) 
     resource = write.resource.rules
     causes = _validate_update(write, old, is_checked, obj)
     if causes and not resource.is_custom:
-        # Another version of Kubernetes may have stored the object, without defaults that `obj` has. They are not a change.
+        # Another Kubernetes version may have stored the object without some defaults. Adding them is not a change.
         known = deep_copy(old)
         resource.defaults(known)
         if known != old:
@@ -588,7 +588,7 @@ def _causes_of_update(write: Write, old: Object, is_checked: bool, obj: Object) 
 
 
 def _new_causes(find_causes: Callable[[Object], Causes], obj: Object, old: Object) -> list[Cause]:
-    """Returns the field errors, except for unchanged addresses that older versions have accepted."""
+    """Returns the field errors, except strict IP and CIDR errors that the old object already had."""
     causes = [*find_causes(obj)]
     if any(cause.message.endswith(STRICT_ERRORS) for cause in causes):
         known = {cause.message for cause in find_causes(old) if cause.message.endswith(STRICT_ERRORS)}

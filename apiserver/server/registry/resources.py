@@ -77,7 +77,7 @@ class ServedResources:
         return convert_stored(self.catalog, value)
 
     async def stop(self) -> None:
-        """Terminates all watches. Afterwards, none can be started."""
+        """Terminates all watches, and prevents new ones from starting."""
         self._is_stopped = True
         for cache in self._caches.values():
             await cache.stop()
@@ -110,7 +110,7 @@ class ServedResources:
         return [(self._stored[prefix], cache) for prefix, cache in self._caches.items()]
 
     def evict_changes(self, revision: int) -> None:
-        """Frees memory: drops encoded lists, and the changes up to this revision. No watch can start before it any more."""
+        """Frees memory: drops encoded lists, and the changes up to `revision`. Watches can no longer start earlier."""
         for cache in self._caches.values():
             cache.evict_changes(revision)
 
@@ -162,7 +162,7 @@ class ServedResources:
     async def view(self, resource: Resource, stored: Stored, *, is_fresh: bool = False) -> Stored:
         """Converts a stored object to the version of the resource. Raises the errors of a conversion webhook.
 
-        If `is_fresh`, the webhook is called even if the result is cached. Kubernetes calls it whenever it reads from etcd.
+        If `is_fresh`, the webhook is called even if the result is cached. Kubernetes calls it on every read from etcd.
         """
         if resource.conversion is not None and (is_fresh or not stored.has_view(resource)):
             await self._convert_stored(resource, resource.conversion, [stored])
@@ -182,7 +182,7 @@ class ServedResources:
     async def _convert_stored(
         self, resource: Resource, webhook: Mapping[str, Any], items: Sequence[Stored]
     ) -> dict[Stored, Stored]:
-        """Converts those objects that are stored in another version by one call of the webhook, and caches the results."""
+        """Converts the objects that are stored in another version, with one webhook call, and caches the results."""
         foreign = [each for each in items if each.obj["apiVersion"] != resource.api_version]
         if not foreign:
             return {}
@@ -269,7 +269,10 @@ class ServedResources:
                 raise result
 
     async def raise_revision(self) -> int:
-        """Increases the store's revision without changing an object. Returns it when all watch caches have reached it."""
+        """Increases the store's revision without changing an object.
+
+        Returns the new revision once all watch caches have reached it.
+        """
         await self._kv.put(_TOUCHED, b"")
         revision = (await self._kv.delete(_TOUCHED)).revision
         await self._store_watch.wait_for_revision(revision)

@@ -65,10 +65,11 @@ def own(subtree: Object, old: Object, levels: int = 2) -> None:
 
 
 def changed_to_hub(write: Write, obj: Object, seen: Object, old: Object) -> Object:
-    """Converts a changed object to the version of its hub. `seen` is the old object in the requested version.
+    """Converts a changed object to the hub version, through which all other versions are converted.
 
-    An apply that changes only managedFields keeps the old object, because a round trip may change it: the CPU metric of
-    an HPA moves to the end (upstream: managedFieldsUpdater.Apply).
+    `seen` is the old object in the requested version. An apply that changes only managedFields keeps the old object,
+    because a conversion round trip may change the object: for example, the CPU metric of an HPA moves to the end of its
+    list (upstream: managedFieldsUpdater.Apply).
     """
     if write.options.tracks_fields or not has_same_content(obj, seen) or not has_same_metadata(obj, seen):
         return write.resource.to_hub(obj)

@@ -1,6 +1,6 @@
 """Compacts the store's history periodically, up to the revision of one interval ago, as kube-apiserver does.
 
-So the history has all changes of the last interval, and at most those of two. An interval ends early when the store has grown by
+The history thus covers at least one interval, and at most two. An interval ends early when the store has grown by
 MAX_GROWTH_BYTES, which limits the memory for the history of a busy cluster.
 
 Of several API servers only one compacts: the first that writes the key compact_rev_key after an interval.
@@ -55,7 +55,7 @@ async def compact_periodically(
     while True:
         await _wait_interval(kv, interval_s, sleep)
         on_compact(revision)
-        # This also releases the memory of large responses. The store releases its own after the compaction.
+        # This also frees the memory of large responses. The store frees its own memory after the compaction.
         return_free_memory()
         try:
             version, revision = await compact_once(kv, version, revision)

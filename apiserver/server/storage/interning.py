@@ -26,7 +26,7 @@ _NOTHING: dict[Any, Any] = {}
 def clear_interned() -> None:
     """Clears the intern tables when a server drops its objects.
 
-    Other servers in the process only share less for a while.
+    This is harmless for other servers in the process: they just share fewer subtrees for a while.
     """
     _subtrees.clear()
     _strings.clear()
@@ -45,7 +45,7 @@ def interned_copy(obj: Any, former: Any = None, original: Any = None, level: int
     """
     if len(_subtrees) > MAX_INTERNED:
         _subtrees.clear()
-    if len(_strings) > MAX_INTERNED:  # happens more often: each renewal of a Lease has a new time
+    if len(_strings) > MAX_INTERNED:  # fills faster: each Lease renewal adds a new timestamp
         _strings.clear()
     before = former if type(former) is dict else _NOTHING
     originals = original if type(original) is dict else _NOTHING
@@ -57,7 +57,7 @@ def interned_copy(obj: Any, former: Any = None, original: Any = None, level: int
                 copy[key] = _strings.setdefault(value, value)
         elif value_type is dict or value_type is list:
             old, older = before.get(key), originals.get(key)
-            # In Python, True == 1.
+            # The JSON is compared too, because True == 1 in Python.
             if (value is older and old is not None) or (old == value and orjson.dumps(old) == orjson.dumps(value)):
                 copy[key] = old
                 continue

@@ -85,7 +85,7 @@ def size_of(items: Sequence[Stored]) -> int:
 def end_of_chunk(items: Sequence[Stored], begin: int, size_bytes: int) -> int:
     """Returns the end index of the chunk that starts at `begin`.
 
-    It has at least one object, and no more beyond `size_bytes`.
+    The chunk has as many objects as fit into `size_bytes`, but at least one.
     """
     remaining_bytes = size_bytes
     for end in range(begin, len(items)):

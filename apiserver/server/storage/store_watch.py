@@ -38,9 +38,9 @@ PROGRESS_DELAY_S = 0.01
 """The delay before the first progress notification is requested. Most changes arrive sooner."""
 PROGRESS_INTERVAL_S = 0.1
 PLAIN_BYTES = 16 * 1024 * 1024
-"""Size of the newest objects that are not compressed. Reading a compressed one takes up to 50 µs more."""
+"""The total size of the newest objects, which stay uncompressed. Reading a compressed object takes up to 50 µs more."""
 YIELD_EVERY = 100
-"""One in this many reads queries the store even without need, which yields to other tasks."""
+"""One in this many reads queries the store even if it need not, so that the reader yields to other tasks."""
 _PROBE = b"/registry/revision"
 
 
@@ -70,7 +70,7 @@ class StoreWatch:
         self.kv = kv
         self.revision = 0
         self.generation = 0
-        share_packed = getattr(kv, "share_packed", None)  # of a store in the same process
+        share_packed = getattr(kv, "share_packed", None)  # only an in-process store has this method
         share = None if share_packed is None else partial(_share, share_packed)
         self.current = Packer(PLAIN_BYTES, share)
         """The packer that receives every version of an object, and compresses it when it is old."""
@@ -96,7 +96,7 @@ class StoreWatch:
 
     async def start(self) -> None:
         """Opens the watch. Waits until the store is available. Raises ServiceUnavailable after `stop`."""
-        if self._is_stopped:  # a read that `stop` has woken must not open it again
+        if self._is_stopped:  # a read woken by `stop` must not reopen the watch
             raise service_unavailable("the server is shutting down")
         if self._task is None:
             self._task = asyncio.get_running_loop().create_task(self._run(), name="store watch")
@@ -147,7 +147,7 @@ class StoreWatch:
             except Exception:
                 log.exception("watching the store")
             self._reset()
-            if self.generation == generation:  # it could not even be opened
+            if self.generation == generation:  # the watch could not even be opened
                 await asyncio.sleep(RETRY_S)
 
     async def _watch(self) -> None:
@@ -235,12 +235,12 @@ class StoreWatch:
                 self._next_request.add_done_callback(_retrieve_exception)
             response = self._next_request
             await asyncio.wait({response})
-            if not response.cancelled():  # by `stop`
+            if not response.cancelled():  # `stop` may have cancelled it
                 return response.result()
         return await self._query_revision()
 
     async def _query_revision_after(self, pending: asyncio.Future[None]) -> int:
-        await asyncio.wait({pending})  # does not cancel it, if this task is cancelled
+        await asyncio.wait({pending})  # cancelling this task does not cancel `pending`
         self._next_request = None  # later calls need another request
         return await self._query_revision()
 
@@ -263,7 +263,7 @@ class StoreWatch:
         if self.is_open and self.revision >= known and self._watcher is not None:
             log.warning("the store is at revision %d and was at %d", revision, known)
             self._reset()
-            self._closing = asyncio.get_running_loop().create_task(self._watcher.close())  # `_run` opens another
+            self._closing = asyncio.get_running_loop().create_task(self._watcher.close())  # `_run` reopens it
 
     async def wait_for_revision(self, revision: int, timeout_s: float | None = None) -> bool:
         """Waits until the receivers have every change up to `revision`. Returns False after the timeout."""
@@ -288,7 +288,7 @@ class StoreWatch:
         return True
 
     def has(self, key: bytes, revision: int) -> bool:
-        """Returns whether this is the newest revision of a key. False if that is not known without waiting."""
+        """Returns whether `revision` is the newest revision of a key. Returns False if that is unknown without waiting."""
         if self._find_revision is None or self._local_reads % YIELD_EVERY == 0:
             return False
         self._local_reads += 1
@@ -342,6 +342,6 @@ def _retrieve_exception(task: asyncio.Task[int]) -> None:
 
 
 def is_progress_exact(version: str) -> bool:
-    """Returns whether a store of this version sends a progress notification after all events before it."""
+    """Returns whether this etcd version sends a progress notification only after all earlier events."""
     numbers = [int(number) for number in re.findall(r"\d+", version)[:3]]
     return tuple(numbers) >= (3, 5, 13) or (3, 4, 31) <= tuple(numbers) < (3, 5)

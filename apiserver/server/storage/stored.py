@@ -5,9 +5,9 @@
     obj       the decoded object; read-only
     shared    the decoded object without managedFields, for all informers in this process; soon replaces `obj`
 
-The resourceVersion is the revision of the key. It is inserted into the stored bytes, so no read or watch encodes an object. Only
-`value` is always kept, because a store in the same process has these bytes anyway; the other forms are dropped to save memory. Of
-old objects, both keep the compressed bytes (StoreWatch.current).
+The resourceVersion is the revision of the key. It is inserted into the stored bytes, so no read or watch encodes an
+object. Only `value` is always kept, because an in-process store has these bytes anyway; the other forms are dropped to
+save memory. For old objects, the cache and that store share the compressed bytes instead (StoreWatch.current).
 
 Upstream: apiserver/pkg/storage/cacher/caching_object.go.
 """
@@ -39,7 +39,7 @@ def encode_value(obj: Object) -> bytes:
     if "resourceVersion" in metadata:
         metadata = {key: value for key, value in metadata.items() if key != "resourceVersion"}
     ordered = {**_FIRST, **obj, "metadata": metadata}
-    return orjson.dumps([[[[[ordered]]]]])[_MARGIN:-_MARGIN]  # a copy, like that of `trim`
+    return orjson.dumps([[[[[ordered]]]]])[_MARGIN:-_MARGIN]  # slicing copies the bytes, as `trim` does
 
 
 MAX_REVISION = 2**63 - 1
@@ -160,7 +160,7 @@ class Stored:
         if not self.revision:
             return value
         offset = value.find(_METADATA)
-        # Safe only if `"metadata":{` is at the top level, so after a single brace. Otherwise encode the object again.
+        # Splicing is safe only if `"metadata":{` is at the top level, that is, after a single opening brace.
         if offset < 0 or value.count(b"{", 0, offset) != 1:
             return trim(orjson.dumps(self.obj))
         offset += len(_METADATA)
@@ -194,7 +194,8 @@ class Stored:
     def shared(self) -> Object:
         """The decoded object without managedFields, for informers in this process. It is read-only.
 
-        A client that changes it misleads other clients, but does no harm to writes: `obj` shares nothing with it.
+        A client that mutates it corrupts the view of other clients, but cannot affect writes: `obj` shares nothing with
+        it.
         """
         return self._shared or self._share(None)
 
@@ -208,7 +209,7 @@ class Stored:
         return shared
 
     def follow(self, former: Stored) -> None:
-        """Derives `shared` from that of the previous version, if informers use it."""
+        """Computes `shared` now if informers used it in the previous version, `former`, and reuses its subtrees."""
         if former._shared is not None:
             self._share(former)
 

@@ -248,7 +248,7 @@ class WatchCache:
             revision = None if position.revision < 0 else position.revision
         is_exact = bool(revision) and (request.is_exact or position is not None)
         if revision == 0:
-            limit = 0  # as in Kubernetes
+            limit = 0  # resourceVersion 0 ignores the limit, as in Kubernetes
         at = (revision or 0) if is_exact else 0
         if await self._is_new_enough(revision) and (not is_exact or self.changed_revision <= at):
             if accepts is None:
@@ -443,7 +443,7 @@ class WatchCache:
             return
         key, revision = event.kv.key, event.kv.mod_revision
         if revision <= self._listed_revision:
-            return  # the list has it
+            return  # the list already includes this change
         before = self._objects.get(key)
         written = self._written.pop(key, None) if self._written else None
         now = None

@@ -36,7 +36,7 @@ DELETED = "DELETED"
 BOOKMARK = "BOOKMARK"
 
 BATCH_DELAY_S, MIN_BATCH_DELAY_S, MAX_BATCH_DELAY_S = 0.0005, 0.01, 0.05
-"""The batching delay of a group per watch. Delays below the minimum are skipped: groups under 20 watches have none."""
+"""A group's batching delay per watch, and its limits. A delay below the minimum (under 20 watches) is skipped."""
 
 Accepts = Callable[[Stored], bool]
 """A predicate that selects objects."""
@@ -166,9 +166,8 @@ OnClose = Callable[[StatusError | None], None]
 class Trigger(NamedTuple):
     """A field for which a selector requires one value.
 
-    It indexes groups, so that a change is tested against few selectors.
-
-    `label` is the name of the field, and `read` returns its value in an object.
+    Watch groups are indexed by their trigger, so that each change is tested against only a few selectors. `label` is
+    the name of the field, and `read` returns the field's value in an object.
     """
 
     label: str
@@ -363,17 +362,17 @@ class WatchGroups:
                         self._fail(group, error)
 
     def _fail(self, group: WatchGroup, error: Exception) -> None:
-        """Terminates the watches of a group that cannot render an object. Other groups still receive it."""
+        """Terminates the watches of a group that cannot render an object. Other groups still receive the object."""
         log.error("an object cannot be rendered in a watch", exc_info=error)
         for subscriber in (*group.members, *group.newcomers):
             group.remove(subscriber)
             subscriber.terminate(internal_error(f"{type(error).__name__}: {error}"))
-        self.published[group] = None  # `flush` removes it
+        self.published[group] = None  # `flush` removes the empty group
 
     def flush(self, now_s: float) -> int:
         """Delivers the published lines of all groups whose batching delay has passed.
 
-        Returns the total over all watches.
+        Returns the number of delivered lines, summed over all watches.
         """
         count = 0
         published, self.published = self.published, {}

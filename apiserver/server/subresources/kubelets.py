@@ -41,7 +41,7 @@ MAX_REJECTION_BYTES = 64 * 1024
 
 
 def choose_container(pod: Object, wanted: str) -> str:
-    """Returns the container `wanted`, or for "" the pod's only one. Raises BadRequest if it is missing or ambiguous."""
+    """Returns `wanted`, or the pod's only container if `wanted` is "". Raises BadRequest if it is missing or ambiguous."""
     spec, name = pod["spec"], pod["metadata"]["name"]
     containers = [c["name"] for c in spec.get("containers") or ()]
     other_containers = {

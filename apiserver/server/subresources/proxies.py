@@ -62,7 +62,8 @@ def build_handlers(kubelets: Kubelets, addresses: ServiceAddresses) -> Handlers:
         if not rest and request.method in ("GET", "HEAD"):
             return Response(301, {"Location": f"{prefix}/{query}"})
         if is_navigation(request.headers) and not is_from_page and target.resource.plural != "nodes":
-            # Nodes have no keys: a file that a kubelet shows must not reach its whole API.
+            # Redirect to a URL with a sandbox key (http/sandbox.py). Nodes get no key, because a page that a kubelet
+            # serves must not gain access to the whole kubelet API.
             return Response(302, {"Location": f"{prefix}{key}{rest}{query}"})
         allowed = cors_headers(request.headers) if is_from_page else {}
         if is_from_page:
@@ -123,7 +124,7 @@ async def _find_pod(registry: Registry, pod: Object, scheme: str, port: str) -> 
 
 
 def _is_public(address: str) -> bool:
-    """Returns whether a pod may have this IP. Against SSRF, a pod status must not point to the API server's host."""
+    """Returns whether a pod IP may be proxied to. To prevent SSRF, it must not point to the API server's host."""
     try:
         parsed = ipaddress.ip_address(address)
     except ValueError:

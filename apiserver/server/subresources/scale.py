@@ -61,10 +61,13 @@ _SCHEMA = "autoscaling.v1.Scale"
 _IN_SCALE: FieldNode = {"f:spec": {"f:replicas": {}}}
 _STATUS: FieldNode = {"f:status": {}}
 _UNSET = -(2**31)
-"""The replicas of the Scale that a patch is applied to, if the custom resource has none."""
+"""A sentinel for the replicas of the Scale that is patched, if the custom resource has no replicas field."""
 
 Edit = Callable[[Object, WriteContext], tuple[Object, list[Object] | None]]
-"""A function from a Scale and its writer to the desired Scale and its managedFields (None: the caller tracks them)."""
+"""A function from a Scale and its WriteContext to the desired Scale and its managedFields.
+
+If the returned managedFields are None, the caller computes them.
+"""
 
 
 async def get_scale(registry: Registry, request: Request, target: RequestTarget) -> Response:
@@ -222,7 +225,7 @@ def _as_scales(resource: Resource, parents: Managed) -> Managed:
 
 
 def _as_parents(resource: Resource, parents: Managed, scales: Managed) -> Managed:
-    """Returns the workload's entries, in which the replicas have the owners that the Scale's entries name."""
+    """Returns the workload's managedFields entries, with the ownership of the replicas taken from the Scale's entries."""
     remaining = {
         manager: owned for manager, owned in scales.items() if has_field(owned.fields, ("f:spec", "f:replicas"))
     }

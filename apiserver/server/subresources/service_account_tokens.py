@@ -102,7 +102,7 @@ def _check_expiration(seconds: int) -> None:
 async def _find_bound(
     registry: Registry, target: RequestTarget, reference: Object
 ) -> tuple[tuple[str, Object] | None, Object | None]:
-    """Returns the object that the token is bound to, as (kind, object), and the node of a pod.
+    """Returns the object that the token is bound to, as (kind, object), and its node if that object is a pod.
 
     Raises NotFound, BadRequest or Conflict.
     """

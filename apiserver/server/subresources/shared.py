@@ -27,7 +27,7 @@ def set_condition_true(pod: Object, condition_type: str, now: str, *, reason: st
 async def admit_connection(registry: Registry, request: Request, target: RequestTarget, fields: Object) -> None:
     """Runs admission for exec, attach, port-forward and proxy requests (operation CONNECT).
 
-    `fields` are those of the options object, such as PodExecOptions. Raises StatusError if a plugin denies it.
+    `fields` are those of the options object, such as PodExecOptions. Raises StatusError if a plugin denies the request.
     """
     resource, subresource = target.resource, target.subresource
     declared = resource.find_subresource(subresource)

@@ -99,7 +99,7 @@ def open_session(
 async def connect(
     upstream: Upstream, tls: ssl.SSLContext | None, factory: Callable[[], P]
 ) -> tuple[asyncio.Transport, P]:
-    """Connects a protocol object that `factory` makes. Raises ConnectionError."""
+    """Connects to an Upstream, with the asyncio protocol that `factory` creates. Raises ConnectionError."""
     loop = asyncio.get_running_loop()
     parsed = urlsplit(upstream.url)
     host, port = parsed.hostname or "", parsed.port or (443 if parsed.scheme == "https" else 80)
@@ -140,7 +140,7 @@ def _explain_tls(error: ssl.SSLError, server_name: str) -> str:
 
 
 class Upgrade(NamedTuple):
-    """A server's response to an upgrade request: a connection with status 101, otherwise a body."""
+    """A server's response to an upgrade request. It has `streams` if the status is 101, and otherwise `body`."""
 
     status: int
     headers: HTTPMessage
@@ -181,7 +181,7 @@ async def request_upgrade(
     from http.client import parse_headers  # noqa: PLC0415 - clusters start faster without it
 
     lines = [f"{name}: {value}" for name, value in headers]
-    if any("\r" in line or "\n" in line for line in lines):  # such as the name of a user, from a certificate
+    if any("\r" in line or "\n" in line for line in lines):  # a username from a certificate may contain newlines
         raise ValueError("a header has several lines")
     writer.write("\r\n".join([f"{method} {target} HTTP/1.1", *lines, "", ""]).encode())
     try:

@@ -72,7 +72,7 @@ class ServiceAddresses:
         self._named.clear()
 
     def find_named(self, namespace: str, name: str) -> Upstream | None:
-        """Returns the server whose address `name` has set."""
+        """Returns the override that the `name` method has set for a Service, or None."""
         url = self._named.get(f"{namespace}/{name}")
         return None if url is None else Upstream(url, f"{name}.{namespace}.svc")
 

@@ -29,7 +29,7 @@ class Rejected(LoadError):
 
 
 class Api:
-    """Sends requests to plan.endpoints, or to the server of plan.kubeconfig; `server` selects one of them."""
+    """Sends requests to plan.endpoints, or to the server of plan.kubeconfig; `server` is the endpoint's index."""
 
     def __init__(self, plan: Plan) -> None:
         headers = {"Accept": "application/json", "Accept-Encoding": "identity"}
@@ -47,7 +47,7 @@ class Api:
             if plan.ca_file:
                 ca_bundle = read_file(plan.ca_file)
                 tls = tls or build_client_context(ca_bundle)
-                load_ca_bundle(tls, ca_bundle)  # in addition to that of the kubeconfig
+                load_ca_bundle(tls, ca_bundle)  # in addition to the kubeconfig's CA
         except KubeconfigError as error:
             raise LoadError(str(error)) from error
         except (OSError, ValueError) as error:

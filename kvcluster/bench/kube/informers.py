@@ -1,6 +1,6 @@
 """Simulated informers: each lists, watches from the list's resourceVersion, and re-watches when the watch closes.
 
-    list ─▶ watch ─▶ lines … ─▶ the server closes it (all do after some minutes) ─▶ watch from the last version seen
+    list ─▶ watch ─▶ lines … ─▶ the server closes it (timeout, after minutes) ─▶ watch from the last version seen
                         └─ the connection breaks: the run is interrupted
 
 If that version has been compacted (410), the informer does not relist: the missed events are counted as lost.

@@ -1,4 +1,4 @@
-"""The Kubernetes objects that a load test writes: bench-0 … bench-N, with the writer's stamp in an annotation.
+"""The Kubernetes objects that a load test writes: bench-0 … bench-N, with a stamp (write time, number) in an annotation.
 
     write number n      object n % objects      round n // objects: 0 create, 1 update, 2 update, 3 delete, then again
 

@@ -1,7 +1,7 @@
 """The writer of the kube-watch workload: creates, updates and deletes objects (objects.py, watching/writer.py).
 
-Writes of the same object wait for each other. Objects left over from an earlier run are deleted before the run, those of this run
-after it; the namespace stays.
+Writes to the same object are serialized. Objects left over from an earlier run are deleted before the run, and this
+run's objects are deleted after it. The namespace is kept.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ class ObjectWriter(BenchWorkload):
         try:
             await self._api.request("POST", "/api/v1/namespaces", namespace)
         except Rejected as rejected:
-            if rejected.status != 409:  # it exists already, even if creating it is not allowed
+            if rejected.status != 409:  # creating it may be forbidden although it exists
                 await self._api.request("GET", f"/api/v1/namespaces/{plan.namespace}")
         if plan.resource == "pods":
             await self._create_service_account(self._api)
@@ -66,7 +66,7 @@ class ObjectWriter(BenchWorkload):
 
     async def run(self) -> None:
         await self._writer.run(self._readers)
-        await wait_readers(self._context, self._readers)  # before objects of an earlier run are deleted
+        await wait_readers(self._context, self._readers)  # the readers must finish before `close` deletes the objects
 
     def _write(self, number: int, stamp_ns: int, done: Done) -> None:
         self._tasks.start(self._send(number, stamp_ns, done))

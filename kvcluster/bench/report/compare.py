@@ -1,6 +1,7 @@
 """A/B comparison of load test results, by the median and spread of each metric over one or more runs.
 
-A difference counts only if it is larger than the spread: if the worst run of one side is better than the best run of the other.
+A difference counts only if it exceeds the spread, that is, if the worst run of one side is better than the other side's
+best run.
 """
 
 from __future__ import annotations

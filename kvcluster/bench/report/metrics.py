@@ -84,7 +84,7 @@ def metrics_of(result: Mapping[str, Any]) -> dict[str, float]:
 
 
 def describe_environment(result: Mapping[str, Any]) -> list[str]:
-    """Returns report lines for the server's version, the host and its load. Old files yield fewer."""
+    """Returns report lines for the server's version, the host and its load. Old result files may lack some."""
     lines = [f"Server version: {result['server_version']}"] if result.get("server_version") else []
     if host := result.get("host"):
         loads = [f"{load:g}" for load in host["load"] if load is not None]

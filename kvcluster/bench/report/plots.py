@@ -54,7 +54,7 @@ def _thousands(axes: Any) -> None:
 
 
 def _timeline(result: Mapping[str, Any]) -> list[Mapping[str, Any]]:
-    """Returns the timeline without a last row of less than a second. Old files have no span_s."""
+    """Returns the timeline, dropping the last row if it covers less than a second. Old result files have no span_s."""
     timeline: list[Mapping[str, Any]] = [{"span_s": 1.0, **row} for row in result["timeline"]]
     return timeline[:-1] if len(timeline) > 2 and timeline[-1]["span_s"] < 0.99 else timeline
 

@@ -13,7 +13,7 @@ MAX_CACHE_BYTES = 8 * 1024 * 1024
 
 
 class Batch:
-    """The events of one payload. `pending` counts its deliveries in the current turn (deliveries.py)."""
+    """The events of one payload. `pending` counts its deliveries during the current socket read (deliveries.py)."""
 
     __slots__ = ("first", "last", "count", "revisions", "keys", "stamps", "size_bytes", "pending", "sampled")
 
@@ -32,7 +32,7 @@ class Batch:
         self.last = max(revisions, default=0)
         self.pending = 0
         self.sampled: Sequence[int] = ()
-        """The revisions for which the spread over the watchers is measured."""
+        """The revisions whose skew (the time from the first to the last delivery to any watcher) is measured."""
 
 
 class BatchCache:

@@ -8,8 +8,8 @@
 
 All events of a turn count as received when its first message was read, not when the load tester processed them.
 
-An event that is not newer than the watcher's last one is late. It is a duplicate if the watcher already has all its events up to
-there; otherwise it fills a gap and counts as out of order. Both take a slow path, because they should never happen.
+An event that is not newer than the watcher's last one is late. It is a duplicate if the watcher has all events up to that
+revision; otherwise it fills a gap and counts as out of order. Both take a slow path, because they should never happen.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ class Deliveries:
         self.events = 0
         self.first_seen_ns = self.last_seen_ns = 0
         self.lags: dict[int, int] = {}
-        """The lag histogram: revisions that a watcher was behind the highest one after a response → count."""
+        """The lag histogram: number of revisions that a watcher is behind `high` after a response → count."""
         self.spreads: dict[int, list[int]] = {}
         """Sampled revision → time of the first delivery, time of the last, and number of deliveries."""
         self.sampling = 1

@@ -1,8 +1,8 @@
 """Aggregates the workers' partial results into the "watch" metrics of a benchmark result.
 
-They are plain JSON: `partial_result_of` builds a reader's; the writer's has "puts", "first_put_ns" and "last_put_ns". All
-processes use the same clock. The skew of a revision is the time between its first and last delivery to any watcher; revisions
-that only one watcher receives have none.
+Partial results are plain JSON. `partial_result_of` builds a reader's result; the writer's result has "puts",
+"first_put_ns" and "last_put_ns". All processes use the same clock. The skew of a revision is the time between its first
+and last delivery to any watcher; revisions that only one watcher receives have no skew.
 """
 
 from __future__ import annotations

@@ -6,7 +6,7 @@
     overlapping   half of the keys, from key i modulo their number (fewer at the end), so neighbouring ranges overlap
 
 The writer writes the keys round-robin: put number n goes to key n modulo their number. So the expected events follow from the
-number of puts and from those that failed.
+number of puts and from the list of failed puts.
 """
 
 from __future__ import annotations

@@ -21,7 +21,7 @@ Done = Callable[[str | None], None]
 Write = Callable[[int, int, Done], object]
 
 MAX_IN_FLIGHT = 10_000
-"""The open loop's limit on puts in flight. Puts that are due beyond it are not sent, and count as failed."""
+"""The open loop's limit on puts in flight. At the limit, due puts are not sent and count as failed."""
 NOT_SENT = f"not sent: {MAX_IN_FLIGHT} puts are in flight"
 MIN_TIMER_S = 0.001
 STOP_GRACE_S = 1.0

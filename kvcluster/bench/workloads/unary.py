@@ -174,7 +174,7 @@ def make_value(plan: Plan) -> bytes:
 
 
 class Template:
-    """Builds requests that differ only in the key: serialized once, then the key is inserted. All keys have the same length."""
+    """Builds requests that differ only in the key, by inserting it into a serialized request. Keys have a fixed length."""
 
     def __init__(self, build: Callable[[bytes], bytes], key_bytes: int) -> None:
         sample = b"\x01" * key_bytes

@@ -71,7 +71,7 @@ class ImageArchives:
         return self._directory / (quote(full_name(name), safe="") + _SUFFIX)
 
     def add(self, file: Path) -> list[str]:
-        """Copies an archive for each image that it names. Returns the names. Raises ArchiveError and OSError."""
+        """Stores a copy of the archive for each image in it. Returns the image names. Raises ArchiveError and OSError."""
         names = [full_name(name) for name in read_names(file)]
         if not names:
             raise ArchiveError(f"{file}: the image has no name; save it by name, as in `docker save -o {file} web:1`")
@@ -106,7 +106,7 @@ def read_names(file: Path) -> list[str]:
 
 
 def write_archive(file: Path, name: str, layer: bytes, command: Sequence[str]) -> None:
-    """Writes an image of one layer, which is a tar archive."""
+    """Writes a single-layer image archive. `layer` is the layer's tar archive."""
     config = json.dumps(
         {
             "architecture": architecture(),

@@ -48,10 +48,10 @@ done
 mkdir -p /var/lib/cni
 mount -t tmpfs tmpfs /var/lib/cni
 """
-"""runc and the network plugins have fixed directories for their state. The node gets private ones, discarded with it.
+"""A script that gives the node private copies of the fixed state directories of runc and the CNI plugins.
 
-An overlay over /var/lib would be shorter, but the kernel rejects it for unprivileged users if something is mounted there, as
-Docker and buildah do.
+The directories are discarded with the node. An overlay over /var/lib would be simpler, but the kernel denies it to
+unprivileged users if /var/lib contains mounts, such as those of Docker and buildah.
 """
 
 _MOUNT_IMAGE = 'mountpoint -q "$2" || ctr --address "$0" --namespace k8s.io images mount "$1" "$2"'
@@ -236,7 +236,7 @@ class Containerd:
         await self._ctr("images", "import", str(file))
 
     async def mount_image(self, image: str, directory: str) -> None:
-        """Mounts an image's files read-only in the node, unless they are mounted. Deleting the directory unmounts them."""
+        """Mounts an image's files read-only in the node. Idempotent. Deleting the directory unmounts them."""
         async with self._mounting:
             try:
                 await self._node.run("sh", "-c", _MOUNT_IMAGE, self.socket, image, directory)

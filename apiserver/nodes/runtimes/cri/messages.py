@@ -187,7 +187,7 @@ def _profile(profile: SecurityProfile) -> pb.SecurityProfile:
 def read_container(found: pb.CriContainer, status: pb.CriContainerStatus) -> Container:
     """Converts a CRI container. Drops the reasons "Completed" and "Error", which add nothing to the exit code.
 
-    containerd records the start of a process a little late, for a short-lived one even after its exit.
+    containerd records start times with a delay, so a short-lived process can appear to finish before it started.
     """
     finished_ns = status.finished_at and max(status.started_at, status.finished_at)
     return Container(

@@ -47,7 +47,7 @@ from kvcluster.process.private_dir import remove_dir
 POLL_S = 1.0
 """The polling interval if the runtime sends no events."""
 POLL_WITH_EVENTS_S = 10.0
-"""The polling interval if it sends events. Some may be lost while it restarts."""
+"""The polling interval if the runtime sends events. Polling catches events that are lost during a runtime restart."""
 DELAYS_AFTER_EVENT_S = (0.02, 0.1, 0.5, 2.0)
 """The delays of the polls after an event. containerd sends an event shortly before its lists show the change."""
 
@@ -61,7 +61,7 @@ class CriRuntime:
 
     Args:
         path: The runtime's unix socket.
-        node: The node's name. Only sandboxes that were created under it are visible.
+        node: The node's name. Only sandboxes that are labelled with this name are visible.
         address: The node's IP address.
         network: The namespaces of the runtime and the pods. This process then opens host ports and measures containers.
             With None, the runtime does both, in the host's network.
@@ -164,7 +164,7 @@ class CriRuntime:
     # Changes ----------------------------------------------------------------------------------------------------------
 
     def on_message(self, payload: bytes) -> None:
-        """Triggers a poll for each containerd event. The payload is ignored, because the container lists say more."""
+        """Triggers a poll for each containerd event. The payload is ignored, because the poll lists the full state."""
         self._woken.set()
 
     def on_end(self, error: Exception | None) -> None:
@@ -182,7 +182,7 @@ class CriRuntime:
                 self._woken.clear()
                 delays_s = iter(DELAYS_AFTER_EVENT_S)
                 await asyncio.sleep(next(delays_s))
-            with contextlib.suppress(RuntimeFailure):  # the kubelet reports it
+            with contextlib.suppress(RuntimeFailure):  # the kubelet reports an unresponsive runtime
                 await self._poll()
 
     async def _poll(self) -> None:
@@ -249,7 +249,7 @@ class CriRuntime:
         return self._addresses[sandbox_id]
 
     async def mount_memory(self, directory: str, options: str, sub_path: str = "") -> str:
-        """Mounts a tmpfs. With a runtime on the host, nothing is mounted, and the directory stays on disk."""
+        """Mounts a tmpfs. With an external runtime, nothing is mounted, and the directory stays on disk."""
         try:
             if self._network is None:
                 return make_dir(directory, sub_path)
@@ -329,7 +329,7 @@ class CriRuntime:
             await self._call("UpdateContainerResources", request, pb.CriId)
 
     async def _limit_memory(self, container_id: str, limits: Limits) -> None:
-        """Enforces the memory limits that cgroups do not: they limit single containers, and only for root."""
+        """Enforces the memory limits that cgroups do not cover: pod-level limits, and all limits if rootless."""
         checked = limits if self._is_rootless else Limits(pod_memory_bytes=limits.pod_memory_bytes)
         if self._memory_limits is None or not (self._is_rootless or checked.pod_memory_bytes):
             return
@@ -363,7 +363,7 @@ class CriRuntime:
         return (await self._call("ListContainers", request, pb.ListContainersResponse)).containers
 
     async def _read(self, found: pb.CriContainer) -> Container:
-        """Adds times and exit codes, which are not in the runtime's list. They are read when the state has changed."""
+        """Adds the times and exit code, which ListContainers omits. They are fetched only when the state has changed."""
         state, container = self._status_cache.get(found.id, (-1, None))
         if state != found.state or container is None:
             request = pb.ContainerStatusRequest(container_id=found.id)

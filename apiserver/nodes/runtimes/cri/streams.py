@@ -24,7 +24,7 @@ REMOTE_COMMAND_PROTOCOL, PORT_FORWARD_PROTOCOL = "v4.channel.k8s.io", "portforwa
 """The subprotocols on top of SPDY."""
 CHUNK_BYTES = 64 * 1024
 DETACH_S = 1.0
-"""How long the runtime may take to pass on the last input, after `attach`."""
+"""How long to wait for the runtime to forward the remaining stdin when an `attach` is closed."""
 
 
 class SpdyClientSession(asyncio.Protocol):

@@ -1,7 +1,7 @@
 """A node without namespaces: containers are plain processes, each with a supervisor that kills its descendants.
 
 It is for systems that forbid namespaces, such as Docker containers and Ubuntu's default for unprivileged users.
-Landlock keeps workloads from changing the user's files. The node has those methods of NodeNamespace that the runtime
+Landlock keeps workloads from changing the user's files. BareNode has the NodeNamespace methods that the runtime
 `process` needs; `limits` describes the differences.
 """
 
@@ -188,9 +188,9 @@ class BareNode:
 
 
 def _link(volume: Volume, host_paths: dict[str, str]) -> None:
-    """Creates the symlink to a volume, possibly inside another one that workloads can change.
+    """Creates the symlink to a volume. The link may be inside another volume, which workloads can change.
 
-    `host_paths` maps the targets that are already linked to their paths.
+    `host_paths` maps the targets that are already linked to their host paths.
     """
     outer = max(
         (target for target in host_paths if (volume.target + "/").startswith(target.rstrip("/") + "/")), key=len

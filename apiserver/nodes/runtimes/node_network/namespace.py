@@ -1,12 +1,13 @@
-"""A node in Linux namespaces, whose sockets, pod networks and processes this unprivileged process controls.
+"""A node in Linux namespaces. This unprivileged process controls its sockets, pod networks and processes.
 
     this process (asyncio, unprivileged)               the node: user, network, mount and PID namespace
       kubelet, proxy, DNS, probes  ◀── sockets ──────    init, PID 1 (runtimes/sandbox)
                                    ─── requests ────▶      ├ bridge pods0 10.244.0.1
                                                            └ pods: eth0 10.244.0.2 …, processes
 
-A socket stays in the network namespace in which it was created, whichever process uses it. So servers and clients for the pods
-are plain asyncio code in this process. When this process exits, even by SIGKILL, so does everything in the node.
+A socket stays in the network namespace in which it was created, whichever process uses it. So servers and clients for
+the pods are plain asyncio code in this process. When this process exits, even by SIGKILL, so does everything in the
+node.
 """
 
 from __future__ import annotations
@@ -255,7 +256,7 @@ class NodeNamespace:
         return str(await self._request("mount_memory", directory, options, sub_path))
 
     async def resolve(self, volume: str, path: str) -> str:
-        """Resolves a path under a volume, as nodes that run images see it. Raises OSError if it escapes the volume."""
+        """Resolves a path under a volume in the node's mount namespace. Raises OSError if it escapes the volume."""
         return str(await self._request("resolve", volume, path))
 
     async def bind(self, volume: str, sub_path: str, target: str) -> None:
@@ -263,7 +264,7 @@ class NodeNamespace:
         await self._request("bind", volume, sub_path, target)
 
     async def remove_dir(self, path: str) -> None:
-        """Removes a directory. Containers of images may have written to it as users whose files only the node can remove."""
+        """Removes a directory, including files that containers have written as other users."""
         if not await asyncio.to_thread(remove_dir, path) and self._runs_images:
             with contextlib.suppress(OSError, subprocess.CalledProcessError):
                 await self.run("rm", "-rf", "--", path)

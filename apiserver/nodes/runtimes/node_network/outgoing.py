@@ -22,7 +22,7 @@ _ORIGINAL_TARGET = 80  # SO_ORIGINAL_DST of linux/netfilter_ipv4.h
 _SERVICE_RANGE = "10.96.0.0/12"
 """The Service CIDR, whose addresses are not redirected."""
 _LOCALHOST = (0, 127)
-"""The first bytes of addresses that reach localhost. Only a pod's forged packets can have them."""
+"""The first octets of addresses that reach localhost. Only a packet that a pod has forged has such a destination."""
 _RULES = """
 table ip outgoing {{
     chain prerouting {{

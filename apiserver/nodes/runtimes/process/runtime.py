@@ -262,7 +262,8 @@ class ProcessRuntime:
 
     async def _wait_for_exit(self, run: _Run, running: RunningProcess, stdio: ParentStdio, is_shared: bool) -> None:
         exit_code = await running.exited
-        for command in [*run.commands]:  # The kernel has killed them only if the container had its own PID namespace.
+        # The kernel kills exec commands only if the container had its own PID namespace.
+        for command in [*run.commands]:
             with contextlib.suppress(ConnectionResetError):
                 await self._node.send_signal(command, signal.SIGKILL)
         reason = self._memory_limits.remove(running.process)

@@ -75,7 +75,7 @@ class Output(asyncio.Protocol):
 
 
 class TerminalTransport(asyncio.ReadTransport):
-    """Reads a terminal for its Output. Event loops have this for pipes, but not all of them support terminals."""
+    """A read transport for a pseudo-terminal. Event loops provide one for pipes, but not all support terminals."""
 
     def __init__(self, terminal: int, output: Output) -> None:
         super().__init__()
@@ -101,7 +101,7 @@ class TerminalTransport(asyncio.ReadTransport):
         self._loop.remove_reader(self._terminal)
 
     def resume_reading(self) -> None:
-        if not self._output.closed.done():  # After that, the descriptor may have been reused.
+        if not self._output.closed.done():  # Once closed, the descriptor may have been reused.
             self._loop.add_reader(self._terminal, self._read)
 
     def close(self) -> None:

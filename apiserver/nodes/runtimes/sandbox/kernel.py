@@ -32,7 +32,7 @@ _DEFAULT_CAPABILITIES = {0, 1, 3, 4, 5, 6, 7, 8, 10, 13, 18, 29, 31}
 _MOUNT_SETATTR, _AT_RECURSIVE = 442, 0x8000
 _FLAGS = {b"ro": MS_RDONLY, b"nosuid": 0x2, b"nodev": MS_NODEV, b"noexec": 0x8}
 UNREACHABLE = (errno.ENOENT, errno.ENOTDIR, errno.EACCES, errno.EINVAL)
-"""Errors for a mount that is below another one, so that no workload can reach it."""
+"""The errors for a mount that is shadowed by another mount, so that no workload can reach it."""
 _LANDLOCK_CREATE_RULESET = 444
 _LANDLOCK_ADD_RULE = 445
 _LANDLOCK_RESTRICT_SELF = 446
@@ -61,7 +61,7 @@ def call(number: int, *arguments: object) -> int:
 
 
 def unshare(kinds: int) -> None:
-    """Moves this process into new namespaces. With CLONE_NEWPID it stays, and its next child is PID 1 of the new one."""
+    """Moves this process into new namespaces. CLONE_NEWPID only affects children: the next child becomes PID 1."""
     _check(_libc.unshare(kinds))
 
 

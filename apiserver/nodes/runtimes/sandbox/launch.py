@@ -37,7 +37,7 @@ class ProcessSpec(NamedTuple):
         terminal: Allocates a terminal. Stdin is then a unix socket, through which the parent's end is sent.
         read_only: Limits writes to the volumes.
         oom_score: See ContainerConfig. An unprivileged user can only raise it.
-        hidden: Paths that it cannot read, except in volumes; see kvcluster/process/private_dir.py.
+        hidden: Paths that the process cannot read, except in volumes; see kvcluster/process/private_dir.py.
     """
 
     command: list[str]
@@ -93,7 +93,7 @@ def run(streams: LaunchFds, namespaces: dict[int, int], allowed: AllowedPaths | 
     Args:
         streams: The descriptors of the process.
         namespaces: The namespaces to enter first, as descriptors by kind.
-        allowed: The files that it may use. With None, it may use all that this process can.
+        allowed: The files that the command may use. None means no restriction.
     """
     try:
         with open(streams.spec, "rb") as file:
@@ -210,7 +210,7 @@ def send_terminal(through: int) -> int:
 
 
 def _change_user(user: int, group: int) -> None:
-    """Maps the UID and GID that the process sees. All other files appear to belong to `nobody`."""
+    """Maps the UID and GID that the process sees. Files of all other users appear to belong to `nobody`."""
     outer_user, outer_group = os.getuid(), os.getgid()
     kernel.unshare(kernel.CLONE_NEWUSER)
     for name, value in (

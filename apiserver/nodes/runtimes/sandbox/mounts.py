@@ -1,7 +1,7 @@
-"""Mounts outside a container's root file system: tmpfs volumes, and what the host mounts later.
+"""Mounts outside a container's root file system: tmpfs volumes, and host mounts that appear while containers run.
 
-The init process stays in the host's mount namespace, where it has no privileges. If it left that namespace, it could not
-return. So child processes do all the work in other namespaces.
+The node's init process (node_init.py) stays in the host's mount namespace, where it has no privileges. If it left that
+namespace, it could not return. So child processes do all the work in other namespaces.
 """
 
 from __future__ import annotations
@@ -109,11 +109,11 @@ def bind(volume: str, sub_path: str, target: str) -> None:
 
 
 def protect_new_mounts(directory: str, workloads: Collection[int], others: Collection[int | None]) -> None:
-    """Makes new host mounts read-only where they appear in read-only directories of containers.
+    """Makes new host mounts read-only where they propagate into read-only directories of containers.
 
-    If the kernel rejects that because a file there is already open for writing, the container is killed. So is one
-    whose binary this user may execute but not read, because that keeps other processes out of its namespace. After a restart,
-    these mounts are read-only for them.
+    A container is killed if the kernel rejects the remount because a file there is already open for writing. A
+    container is also killed if this user may execute but not read its binary, because no other process can then enter
+    its namespace. A restarted container sees the new mounts read-only.
 
     Args:
         directory: The /proc of the node's processes.
@@ -146,7 +146,7 @@ def protect_new_mounts(directory: str, workloads: Collection[int], others: Colle
                 try:
                     kernel.make_read_only(mount.path, mount.flags | kernel.MS_NODEV)
                 except OSError as error:
-                    if error.errno not in kernel.UNREACHABLE:  # it is unmounted already
+                    if error.errno not in kernel.UNREACHABLE:  # an unreachable mount needs no protection
                         writing.append(process)
         return json.dumps(writing), []
 

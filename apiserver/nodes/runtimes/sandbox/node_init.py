@@ -3,8 +3,8 @@
 It is PID 1 of the node's PID namespace. When its parent exits, even by SIGKILL, the init process reads EOF on its request socket
 and exits too, and the kernel kills everything in the namespace.
 
-With the runtime `process`, it stays in the host's mount namespace. With a copy, file systems would stay in use
-after the host has unmounted them.
+With the runtime `process`, it stays in the host's mount namespace. A private copy of that namespace would keep
+file systems in use after the host has unmounted them.
 
 It processes messages from two unix sockets, one at a time:
 
@@ -147,7 +147,7 @@ class NodeInit:
         return self._pods[pod] if mounts is None else {**self._pods[pod], kernel.CLONE_NEWNS: mounts}
 
     def do_join(self, process: int, *streams: int) -> int:
-        """Starts a workload beside another one, in all of its namespaces."""
+        """Starts a workload in all namespaces of a running workload, as exec does."""
         return self._fork_in(process, LaunchFds(*streams))
 
     def _fork_in(self, process: int, streams: LaunchFds, namespaces: dict[int, int] | None = None) -> int:

@@ -5,7 +5,7 @@
     /sys               the host's, but read-only, like the kernel settings in /proc
     private files      hidden: the files that kvcluster has written, such as kubeconfigs
     volumes, files     mounted at their paths, whose missing directories are created in the layer
-    /.host          the host's files, read-only. Symlinks lead there from files and mounts that cannot be in an overlay
+    /.host          the host's files, read-only. Paths that cannot be in an overlay are symlinks into it
 
 So a container changes nothing on the host but its volumes. An unprivileged user can do all of this in a user namespace, in
 about 5 ms.
@@ -42,9 +42,9 @@ _SYSTEM = (
 All other mounts become symlinks, because an overlay would keep a file system in use when the host unmounts it.
 """
 _DEPTH = 4
-"""The depth from which a directory that contains mounts becomes a symlink."""
+"""Directories with mounts become symlinks at this depth or deeper."""
 _MAX_ENTRIES = 200
-"""The entry count from which a directory with mounts gets only symlinks, because each overlay takes 0.1 ms."""
+"""In a directory with mounts and this many entries, all entries become symlinks, because each overlay takes 0.1 ms."""
 
 
 class Volume(NamedTuple):
@@ -162,7 +162,7 @@ def _make_new_dirs() -> None:
 
 
 def _protect_host(view: _View) -> None:
-    """Makes _HOST_ROOT read-only. Directories that are private to the container replace the host's there, too."""
+    """Covers paths under _HOST_ROOT: the container's private directories replace the host's, and sockets are masked."""
     # A mount on a socket would keep its file system in use when the host unmounts it.
     own, sockets = (*view.overlays, "/dev", "/proc", "/run"), {*view.hidden, *filter(view.is_used, _find_sockets())}
     for path in own:
@@ -177,7 +177,7 @@ def _protect_host(view: _View) -> None:
 
 def _hide(path: str, shown: str) -> None:
     """Masks a private path with an empty file or directory. `shown` is where the container sees it."""
-    if os.path.realpath(shown) != shown:  # behind a symlink to _HOST_ROOT, where it is hidden, too
+    if os.path.realpath(shown) != shown:  # it is behind a symlink into _HOST_ROOT, and is masked there
         return
     with suppress(FileNotFoundError, NotADirectoryError, PermissionError):  # workloads cannot reach it either
         source = "/dev/null"
@@ -208,7 +208,7 @@ def _mount(volume: Volume) -> None:
         if not volume.read_only and os.statvfs(path_of(target)).f_flag & os.ST_RDONLY:
             kernel.mount(
                 "", staging, flags=kernel.MS_PRIVATE | kernel.MS_REC
-            )  # This distinguishes it from what the host mounts there.
+            )  # Private propagation distinguishes the volume from new host mounts.
         kernel.mount(staging, path_of(target), flags=kernel.MS_MOVE)
 
 
@@ -263,7 +263,7 @@ class _View:
             os.symlink(source, path)
 
     def try_delete(self, path: str) -> bool:
-        """Deletes a file in a layer, which is faster than a mount. Returns False if it is a directory, or in no overlay."""
+        """Hides a file by deleting it in an overlay, which is faster than a mount. Returns whether that worked."""
         if any(path.startswith(overlay + "/") for overlay in self.overlays):
             with suppress(OSError):
                 os.unlink(path)

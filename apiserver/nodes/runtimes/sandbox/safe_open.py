@@ -22,9 +22,10 @@ _MAX_LINKS = 40
 
 
 def resolve_beneath(directory: str, path: str) -> str:
-    """Resolves the symlinks in a path under a directory, whose components may be missing. Reads nothing outside of it.
+    """Resolves the symlinks in a path under a directory, without reading anything outside that directory.
 
-    Raises PermissionError if the path escapes the directory, and OSError for a symlink loop.
+    Path components may be missing. Raises PermissionError if the path escapes the directory, and OSError for a symlink
+    loop.
     """
     root = os.path.realpath(directory)
     found = list[str]()
@@ -56,10 +57,10 @@ def resolve_beneath(directory: str, path: str) -> str:
 def open_beneath(
     directory: str, path: str = "", *, make: Literal["", "directory", "file"] = "", mode: int | None = None
 ) -> Iterator[int]:
-    """Opens a path under a directory without following symlinks, and returns an O_PATH descriptor.
+    """Opens a path under a directory without following symlinks, and yields an O_PATH descriptor.
 
-    `make` says what to create, with its parents, if the path is missing. `mode` is its mode, by default that of the
-    process. Raises OSError, for example if a path component is a symlink.
+    `make` says what to create, with its parents, if the path is missing. `mode` is the mode of new entries; by default,
+    the umask applies. Raises OSError, for example if a path component is a symlink.
     """
     names = [name for name in path.split("/") if name not in ("", ".")]
     if ".." in names:

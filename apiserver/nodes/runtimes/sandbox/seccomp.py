@@ -1,7 +1,7 @@
 """Isolates keyrings, rlimits and priorities with seccomp.
 
-Each workload gets its own session keyring. Without namespaces, it also sees all processes of its user. Its supervisor
-then decides on each system call that names a process:
+Each workload gets its own session keyring. Without namespaces, a workload sees all processes of its user. Its
+supervisor then decides on each system call that names a process:
 
     workload  prlimit(PID, …)  ─▶  kernel waits  ─▶  supervisor: is PID the workload's own?  ─▶  EPERM, or the call runs
 
@@ -92,10 +92,10 @@ def join_new_keyring() -> None:
 
 
 def install_notify_filter() -> int:
-    """Makes changes of rlimits and priorities, here and in children, subject to `handle_notifications`.
+    """Installs a filter that sends the rlimit and priority calls of this process tree to `handle_notifications`.
 
-    It also blocks the kernel's keyrings, which all processes of a user share. Returns the descriptor for
-    `handle_notifications`. Raises OSError.
+    The filter also blocks the kernel's keyrings, which all processes of a user share. Returns the listener descriptor
+    for `handle_notifications`. Raises OSError.
     """
     table = find_syscall_table()
     notified = [(BPF_JEQ, number, _RET_USER_NOTIF) for number in (*table.limits, *table.groups)]

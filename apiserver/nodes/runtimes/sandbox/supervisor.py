@@ -83,7 +83,7 @@ def _wait(process: int) -> int:
 
 
 def _kill_children(group: int) -> None:
-    """Kills and reaps children in a loop, because this process adopts the children of those that it kills."""
+    """Kills and reaps children in a loop, because each kill can orphan more processes, which this subreaper adopts."""
     while True:
         try:
             os.killpg(group, signal.SIGKILL)

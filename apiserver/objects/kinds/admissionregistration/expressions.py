@@ -5,7 +5,7 @@ The expressions can use these variables:
     object, oldObject            the object that will be stored, and the stored one; null if there is none
     request                      the request, as in an AdmissionReview
     namespaceObject              the namespace; null for cluster-scoped objects, and in matchConditions
-    authorizer                   checks permissions; authorizer.requestResource: for the object of the request
+    authorizer                   checks permissions; authorizer.requestResource checks them on the requested resource
     params, variables            only in policies: the parameter object of the binding, and the variables of the policy
 
 Upstream: apiserver/pkg/admission/plugin/cel/compile.go.

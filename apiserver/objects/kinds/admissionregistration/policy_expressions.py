@@ -53,9 +53,9 @@ def _find_struct(name: str) -> StructType | None:
 
 
 def declared_type(type_: CelType) -> CelType:
-    """Returns the type of a policy's variable, given that of its expression (convertCelTypeToDeclType).
+    """Returns the declared type of a policy variable from its expression's type (convertCelTypeToDeclType).
 
-    Objects, optionals and the types of libraries become dyn.
+    Objects, optionals and the types of CEL libraries become dyn.
     """
     if type_.name in (LIST, MAP):
         return CelType(type_.name, *map(declared_type, type_.parameters))

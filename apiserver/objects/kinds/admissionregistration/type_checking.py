@@ -103,7 +103,7 @@ def _type_of(kind: str, schema: Type | Object) -> CelType:
 def _convert(type_: Type, name: str) -> CelType | None:
     """Converts an API type to a CEL type. Objects are named by their paths, so they all have different types.
 
-    Returns None for a quantity, and for a list or map of them: its OpenAPI schema has no single type.
+    Returns None for a quantity, and for a list or map of quantities: a quantity has no single type in OpenAPI.
     """
     if type_.kind == "struct":
         return StructType(name, _Fields(type_, name))

@@ -74,7 +74,7 @@ def _validate_rules(source: Object, path: str, invalid_paths: set[str]) -> list[
 
 
 def canonicalize_defaults(source: Object) -> None:
-    """Decodes the metadata of embedded objects in valid defaults, in place. ValidateDefaults does that as a side effect."""
+    """Decodes the metadata of embedded objects in valid defaults, in place, as upstream's ValidateDefaults does."""
     if not any(node.get("x-kubernetes-embedded-resource") for node in walk(source)):
         return
     if "default" in source:
@@ -92,9 +92,10 @@ def _validate_defaults(source: Object, path: str) -> list[Cause]:
 
 
 def _validate_defaults_below(schema: Schema, path: str, keys: tuple[str | None, ...]) -> Causes:
-    """Validates the defaults in a schema. Like ValidateDefaults, it skips those under additionalProperties.
+    """Validates the defaults in a schema. Like upstream's ValidateDefaults, it skips those under additionalProperties.
 
-    Inside apiVersion, kind or metadata, `keys` leads from the resource to the schema; None stands for an item.
+    For a schema inside apiVersion, kind or metadata, `keys` is the field path from the resource to that schema, with
+    None for a list item. Elsewhere `keys` is empty.
     """
     keys = () if schema.embedded else keys
     if schema.has_default:
@@ -134,7 +135,7 @@ def _validate_metadata_default(schema: Schema, path: str, keys: tuple[str | None
 
 
 def _validate_value(value: Any, schema: Schema, path: str) -> list[Cause]:
-    """Validates a default, without the defaults of its fields, against the schema and then against the CEL rules."""
+    """Validates a default against the schema and then the CEL rules. Nested defaults are not applied first."""
     causes = find_causes(value, schema, path)
     if causes or not has_rules(schema):
         return causes

@@ -178,7 +178,10 @@ def _validate_deprecation(version: Object, path: str) -> Causes:
 
 
 def _validate_version(version: Object, path: str, schema_name: str, *, has_status: bool) -> Causes:
-    """Validates the fields of one version, or those that all share. The schema is reported under `schema_name`."""
+    """Validates the fields of one version, or the fields that all versions share.
+
+    `schema_name` is the name of the schema field in error paths.
+    """
     schema = find_field(version, "schema.openAPIV3Schema")
     if schema is not None:
         yield from validate_schema(schema, f"{path}.{schema_name}.openAPIV3Schema", has_status=has_status)
@@ -188,7 +191,7 @@ def _validate_version(version: Object, path: str, schema_name: str, *, has_statu
     fields, where = version.get("selectableFields"), child(path, "selectableFields")
     if fields and schema is not None:
         yield from _validate_selectable_fields(fields, Schema(schema), where)
-    elif fields:  # also if the versions share only one of the two
+    elif fields:  # even if only one of schema and selectableFields is shared by all versions
         needed = "validations.schema is" if path == "spec" else "`version.schema.openAPIV3Schema` is not"
         yield invalid(where, "", f"may only be set when {needed} included")
 

@@ -179,7 +179,7 @@ def _validate_change(crd: Object, old: Object) -> Causes:
         yield from _validate_approval(crd)
     status = crd.get("status") or {}
     yield from validate_names(status.get("acceptedNames") or {}, "status.acceptedNames")
-    if spec != before or status == old.get("status"):  # a write to /status may store any versions
+    if spec != before or status == old.get("status"):  # a write to /status may set any storedVersions
         yield from _validate_stored_versions(spec, status)
 
 
@@ -218,7 +218,7 @@ def _approval(crd: Object) -> str | None:
 
 
 def _warn(crd: Object, old: Object | None) -> list[str]:
-    """Returns the warnings about schemas that the old CRD did not have."""
+    """Returns the schema warnings, except those that already applied to the old CRD."""
     known = () if old is None else _schema_warnings(old)
     return [warning for warning in _schema_warnings(crd) if warning not in known]
 

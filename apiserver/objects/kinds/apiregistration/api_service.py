@@ -54,7 +54,7 @@ def _validate_names(api_service: Object) -> Causes:
 
 
 def _validate_update(api_service: Object, old: Object) -> Causes:
-    """Checks the names after a change of only the metadata, for which `_validate` is not called."""
+    """Validates name and generateName in an update that leaves the spec unchanged, which skips `_validate`."""
     if api_service.get("spec") == old.get("spec"):
         yield from _validate_names(api_service)
 

@@ -200,7 +200,10 @@ def _capitalized(name: str) -> str:
 
 
 def _to_internal(value: Any, fields: Object | None) -> Any:
-    """Converts a value to the internal form. `fields` maps its fields to their nested fields; it is None for a scalar."""
+    """Converts a value to the internal form, which has capitalized field names.
+
+    `fields` maps each field of the value to its nested fields. It is None for a scalar.
+    """
     if isinstance(value, list):
         return [_to_internal(each, fields) for each in value]
     if fields is None or not isinstance(value, dict):

@@ -130,7 +130,7 @@ def _validate_update(job: Object, old: Object) -> Causes:
 
 
 def _validate_completions(spec: Object, before: Object) -> list[Cause]:
-    """Validates a change of completions. Only an Indexed Job may change them, in tandem with parallelism."""
+    """Validates a change of `completions`. Only an Indexed Job may change it, in tandem with `parallelism`."""
     now, was = spec.get("completions"), before.get("completions")
     if now == was:
         return []

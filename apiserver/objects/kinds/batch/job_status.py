@@ -1,7 +1,7 @@
 """Validates the status of a Job, which an external controller may write (`spec.managedBy`).
 
 Most rules apply only if the write changes one of the fields or conditions that they concern. A valid status can become
-invalid when the user changes the spec, and the controller must still be able to fix it.
+invalid when the user changes the spec, and the controller must still be able to fix the status.
 
 Upstream: pkg/apis/batch/validation (validateJobStatus, ValidateJobStatusUpdate), pkg/registry/batch/job.
 """
@@ -33,7 +33,7 @@ class _StatusUpdate:
     """A status update of a Job.
 
     Attributes:
-        conditions: The types of the true conditions, plus "finished" if one is Complete or Failed.
+        conditions: The types of the true conditions, plus "finished" if Complete or Failed is true.
         old_conditions: The same for the old status.
     """
 

@@ -1,4 +1,4 @@
-"""CertificateSigningRequest, CSR (certificates.k8s.io/v1): a certificate request to approve and then sign.
+"""CertificateSigningRequest, CSR (certificates.k8s.io/v1): a request that is approved and then signed.
 
 After its creation only the status can change. Approvers write conditions through the subresource `approval`.
 
@@ -41,7 +41,7 @@ def _prepare_update(request: Object, old: Object) -> None:
 def _prepare_status_update(request: Object, old: Object) -> None:
     """Prepares a write to /status, which signers use. It cannot change the Approved and Denied conditions.
 
-    Validation rejects a write that adds or removes one.
+    Validation rejects a write that adds or removes either condition.
     """
     replace_status(request, old)
     status = request.setdefault("status", {})
@@ -128,7 +128,7 @@ def _certificate_error(pem: str) -> str:
 
 
 def _validate_update(request: Object, old: Object) -> Causes:
-    """Rejects an update that revokes a decision or changes an issued certificate."""
+    """Rejects an update that removes an Approved, Denied or Failed condition, or changes an issued certificate."""
     now, certificate = [each.get("type") for each in _conditions(request)], nested(old, "status").get("certificate")
     yield from (
         forbidden("status.conditions", f'updates may not remove a condition of type "{kind}"')

@@ -67,7 +67,7 @@ RESOURCE = declare(
     table=table_of(NAME, column("SignerName", "spec.signerName", NONE)),
     field_labels={"spec.signerName": field_reader("spec", "signerName")},
     unconditional_update=False,
-    check_name=lambda name: [],  # depends on the signer
+    check_name=lambda name: [],  # `_validate` checks the name, which depends on the signer
     validate=_validate,
     validate_update=immutable_fields("spec.signerName"),
 )

@@ -84,9 +84,9 @@ def _decisions(request: Object) -> list[str]:
 
 
 def _validate_status(request: Object, old: Object) -> Causes:
-    """Validates the status. It has at most one decision, and is immutable afterwards.
+    """Validates the status. It has at most one Issued, Denied or Failed condition, and is immutable once that is set.
 
-    Only an issued request has fields other than conditions.
+    Only an issued request has status fields other than conditions.
     """
     status, causes, path = nested(request, "status"), [], "status.conditions"
     for index, condition in enumerate(status.get("conditions") or ()):

@@ -1,6 +1,6 @@
 """ConfigMap (v1): configuration that pods read as files or environment variables.
 
-Secrets have the same rules for keys, and can be immutable, too.
+Secrets share this module's rules for keys and for immutability.
 
 Upstream: pkg/apis/core/validation.
 """

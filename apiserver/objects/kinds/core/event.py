@@ -41,8 +41,8 @@ def _default(event: Object) -> None:
 def validate_any_event(event: Object, controller: str) -> Causes:
     """Validates an event of either API group. `controller` is the group's name for the field reportingComponent.
 
-    An event is in the namespace of its object; events of cluster-scoped objects are in "default" or "kube-system". An
-    event with `eventTime` is of the new form, and may refer to an object in another namespace.
+    An event is in the namespace of its object; events of cluster-scoped objects are in "default" or "kube-system". A
+    new-style event, which has `eventTime`, may refer to an object in another namespace.
     """
     involved = (event.get("involvedObject") or {}).get("namespace", "")
     namespace, is_new = event["metadata"].get("namespace", ""), event.get("eventTime") is not None
@@ -50,7 +50,7 @@ def validate_any_event(event: Object, controller: str) -> Causes:
         involved and involved != namespace and not is_new
     ):
         yield invalid("involvedObject.namespace", involved, "does not match event.namespace")
-    if not is_new:  # there are no other rules for events of the old form
+    if not is_new:  # old-style events have no other rules
         return
     component = event.get("reportingComponent") or ""
     if not component:

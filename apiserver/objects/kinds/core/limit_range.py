@@ -28,7 +28,7 @@ def _default(limit_range: Object) -> None:
     """Sets defaults. A container's default limit is the maximum; its default request is that limit, or the minimum."""
     metadata, spec = limit_range["metadata"], limit_range.setdefault("spec", {})
     if not metadata.get("name") and metadata.get("uid"):
-        metadata["name"] = metadata["uid"]  # only this kind needs no name
+        metadata["name"] = metadata["uid"]  # no other kind may be created without a name
     spec["limits"] = spec.get("limits") or None
     for item in spec["limits"] or ():
         if item.get("type") != "Container":
@@ -67,7 +67,7 @@ def _validate_limit(limit: Object, path: str, limit_type: str) -> Causes:
             if name in quantities[small] and name in quantities[large]:
                 low, high = quantities[small][name], quantities[large][name]
                 if parse_quantity(low) > parse_quantity(high):
-                    # for "default", the message shows the other quantity
+                    # An error on the field "default" shows the min or max quantity as its value.
                     other = large if small == "default" else small
                     shown = quantities[other if field == "default" else field][name]
                     yield invalid(f"{path}.{field}[{name}]", shown, message.format(low, high))

@@ -1,7 +1,7 @@
 """Namespace (v1): a scope for the names of objects.
 
 A deleted namespace stays Terminating until its objects are deleted. A finalizer in its spec ensures this; only the
-subresource namespaces/finalize removes it.
+subresource namespaces/finalize removes that finalizer.
 
 Upstream: pkg/registry/core/namespace.
 """

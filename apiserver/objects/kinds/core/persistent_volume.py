@@ -36,7 +36,7 @@ from apiserver.objects.placement import storage_class_of
 
 _RECLAIM_POLICIES = enum("v1.PersistentVolumeReclaimPolicy")
 _EXPAND_SECRET = "controllerExpandSecretRef"  # noqa: S105 - a field name
-"""The only field of a volume source that may be added later."""
+"""The only field of a volume source that an update may add."""
 
 
 def _default(volume: Object) -> None:
@@ -136,7 +136,10 @@ def _validate_update(volume: Object, old: Object) -> Causes:
 
 
 def _is_same_affinity(affinity: Object | None, old: Object) -> bool:
-    """Returns whether at most deprecated labels were replaced by their successors. Upstream: validatePvNodeAffinity."""
+    """Returns whether the node affinity is unchanged, except for deprecated labels replaced by their successors.
+
+    Upstream: validatePvNodeAffinity.
+    """
     expected: Object = deep_copy(old)
     terms = find_field(affinity or {}, "required.nodeSelectorTerms", ())
     for term, old_term in zip(terms, find_field(expected, "required.nodeSelectorTerms", ()), strict=False):

@@ -65,15 +65,15 @@ def _prepare_create(claim: Object) -> None:
 
 def _prepare_update(claim: Object, old: Object) -> None:
     keep_status(claim, old)
-    # An old PVC without dataSourceRef stays as it is.
+    # A stored PVC that has dataSource but no dataSourceRef keeps that form.
     if "dataSource" not in old["spec"] or "dataSourceRef" in old["spec"]:
         _align_sources(claim["spec"])
 
 
 def _align_sources(spec: Object) -> None:
-    """Copies dataSource to its successor dataSourceRef or back, if only one is set.
+    """Copies dataSource to its successor dataSourceRef, or the reverse, if only one of them is set.
 
-    dataSource can only be a PVC or a snapshot; anything else is removed.
+    dataSource can only be a PVC or a VolumeSnapshot; anything else is removed.
     """
     known = (("", "PersistentVolumeClaim"), ("snapshot.storage.k8s.io", "VolumeSnapshot"))
     source = spec.get("dataSource")
@@ -149,7 +149,8 @@ def _validate_update(claim: Object, old: Object) -> Causes:
     if not before.get("volumeName"):
         restore(before, spec, "volumeName")
     annotated, was_annotated = ((each["metadata"].get("annotations") or {}).get(BETA_CLASS) for each in (claim, old))
-    # The class may be set once: to the default class, or to that of the annotation, which may then be removed.
+    # storageClassName may be set once: to the default StorageClass, or to the one in the beta annotation. The
+    # annotation may then be removed.
     sets_class = before.get("storageClassName") is None and was_annotated in (None, spec.get("storageClassName"))
     if sets_class:
         restore(before, spec, "storageClassName")

@@ -67,7 +67,7 @@ def _prepare_create(pod: Object) -> None:
 
 
 def _expand_match_label_keys(spec: Object, labels: Object) -> None:
-    """Adds the pod's labels that matchLabelKeys name to the selectors, so that schedulers need only the selectors."""
+    """Merges the pod labels named in matchLabelKeys into the label selectors, so schedulers need only the selectors."""
     for term in pod_affinity_terms(spec.get("affinity") or {}):
         _add_expressions(term, "matchLabelKeys", "In", labels)
         _add_expressions(term, "mismatchLabelKeys", "NotIn", labels)

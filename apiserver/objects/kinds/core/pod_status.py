@@ -45,15 +45,15 @@ _ALWAYS_PRESENT: dict[str, Object] = {
 
 
 def complete_status(status: Object, old: Object) -> Object:
-    """Returns a status with the always-present fields, and with the old status' fields that a write cannot clear.
+    """Returns a copy of the status, completed with the `_ALWAYS_PRESENT` fields and the fields a write cannot clear.
 
-    `status` is not mutated, because the stored pod or a client may share it.
+    The latter are taken from `old`. `status` is not mutated, because the stored pod or a client may share it.
     """
     status = dict(status)
     for field, always in _ALWAYS_PRESENT.items():
         if status.get(field):
             entries, status[field] = status[field], []
-            for entry in entries:  # no comprehension, which costs a call on this hot path
+            for entry in entries:  # hot path: a comprehension would cost a function call
                 status[field].append(entry if entry.keys() >= always.keys() else {**always, **entry})
     for field in ("qosClass", "observedGeneration"):
         if field in old and not status.get(field):
@@ -64,7 +64,7 @@ def complete_status(status: Object, old: Object) -> Object:
 
 
 def _keep_generations(conditions: list[Object], old: list[Object]) -> None:
-    """Replaces each condition that has lost its observedGeneration with a copy that has the old one."""
+    """Replaces each condition that lacks observedGeneration with a copy that has the previous value."""
     known = {}
     for before in old:
         known[before.get("type")] = before.get("observedGeneration")

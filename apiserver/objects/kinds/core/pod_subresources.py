@@ -1,6 +1,7 @@
 """The subresources pods/ephemeralcontainers and pods/resize (in-place resize), which update a pod's spec.
 
-A resize can change the requests and limits for cpu and memory: of containers, and of the pod as a whole. It cannot remove any.
+A resize can change the cpu and memory requests and limits of containers and of the pod as a whole. It cannot remove a
+request or a limit.
 
 Upstream: pkg/apis/core/validation (ValidatePodEphemeralContainersUpdate, ValidatePodResize), pkg/registry/core/pod.
 """

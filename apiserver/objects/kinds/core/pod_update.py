@@ -91,7 +91,10 @@ def _without_mutable_fields(new: Object, old: Object) -> Object:
 
 
 def _narrowed(rest: Object, old: Object) -> list[Cause]:
-    """Validates that a pod with scheduling gates is only restricted to fewer nodes. Restores the allowed changes in `rest`."""
+    """Validates that an update of a pod with scheduling gates only narrows its node selector and node affinity.
+
+    Resets those fields in `rest` to their old values, so that the caller does not report them as immutable.
+    """
     causes: list[Cause] = []
     selector, before = rest.get("nodeSelector") or {}, old.get("nodeSelector") or {}
     if selector != before:

@@ -60,7 +60,7 @@ def _validate(secret: Object) -> list[Cause]:
 
 
 def _validate_docker_config(encoded: str, path: str) -> list[Cause]:
-    """Validates that image registry credentials are a JSON object. The error never contains them."""
+    """Validates that image registry credentials are a JSON object. The error never contains the credentials."""
     raw = b64decode(encoded)
     try:
         if isinstance(orjson.loads(raw), dict | None):

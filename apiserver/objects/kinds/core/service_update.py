@@ -81,7 +81,7 @@ def _keep_node_ports(spec: Object, before: Object) -> None:
 
 
 def _normalize_cluster_ips(spec: Object, before: Object) -> None:
-    """Updates the other field if a client changed only clusterIP, or removed only clusterIPs."""
+    """Keeps clusterIP and clusterIPs consistent if a client changed only clusterIP, or removed only clusterIPs."""
     address, addresses = spec.get("clusterIP", ""), spec.get("clusterIPs") or []
     was, all_before = before.get("clusterIP", ""), before.get("clusterIPs") or []
     if spec["type"] == EXTERNAL_NAME or not was:
@@ -93,7 +93,7 @@ def _normalize_cluster_ips(spec: Object, before: Object) -> None:
 
 
 def mirror_address(spec: Object) -> None:
-    """Sets the missing one of clusterIP and clusterIPs."""
+    """Sets clusterIP from clusterIPs, or the reverse, if only one of them is set."""
     if spec["type"] == EXTERNAL_NAME:
         return
     if spec.get("clusterIP") and not spec.get("clusterIPs"):

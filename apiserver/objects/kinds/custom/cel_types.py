@@ -18,12 +18,12 @@ SELF_TYPE = "selfType0"
 """The name of the type of `self`. Kubernetes appends a random number, so that no rule can depend on the name."""
 
 _MAX_CONTENT = MAX_REQUEST_BYTES - 2
-"""The size of a string, list or map that fills a request, without its quotes or brackets."""
+"""The size of a string, list or map that fills a whole request, not counting its quotes or brackets."""
 _STRING = Schema({"type": "string"})
 _SCALARS = {"integer": ("int", 1), "number": ("double", 1), "boolean": ("bool", 4)}
-"""For each type of a schema, the CEL type and the minimum size of its JSON."""
+"""For each scalar schema type, the CEL type and the minimum size of a value as JSON."""
 _TIMES = {"duration": ("duration", 3, 32), "date": ("timestamp", 12, 12), "date-time": ("timestamp", 21, 32)}
-"""For each format, the CEL type and the minimum and maximum size of its JSON."""
+"""For each time format, the CEL type and the minimum and maximum size of a value as JSON."""
 
 
 def type_of(schema: Schema, name: str = SELF_TYPE, *, is_whole: bool = False) -> CelType | None:
@@ -104,7 +104,7 @@ def _type_of_string(schema: Schema) -> CelType:
 
 
 def _max_bytes(schema: Schema) -> int:
-    """Returns the maximum size of a string in bytes. A character has up to four."""
+    """Returns the maximum size of a string in bytes. A character takes up to four bytes."""
     if schema.max_length is not None:
         return max(int(schema.max_length), 0) * 4
     if schema.enum:

@@ -1,9 +1,10 @@
 """Converts values of custom resources to CEL values, for validation rules.
 
-Rules can read only the properties that the schema has; of metadata, only name and generateName. `==` also compares all other
-fields. Names of properties that are not
-valid in CEL are escaped: `a-b` is `a__dash__b`. Keywords such as `namespace` can be used as they are or escaped, as
-`__namespace__`. Keys of maps are not escaped.
+Rules can read only the properties that the schema declares. In metadata, they can read only name and generateName. `==`
+also compares the fields that rules cannot read.
+
+Property names that are not valid in CEL are escaped: `a-b` is `a__dash__b`. Keywords such as `namespace` can be used as
+they are or escaped, as `__namespace__`. Keys of maps are not escaped.
 
 Upstream: apiextensions-apiserver/pkg/apiserver/schema/cel.
 """
@@ -237,7 +238,10 @@ class _Set(_List):
 
 
 def _set_key(item: Any) -> Hashable:
-    """Returns the identity of an item of a set. The same time in two offsets is two items, and so are 1 and 1.0."""
+    """Returns the key that identifies an item of a set.
+
+    The same instant with two different UTC offsets counts as two items, and so do 1 and 1.0.
+    """
     if isinstance(item, Invalid):
         raise EvaluationError(item.message)
     if isinstance(item, list | dict):
@@ -264,7 +268,10 @@ class _MapList(_List):
         return tuple(_set_key(item[key]) if isinstance(item, dict) and key in item else None for key in self.keys)
 
     def _raw_key(self, item: Any) -> Hashable:
-        """Looks up the escaped names in the JSON, like toMapKey. That ignores a key field such as `namespace`."""
+        """Returns an item's key by looking up the escaped field names in its raw JSON, like upstream's toMapKey.
+
+        A key field whose name needs escaping, such as `namespace`, is therefore ignored.
+        """
         return tuple(encode(item.raw.get(key)) for key in self.keys) if isinstance(item, _Fields) else object()
 
     def _has_items_of(self, other: list[Any], run: Evaluation) -> bool:
@@ -298,7 +305,7 @@ def _to_time(text: str) -> Timestamp:
 
 
 def _to_bytes(text: str) -> bytes:
-    """Decodes base64 with the alphabet for URLs, although validation requires the standard one. Upstream: strfmt.Base64."""
+    """Decodes URL-safe base64, although validation requires standard base64. Upstream: strfmt.Base64."""
     joined = text.replace("\r", "").replace("\n", "")
     if not _BASE64.fullmatch(joined):
         wrong = _NOT_BASE64.search(text)
@@ -312,4 +319,4 @@ _FORMATS: dict[str, tuple[Callable[[str], Any], str]] = {
     "duration": (lambda text: Duration(parse_schema_duration(text)), "duration"),
     "byte": (_to_bytes, "byte formatted string"),
 }
-"""For each string format, a parser that raises ValueError, and its name in errors."""
+"""For each string format, a parser that raises ValueError, and the format's name in error messages."""

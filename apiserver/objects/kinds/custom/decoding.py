@@ -91,7 +91,7 @@ def repair_custom(obj: Object, schema: Schema) -> None:
 def canonicalize_custom(obj: Object) -> None:
     """Changes an object in place as Go's JSON encoder would: it sorts the keys of maps, and 1.0 becomes 1.
 
-    The fields of metadata keep their order, except for those of labels and annotations.
+    The fields of metadata keep their order, but the keys of labels and annotations are sorted.
     """
     metadata = obj["metadata"]
     content = reencode({**obj, "metadata": None})
@@ -139,7 +139,7 @@ def validate_embedded(value: Any, schema: Schema, path: str = "") -> list[Cause]
 
 
 def _validate_resource(obj: Object, path: str) -> Causes:
-    """Validates an embedded object. After a server-side apply, it has not been decoded."""
+    """Validates an embedded object. Also checks field types, because a server-side apply leaves it undecoded."""
     for key in ("apiVersion", "kind"):
         if key not in obj:
             yield missing(child(path, key))

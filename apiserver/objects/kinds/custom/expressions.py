@@ -1,11 +1,11 @@
 """Evaluates the CEL validation rules of custom resources (x-kubernetes-validations).
 
 `self` is the value that the rule belongs to. Rules that use `oldSelf` (transition rules) are evaluated only on updates,
-or, with optionalOldSelf, always. If another rule is violated by a value that did not change, that is only a warning
-(ratcheting).
+unless they set optionalOldSelf. If an unchanged value violates a rule that is not a transition rule, the violation is
+only a warning (ratcheting).
 
-Values that have passed their rules are remembered with the cost, so that the unchanged parts of an update, and the parts that
-many objects have in common, are charged but not evaluated again.
+Values that have passed their rules are cached with their evaluation cost. The unchanged fields of an update, and values
+that many objects have in common, are thus charged to the cost budget but not evaluated again.
 
 Upstream: apiextensions-apiserver/pkg/apiserver/schema/cel.
 """
@@ -53,7 +53,7 @@ _TOO_EXPENSIVE = "no further validation rules will be run due to call cost excee
 _NO_TYPE = "rule compiler initialization error: failed to convert to declType for CEL validation rules"
 MAX_MESSAGE_BYTES = 5_120
 QUICK_COST = 10_000
-"""The cost of rules that take a few milliseconds. More expensive ones are evaluated in a thread."""
+"""The CEL cost that takes a few milliseconds to evaluate. Rules that cost more are evaluated in a thread."""
 
 
 class _Variables(dict[str, Any]):
@@ -101,7 +101,10 @@ class _Run(NamedTuple):
 
 
 _Change = tuple[Any, Any, Schema]
-"""The nearest value that has an old value, that old value, and their schema. Errors are ratcheted if the two are equal."""
+"""(value, old value, schema) of the nearest enclosing value that has an old value.
+
+Errors are ratcheted if the value equals the old value.
+"""
 
 
 class Expressions:
@@ -135,7 +138,7 @@ class Expressions:
     def validate(self, obj: Object, old: Object | None) -> list[Cause]:
         """Evaluates the rules for a resource. `old` is the stored object, or None on create.
 
-        Raises TooSlowError if the call `is_tentative` and the rules cost more than QUICK_COST.
+        Raises TooSlowError if `is_tentative()` is true and the rules cost more than QUICK_COST.
         """
         budget = Budget(QUICK_COST, QUICK_COST) if is_tentative() else Budget()
         causes = self._validate(obj, old, "", _Run(budget, self._passed), (obj, old, self._schema))
@@ -144,7 +147,7 @@ class Expressions:
         return causes
 
     def validate_default(self, value: Any, path: str) -> list[Cause]:
-        """Evaluates the rules for a default, as for an update that keeps it, and then as for a create."""
+        """Evaluates the rules for a default value: first as an update that leaves it unchanged, then as a create."""
 
         def validate(old: Any) -> list[Cause]:
             run = _Run(Budget(), {}, ratchets=False)
@@ -153,7 +156,10 @@ class Expressions:
         return validate(value) or validate(None)
 
     def _validate_once(self, value: Any, old: Any, path: str, run: _Run, change: _Change) -> list[Cause]:
-        """Works like `_validate`, but only charges the cost of a value that has passed before. Skips missing values."""
+        """Works like `_validate`, but a value that has passed before is only charged its cached cost.
+
+        Skips missing values.
+        """
         budget, passed = run.budget, run.passed
         before = budget.left
         if value is None or before < 0:
@@ -169,7 +175,7 @@ class Expressions:
         return causes
 
     def _validate(self, value: Any, old: Any, path: str, run: _Run, change: _Change) -> list[Cause]:
-        """Evaluates the rules for a value and for those in it. `old` is its previous value, or None."""
+        """Evaluates the rules for a value and its nested values. `old` is the previous value, or None."""
         nested, schema = self._nested, self._schema
         if old is not None:
             change = value, old, schema
@@ -208,12 +214,13 @@ class Expressions:
 def compile_rules(schema: Schema, *, is_whole: bool = True, typed: Schema | None = None) -> Expressions:
     """Compiles the rules of a schema. A rule that fails to compile rejects every value.
 
-    Like Kubernetes, it ignores all rules below a property without a CEL type, and below metadata except for those of the names.
+    As in Kubernetes, rules below a property without a CEL type are ignored. So are rules below metadata, except those
+    of name and generateName.
 
     Args:
         schema: The schema with the rules.
         is_whole: Whether the schema is a resource root.
-        typed: The schema that gives `self` its type, if that is another one; see `typed_properties`.
+        typed: The schema that gives `self` its type, if it differs from `schema`; see `typed_properties`.
     """
     typed = typed or schema
     visible = typed_properties(typed, is_whole=is_whole)
@@ -232,7 +239,7 @@ def _evaluate_rule(rule: ValidationRule, data: _Variables, path: str, run: _Run,
     """Evaluates a rule. Returns None if it holds, and otherwise the cause. Evaluation errors are never ratcheted."""
     program, budget = rule.condition.program, run.budget
     if program is None:
-        why = rule.condition.error  # an empty rule has none
+        why = rule.condition.error  # "" for an empty rule
         return invalid(path or _ROOT, data.schema.type, f"rule compile error: {why}") if why else None
     try:
         if program.evaluate(data.with_optional_old() if rule.is_optional else data, budget) is True:
@@ -258,7 +265,7 @@ def _describe_error(error: CostError | EvaluationError, rule: ValidationRule, bu
 
 
 def _violation(rule: ValidationRule, data: _Variables, path: str, budget: Budget) -> Cause:
-    """Returns the cause for a rule that does not hold. It shows the value if that is a scalar."""
+    """Returns the cause for a rule that does not hold. The message includes the value if it is a scalar."""
     try:
         message = _message(rule, data, budget) or rule.message or f"failed rule: {rule.label}"
     except CostError:
@@ -281,7 +288,7 @@ def _violation(rule: ValidationRule, data: _Variables, path: str, budget: Budget
 def _message(rule: ValidationRule, data: _Variables, budget: Budget) -> str:
     """Returns the value of messageExpression, or "" if there is none or it is invalid. Raises CostError.
 
-    As in validateExpressions, `oldSelf` is never an optional here, although optionalOldSelf gives it that type.
+    As in upstream's validateExpressions, `oldSelf` is never an optional here, although optionalOldSelf gives it that type.
     """
     if rule.message_expression.program is None:
         return ""

@@ -1,6 +1,6 @@
 """Builds the resources of a CRD, one for each served version.
 
-They are views of one hub, which holds the stored objects. An object passes through the schemas of two versions:
+They are views of one storage resource (the hub). An object passes through the schemas of two versions:
 
     write   requested version: prune, default, validate → convert → storage version: prune
     read    version in which it was stored: prune, default → convert → requested version: prune
@@ -59,7 +59,7 @@ from apiserver.objects.meta.structural import (
 _STATUS_VERBS = ("get", "patch", "update")
 _INT32_MAX = 2**31 - 1
 LIGHT_PATTERN = 32
-"""A regular expression with this many instructions is matched as fast as JSON is decoded."""
+"""Matching a regular expression of this many instructions takes as long as decoding JSON of the same length."""
 # As in Kubernetes, CEL rules are not evaluated if there are errors of these types.
 _BLOCKING = (
     "FieldValueNotSupported",
@@ -218,7 +218,7 @@ class VersionRules:
     def type(self) -> Type:
         type_ = build_type(self.schema, self._kind, object_meta())
         decode = partial(decode_custom, schema=self.schema)
-        # A request is rejected for embedded metadata that a stored object may keep.
+        # Nothing is skipped with embedded objects: a request is rejected for metadata that a stored object may keep.
         type_.decode = decode if has_embedded(self.schema) else partial(self._settled.skip, decode)
         return type_
 
@@ -257,7 +257,7 @@ class VersionRules:
             keep_status(obj, old)
 
     def prepare_status_update(self, obj: Object, old: Object) -> None:
-        """Restores everything except the status and what the server sets in metadata."""
+        """Restores the old object, except for the status, managedFields and resourceVersion."""
         metadata, has_status, status = obj["metadata"], "status" in obj, obj.get("status")
         obj.clear()
         obj.update(old, metadata=dict(old["metadata"]))  # `canonicalize_custom` copies the fields before any is changed
@@ -289,7 +289,7 @@ class VersionRules:
         return self._validate_rules(obj, old, causes + self._new_duplicates(obj, old))
 
     def validate_status(self, obj: Object, old: Object) -> list[Cause]:
-        """Validates a write to /status. The status has a validator of its own, so the paths in its messages begin there."""
+        """Validates a write to /status. The status is validated on its own, so paths in messages are relative to it."""
         causes = self._validate_metadata(obj, old)
         schema = self.schema.properties.get("status")
         if schema is not None and "status" in obj:
@@ -304,7 +304,7 @@ class VersionRules:
         return causes if old is None else causes + validate_metadata_update(obj["metadata"], old["metadata"])
 
     def _new_duplicates(self, obj: Object, old: Object | None) -> list[Cause]:
-        """Returns the errors of duplicate items, unless the old object has any."""
+        """Returns the errors for duplicate list items, unless the old object already has duplicates."""
         duplicates = find_duplicates(obj, self.schema)
         return [] if duplicates and find_duplicates(old, self.schema) else duplicates
 
@@ -336,7 +336,7 @@ def _validate_replicas(obj: Object, path: str) -> list[Cause]:
 
 
 def _access_error(obj: Object, path: str, zero: int | str) -> str:
-    """Returns the error of NestedInt64 or NestedString if a field does not have the type of `zero`, or ""."""
+    """Returns the error of Go's NestedInt64 or NestedString if a field does not have the type of `zero`, or ""."""
     value: Any = obj
     where = ""
 

@@ -24,7 +24,7 @@ from apiserver.objects.meta import Object, at, child, forbidden, internal, inval
 from apiserver.objects.meta.structural import Schema, has_rules
 
 MAX_COST = 10_000_000
-"""The cost limit of one rule, over all values that one object can have."""
+"""The cost limit of one rule, summed over all values in one object to which the rule can apply."""
 MAX_SCHEMA_COST = 100_000_000
 """The cost limit of all rules of a schema."""
 _MAX_REPORTED = 4
@@ -47,12 +47,12 @@ _Costs = list[tuple[int, str]]
 
 
 class _Location(NamedTuple):
-    """A location in the schema (CELSchemaContext).
+    """A location in the schema (upstream: CELSchemaContext).
 
     Attributes:
         path: The field path of the schema, for errors.
-        typed: The schema that gives `self` its type, or None if there is no type. Below a rule, the types are those that this
-            rule sees.
+        typed: The schema that gives `self` its type, or None if there is no type. If an enclosing schema has rules,
+            this is the type that those rules see.
         is_below_rule: Whether an enclosing schema has rules.
         cardinality: The maximum number of values at this location; None if only the request size limits it.
         uncorrelatable: The path of the outermost list whose items cannot be matched with their old values, or "".

@@ -1,7 +1,8 @@
-"""Skips the fields of a custom resource that decoding would not change, such as the spec in a write of the status.
+"""A cache that skips decoding for fields of custom resources that it would not change, such as an unchanged spec.
 
-Every write is pruned and defaulted twice: when the request is decoded, and when the result is read from the store. A top-level
-field is settled if it was read from the store once and came out unchanged. Equal fields need none of these steps again.
+Every write is pruned and defaulted twice: when the request is decoded, and when the result is read from the store. A
+top-level field is "settled" if it was once read from the store and these steps left it unchanged. A field with the same
+name and value then skips them.
 
 Upstream: none.
 """
@@ -16,7 +17,7 @@ from apiserver.objects.meta import Object, encode, remember
 T = TypeVar("T")
 
 _PLACEHOLDER = ""
-"""A value that no step changes. It keeps the position of a field, which a default would take otherwise."""
+"""Stands in for a settled field during a step. No step changes it, and it keeps a default from filling the field."""
 
 
 class SettledFields:
@@ -26,11 +27,11 @@ class SettledFields:
         self._known: dict[int, None] = {}
 
     def skip(self, step: Callable[[Object], T], obj: Object) -> T:
-        """Calls a step that changes the object in place, without the settled fields. Returns its result."""
+        """Calls `step`, which changes the object in place, with the settled fields hidden. Returns the step's result."""
         return self._call_without(step, obj, _fingerprints(obj))
 
     def learn(self, read: Callable[[Object], None], obj: Object) -> None:
-        """Works like `skip` for `read`, which does all steps. The fields that it leaves unchanged become settled."""
+        """Works like `skip` for `read`, which runs all decoding steps. Fields that it leaves unchanged become settled."""
         fingerprints = _fingerprints(obj)
         self._call_without(read, obj, fingerprints)
         for name, before in fingerprints.items():

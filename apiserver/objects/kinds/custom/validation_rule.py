@@ -42,7 +42,7 @@ class Compiled(NamedTuple):
 
 
 class _Errors(NamedTuple):
-    """The required result type of an expression, and the message for each stage of its compilation."""
+    """The required result type of an expression, and the error message for each stage of its compilation."""
 
     wanted: str
     compilation: str
@@ -121,7 +121,7 @@ def rules_of(schema: Schema, typed: Schema, *, is_whole: bool) -> list[Validatio
 
 
 def _compile(expression: str, variables: dict[str, CelType], errors: _Errors) -> Compiled:
-    """Compiles an expression (compileRule). Its type must be exactly the wanted one; dyn is not accepted."""
+    """Compiles an expression (upstream: compileRule). Its type must be exactly `errors.wanted`; dyn is rejected."""
     if not expression.strip():
         return Compiled()
     try:

@@ -1,6 +1,6 @@
 """ResourceClaim (resource.k8s.io/v1): a request for devices, and their allocation.
 
-The scheduler writes `status.allocation` and `status.reservedFor`, drivers write `status.devices`.
+The scheduler writes `status.allocation` and `status.reservedFor`; drivers write `status.devices`.
 
 Upstream: pkg/apis/resource/validation, pkg/registry/resource/resourceclaim.
 """
@@ -72,7 +72,7 @@ def device_id(device: Object) -> str:
 
 
 def _prepare_status_update(claim: Object, old: Object) -> None:
-    """Prepares a status update. It also drops the status of deallocated devices, so that the scheduler need not."""
+    """Prepares a status update, and drops the status of deallocated devices so that the scheduler does not have to."""
     replace_only_status(claim, old)
     status = nested(claim, "status")
     if status.get("devices"):

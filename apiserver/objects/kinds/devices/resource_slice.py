@@ -1,7 +1,7 @@
 """ResourceSlice (resource.k8s.io/v1): a subset of the devices of a pool, published by a driver.
 
 A slice has either devices or the counters that devices of the pool share. It selects the nodes that can use the
-devices; with `perDeviceNodeSelection`, each device selects its own.
+devices; with `perDeviceNodeSelection`, each device selects its own nodes.
 
 Upstream: pkg/apis/resource/validation, pkg/registry/resource/resourceslice.
 """

@@ -1,4 +1,4 @@
-"""Validation shared by the DRA kinds: names, selectors, configuration, taints and tolerations.
+"""Validation shared by the Dynamic Resource Allocation kinds: names, selectors, configuration, taints and tolerations.
 
 Upstream: pkg/apis/resource/validation.
 """
@@ -115,7 +115,7 @@ def _selector(selector: Object, path: str) -> list[Cause]:
 
 
 def selectors_size(items: Iterable[Object]) -> int:
-    """Returns the number of characters in all selectors of requests or classes."""
+    """Returns the total number of characters in the selectors of device requests or DeviceClasses."""
     chosen = (selector.get("cel") or {} for item in items for selector in item.get("selectors") or ())
     return sum(len(cel.get("expression") or "") for cel in chosen)
 

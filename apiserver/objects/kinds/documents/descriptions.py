@@ -1,7 +1,7 @@
 """Descriptions of types and fields for `kubectl explain`, from the optional package kubernetes-validate.
 
 schemas.json has no descriptions. If the package is installed (the extra `explain`), they come from its schemas for the
-nearest version of Kubernetes. Otherwise there are only those of metadata, which all kinds have.
+nearest version of Kubernetes. Otherwise only ObjectMeta, which all kinds share, has descriptions.
 
 Upstream: the types_swagger_doc_generated.go files of k8s.io/api.
 """

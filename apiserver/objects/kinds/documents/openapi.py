@@ -2,7 +2,7 @@
 
 A document is created when it is first requested, and cached until its resources change. A new custom resource changes
 only the document of its group version. The index has a hash of each document, so that clients can cache documents
-indefinitely. The hash is computed from the resources, so the index needs no documents.
+indefinitely. The hash is computed from the resources, so serving the index builds no document.
 
 openapi_schemas and openapi_custom create the schemas, openapi_paths the operations.
 

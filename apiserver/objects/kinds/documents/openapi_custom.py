@@ -4,7 +4,7 @@
     published_schema(resource, V2)       the schema of the whole object, which is published under that name
 
 The v3 schema is complete. The v2 schema leaves out what v2 does not support or what makes kubectl reject valid objects: the type
-of values that can have several, the properties of objects with unknown fields, and logical combinations. In both, `metadata` is
+of multi-typed values, the properties of objects with unknown fields, and allOf, anyOf, oneOf and not. In both, `metadata` is
 an ObjectMeta, and embedded resources have apiVersion, kind and metadata.
 
 Upstream: apiextensions-apiserver/pkg/controller/openapi/{builder,v2}.
@@ -25,7 +25,7 @@ _INT_OR_STRING = "x-kubernetes-int-or-string"
 _EITHER_TYPE = [{"type": "integer"}, {"type": "string"}]
 _OBJECT_META = f"{META}.ObjectMeta"
 
-# Fields that contain other schemas: one, a list, or a map from names.
+# Keywords that contain other schemas: a single schema, a list of schemas, or a map from names to schemas.
 _IN_ONE = ("items", "additionalProperties", "not")
 _IN_LISTS = ("allOf", "anyOf", "oneOf")
 _BY_NAME = ("properties", "patternProperties")
@@ -113,7 +113,7 @@ def _convert(schema: Mapping[str, Any], dialect: str) -> Schema:
 
 
 def _unfold_int_or_string(converted: Schema) -> None:
-    """Adds the two types in anyOf, unless the schema has them."""
+    """Adds an anyOf of integer and string, unless the schema already has it."""
     all_of = converted.get("allOf", [])
     if converted.get("anyOf") == _EITHER_TYPE or (all_of and all_of[0].get("anyOf") == _EITHER_TYPE):
         return

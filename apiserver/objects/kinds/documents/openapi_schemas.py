@@ -1,6 +1,6 @@
 """The schemas of built-in types in OpenAPI documents, in v3 and v2.
 
-    v3  references begin with #/components/schemas/. A reference cannot have other fields beside it, so it is put into
+    v3  references begin with #/components/schemas/. A reference cannot have other fields beside it, so it is wrapped in
         an `allOf`.
     v2  references begin with #/definitions/. A value that can have two types is a string with a `format`.
 
@@ -32,7 +32,7 @@ META = f"{PKG}.apis.meta.v1"
 PATCH = f"{META}.Patch"
 
 _TIME: Schema = {"type": "string", "format": "date-time"}
-# Maps a kind of type to (published name, schema in v2, schema in v3).
+# Maps a `Type.kind` to (published name, schema in v2, schema in v3).
 _NAMED: dict[str, tuple[str, Schema, Schema]] = {
     "quantity": (
         f"{PKG}.api.resource.Quantity",
@@ -55,7 +55,7 @@ _PLAIN: dict[str, Schema] = {
     "double": {"type": "number", "format": "double"},
     "boolean": {"type": "boolean"},
 }
-# Types for any JSON value have one of three names, depending on where they are used.
+# A field that holds arbitrary JSON is published under one of three type names, depending on where it is used.
 _RAW_EXTENSION, _FIELDS, _ANY_JSON = f"{PKG}.runtime.RawExtension", f"{META}.FieldsV1", "apiextensions.v1."
 
 

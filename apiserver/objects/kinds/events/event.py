@@ -1,6 +1,6 @@
 """Event (events.k8s.io/v1): the events of the core group, with new names for some fields.
 
-This is a view: events are stored in the form of the core group.
+Events are stored as core/v1 objects, and converted to and from this version.
 
 Upstream: pkg/apis/events.
 """
@@ -49,7 +49,7 @@ def _default(event: Object) -> None:
 
 
 def _validate(event: Object) -> Causes:
-    """Validates an event, which must have the new form. As in Kubernetes, errors name the core group's fields."""
+    """Validates a new event, which must have eventTime. As in Kubernetes, errors name the core group's fields."""
     event = _to_core(dict(event))
     event_type = event.get("type", "")
     yield from validate_any_event(event, "reportingController")
@@ -74,7 +74,7 @@ def _validate_series(series: Object | None) -> Causes:
 def _validate_change(event: Object, old: Object) -> Causes:
     """Validates an update, which may change only metadata and series (upstream: ValidateEventUpdate).
 
-    The event need not have the new form, because it may have been created in the core group.
+    The event need not have eventTime, because it may have been created in the core group.
     """
     event, old = _to_core(dict(event)), _to_core(dict(old))
     yield from validate_metadata(event["metadata"], check_path_segment, namespaced=True)

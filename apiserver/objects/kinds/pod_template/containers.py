@@ -1,6 +1,6 @@
 """Defaults, validation and warnings for the regular, init and ephemeral containers of a pod.
 
-All of this runs when a pod is created, so paths such as `spec.containers[0].image` are built only for an error.
+This code runs for every new pod, so field paths such as `spec.containers[0].image` are built only for errors.
 
 Upstream: pkg/apis/core/v1/defaults.go, pkg/apis/core/validation, pkg/api/pod/warnings.go.
 """
@@ -179,7 +179,7 @@ def _ephemeral(given: list[Object], path: str, pod: PodContext, names: dict[str,
 
 
 def trimmed_image(container: Object, path: str) -> list[Cause]:
-    """Rejects an image with spaces around it. Templates are not checked, because old ones may have such images."""
+    """Rejects an image name with surrounding whitespace. Templates are exempt, because old ones may have such names."""
     image = container.get("image", "")
     if image == image.strip():
         return []
@@ -404,7 +404,7 @@ def _devices(container: Object, path: str, volumes: Mapping[str, Object]) -> Cau
 # Warnings -------------------------------------------------------------------------------------------------------------
 
 _MAX_COMPARED = 10
-"""The maximum number of earlier ports that a port is compared with. A pod could have millions of pairs."""
+"""The maximum number of earlier ports to compare a port with. Without it, a pod could have millions of pairs."""
 
 
 def warnings_for_containers(spec: Object, path: str) -> list[str]:

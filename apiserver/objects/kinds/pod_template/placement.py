@@ -100,7 +100,8 @@ def _topology_key(holder: Object, path: str) -> list[Cause]:
 def _match_keys(term: Object, path: str, *fields: str) -> Causes:
     """Validates matchLabelKeys and mismatchLabelKeys, which add the pod's own labels to the selector.
 
-    A new pod already has these keys in matchExpressions, so a duplicate key was also in the client's selector.
+    For a new pod, these keys have already been added to matchExpressions. A key that appears twice was therefore also
+    in the selector that the client sent.
     """
     for field in fields:
         keys = term.get(field) or ()

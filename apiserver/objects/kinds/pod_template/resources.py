@@ -105,7 +105,7 @@ def _pod_resource_name(name: str, path: str) -> list[Cause]:
 
 
 def validate_resources(resources: Object, path: str, claims: tuple[str, ...] = ()) -> list[Cause]:
-    """Validates requests and limits, and caches valid ones. `claims` holds the names in spec.resourceClaims."""
+    """Validates requests and limits, and caches successes. `claims` holds the names in spec.resourceClaims."""
     if not resources:
         return []
     key = _valid_cache.key_of(claims, resources)
@@ -146,7 +146,7 @@ def _check_requirements(
 
 
 def _claims(used: list[Object] | tuple[()], path: str, claims: tuple[str, ...]) -> list[Cause]:
-    """Validates a container's claims. It uses a whole ResourceClaim or some of its requests, each at most once."""
+    """Validates a container's claims. Each names a whole ResourceClaim or one of its requests; none may overlap."""
     causes: list[Cause] = []
     seen: set[str] = set()
     known = f": {', '.join(sorted(claims))}" if claims else " which is empty"

@@ -1,4 +1,4 @@
-"""Validates the security contexts of pods and containers, and the annotations that they replaced.
+"""Validates the security contexts of pods and containers, and the deprecated seccomp and AppArmor annotations.
 
 Upstream: pkg/apis/core/validation, pkg/api/pod/warnings.go.
 """

@@ -78,7 +78,7 @@ def default_pod_spec(spec: Object) -> None:
         if spec.get(field) in (None, ""):
             spec[field] = value
     spec.setdefault("securityContext", {})
-    if spec.get("serviceAccountName"):  # serviceAccount is its old name
+    if spec.get("serviceAccountName"):  # serviceAccount is the old name of this field
         spec["serviceAccount"] = spec["serviceAccountName"]
     elif spec.get("serviceAccount"):
         spec["serviceAccountName"] = spec["serviceAccount"]
@@ -115,7 +115,7 @@ _valid_cache: ResultCache[bool] = ResultCache()
 
 
 def validate_pod_spec(spec: Object, path: str) -> list[Cause]:
-    """Validates a PodSpec. Caches valid ones, because the pods of a workload differ only in their node."""
+    """Validates a PodSpec. Caches valid specs, because the pods of a workload differ only in their node."""
     node = spec.get("nodeName")
     key = None if node and check_dns1123_subdomain(node) else _valid_cache.key_of("", {**spec, "nodeName": ""})
     if _valid_cache.find(key):
@@ -315,7 +315,7 @@ def is_spec_new(obj: Object, old: Object | None) -> bool:
 
 
 def warnings_for_name(obj: Object, old: Object | None, used_in: str) -> list[str]:
-    """Warns about a new object whose name is not a DNS label. `used_in` describes the name's use, such as in hostnames."""
+    """Warns about a new object whose name is not a DNS label. `used_in` says where the name is used, for the message."""
     name = obj["metadata"].get("name", "")
     if old is not None or ("." not in name and len(name) <= MAX_LABEL):  # the name is already a valid DNS subdomain
         return []

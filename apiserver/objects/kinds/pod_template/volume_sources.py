@@ -1,6 +1,6 @@
 """Validates the volume sources of pods and PersistentVolumes.
 
-A volume has exactly one source, which is a field of it: `emptyDir`, `configMap`, `nfs` …
+A volume sets exactly one source field, such as `emptyDir`, `configMap` or `nfs`.
 
 Upstream: pkg/apis/core/validation.
 """
@@ -52,7 +52,7 @@ PERSISTENT_SOURCES = (
 )  # fmt: skip
 
 _MESSAGE_NAMES = {"cephfs": "cephFS", "downwardAPI": "downwarAPI"}
-"""The names that the error for a second source uses instead of the field name."""
+"""The spellings that Kubernetes uses instead of the field name in the error for a second volume source."""
 
 
 def validate_volume_source(holder: Object, path: str, names: tuple[str, ...] = POD_SOURCES) -> list[Cause]:
@@ -311,7 +311,7 @@ _SECRETS = ("cinder", "storageos")
 
 
 def _secret(source: Object, path: str, is_persistent: bool) -> list[Cause]:
-    """Validates a secretRef. That of a PersistentVolume needs a namespace; a pod's volume uses the pod's namespace."""
+    """Validates a secretRef. A PersistentVolume must name the namespace; a pod's volume uses the pod's namespace."""
     secret, fields = source.get("secretRef"), ("name", "namespace") if is_persistent else ("name",)
     if secret is None:
         return []

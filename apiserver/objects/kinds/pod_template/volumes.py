@@ -60,7 +60,7 @@ def default_volume_source(source: Object) -> None:
     for kind, fields in _SOURCE_DEFAULTS.items():
         if kind in source:
             for field, value in fields.items():
-                if kind == "azureDisk":  # only here, an empty string differs from a missing field
+                if kind == "azureDisk":  # only azureDisk distinguishes an empty string from a missing field
                     source[kind].setdefault(field, value)
                 else:
                     set_missing(source[kind], field, value)

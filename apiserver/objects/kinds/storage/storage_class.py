@@ -35,7 +35,7 @@ def _validate(storage_class: Object) -> list[Cause]:
             for value_index, value in enumerate(expression.get("values") or ()):
                 causes += unique(value, f"{where}.values[{value_index}]", values)
             causes += label_name(key, f"{where}.key") + unique(key, f"{where}.key", keys)
-        # Kubernetes also compares each term with as many empty ones as there are terms.
+        # Kubernetes compares each term with the earlier terms, and also with len(terms) empty terms.
         same = [_topology(other) for other in terms[:index]] + [{}] * len(terms)
         where = f"allowedTopologies[{index}].matchLabelExpressions"
         causes += [duplicate(where, "")] * same.count(_topology(term))
@@ -48,7 +48,7 @@ def _topology(term: Object) -> dict[str, set[str]]:
 
 
 def validate_parameters(given: Object) -> list[Cause]:
-    """Validates the parameters for the provisioner. A VolumeAttributesClass has them, too."""
+    """Validates the `parameters` of a StorageClass or VolumeAttributesClass."""
     path = "parameters"
     causes = [too_long(path, _MAX_PARAMETERS)] if len(given) > _MAX_PARAMETERS else []
     if "" in given:

@@ -11,7 +11,7 @@ evaluator   syntax tree → Python functions
 estimator   estimates the worst-case cost of an expression; call_costs has the rule for each function
 functions/  the functions that expressions can call
 
-docs/decisions/0025-own-cel-evaluator.md explains why this is not a library.
+docs/decisions/0025-own-cel-evaluator.md explains why we do not use an existing CEL library.
 
 Upstream: cel-go, and apiserver/pkg/cel.
 """

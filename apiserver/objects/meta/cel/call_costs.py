@@ -54,7 +54,7 @@ class Operand(NamedTuple):
 
 
 class CallCost(NamedTuple):
-    """The cost of a call without that of its operands, and the size of its result if the function determines it."""
+    """The cost of a call, excluding its operands, and the size of its result if the function determines that size."""
 
     cost: int
     size: Size | None = None
@@ -84,7 +84,7 @@ def _not_equal(overload: Overload, left: Operand, right: Operand) -> CallCost:
 
 
 def _equal(overload: Overload, left: Operand, right: Operand) -> CallCost:
-    """Estimates `==`. Unlike `!=`, it knows the types of Kubernetes' libraries."""
+    """Estimates `==`. Unlike `!=`, it has special costs for the types of Kubernetes' libraries."""
     name = left.node.type.name
     if name != right.node.type.name or not name.startswith(("net.", "kubernetes.")):
         return _not_equal(overload, left, right)

@@ -48,7 +48,7 @@ _CHECK_FIRST_ARGUMENT = frozenset(
     ("_+_", "_-_", "_*_", "_/_", "_%_", "_<_", "_<=_", "_>_", "_>=_", "-_", "size", "matches", "sort")
 )
 _CHECK_OWN_ARGUMENTS = frozenset(("!_", "contains", "startsWith", "endsWith", "find", "findAll"))
-"""Functions whose "no such overload" does not show the types of the arguments."""
+"""Functions whose "no such overload" error does not show the types of the arguments."""
 
 
 def build_call(node: nodes.Call, operands: list[Step]) -> Step:
@@ -195,7 +195,7 @@ def find_item(values: Any, key: Any) -> Optional:
         raise EvaluationError(f"unsupported index value {show(key)} in list")
     if not 0 <= key < len(values):
         return NONE
-    if kind is not int and type(values) is not list:  # the list of a custom resource
+    if kind is not int and type(values) is not list:  # a list in a custom resource
         raise EvaluationError(f"unsupported index: {show(key)}")
     item = values[int(key)]
     if type(item) is Invalid:
@@ -207,7 +207,7 @@ def find_item(values: Any, key: Any) -> Optional:
 
 
 def _comparison(is_negated: bool) -> Callable[[Step, Step], Step]:
-    """Returns the builder of `==` or `!=`. Values that cannot be compared are an error for `==`, and differ for `!=`."""
+    """Returns the builder of `==` or `!=`. For incomparable values, `==` raises an error and `!=` is true."""
     compare = is_equal if is_negated else equal
 
     def build(left: Step, right: Step) -> Step:

@@ -173,7 +173,7 @@ class Checker:
     # ---- lists, maps and objects ----
 
     def _element(self, node: Expr, is_optional: bool) -> CelType:
-        """Checks an item, key or value of a literal. Returns its type, without the optional of `?item`."""
+        """Checks an item, key or value of a literal, and returns its type. For `?item`, the optional is unwrapped."""
         found = self._check(node)
         if is_optional and found.name == OPTIONAL:
             return found.parameters[0]

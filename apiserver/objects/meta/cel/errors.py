@@ -59,7 +59,7 @@ class EvaluationError(ValueError):
 
 
 class CostError(Exception):
-    """An expression has exceeded its cost limit. No operator ignores it."""
+    """An expression has exceeded its cost limit. `||` and `&&` never absorb this error."""
 
     def __init__(self) -> None:
         super().__init__("operation cancelled: actual cost limit exceeded")

@@ -56,9 +56,9 @@ def estimate_cost(node: Expr, sizes: Sizes = lambda path: None) -> int:
 
 
 def find_size(root: CelType, path: list[str]) -> int | None:
-    """Returns the maximum size of the value at a path, whose first step stands for `root`, whatever that step is.
+    """Returns the maximum size of the value at a path. The first step of the path always stands for `root`.
 
-    So the items of a list that an expression has computed, whose path is ["@items"], are as large as the root. Keys of maps,
+    The items of a computed list have the path ["@items"], so they count as being as large as the root. Map keys,
     numbers and objects have the size 0. Upstream: sizeEstimator.EstimateSize.
     """
     found: CelType | None = root
@@ -147,7 +147,7 @@ class _Estimator:
         return found
 
     def _find_size(self, node: Expr, found: _Estimate) -> Size | None:
-        """Returns the size of a value. The time of the first call matters, because the path may change later."""
+        """Returns the size of a value, and caches it. Call order matters, because the path may be overwritten later."""
         if found.size is None and found.path.length and (size := self._sizes(found.path.steps)) is not None:
             found.size = Size(0, size)
         return found.size or (ONE if _is_scalar(node.type) else found.fallback)

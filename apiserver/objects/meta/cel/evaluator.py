@@ -362,7 +362,7 @@ def _find(run: Evaluation, values: Any, key: Any) -> Optional:
 
 
 def _qualify(run: Evaluation, values: Any, key: Any) -> Any:
-    """Returns a field or item. That of an optional is an optional."""
+    """Returns a field or item. If `values` is an optional, so is the result."""
     if type(values) is Optional:
         return _find(run, values, key)
     run.left -= 1
@@ -393,7 +393,7 @@ def _iterations(source: Step, slots: list[int]) -> _Iterations:
             raise EvaluationError(why)
         variables = run.slots
         for entry in entries:
-            run.work_left -= 1  # an iteration can be free
+            run.work_left -= 1  # bounds loops whose iterations cost nothing
             if run.left < 0 or run.work_left < 0:
                 raise CostError
             variables[first], variables[last] = entry
@@ -404,7 +404,7 @@ def _iterations(source: Step, slots: list[int]) -> _Iterations:
 
 def _quantifier(iterations: _Iterations, condition: Step, *, decisive: bool) -> Step:
     """Compiles the macro `exists` (`decisive` is True) or `all` (False)."""
-    loop_cost = 3 if decisive else 2  # of cel-go's loop condition
+    loop_cost = 3 if decisive else 2  # the cost of cel-go's loop condition
 
     def quantify(run: Evaluation) -> bool:
         entries = iterations(run)
@@ -422,7 +422,7 @@ def _quantifier(iterations: _Iterations, condition: Step, *, decisive: bool) -> 
 
 
 def _given(value: Any, is_optional: bool, key: Any = None) -> tuple[Any, ...]:
-    """Returns a tuple with the value, or an empty tuple for an optional without a value. `key` is that of an entry."""
+    """Returns `(value,)`, or `()` for an empty optional. `key` names the map entry or field in errors."""
     if not is_optional:
         return (value,)
     if type(value) is not Optional:

@@ -72,7 +72,7 @@ def _check_call(node: nodes.Call) -> Iterator[Problem]:
     elif node.name in ("duration", "timestamp", "matches") and isinstance(first, nodes.Literal):
         try:
             if node.name == "matches":
-                compile_pattern(first.value)  # of `matches(text, pattern)`, cel-go compiles the text
+                compile_pattern(first.value)  # for `matches(text, pattern)`, cel-go compiles `text`, not `pattern`
             else:
                 Builder(()).build(node)  # evaluates the constant
         except (PatternError, EvaluationError):

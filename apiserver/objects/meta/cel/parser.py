@@ -245,7 +245,7 @@ class _Parser:
             following = self._lookahead
             can_start = following.kind in ("string", "number", "name") or following.text in _STARTS
             self._fail_at_token(_EXPECTED_STARTS, can_start)
-        return self._named(self._take())  # a name from the root
+        return self._named(self._take())  # a leading dot: the name is resolved in the root scope
 
     def _named(self, token: Token) -> Expr:
         if token.text in KEYWORDS:

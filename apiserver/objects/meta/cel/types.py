@@ -103,7 +103,7 @@ TIMESTAMP = CelType("google.protobuf.Timestamp")
 DURATION = CelType("google.protobuf.Duration")
 TYPE = CelType("type")
 ANY = CelType("google.protobuf.Any")
-"""Like dyn, but a different type. Only the attributes of devices have it."""
+"""Like dyn, but a distinct type. Only device attributes in DRA selectors have this type."""
 LIST = "list"
 MAP = "map"
 OPTIONAL = "optional_type"

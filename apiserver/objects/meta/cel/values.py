@@ -75,7 +75,7 @@ NONE = Optional(None)
 class LazyObject(dict[str, Any]):
     """An object or a map whose values are converted from the JSON object `raw` when they are first read.
 
-    Names without an escape sequence (`__`) are the same in both.
+    Names without an escape sequence (`__`) are the same in CEL and in `raw`.
     """
 
     __slots__ = ("raw",)
@@ -146,7 +146,7 @@ class Evaluation:
         slots: The variables of macros.
         left: The remaining cost budget, counted as Kubernetes counts it. Calls and loops check it.
         work_left: The remaining budget for work that Kubernetes does not count, such as comparing nested lists.
-        patterns: The first regular expressions that were used.
+        patterns: The regular expressions used so far, up to a limit.
     """
 
     __slots__ = ("data", "left", "patterns", "slots", "work_left")
@@ -165,7 +165,7 @@ class Evaluation:
             raise CostError
 
     def work(self, amount: float) -> None:
-        """Charges work, in units of cost. Raises CostError if its budget is exceeded."""
+        """Charges work that Kubernetes does not count, in units of cost. Raises CostError if `work_left` runs out."""
         self.work_left -= amount
         if self.work_left < 0:
             raise CostError
@@ -220,7 +220,11 @@ def is_equal(left: Any, right: Any, run: Evaluation) -> bool:
 
 
 def contains(values: list[Any], wanted: Any, run: Evaluation) -> bool:
-    """Searches a list. In that of a custom resource, the items decide equality, and an error counts if none is equal."""
+    """Returns whether a list contains a value.
+
+    For a list in a custom resource, each item's own equality applies, and a comparison error is raised only if no item
+    is equal.
+    """
     run.work(len(values))
     if type(wanted) is str and wanted in values:
         return True
@@ -230,7 +234,7 @@ def contains(values: list[Any], wanted: Any, run: Evaluation) -> bool:
 
 
 def has_key(values: dict[Any, Any], key: Any) -> bool:
-    """Whether a map has a key. Unlike in Python, 1 is not true."""
+    """Whether a map has a key. Unlike in Python, `1` and `true` are different keys."""
     if type(key) is str:
         return key in values
     return type(key) in KEY_TYPES and key in values and (next(iter(values)).__class__ is bool) == (type(key) is bool)

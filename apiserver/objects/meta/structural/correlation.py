@@ -20,7 +20,7 @@ def same(left: Any, right: Any) -> bool:
     if left != right:
         return False
     if not isinstance(left, dict | list):
-        return type(left) is type(right) or abs(left) > MAX_INT64  # beyond that, all numbers are floats in Go
+        return type(left) is type(right) or abs(left) > MAX_INT64  # Go decodes larger integers as floats
     if orjson.dumps(left, option=orjson.OPT_SORT_KEYS) == orjson.dumps(right, option=orjson.OPT_SORT_KEYS):
         return True
     return all(same(left[key], right[key]) for key in (left if isinstance(left, dict) else range(len(left))))
@@ -45,7 +45,7 @@ def old_items(items: list[Any], old: Any, schema: Schema) -> list[Any]:
 
 
 def is_unchanged(value: Any, old: Any, schema: Schema) -> bool:
-    """Returns whether errors in a value are ratcheted.
+    """Returns whether a value is unchanged, so that its errors are ratcheted (ignored).
 
     As in CachedDeepEqual, the order of a list of type `map` does not count, and an object with a field that is not in
     the schema always counts as changed.

@@ -45,7 +45,7 @@ def _default_elements(values: Any, keys: Iterable[str | int], schema: Schema) ->
 
 
 def drop_nulls(value: Any, schema: Schema) -> None:
-    """Removes fields, in place, that are null although they are neither nullable nor have a default."""
+    """Removes, in place, the null fields that are not nullable and have no default."""
     if b"null" in orjson.dumps(value):  # much faster than a walk through the object
         _drop_nulls(value, schema)
 

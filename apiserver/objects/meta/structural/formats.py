@@ -62,7 +62,10 @@ def _is_date(text: str) -> bool:
 
 
 def _is_date_time(text: str) -> bool:
-    """Requires a time zone. Like IsDateTime, it allows any character before the fraction and anything after a second T."""
+    """Validates a date-time, which must have a time zone.
+
+    Like upstream's IsDateTime, it allows any character before the fraction, and anything after a second T.
+    """
     date, _, rest = text.lower().partition("t")
     return _is_date(date) and _is_time_of_day(rest.partition("t")[0])
 
@@ -80,7 +83,7 @@ def parse_schema_duration(text: str) -> int:
     if not units or not all(_is_int64(number) for number, _ in terms):
         raise ValueError(f"unable to parse {text} as duration")
     total = sum(int(number.lstrip("0") or 0) * units.get(unit, 0) for number, unit in terms)
-    return (total + 2**63) % 2**64 - 2**63  # it overflows in Go
+    return (total + 2**63) % 2**64 - 2**63  # wraps around like Go's int64
 
 
 def _is_int64(digits: str) -> bool:
@@ -101,7 +104,7 @@ def _hostname_class(char: str) -> str:
 
 
 def _is_hostname(text: str) -> bool:
-    """Follows IsHostname: a name without dots may have a dash only as its second character."""
+    """Validates a host name. As in IsHostname, a name without dots may have a dash only as its second character."""
     encoded = text.encode()
     if len(encoded) > _MAX_HOSTNAME_BYTES or any(len(label) > _MAX_LABEL_BYTES for label in encoded.split(b".")):
         return False
@@ -169,7 +172,7 @@ FORMATS: dict[str, Callable[[str], bool]] = {
     "ssn": _matches(r"\d{3}[- ]\d{2}[- ]\d{4}"),
     "hexcolor": _matches(f"#?({_HEX}{{3}}){{1,2}}"),
     "rgbcolor": _matches(rf"rgb\({_COLOR_CHANNEL},{_COLOR_CHANNEL},{_COLOR_CHANNEL}\)"),
-    "byte": lambda text: len(text) % 4 == 0 and _has_base64_alphabet(text),  # not the empty string
+    "byte": lambda text: len(text) % 4 == 0 and _has_base64_alphabet(text),  # rejects ""
     "password": lambda text: True,
     "date": _is_date,
     "duration": _parses(parse_schema_duration),

@@ -1,6 +1,6 @@
 """Kubernetes' JSONPath dialect, for printer columns, and simple field paths.
 
-Python's JSONPath libraries (python-jsonpath, jsonpath-ng) follow the standard, which rejects much that is in published
+Python's JSONPath libraries (python-jsonpath, jsonpath-ng) follow the standard, which rejects syntax found in published
 CRDs, such as escaped dots (.metadata.labels.app\\.kubernetes\\.io/name) and `[]`, the first item.
 
 .spec.replicas   .spec.*   .status.conditions[?(@.type=="Ready")].status
@@ -40,7 +40,7 @@ class PathError(ValueError):
 
 
 class _NoValueError(Exception):
-    """The path does not match the value's structure, such as an index without a list. It then yields no results."""
+    """The path does not match the value's structure, such as an index into a non-list. The path then has no results."""
 
 
 def compile_path(text: str) -> Callable[[Any], list[Any]]:

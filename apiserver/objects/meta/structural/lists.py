@@ -56,5 +56,5 @@ def _duplicates(items: list[Any], compared: list[Any], path: str) -> Causes:
 
 
 def _identity(value: Any) -> Hashable:
-    """Returns what validateListSet compares: 1 differs from 1.0, except inside an object or a list."""
+    """Returns a comparison key. As in validateListSet, 1 differs from 1.0, except inside an object or a list."""
     return encode(reencode(value)) if isinstance(value, dict | list) else (type(value), value)

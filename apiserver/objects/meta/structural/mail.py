@@ -18,7 +18,7 @@ MAX_COMMENT_DEPTH = 8
 
 @cache
 def _address_pattern() -> re.Pattern[str]:
-    """Compiles the grammar of RFC 5322. Its only groups are the IP addresses that stand for domains."""
+    """Compiles the grammar of RFC 5322. The only capture groups are domain literals: IP addresses in brackets."""
     comment = "(?!)"
     for _ in range(MAX_COMMENT_DEPTH):
         comment = rf"\((?:[^()\\]|\\.|{comment})*+\)"

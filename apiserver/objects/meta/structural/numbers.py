@@ -24,7 +24,7 @@ def to_int64(value: float) -> int:
 
 
 def is_whole(value: float) -> bool:
-    """Returns whether a float64 counts as an integer. Like IsFloat64AJSONInteger, it tolerates only a small excess."""
+    """Returns whether a float64 counts as an integer. As in IsFloat64AJSONInteger, a tiny fraction is tolerated."""
     if not abs(value) <= _MAX_EXACT:
         return False
     whole = int(value)

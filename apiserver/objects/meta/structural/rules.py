@@ -73,13 +73,14 @@ def find_unsupported(schema: Object) -> str:
 
 def check_structural(schema: Object, path: str) -> list[Cause]:
     """Returns the reasons why a schema is not structural, in kube-apiserver's order."""
-    # As in validateStructuralCompleteness, only the operators of the root must be complete.
+    # As in validateStructuralCompleteness, only the root's allOf, anyOf, oneOf and not are checked for unspecified
+    # fields.
     causes = (*_invariants(schema, _ROOT, path), *_check_operators_specified(schema, schema, path, path))
     return sorted(causes, key=lambda cause: f"{cause.field}: {cause.message}")
 
 
 def walk(schema: Object) -> Iterator[Object]:
-    """Yields an openAPIV3Schema and the schemas of its fields, items and operators, at any depth."""
+    """Yields an openAPIV3Schema and the schemas of its fields, items, allOf, anyOf, oneOf and not, at any depth."""
     stack: list[Any] = [schema]
     while stack:
         node = stack.pop()

@@ -36,8 +36,8 @@ class Schema:
         holds_embedded: Whether the schema has an embedded resource at any depth. None until it is computed.
         holds_unique: Whether it has a list of type `set` or `map` at any depth.
         holds_defaults: Whether a field or an item has a default, at any depth.
-        defaulted: The properties that have a default, or hold one.
-        screen: The predicate of `screening`. None until it is built.
+        defaulted: The properties that have a default, or contain a default at any depth.
+        screen: The fast validity check from screening.py. None until it is built.
     """
 
     __slots__ = (
@@ -50,7 +50,7 @@ class Schema:
     )  # fmt: skip
 
     def __init__(self, source: Object, *, is_for_defaults: bool = False) -> None:
-        """Reads a schema. The validator of defaults (ToKubeOpenAPI) keeps unknown formats and ignores int-or-string."""
+        """Reads a schema. `is_for_defaults` keeps unknown formats and ignores int-or-string, like ToKubeOpenAPI."""
         get = source.get
         parse = partial(Schema, is_for_defaults=is_for_defaults)
         self.source = source

@@ -1,6 +1,6 @@
 """Compiles a schema to a predicate that recognizes valid values quickly.
 
-Almost all values are valid, and need none of the paths, messages and match counts of `values`. The predicate may reject a valid
+Almost all values are valid, and need none of the paths, messages and match counts of values.py. The predicate may reject a valid
 value, which is then validated in full, but it never accepts an invalid one. It knows only the common keywords.
 
 Upstream: none.

@@ -63,7 +63,7 @@ def _options(schema: Schema) -> dict[str, Any]:
 
 
 def _type(schema: Schema, name: str, object_meta: Type, preserve: bool) -> Type:
-    """Builds the type of a value. Unlike in pruning, x-kubernetes-preserve-unknown-fields holds at any depth below it."""
+    """Builds the type of a value. Unlike in pruning, x-kubernetes-preserve-unknown-fields is inherited at any depth."""
     preserve = preserve or schema.preserve
     if schema.type == "string" and schema.format not in ("", "byte"):  # upstream: convertPrimitive
         return _PRIMITIVES[ANY_SCALAR]

@@ -41,7 +41,7 @@ _NEVER_RATCHETED = ("apiVersion", "kind")
 
 
 def find_causes(value: Any, schema: Schema, prefix: str = "") -> list[Cause]:
-    """Returns all validation errors of a value. Their fields begin with `prefix`; the paths in their messages do not."""
+    """Returns all validation errors of a value. `prefix` is prepended to each error's field path, but not in messages."""
     return [] if _passes_screen(value, schema) else _with_prefix(_attempt(value, schema, "").causes, prefix)
 
 
@@ -65,7 +65,7 @@ def _is_valid(schema: Schema, value: Any) -> bool:
 
 
 def _with_prefix(causes: list[Cause], prefix: str) -> list[Cause]:
-    """Completes the fields of errors, and drops duplicates. Errors of logical operators have no field of their own."""
+    """Prepends `prefix` to each error's field path, and drops duplicates. Errors of logical operators have no path."""
     return [
         cause._replace(field=child(prefix, cause.field.removeprefix(".")) if cause.field else prefix or NIL_PATH)
         for cause in dict.fromkeys(causes)
@@ -138,7 +138,7 @@ def _check_other_type(value: Any, kind: str, schema: Schema, path: str, causes: 
 
 
 def _is_in_enum(value: Any, enum: list[Any]) -> bool:
-    """Looks a value up like basicCommonValidator, which never finds null."""
+    """Returns whether a value is in an enum. As in upstream's basicCommonValidator, null never is."""
     if isinstance(value, str):
         return value in enum
     return value is not None and any(same(_converted(value, type(each)), each) for each in enum)

@@ -23,7 +23,7 @@ class CelAuthorizer:
 
     Attributes:
         authorize: The callback that checks a permission.
-        attributes: Its arguments: verb, path or group, resource, subresource, namespace, name, and `account`, the
+        attributes: The callback's arguments: verb, path or group, resource, subresource, namespace, name, and `account`, the
             (namespace, name) of a service account to check instead of the requesting user.
     """
 

@@ -114,5 +114,5 @@ def scalar_traversal(value: Any, *_: Any) -> int:
 
 
 def parsing(text: str, *_: Any) -> float:
-    """Returns the work of parsing a string, such as a time."""
+    """Returns the work (see `Evaluation.work`) of parsing a string, such as a timestamp."""
     return 20 + len(text)

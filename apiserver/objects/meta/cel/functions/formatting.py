@@ -39,7 +39,7 @@ _SCALARS: dict[type, Callable[[Any], str]] = {
 
 
 def show(value: Any) -> str:
-    """Formats a value for an error message. A value that is no scalar is shown as its type."""
+    """Formats a value for an error message. For a non-scalar value, only the type is shown."""
     return _SCALARS.get(value.__class__, type_name)(value)
 
 

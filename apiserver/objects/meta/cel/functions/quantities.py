@@ -36,7 +36,7 @@ class Quantity:
     """A quantity, `value` * 10 ** `scale`. The representation decides whether it counts as an integer: 1000m does not.
 
     Attributes:
-        is_big: Whether Kubernetes holds it as a big decimal, as it does for 1.5Gi. That is never an integer.
+        is_big: Whether Kubernetes holds it as a big decimal, such as 1.5Gi. It then never counts as an integer.
         is_sum: Whether `add` or `sub` returned it. Kubernetes fails to compare such a value as the right side of `==`.
     """
 
@@ -89,7 +89,7 @@ def _as_integer(quantity: Quantity) -> int:
 
 
 def _as_float(quantity: Quantity) -> float:
-    """Multiplies two doubles, with their rounding errors. Upstream: Quantity.AsApproximateFloat64."""
+    """Converts a quantity to a double, with the same rounding errors as upstream's Quantity.AsApproximateFloat64."""
     try:
         return float(quantity.value) * float(f"1e{quantity.scale}")
     except OverflowError:

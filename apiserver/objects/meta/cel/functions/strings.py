@@ -22,7 +22,7 @@ from apiserver.objects.meta.cel.values import CHARACTER, Evaluation
 from apiserver.objects.meta.structural.patterns import PatternError, compile_pattern
 
 REMAINDER_WORK = CHARACTER / 30
-"""The work for each character after a match of `findAll`, because the search for the next match may read the remaining input."""
+"""The work (see `Evaluation.work`) per character after a match of `findAll`, which the next search may read."""
 
 CACHED_PATTERNS = 32
 """The number of different patterns that one evaluation can use without being charged for compiling them."""

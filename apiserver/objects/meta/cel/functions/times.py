@@ -17,7 +17,7 @@ from apiserver.objects.meta.cel.values import Duration, Evaluation, Timestamp
 from apiserver.objects.meta.times import UNITS_NS
 
 ZONE_WORK = 2_000
-"""The work of loading a time zone that is not cached, which reads files."""
+"""The work (see `Evaluation.work`) of loading an uncached time zone from disk."""
 CACHED_ZONES = 64
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)

@@ -88,12 +88,13 @@ def _check(schema: Schema, location: _Location, costs: _Costs, skipped: Containe
     if not schema.rules or location.path in skipped:
         return
     path = child(location.path, "x-kubernetes-validations")
-    if location.typed is None or not has_type(location.typed):
+    typed = location.typed
+    if typed is None or not has_type(typed):
         yield internal(path, _NO_TYPE)
         return
     if location.cardinality is None:
-        location = location._replace(cardinality=MAX_REQUEST_BYTES // (min_json_bytes(location.typed) + 1))
-    for index, rule in enumerate(rules_of(schema, location.typed, is_whole=location.is_whole)):
+        location = location._replace(cardinality=MAX_REQUEST_BYTES // (min_json_bytes(typed) + 1))
+    for index, rule in enumerate(rules_of(schema, typed, is_whole=location.is_whole)):
         yield from _check_rule(schema.rules[index], rule, location._replace(path=at(path, index)), costs)
 
 

@@ -16,7 +16,8 @@ For example, two equivalent pods request 1 CPU each. The nodes a and b have 4 fr
     second pod   catch_up   b: 181                         groups {(): {187: a, 181: b}}
                             a is chosen; only b, which has changed, was scored again
 
-Upstream has no counterpart: pkg/scheduler/schedule_one.go filters and scores the nodes anew for each pod.
+Upstream: pkg/scheduler/schedule_one.go, which filters and scores the nodes, and opportunistic batching (KEP-5598),
+which reuses the results for pods with the same signature.
 """
 
 from __future__ import annotations

@@ -52,8 +52,8 @@ class Snapshots:
     async def restore(self, snapshot: Snapshot) -> None:
         """Restores a snapshot on all members, starts stopped members, and reverts all faults.
 
-        Watches of embedded clients fail with CompactedError. Other clients lose their connection, and would resume
-        their watches at a future revision, so open new watches.
+        Watches of embedded clients fail with CompactedError. Other clients lose their connection. They must open new
+        watches, because the old ones would resume at a future revision.
 
         Args:
             snapshot: An earlier snapshot of this cluster.

@@ -41,7 +41,7 @@ _writer: ContextVar[WriteAuthor] = ContextVar("writer", default=_SERVER)
 
 
 def write_as(user: str, user_agent: str, manager: str = "", subresource: str = "") -> None:
-    """Names the author of the further writes of this task, and of tasks that it creates."""
+    """Sets the author of subsequent writes by this task, and by tasks that it creates."""
     _writer.set(_find_writer(user, user_agent, manager, subresource))
 
 

@@ -73,9 +73,9 @@ class StoreWatch:
         share_packed = getattr(kv, "share_packed", None)  # only an in-process store has this method
         share = None if share_packed is None else partial(_share, share_packed)
         self.current = Packer(PLAIN_BYTES, share)
-        """The packer that receives every version of an object, and compresses it when it is old."""
+        """Receives every version of an object, and compresses it when it is old."""
         self.replaced = Packer(0, share)
-        """The packer that receives replaced versions, and compresses them immediately."""
+        """Receives replaced versions, and compresses them immediately."""
         self._receivers: dict[bytes, Receiver] = {}
         self._opened = asyncio.Event()
         self._task: asyncio.Task[None] | None = None

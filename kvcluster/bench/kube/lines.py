@@ -1,7 +1,7 @@
 """Parses the JSON lines of a Kubernetes watch into batches, once for all informers.
 
-Only events of objects that this run wrote are counted: their stamp (the write time, in an annotation) is not older than
-the run. A deletion carries the stamp of the last write, so it is recognized but has no latency. Deleting a pod first
+Only events of objects that this run wrote are counted: their write timestamp (in an annotation) is not older than
+the run. A deletion carries the timestamp of the last write, so it is recognized but has no latency. Deleting a pod first
 sets its deletionTimestamp; that extra event is not counted.
 """
 

@@ -1,9 +1,10 @@
-"""The Kubernetes objects that a load test writes: bench-0 … bench-N, with a stamp (write time, number) in an annotation.
+"""Builds the Kubernetes objects that a load test writes: bench-0 … bench-N.
 
-    write number n      object n % objects      round n // objects: 0 create, 1 update, 2 update, 3 delete, then again
+An annotation holds the timestamp and sequence number of the write. Write n goes to object n % objects. Each object is
+created, updated twice and deleted, and then the cycle restarts.
 
-An update is a merge patch of the stamp, which works for every kind. A deletion cannot carry a stamp: it is checked like all
-events, but has no latency.
+An update is a merge patch of the annotation, which works for every kind. A deletion cannot carry a timestamp: it is
+checked like all events, but has no latency.
 """
 
 from __future__ import annotations

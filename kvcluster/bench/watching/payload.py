@@ -86,7 +86,7 @@ def parse_body(body: bytes) -> Batch | None:
 
 
 def batch_of(response: pb.WatchResponse, size_bytes: int) -> Batch:
-    """Returns the events of this run in a response. Skips deletions and values without a stamp."""
+    """Returns the events of this run in a response. Skips deletions and values without a timestamp."""
     revisions, keys, stamps = [], [], []
     for event in response.events:
         stamp = read_stamp(event.kv.value)

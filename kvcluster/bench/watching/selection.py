@@ -1,12 +1,12 @@
-"""Decides which keys each watcher watches and the writer writes, and how many events each watcher must receive.
+"""The key distribution of a watch benchmark: the keys that are written and watched, and the expected event counts.
 
-    watched       watcher number i (from 0)
+    watched       the keys of watcher i (from 0)
     prefix        all keys
-    key           key i, modulo the number of keys
-    overlapping   half of the keys, from key i modulo their number (fewer at the end), so neighbouring ranges overlap
+    key           key i % keys
+    overlapping   half of the keys, starting at key i % keys; the range stops at the last key
 
-The writer writes the keys round-robin: put number n goes to key n modulo their number. So the expected events follow from the
-number of puts and from the list of failed puts.
+Keys are written round-robin: put n goes to key n % keys. So the expected events follow from the number of puts and from
+the list of failed puts.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from kvcluster.client import prefix_end
 
 
 class KeySelection:
-    """The keys of a watch benchmark. `keys` is their number, and `width` the digits after the prefix."""
+    """The keys of a watch benchmark. `keys` is the key count, and `width` is the number of digits after the prefix."""
 
     def __init__(self, prefix: bytes, watched: str, keys: int, width: int = 8) -> None:
         self.prefix = prefix

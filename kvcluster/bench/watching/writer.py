@@ -1,7 +1,7 @@
 """The writer of watch benchmarks: numbers its puts, adds a timestamp to each, and records which of them failed.
 
-    closed loop   `clients` callers, each with one put in flight; the stamp is the time of sending
-    open loop     put i is due at start + i / rate; the stamp is that time, so the latencies show when a server stalls
+    closed loop   `clients` callers, each with one put in flight; the timestamp is the time of sending
+    open loop     put i is due at start + i / rate; that is its timestamp, so latencies show when a server stalls
 
 `write(number, stamp_ns, done)` sends one put and calls done(None) or done(error message) once, possibly immediately. Exactly
 `total` puts are made, because the number of expected events is computed from it.
@@ -31,7 +31,7 @@ STOP_GRACE_S = 1.0
 class StampedWriter:
     def __init__(self, context: WorkerContext, write: Write) -> None:
         self.first_put_ns = self.last_put_ns = 0
-        """The stamp of the first put, and the time of the last response, in the current phase."""
+        """The timestamp of the first put, and the time of the last response, in the current phase."""
         self.puts = 0
         """Number of puts since the run began."""
         self.failed: list[int] = []

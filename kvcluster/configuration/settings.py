@@ -61,7 +61,7 @@ class Setting(NamedTuple):
 
     @property
     def default_argument(self) -> Any:
-        """The default as a parser would return it: a string if the flag has a form."""
+        """The default as a parser would return it: a string if the flag has a custom parser."""
         return self.default if self.flag.form is None else self.flag.form.write(self.default)
 
     def parse(self, given: Any) -> Any:

@@ -3,20 +3,20 @@
 Layout, little endian (version 1):
 
     header   magic "kvms" | version u16 | reserved u16 | crc32 of the body u32 | length of the body u64
-    body     revision i64 | compacted revision i64 | number of base pairs u64 | number of batches u64
-             base pairs: the live pairs at the compacted revision that were last changed BELOW it, in key order
+    body     revision i64 | compacted revision i64 | number of base records u64 | number of batches u64
+             base:       the live key-value pairs at the compacted revision that were last changed before it, sorted
              batches:    for each revision from the compacted one (or 2) to the current one: count u32, records
     record   key length u32 | value length u32 | create, mod, version, lease i64 | key | value
 
-The base pairs serve reads at the compacted revision; the batches replay every later revision and form the history. Versions that
-a compaction has made invisible are not written even if they are not freed yet, so all members write the same bytes.
+The base records serve reads at the compacted revision; the batches replay every later revision and form the history. Versions
+that a compaction has made invisible are not written even if they are not freed yet, so all members write the same bytes.
 
 `SnapshotEncoder` and `SnapshotDecoder` work in steps, with the bytes in chunks. The encoder writes the state of the revision at
 which it began. Versions never change, so the store only has to keep them meanwhile: it delays its physical compaction. Keys that
 are added, deleted or put again do not disturb the encoder, which visits all keys in order and reads at the old revision.
 `encode_snapshot` produces the same bytes in one call.
 
-The decoder checks everything: the length first, then that each record is plausible, the checksum last. Any corruption and unknown
+The decoder validates the length, then each record, and finally the checksum. Any corruption and unknown
 versions raise CorruptSnapshotError. Its results may be used only after the last step.
 """
 
@@ -177,7 +177,7 @@ class SnapshotEncoder:
         return len(data)
 
     def _base_pairs(self) -> Iterator[KeyValue | None]:
-        """Yields the base pairs in key order, and None for a key that has no base pair."""
+        """Yields the base records in key order, and None for a key that has none."""
         index, compacted_revision = self._index, self._compacted_revision
         key = b""
         while keys := index.keys_from(key, STRIDE):

@@ -1,4 +1,7 @@
-"""`python -m kvcluster.torture`: prints a line per round and a summary, and exits with 1 on a violation."""
+"""The command line of the chaos test: `python -m kvcluster.torture`.
+
+It prints a line per round and a summary, and exits with 1 on a violation.
+"""
 
 from __future__ import annotations
 

@@ -1,9 +1,9 @@
-"""A stored object in several lazily computed forms: stored bytes, response bytes and decoded.
+"""An object in the watch cache, with its lazily computed encoded and decoded representations.
 
     value     the stored bytes: JSON without a resourceVersion
     encoded   the bytes with the resourceVersion, as clients get them
     obj       the decoded object; read-only
-    shared    the decoded object without managedFields, for all informers in this process; soon replaces `obj`
+    shared    the decoded object without managedFields, shared by all informers in this process
 
 The resourceVersion is the revision of the key. It is inserted into the stored bytes, so no read or watch encodes an
 object. Only `value` is always kept, because an in-process store has these bytes anyway; the other forms are dropped to
@@ -65,7 +65,7 @@ in memory anyway.
 MAX_RECENT, MAX_RECENT_BYTES = 5_000, 2 * 1024 * 1024
 """The same limits for objects that informers share.
 
-The newest stay decoded with their managedFields, because the scheduler and the kubelet soon write a new pod again.
+The newest objects keep `obj` too, because the scheduler and the kubelet update a pod soon after its creation.
 """
 MAX_ENCODED, MAX_ENCODED_BYTES = 5_000, 8 * 1024 * 1024
 """The same limits for objects whose `encoded` bytes are cached. Recomputing them takes a microsecond."""

@@ -1,7 +1,7 @@
 """The `watch-latency` workload: the time from a put to its event, with one key and one watcher per stream.
 
-It sends one put at a time, or put_rate puts per second. Uses the writer and readers of `watch`. The latency counts from
-sending the put; in etcd's `benchmark watch-latency` it counts from the put's response.
+It sends one put at a time, or put_rate puts per second. It uses the writer and readers of `watch`. Latency is
+measured from when the put is sent; etcd's `benchmark watch-latency` measures it from the put's response.
 
 Upstream: etcd's tools/benchmark/cmd/watch_latency.go.
 """

@@ -1,6 +1,6 @@
 """Snapshot save: writes the whole state as a bbolt file with etcd's buckets, which etcd's tools can read.
 
-    key            revision (main _ sub, "t" after a tombstone's) → mvccpb.KeyValue
+    key            main revision, "_", sub-revision, and "t" for a tombstone → mvccpb.KeyValue
     lease          id → leasepb.Lease          alarm    AlarmMember → nothing
     auth, authUsers, authRoles                 members, members_removed, cluster
     meta           applied index, voters, compacted revision

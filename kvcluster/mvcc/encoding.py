@@ -5,7 +5,8 @@ by all watchers, ranges and responses. Creating a protobuf object for each would
 
     KeyValue  1 key  2 create_revision  3 mod_revision  4 version  5 value  6 lease        (mvccpb, kv.proto)
     Event     1 type (DELETE = 1; PUT = 0 is not written)  2 kv  3 prev_kv
-    spliced   WatchResponse.events = field 11, RangeResponse: kvs = 2, more = 3, count = 4
+
+The encoded bytes are embedded in a WatchResponse (11 events) or a RangeResponse (2 kvs, 3 more, 4 count).
 
 As in every proto3 encoder, fields are in the order of their numbers, a zero or empty field is not written, and a negative int64
 takes ten bytes.

@@ -21,7 +21,7 @@ class PendingRead(NamedTuple):
     """A batch of reads that waits for its heartbeat round. `index` is the read index for `context` of `requester`."""
 
     round: int
-    index: int  # type: ignore[assignment]  # Raft's term; shadows tuple.index
+    index: int  # type: ignore[assignment]  # the log index; shadows tuple.index
     requester: int
     context: bytes
 

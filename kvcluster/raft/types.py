@@ -46,7 +46,7 @@ class Entry(NamedTuple):
     """One log entry. A new leader appends one with empty `data`, to commit earlier entries."""
 
     term: int
-    index: int  # type: ignore[assignment]  # Raft's term; shadows tuple.index
+    index: int  # type: ignore[assignment]  # the log index; shadows tuple.index
     type: int
     data: bytes
 
@@ -132,7 +132,7 @@ class ReadState(NamedTuple):
     Reads of batch `context` are linearizable once everything up to `index` is applied.
     """
 
-    index: int  # type: ignore[assignment]  # Raft's term; shadows tuple.index
+    index: int  # type: ignore[assignment]  # the log index; shadows tuple.index
     context: bytes
 
 

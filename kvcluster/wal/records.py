@@ -31,7 +31,7 @@ _ENTRIES = Struct("<BQI")
 class LogPosition(NamedTuple):
     """A position in the Raft log. Index 0 is the start of the log."""
 
-    index: int  # type: ignore[assignment]  # Raft's term; shadows tuple.index
+    index: int  # type: ignore[assignment]  # the log index; shadows tuple.index
     term: int
 
 

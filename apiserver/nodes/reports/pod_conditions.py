@@ -47,7 +47,7 @@ def format_os_error(error: OSError) -> str:
 
 
 class Readiness(NamedTuple):
-    """The Ready condition. `status` is "True" or "False"; `reason` and `message` are empty for "True"."""
+    """The status ("True" or "False"), reason and message of a pod condition, such as Ready."""
 
     status: str
     reason: str = ""

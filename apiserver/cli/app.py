@@ -77,7 +77,7 @@ def up(
     """Start a whole cluster and keep it running until Ctrl-C, or in the background until `apiserver down`."""
     if detach:
         for flag, needs_stdin in (
-            ("--end-with-stdin", options.ends_with_stdin),
+            ("--exit-with-stdin", options.exits_with_stdin),
             ("--apply -", Path("-") in options.manifests),
         ):
             if needs_stdin:

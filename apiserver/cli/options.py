@@ -124,11 +124,11 @@ class UpOptions(NamedTuple):
     ready_file: Annotated[Path | None, Flag("File to write that JSON to. It exists while the cluster is usable.")] = (
         None
     )
-    ends_with_stdin: Annotated[
+    exits_with_stdin: Annotated[
         bool,
         Flag(
             "Exit when standard input is closed, as happens when the parent process exits.",
-            name="end-with-stdin",
+            name="exit-with-stdin",
         ),
     ] = False
     server: ApiServerConfig = ApiServerConfig()

@@ -258,8 +258,8 @@ def run_up(options: UpOptions, log_level: str) -> int:
     except ValueError as error:
         return fail(f"--time: {error}", 2)
 
-    if STDIN in options.manifests and options.ends_with_stdin:
-        return fail("--apply - cannot be used with --end-with-stdin, because both need standard input", 2)
+    if STDIN in options.manifests and options.exits_with_stdin:
+        return fail("--apply - cannot be used with --exit-with-stdin, because both need standard input", 2)
     try:
         objects = load_manifests(options.manifests)
     except ManifestError as error:
@@ -280,7 +280,7 @@ def run_up(options: UpOptions, log_level: str) -> int:
             keep_private(kubeconfig)  # must precede any pod; the file is only written after the nodes have started
             await _bring_up(_build(options, runtime, kubeconfig.parent, clock), options, kubeconfig, objects, name_lock)
 
-    if options.ends_with_stdin:
+    if options.exits_with_stdin:
         exit_with_stdin()
     expected_errors = (*KNOWN_ERRORS, ManifestError, ProcessFailed, PluginError, ValueError)
     return run_command(

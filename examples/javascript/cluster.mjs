@@ -5,7 +5,7 @@ import { createInterface } from 'node:readline';
 
 /** flags: for `apiserver up`, such as '--nodes', '2'. The cluster stops with this process, even if it is killed. */
 export async function startCluster(...flags) {
-  const command = ['up', '--json', '--test-api', '--end-with-stdin', ...flags];
+  const command = ['up', '--json', '--test-api', '--exit-with-stdin', ...flags];
   const server = spawn('apiserver', command, { stdio: ['pipe', 'pipe', 'inherit'] });
   const { value: line } = await createInterface({ input: server.stdout })[Symbol.asyncIterator]().next();
   if (line === undefined) throw new Error('apiserver did not start; its error message is above');

@@ -103,7 +103,7 @@ async def test_a_reset_restores_the_objects_that_up_has_applied(tmp_path: Path):
 
 
 async def test_the_cluster_exits_when_its_standard_input_is_closed(tmp_path: Path):
-    async with up(tmp_path, "--nodes", "0", "--end-with-stdin") as (process, found):
+    async with up(tmp_path, "--nodes", "0", "--exit-with-stdin") as (process, found):
         assert process.stdin is not None
         assert has_files(found)
         process.stdin.close()

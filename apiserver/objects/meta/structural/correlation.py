@@ -11,7 +11,7 @@ from typing import Any
 
 import orjson
 
-from apiserver.objects.meta.structural.numbers import MAX_INT64
+from apiserver.objects.meta.structural.numbers import MAX_INT64, MIN_INT64
 from apiserver.objects.meta.structural.schema import MAP, Schema
 
 
@@ -20,7 +20,7 @@ def same(left: Any, right: Any) -> bool:
     if left != right:
         return False
     if not isinstance(left, dict | list):
-        return type(left) is type(right) or abs(left) > MAX_INT64  # Go decodes larger integers as floats
+        return type(left) is type(right) or not MIN_INT64 <= left <= MAX_INT64  # Go decodes larger integers as floats
     if orjson.dumps(left, option=orjson.OPT_SORT_KEYS) == orjson.dumps(right, option=orjson.OPT_SORT_KEYS):
         return True
     return all(same(left[key], right[key]) for key in (left if isinstance(left, dict) else range(len(left))))

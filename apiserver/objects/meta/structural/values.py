@@ -67,7 +67,7 @@ def _is_valid(schema: Schema, value: Any) -> bool:
 def _with_prefix(causes: list[Cause], prefix: str) -> list[Cause]:
     """Prepends `prefix` to each error's field path, and drops duplicates. Errors of logical operators have no path."""
     return [
-        cause._replace(field=child(prefix, cause.field.removeprefix(".")) if cause.field else prefix or NIL_PATH)
+        cause._replace(field=child(prefix, name) if (name := cause.field.removeprefix(".")) else prefix or NIL_PATH)
         for cause in dict.fromkeys(causes)
     ]
 

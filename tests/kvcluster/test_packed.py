@@ -4,7 +4,16 @@ from __future__ import annotations
 
 from random import Random
 
-from kvcluster.encoding.packed import GROUP, GROUP_BYTES, MAX_BYTES, MIN_BYTES, SKIPPED_VALUES, Packed, Packer, _open
+from kvcluster.encoding.packed import (
+    GROUP,
+    GROUP_BYTES,
+    MAX_BYTES,
+    MIN_BYTES,
+    SKIPPED_VALUES,
+    Packed,
+    Packer,
+    _decompress_cached,
+)
 from kvcluster.mvcc import Store
 from kvcluster.mvcc.history import BLOCK
 
@@ -73,9 +82,11 @@ def test_reads_in_the_past_return_compressed_versions():
         assert found.value == values[number] and found.size_bytes == len(values[number])
     store.check_invariants()
     restored = Store.restore(store.snapshot())
-    opened = _open.cache_info().misses
+    opened = _decompress_cached.cache_info().misses
     assert restored.hash() == store.hash()
-    assert _open.cache_info().misses == opened, "the hash decompresses values: it would block the server for long"
+    assert _decompress_cached.cache_info().misses == opened, (
+        "the hash decompresses values: it would block the server for long"
+    )
     store.compact(store.revision)
     store.finish_compaction()
     store.check_invariants()

@@ -200,7 +200,7 @@ def track_create(resource: Resource, obj: Object, options: WriteOptions, now: st
     Objects with a TTL (events) have none, because managedFields would be nearly half of their size.
     """
     obj["metadata"].pop("managedFields", None)
-    if resource.lifetime_s or not _can_track(resource, obj):
+    if resource.lifetime_s or (resource.is_custom and not _can_track(resource, obj)):
         return
     view = resource.from_hub(deep_copy(obj)) if resource.follows_hub else obj
     if resource.has_status:
@@ -215,7 +215,7 @@ def track_update(resource: Resource, obj: Object, old: Object, writer: WriteCont
     metadata = obj["metadata"]
     sent: Any = metadata.get("managedFields")
     entries: list[Object] = []
-    if (sent or old["metadata"].get("managedFields")) and _can_track(resource, obj, old):
+    if (sent or old["metadata"].get("managedFields")) and (not resource.is_custom or _can_track(resource, obj, old)):
         before, after = old, obj
         if resource.follows_hub:
             before, after = resource.from_hub(deep_copy(old)), resource.from_hub(deep_copy(obj))
@@ -232,7 +232,7 @@ def _can_track(resource: Resource, *objects: Object) -> bool:
     If they do not, the write drops all managedFields (upstream: UpdateNoErrors). Only a custom resource can fail to
     fit: it may predate its schema, or have a list of type `set` whose items are objects.
     """
-    return not resource.is_custom or all(fits_shape(resource.shape, each) for each in objects)
+    return all(fits_shape(resource.shape, each) for each in objects)
 
 
 def is_unchanged(obj: Object, old: Object) -> bool:

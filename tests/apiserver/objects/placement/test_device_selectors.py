@@ -56,7 +56,7 @@ def test_a_device_without_the_attribute_is_an_error_not_a_mismatch():
 
 
 def test_a_value_that_is_no_list_is_named():
-    selector = device_selector("device.attributes['gpu.example.com'].driverVersion.exists(x, x == 1)")
+    selector = device_selector("dyn(device.attributes['gpu.example.com'].driverVersion).exists(x, x == 1)")
     with pytest.raises(ValueError, match="^got 'cel.Semver', expected iterable type$"):
         selector.matches("gpu.example.com", GPU)
 
@@ -66,6 +66,10 @@ def test_a_value_that_is_no_list_is_named():
     [
         ("device.driver", "must evaluate to bool or the unknown type, not string"),
         ("device.vendor == 'a'", "compilation failed: ERROR: <input>:1:7: undefined field 'vendor'"),
+        (
+            "device.attributes['gpu.example.com'].models.exists(x, x > 0)",
+            "type 'any' cannot be range of a comprehension",
+        ),
         ("gpu == 1", "undeclared reference to 'gpu'"),
     ],
 )
@@ -80,7 +84,6 @@ def test_a_wrong_selector_is_rejected_when_it_is_compiled(expression, problem):
     [
         ("device.driver == 'gpu.example.com'", 4),
         ("device.attributes['gpu.example.com'].cores > 0", 5),
-        ("device.attributes['gpu.example.com'].models.exists(x, x > 0)", 389),
         ("device.capacity['gpu.example.com'].memory.isGreaterThan(quantity('1Ki'))", 6),
         ("device.attributes['gpu.example.com'].model.matches('[^a]?sym')", 18),
         ("device.attributes['gpu.example.com'].model.split('example').size() >= 2", 19),

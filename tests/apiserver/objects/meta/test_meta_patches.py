@@ -37,7 +37,22 @@ def _merge_by_rfc(target: Any, patch: Any) -> Any:
     return patch
 
 
-@given(JSON, JSON)
+def _has_null_field_in_list(value: Any, *, in_list: bool = False) -> bool:
+    if isinstance(value, dict):
+        return any(
+            (in_list and each is None) or _has_null_field_in_list(each, in_list=in_list) for each in value.values()
+        )
+    return isinstance(value, list) and any(_has_null_field_in_list(each, in_list=True) for each in value)
+
+
+def test_merge_patch_drops_null_fields_in_lists_unless_they_replace_an_object():
+    """Here kube-apiserver deviates from the RFC."""
+    patch = {"a": [{"b": None}]}
+    assert merge_patch({}, patch) == merge_patch({"a": [1]}, patch) == {"a": [{}]}
+    assert merge_patch({"a": {}}, patch) == patch
+
+
+@given(JSON, JSON.filter(lambda patch: not _has_null_field_in_list(patch)))
 def test_merge_patch_follows_the_rfc(target: Any, patch: Any):
     before = copy.deepcopy(target)
     assert merge_patch(target, patch) == _merge_by_rfc(target, patch)

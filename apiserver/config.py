@@ -6,11 +6,12 @@ Upstream: cmd/kube-apiserver/app/options.
 
 from typing import Annotated, Literal, NamedTuple
 
+from apiserver.features import DEFAULT_VERSION, RELEASES, FeatureSet, KubernetesVersion, find_features
 from kvcluster.configuration.settings import DURATION, LIST, Flag, Form, repr_non_defaults
 from kvcluster.errors import ConfigError
 
-KUBERNETES_VERSION = "1.37.1"
-"""The Kubernetes version whose API and behaviour are served. It is set only here; a test checks the documentation."""
+KUBERNETES_VERSION = RELEASES[DEFAULT_VERSION]
+"""The Kubernetes release that is served by default. A test checks that the documentation names it."""
 KUBERNETES_MINOR = int(KUBERNETES_VERSION.split(".")[1])
 
 AuthorizationMode = Literal["AlwaysAllow", "AlwaysDeny", "Node", "RBAC"]
@@ -213,6 +214,9 @@ class ApiServerConfig(NamedTuple):
     host: Annotated[str, Flag("Address that the API server listens on.")] = "127.0.0.1"
     port: int = 0
     """The TCP port; 0 selects a free one. The flags of `up` and `serve` have other defaults."""
+    version: Annotated[
+        KubernetesVersion, Flag("Kubernetes version whose API and behaviour are served.", name="kubernetes-version")
+    ] = DEFAULT_VERSION
     compaction_interval_s: Annotated[
         float,
         Flag(
@@ -269,3 +273,8 @@ class ApiServerConfig(NamedTuple):
 
     def __repr__(self) -> str:
         return repr_non_defaults(self)
+
+    @property
+    def features(self) -> FeatureSet:
+        """The features of the version. Raises ConfigError if the version is not served."""
+        return find_features(self.version)

@@ -29,6 +29,7 @@ from apiserver.cluster.waiting import wait_nodes
 from apiserver.config import AccessConfig, ApiServerConfig, AuthorizationMode, Cloud, Runtime
 from apiserver.controllers import Controller
 from apiserver.diagnosis.history import History
+from apiserver.features import KubernetesVersion
 from apiserver.nodes.simulated import Devices, DeviceSource, Fleet, NodeSpec, dry_run_devices
 from apiserver.protocols.kubelet_socket import KubeletSocket
 from apiserver.scheduler import Scheduler, SchedulerConfig, check_config
@@ -95,6 +96,7 @@ class AsyncLocalCluster:
         self,
         *,
         nodes: int = 1,
+        version: KubernetesVersion | None = None,
         time: Time = "real",
         seed: int | None = None,
         devices: Devices = (),
@@ -120,6 +122,8 @@ class AsyncLocalCluster:
 
         Args:
             nodes: The number of nodes, which are named node-0, node-1, and so on.
+            version: The Kubernetes version to serve, from "1.34" to "1.37", which is the default. A shorthand for
+                `server`.
             time: The clock mode. "real" follows the wall clock, "manual" moves only with `advance`, and "auto" skips
                 waiting times. `AsyncLocalCluster` accepts only "real" or the `VirtualClock` of its event loop.
             seed: A random seed that gives the same UIDs, names, addresses and placements in every run. None means
@@ -166,7 +170,7 @@ class AsyncLocalCluster:
             modes = cast(tuple[AuthorizationMode, ...], split_list(authorization))  # the API server validates them
             access = access._replace(authorization_modes=modes)
         self._access = protect(access, runtime)
-        self._server_config = server
+        self._server_config = server if version is None else server._replace(version=version)
         self._nodes = nodes
         if devices and runtime != "simulated":
             raise ValueError(
@@ -198,7 +202,7 @@ class AsyncLocalCluster:
         self._server: ApiServer | None = None
         self._virtual_clock = find_clock(time)
         self._clock: TimerClock = self._virtual_clock or LoopClock()
-        self.components = Components(self._clock, self._component_failed)
+        self.components = Components(self._clock, self._server_config.features, self._component_failed)
         self._seed = seed
         self._fleet: Fleet | None = None
         self._real_nodes: RealNodes | None = None

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextvars import copy_context
 from threading import Lock
 from typing import TypeVar
 
@@ -22,10 +23,13 @@ class TransientThreadPool:
         self._calls = 0
 
     async def run(self, function: Callable[[], T]) -> T:
-        """Returns the function's result. A cancelled call leaves the queue, or keeps its thread until the function returns."""
+        """Calls the function with the caller's context variables, and returns its result.
+
+        A cancelled call leaves the queue, or keeps its thread until the function returns.
+        """
         with self._lock:
             self._executor = self._executor or ThreadPoolExecutor(self._max_threads, self._name)
-            call = self._executor.submit(function)
+            call = self._executor.submit(copy_context().run, function)
             self._calls += 1
         call.add_done_callback(self._finish)
         return await asyncio.wrap_future(call)

@@ -19,6 +19,7 @@ from urllib.parse import urlsplit
 
 from apiserver.config import ApiServerConfig
 from apiserver.errors import service_unavailable
+from apiserver.features import using_features
 from apiserver.objects.kinds import METRICS, Catalog, catalog
 from apiserver.objects.meta import format_time
 from apiserver.server.admission import IGNORED_OBJECTS, NODE_RESTRICTION, PLUGINS, without
@@ -81,7 +82,9 @@ class ApiServer:
         self._kv = kv
         self._catalog = kinds
         check_access(config.access, config.host)
-        self.registry = Registry(kinds, kv, clock or SystemClock(), seed=config.seed, lifetime_s=config.event_ttl_s)
+        self.registry = Registry(
+            kinds, kv, clock or SystemClock(), seed=config.seed, lifetime_s=config.event_ttl_s, features=config.features
+        )
         """The registry, which reads and writes the server's objects without HTTP."""
         ranges = ServiceRanges(config.service_networks, config.node_ports)
         self._services = ServiceAllocator(self.registry, kv, ranges)
@@ -151,6 +154,10 @@ class ApiServer:
 
         Raises OSError if the port is in use, and StatusError or a store error if the store cannot be used.
         """
+        with using_features(self.registry.features):
+            await self._start()
+
+    async def _start(self) -> None:
         config = self._config
         self._loop = asyncio.get_running_loop()
         listening = _bind(config.host, config.port)

@@ -19,6 +19,7 @@ from time import perf_counter
 from typing import Protocol
 
 from apiserver.errors import no_such_resource, too_large
+from apiserver.features import CURRENT_FEATURES
 from apiserver.objects.kinds import Catalog, Resource
 from apiserver.objects.meta import MAX_BODY_BYTES
 from apiserver.server.auth import AuthChain
@@ -111,7 +112,11 @@ class Pipeline:
     async def handle(self, request: Request) -> Response:
         intercept = self.interceptor
         serve = self._handle if self.auditor is None else self._audit
-        response = await (serve(request) if intercept is None else intercept(request, serve))
+        token = CURRENT_FEATURES.set(self._registry.features)  # an in-process client calls this in its own task
+        try:
+            response = await (serve(request) if intercept is None else intercept(request, serve))
+        finally:
+            CURRENT_FEATURES.reset(token)
         return indented(response) if wants_pretty(request) else response
 
     def find(self, request: Request, max_bytes: int) -> Response | None:

@@ -35,6 +35,7 @@ from apiserver.errors import (
     not_found,
     too_large,
 )
+from apiserver.features import FeatureSet, find_features
 from apiserver.objects.kinds import Catalog, Resource, Validator
 from apiserver.objects.meta import (
     LARGE_BYTES,
@@ -126,7 +127,9 @@ class Registry(ServedResources):
         *,
         seed: int | None = None,
         lifetime_s: int = 0,
+        features: FeatureSet = find_features(),
     ) -> None:
+        self.features = features
         self._identities = Identities(seed)
         self._chain = Chain(())
         self._allocators: Mapping[str, Allocator] = {}

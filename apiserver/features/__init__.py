@@ -1,0 +1,33 @@
+"""Kubernetes versions and feature gates: the only place that knows how the served versions differ in behaviour.
+
+Code asks for a feature by name, never for a version number:
+
+    if is_enabled("HPAScaleToZero"):
+        ...
+
+gates.py has the feature gates of Kubernetes. changes.py names the changes that had no gate.
+"""
+
+from apiserver.features.feature_set import (
+    CURRENT_FEATURES,
+    DEFAULT_VERSION,
+    RELEASES,
+    FeatureSet,
+    KubernetesVersion,
+    current_features,
+    find_features,
+    is_enabled,
+    using_features,
+)
+
+__all__ = [
+    "CURRENT_FEATURES",
+    "DEFAULT_VERSION",
+    "RELEASES",
+    "FeatureSet",
+    "KubernetesVersion",
+    "current_features",
+    "find_features",
+    "is_enabled",
+    "using_features",
+]

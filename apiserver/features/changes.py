@@ -1,0 +1,7 @@
+"""The changes between the served versions that clients can see, and that had no feature gate.
+
+The names are ours. `is_enabled` accepts them like the names of gates, but --feature-gates does not.
+"""
+
+CHANGES: dict[str, int] = {}
+"""Maps each change to the first minor version that has it."""

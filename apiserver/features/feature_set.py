@@ -1,0 +1,77 @@
+"""`FeatureSet`: the Kubernetes version of a cluster, and the features that are enabled in it.
+
+Clusters of different versions can share a process, so the feature set is a context variable. The API server sets it for
+each request, and a cluster for the tasks of its components. A cache whose results depend on a feature must have
+`current_features()` in its key.
+
+Upstream: component-base/featuregate.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from contextvars import ContextVar
+from functools import cache
+from typing import Literal
+
+from apiserver.features.changes import CHANGES
+from apiserver.features.gates import GATES
+from kvcluster.errors import ConfigError
+
+KubernetesVersion = Literal["1.34", "1.35", "1.36", "1.37"]
+"""A Kubernetes version that a cluster can serve."""
+DEFAULT_VERSION: KubernetesVersion = "1.37"
+RELEASES: Mapping[str, str] = {"1.34": "1.34.3", "1.35": "1.35.0", "1.36": "1.36.2", "1.37": "1.37.1"}
+"""Maps each version to the patch release that /version reports."""
+
+
+class FeatureSet:
+    """The features of a cluster. `find_features` returns one instance for equal settings, so it can be a cache key.
+
+    Attributes:
+        version: The version, such as "1.34".
+        minor: The minor version, such as 34.
+        release: The patch release, such as "1.34.3".
+        enabled: Whether each feature gate and each ungated change is enabled.
+    """
+
+    __slots__ = ("enabled", "minor", "release", "version")
+
+    def __init__(self, version: str, overrides: Mapping[str, bool]) -> None:
+        self.version = version
+        self.minor = int(version.partition(".")[2])
+        self.release = RELEASES[version]
+        self.enabled = {**{name: self.minor >= since for name, since in (GATES | CHANGES).items()}, **overrides}
+
+
+def find_features(version: str = DEFAULT_VERSION, gates: Mapping[str, bool] = {}) -> FeatureSet:
+    """Returns the features of a version, with the values of --feature-gates. Raises ConfigError."""
+    if version not in RELEASES:
+        raise ConfigError(f"Kubernetes version {version!r} is not served; choose one of {', '.join(RELEASES)}")
+    return _build_features(version, frozenset(gates.items()))
+
+
+@cache
+def _build_features(version: str, gates: frozenset[tuple[str, bool]]) -> FeatureSet:
+    return FeatureSet(version, dict(gates))
+
+
+CURRENT_FEATURES = ContextVar("features", default=find_features())  # noqa: B039 - a FeatureSet is never modified
+current_features = CURRENT_FEATURES.get
+"""Returns the features of the cluster that the current task works for."""
+
+
+def is_enabled(feature: str) -> bool:
+    """Returns whether a feature gate, or a change in changes.py, is enabled in the current cluster."""
+    return CURRENT_FEATURES.get().enabled[feature]
+
+
+@contextmanager
+def using_features(features: FeatureSet) -> Iterator[None]:
+    """Makes the features current inside the block, and for the tasks that it creates."""
+    token = CURRENT_FEATURES.set(features)
+    try:
+        yield
+    finally:
+        CURRENT_FEATURES.reset(token)

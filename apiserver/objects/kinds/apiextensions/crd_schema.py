@@ -18,7 +18,6 @@ from apiserver.objects.meta.structural import (
     describe,
     find_causes,
     find_unsupported,
-    has_rules,
     prune,
     walk,
 )
@@ -43,7 +42,7 @@ def validate_schema(schema: Object, path: str, *, has_status: bool = False) -> l
     keyword_causes, invalid_paths = check_keywords(schema, path)
     if unsupported := find_unsupported(schema):
         return causes + keyword_causes or [invalid(path, "", unsupported)]
-    if blocking := check_structural(schema, path) or _validate_defaults(schema, path):
+    if blocking := check_structural(schema, path) or [*_validate_defaults(schema, path, (), is_root=True)]:
         return causes + blocking + keyword_causes
     return causes + keyword_causes + _validate_rules(schema, path, invalid_paths)
 
@@ -63,7 +62,7 @@ def _validate_root_with_status(schema: Object, path: str) -> list[Cause]:
 def _validate_rules(source: Object, path: str, invalid_paths: set[str]) -> list[Cause]:
     """Checks the CEL rules, except those of schemas that contain an invalid keyword."""
     schema = Schema(source)
-    if not has_rules(schema):
+    if not schema.holds_rules:
         return []
     from apiserver.objects.kinds.custom.rule_checks import check_expressions  # noqa: PLC0415 - CEL is slow to load
 
@@ -84,30 +83,23 @@ def canonicalize_defaults(source: Object) -> None:
             canonicalize_defaults(inner)
 
 
-def _validate_defaults(source: Object, path: str) -> list[Cause]:
-    if not any("default" in node for node in walk(source)):
-        return []
-    schema = Schema({**source, "x-kubernetes-embedded-resource": True}, is_for_defaults=True)
-    return [*_validate_defaults_below(schema, path, ())]
-
-
-def _validate_defaults_below(schema: Schema, path: str, keys: tuple[str | None, ...]) -> Causes:
+def _validate_defaults(source: Object, path: str, keys: tuple[str | None, ...], *, is_root: bool = False) -> Causes:
     """Validates the defaults in a schema. Like upstream's ValidateDefaults, it skips those under additionalProperties.
 
     For a schema inside apiVersion, kind or metadata, `keys` is the field path from the resource to that schema, with
     None for a list item. Elsewhere `keys` is empty.
     """
-    keys = () if schema.embedded else keys
-    if schema.has_default:
+    is_resource = is_root or bool(source.get("x-kubernetes-embedded-resource"))
+    keys = () if is_resource else keys
+    if source.get("default") is not None:
+        schema = Schema({**source, "x-kubernetes-embedded-resource": True} if is_root else source, is_for_defaults=True)
         where = child(path, "default")
         yield from _validate_metadata_default(schema, where, keys) if keys else _validate_default(schema, where)
-    if schema.items is not None:
-        yield from _validate_defaults_below(schema.items, child(path, "items"), (*keys, None) if keys else ())
-    for name, inner in schema.properties.items():
-        is_metadata = keys or (schema.embedded and name in WHOLE_OBJECT)
-        yield from _validate_defaults_below(
-            inner, at(child(path, "properties"), name), (*keys, name) if is_metadata else ()
-        )
+    if isinstance(source.get("items"), dict):
+        yield from _validate_defaults(source["items"], child(path, "items"), (*keys, None) if keys else ())
+    for name, inner in (source.get("properties") or {}).items():
+        is_metadata = keys or (is_resource and name in WHOLE_OBJECT)
+        yield from _validate_defaults(inner, at(child(path, "properties"), name), (*keys, name) if is_metadata else ())
 
 
 def _validate_default(schema: Schema, path: str) -> Causes:
@@ -137,7 +129,7 @@ def _validate_metadata_default(schema: Schema, path: str, keys: tuple[str | None
 def _validate_value(value: Any, schema: Schema, path: str) -> list[Cause]:
     """Validates a default against the schema and then the CEL rules. Nested defaults are not applied first."""
     causes = find_causes(value, schema, path)
-    if causes or not has_rules(schema):
+    if causes or not schema.holds_rules:
         return causes
     from apiserver.objects.kinds.custom.expressions import compile_rules  # noqa: PLC0415 - CEL is slow to load
 

@@ -44,7 +44,7 @@ from apiserver.objects.meta.cel import (
 from apiserver.objects.meta.cel.functions.strings import trim
 from apiserver.objects.meta.cel.values import Invalid
 from apiserver.objects.meta.codec import go_quote
-from apiserver.objects.meta.structural import Schema, has_rules, is_unchanged, old_items
+from apiserver.objects.meta.structural import Schema, is_unchanged, old_items
 
 _ROOT = "<nil>"
 """The path of the whole resource in errors."""
@@ -227,10 +227,10 @@ def compile_rules(schema: Schema, *, is_whole: bool = True, typed: Schema | None
     nested = {
         name: compile_rules(inner, is_whole=False, typed=visible[name])
         for name, inner in schema.properties.items()
-        if has_rules(inner) and name in visible and has_type(visible[name])
+        if inner.holds_rules and name in visible and has_type(visible[name])
     }
     for name, inner in (("{}", schema.additional), ("[]", schema.items)):
-        if inner is not None and has_rules(inner):
+        if inner is not None and inner.holds_rules:
             nested[name] = compile_rules(inner, is_whole=False)
     return Expressions(schema, typed, nested, is_whole=is_whole)
 

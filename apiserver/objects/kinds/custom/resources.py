@@ -50,7 +50,6 @@ from apiserver.objects.meta.structural import (
     find_causes,
     find_causes_of_change,
     find_duplicates,
-    has_rules,
     pattern_size,
     same,
     set_defaults,
@@ -225,7 +224,7 @@ class VersionRules:
     @cached_property
     def expressions(self) -> Any:
         """The compiled CEL rules, or None. The compiler is imported lazily, because most CRDs have no rules."""
-        if not has_rules(self.schema):
+        if not self.schema.holds_rules:
             return None
         from apiserver.objects.kinds.custom.expressions import compile_rules  # noqa: PLC0415 - CEL is slow to load
 

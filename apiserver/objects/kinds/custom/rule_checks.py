@@ -21,7 +21,7 @@ from apiserver.objects.kinds.custom.cel_types import (
 from apiserver.objects.kinds.custom.validation_rule import ValidationRule, rules_of
 from apiserver.objects.kinds.fields import as_go_struct
 from apiserver.objects.meta import Object, at, child, forbidden, internal, invalid
-from apiserver.objects.meta.structural import Schema, has_rules
+from apiserver.objects.meta.structural import Schema
 
 MAX_COST = 10_000_000
 """The cost limit of one rule, summed over all values in one object to which the rule can apply."""
@@ -111,12 +111,12 @@ def _nested(schema: Schema, location: _Location) -> Iterator[tuple[Schema, _Loca
     def below(where: str, inner: Schema, uncorrelatable: str = location.uncorrelatable) -> _Location:
         return _Location(where, None if is_untyped else inner, is_below_rule, cardinality, uncorrelatable)
 
-    if schema.additional is not None and has_rules(schema.additional):
+    if schema.additional is not None and schema.additional.holds_rules:
         yield schema.additional, below(child(path, "additionalProperties"), schema.additional)
     for name, inner in schema.properties.items():
-        if has_rules(inner):
+        if inner.holds_rules:
             yield inner, below(at(child(path, "properties"), name), inherited.get(name, inner))
-    if schema.items is not None and has_rules(schema.items):
+    if schema.items is not None and schema.items.holds_rules:
         uncorrelatable = location.uncorrelatable or ("" if schema.list_type == "map" else path)
         yield schema.items, below(child(path, "items"), schema.items, uncorrelatable)
 

@@ -64,19 +64,21 @@ class Checker:
         self._structs = structs
         self._types = Inference()
         self._problems: list[Problem] = []
-        self._checked: list[Expr] = []
+        self._unresolved: list[Expr] = []
 
     def run(self, root: Expr) -> list[Problem]:
         """Sets the types of all nodes, and returns the errors. Raises RecursionError if a type is too large."""
         self._check(root)
-        for node in self._checked:
+        for node in self._unresolved:
             node.type = self._types.resolve(node.type, unbound=DYN)
         return self._problems
 
     def _check(self, node: Expr) -> CelType:
-        """Calls the method for the class of the node, such as `_literal`."""
-        node.type = self._types.resolve(getattr(self, f"_{node.__class__.__name__.lower()}")(node))
-        self._checked.append(node)
+        """Sets and returns the type of a node. Its type variables may be bound later."""
+        node.type = getattr(self, node.visitor)(node)
+        if node.type.parameters or node.type.is_variable:
+            node.type = self._types.resolve(node.type)
+            self._unresolved.append(node)
         return node.type
 
     def _fail(self, node: Expr, message: str) -> CelType:
@@ -159,7 +161,7 @@ class Checker:
         return BOOL if all(valid) else ERROR
 
     def _expect_bool(self, node: Expr) -> bool:
-        is_valid = self._types.assign([node.type], [BOOL])
+        is_valid = node.type is BOOL or self._types.assign([node.type], [BOOL])
         if not is_valid:
             self._fail(node, f"expected type 'bool' but found '{describe(node.type)}'")
         return is_valid

@@ -9,7 +9,6 @@ Upstream: cel-go's checker/cost.go.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from apiserver.objects.meta.cel import nodes
@@ -35,7 +34,7 @@ from apiserver.objects.meta.cel.types import (
 Sizes = Callable[[list[str]], int | None]
 """A function that returns the maximum size of the value at a path, or None if it is unknown."""
 
-_SCALARS = (BOOL, INT, UINT, DOUBLE, DURATION, TIMESTAMP)
+_SCALARS = {each.name for each in (BOOL, INT, UINT, DOUBLE, DURATION, TIMESTAMP)}
 _EMPTY = Size(0, 0)
 
 _LOOP_COSTS = {
@@ -104,7 +103,6 @@ class _Elements(NamedTuple):
     value: Size
 
 
-@dataclass(slots=True)
 class _Estimate:
     """What is known about a value.
 
@@ -113,11 +111,19 @@ class _Estimate:
         fallback: The size of a macro's variable if neither its path nor its type gives one.
     """
 
-    cost: int
-    size: Size | None = None
-    path: Path = _NO_PATH
-    elements: _Elements | None = None
-    fallback: Size | None = None
+    def __init__(
+        self,
+        cost: int,
+        size: Size | None = None,
+        path: Path = _NO_PATH,
+        elements: _Elements | None = None,
+        fallback: Size | None = None,
+    ) -> None:
+        self.cost = cost
+        self.size = size
+        self.path = path
+        self.elements = elements
+        self.fallback = fallback
 
 
 def _union(sizes: Iterable[Size]) -> Size:
@@ -132,7 +138,7 @@ def _merge(one: _Elements | None, other: _Elements | None) -> _Elements | None:
 
 
 def _is_scalar(type_: CelType) -> bool:
-    return _is_scalar(type_.parameters[0]) if type_.name == OPTIONAL else type_ in _SCALARS
+    return _is_scalar(type_.parameters[0]) if type_.name == OPTIONAL else type_.name in _SCALARS
 
 
 class _Estimator:
@@ -141,8 +147,7 @@ class _Estimator:
         self._scope: dict[str, _Estimate] = {}
 
     def estimate(self, node: Expr) -> _Estimate:
-        """Calls the method for the class of the node, such as `_literal`."""
-        found: _Estimate = getattr(self, f"_{node.__class__.__name__.lower()}")(node)
+        found: _Estimate = getattr(self, node.visitor)(node)
         found.cost = min(found.cost, UNBOUNDED)
         return found
 
@@ -162,7 +167,9 @@ class _Estimator:
 
     def _name(self, node: nodes.Name) -> _Estimate:
         local = self._scope.get(node.name)
-        return _Estimate(1, path=_NO_PATH.append(node.name)) if local is None else replace(local)
+        if local is None:
+            return _Estimate(1, path=_NO_PATH.append(node.name))
+        return _Estimate(local.cost, local.size, local.path, local.elements, local.fallback)
 
     def _select(self, node: nodes.Select) -> _Estimate:
         if node.type.name == TYPE.name and not node.target.type.parameters and (name := dotted_name(node)):
@@ -191,7 +198,8 @@ class _Estimator:
         calls = [estimate_call(overload, operands) for overload in node.overloads]
         found.cost += max(call.cost for call in calls)
         if sizes := [call.size for call in calls if call.size is not None]:
-            found.size = Size(*(min(bound, UNBOUNDED) for bound in _union(sizes)))
+            low, high = sizes[0] if len(sizes) == 1 else _union(sizes)
+            found.size = Size(min(low, UNBOUNDED), min(high, UNBOUNDED))
         if node.name == "_+_" and sizes:
             found.elements = _merge(parts[0][0].elements, parts[1][0].elements)
         if node.name == "_[_]":

@@ -71,7 +71,7 @@ class Builder:
 
         Raises EvaluationError or PatternError for an invalid constant.
         """
-        step: Step = getattr(self, f"_{type(node).__name__.lower()}")(node)
+        step: Step = getattr(self, node.visitor)(node)
         return step
 
     def _literal(self, node: nodes.Literal) -> Step:

@@ -64,7 +64,7 @@ class Inference:
         fresh: dict[str, CelType] = {}
         if not self.assign(arguments, [self._instantiate(each, fresh) for each in parameters]):
             return None
-        return self.resolve(self._instantiate(result, fresh))
+        return self.resolve(self._instantiate(result, fresh)) if result.parameters or result.is_variable else result
 
     def resolve(self, type_: CelType, unbound: CelType | None = None) -> CelType:
         """Replaces the bound variables in a type, and the others by `unbound` if it is given."""
@@ -116,7 +116,7 @@ class Inference:
     def _bind(self, variable: CelType, type_: CelType) -> bool:
         """Binds a variable to a type, or to the more general type if it is bound. Returns False on a conflict."""
         bound = self._find(variable)
-        if type_ in (variable, bound):
+        if type_.name == variable.name or (bound is not None and type_ == bound):
             return True
         if bound is not None:
             if not self._unify(type_, bound):
@@ -130,6 +130,6 @@ class Inference:
     def _occurs(self, variable: CelType, type_: CelType) -> bool:
         self._step()
         if not type_.is_variable:
-            return any(self._occurs(variable, each) for each in type_.parameters)
+            return bool(type_.parameters) and any(self._occurs(variable, each) for each in type_.parameters)
         bound = self._find(type_)
         return type_ == variable or (bound is not None and self._occurs(variable, bound))

@@ -11,7 +11,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Callable
-from typing import Any, NamedTuple, NoReturn, TypeVar
+from typing import Any, NoReturn, TypeVar
 
 from apiserver.objects.meta.cel import nodes
 from apiserver.objects.meta.cel.errors import CompileError
@@ -29,13 +29,14 @@ MAX_DIGITS = 1000
 """Maximum length of an integer literal. A longer one is out of range, and Python's `int` rejects very long ones."""
 
 _TOKENS = re.compile(
-    r"""(?P<space>[ \t\r\n\f]+|//[^\n]*)
-    |(?P<string>[bB]?(?:[rR](?:\"{3}.*?\"{3}|'{3}.*?'{3}|"[^"\r\n]*"|'[^'\r\n]*')
+    r"""(?:[ \t\r\n\f]+|//[^\n]*)*+  # spaces and comments
+    (?:(?P<string>[bB]?(?:[rR](?:\"{3}.*?\"{3}|'{3}.*?'{3}|"[^"\r\n]*"|'[^'\r\n]*')
                      |\"{3}(?:[^\\]|\\.)*?\"{3}|'{3}(?:[^\\]|\\.)*?'{3}|"(?:[^"\\\r\n]|\\.)*"|'(?:[^'\\\r\n]|\\.)*'))
     |(?P<number>0x[0-9a-fA-F]+[uU]?|\d+\.\d+(?:[eE][+-]?\d+)?|\d+[eE][+-]?\d+|\.\d+(?:[eE][+-]?\d+)?|\d+[uU]?)
     |(?P<name>[_a-zA-Z]\w*)
     |(?P<quoted>`[\w.\-/ ]+`)
-    |(?P<symbol>&&|\|\||[=!<>]=|[-+*/%!<>?:.,()\[\]{}])""",
+    |(?P<symbol>&&|\|\||[=!<>]=|[-+*/%!<>?:.,()\[\]{}])
+    |(?P<end>\Z)|(?P<invalid>.))""",
     re.VERBOSE | re.DOTALL | re.ASCII,
 )
 _ESCAPE = re.compile(r"\\(?:[xX]([0-9a-fA-F]{2})|u([0-9a-fA-F]{4})|U([0-9a-fA-F]{8})|([0-3][0-7]{2})|(.))", re.DOTALL)
@@ -64,10 +65,15 @@ _FOLDS: dict[tuple[str, int], tuple[str, int, str]] = {
 }  # fmt: skip
 
 
-class Token(NamedTuple):
-    kind: str
-    text: str
-    at: int
+class Token:
+    """A token. The text includes any quotes, so it suffices to recognize a symbol or keyword."""
+
+    __slots__ = ("at", "kind", "text")
+
+    def __init__(self, kind: str, text: str, at: int) -> None:
+        self.kind = kind
+        self.text = text
+        self.at = at
 
 
 BIND = "cel.bind"
@@ -85,15 +91,15 @@ def parse(source: str, *, binds: bool = False) -> Expr:
 
 
 def _scan(source: str) -> list[Token]:
-    tokens, at = [], 0
-    while at < len(source):
-        found = _TOKENS.match(source, at)
-        if found is None:
-            raise CompileError(f"Syntax error: token recognition error at: '{source[at]}'", source, at)
-        if found.lastgroup != "space":
-            tokens.append(Token(str(found.lastgroup), found.group(), at))
-        at = found.end()
-    return [*tokens, Token("end", "<EOF>", len(source))]
+    """Splits the source into tokens. The last two stand for its end, so that the parser can always look ahead."""
+    tokens = []
+    for found in _TOKENS.finditer(source):
+        kind = found.lastgroup or ""
+        if kind == "invalid":
+            raise CompileError(f"Syntax error: token recognition error at: '{found[kind]}'", source, found.start(kind))
+        if kind != "end":
+            tokens.append(Token(kind, found[kind], found.start(kind)))
+    return tokens + [Token("end", "<EOF>", len(source))] * 2
 
 
 class _Parser:
@@ -102,6 +108,7 @@ class _Parser:
         self._binds = binds
         self._tokens = _scan(source)
         self._next = 0
+        self._token = self._tokens[0]
         self._depth = 0
 
     def parse(self) -> Expr:
@@ -113,30 +120,27 @@ class _Parser:
     # ---- tokens ----
 
     @property
-    def _token(self) -> Token:
-        return self._tokens[self._next]
-
-    @property
     def _lookahead(self) -> Token:
-        return self._tokens[min(self._next + 1, len(self._tokens) - 1)]
+        return self._tokens[self._next + 1]
 
     def _take(self) -> Token:
-        self._next += 1
-        return self._tokens[self._next - 1]
-
-    def _is(self, *symbols: str) -> bool:
         token = self._token
-        return token.text in symbols and token.kind in ("symbol", "name")
+        self._next += 1
+        self._token = self._tokens[self._next]
+        return token
+
+    def _rewind(self, index: int) -> None:
+        self._next, self._token = index, self._tokens[index]
 
     def _accept(self, symbol: str) -> bool:
         """Consumes the next token if it is this symbol. Returns whether it did."""
-        if not self._is(symbol):
+        if self._token.text != symbol:
             return False
-        self._next += 1
+        self._take()
         return True
 
     def _expect(self, symbol: str) -> Token:
-        if not self._is(symbol):
+        if self._token.text != symbol:
             if self._token.kind == "end":
                 raise CompileError(f"Syntax error: missing '{symbol}' at '<EOF>'", self._source, self._token.at)
             self._fail_at_token(f"'{symbol}'", self._lookahead.text == symbol)
@@ -155,7 +159,7 @@ class _Parser:
         if self._depth > MAX_DEPTH:
             raise RecursionError
         found = self._logic(is_or=True)
-        if self._is("?"):
+        if self._token.text == "?":
             at = self._take().at
             yes = self._logic(is_or=True)
             self._expect(":")
@@ -172,7 +176,7 @@ class _Parser:
 
     def _binary(self, level: int) -> Expr:
         left, chained = self._unary(), 0
-        while self._token.kind in ("symbol", "name") and _BINARY.get(self._token.text, 0) >= level:
+        while _BINARY.get(self._token.text, 0) >= level:
             operator = self._take()
             chained += 1
             if chained + self._depth > MAX_DEPTH:
@@ -183,7 +187,7 @@ class _Parser:
         return left
 
     def _unary(self) -> Expr:
-        if not self._is("!", "-") or self._is_negative_number():
+        if self._token.text not in ("!", "-") or self._is_negative_number():
             return self._members(self._primary())
         operator, count = self._take(), 1
         while self._accept(operator.text):
@@ -192,12 +196,12 @@ class _Parser:
         return nodes.Call(operator.at, f"{operator.text}_", None, [operand]) if count % 2 else operand
 
     def _is_negative_number(self) -> bool:
-        return self._is("-") and self._lookahead.kind == "number" and self._lookahead.text[-1] not in "uU"
+        return self._token.text == "-" and self._lookahead.kind == "number" and self._lookahead.text[-1] not in "uU"
 
     def _members(self, found: Expr) -> Expr:
         """Parses the fields, methods and indexes after a value."""
         chained = 0
-        while self._is(".", "["):
+        while self._token.text in (".", "["):
             chained += 1
             if chained + self._depth > MAX_DEPTH:
                 raise RecursionError
@@ -209,14 +213,14 @@ class _Parser:
                 found = nodes.Call(at.at, "_[?_]" if is_optional else "_[_]", None, [found, index])
                 continue
             name = self._field_name()
-            if self._is("(") and not is_optional and not name.startswith("`"):
+            if self._token.text == "(" and not is_optional and not name.startswith("`"):
                 found = self._method(found, name)
             else:
                 found = nodes.Select(at.at, found, name.strip("`"), is_optional)
         return found
 
     def _field_name(self) -> str:
-        if self._token.kind not in ("name", "quoted") or self._is("in", *_CONSTANTS):
+        if self._token.kind not in ("name", "quoted") or self._token.text in ("in", *_CONSTANTS):
             self._fail_at_token("IDENTIFIER", self._lookahead.kind == "name")
         return self._take().text
 
@@ -232,16 +236,16 @@ class _Parser:
             if token.text in _CONSTANTS:
                 return nodes.Literal(token.at, _CONSTANTS[token.text])
             return self._named(token)
-        if token.text == "(" and token.kind == "symbol":
+        if token.text == "(":
             found = self._expression()
             self._expect(")")
             return found
-        if token.text == "[" and token.kind == "symbol":
+        if token.text == "[":
             return nodes.Items(token.at, self._items())
-        if token.text == "{" and token.kind == "symbol":
+        if token.text == "{":
             return nodes.Entries(token.at, self._entries(self._expression))
         if token.text != "." or self._token.kind != "name":
-            self._next -= 1
+            self._rewind(self._next - 1)
             following = self._lookahead
             can_start = following.kind in ("string", "number", "name") or following.text in _STARTS
             self._fail_at_token(_EXPECTED_STARTS, can_start)
@@ -250,36 +254,36 @@ class _Parser:
     def _named(self, token: Token) -> Expr:
         if token.text in KEYWORDS:
             raise CompileError(f"reserved identifier: {token.text}", self._source, token.at)
-        if self._is("("):
+        if self._token.text == "(":
             at = self._token.at
             arguments = self._arguments()
             if token.text == "has" and len(arguments) == 1:
                 return self._has(arguments[0], at)
             return nodes.Call(at, token.text, None, arguments)
         start, name = self._next, token.text
-        while self._is(".") and self._tokens[self._next + 1].kind == "name":
-            self._next += 1
+        while self._token.text == "." and self._lookahead.kind == "name":
+            self._take()
             name += f".{self._take().text}"
-        if self._is("{"):
+        if self._token.text == "{":
             return nodes.Struct(self._take().at, name, self._entries(lambda: self._field_name().strip("`")))
-        self._next = start
+        self._rewind(start)
         return nodes.Name(token.at, token.text)
 
     def _items(self) -> list[tuple[Expr, bool]]:
         """Parses items up to the closing bracket. Returns (item, whether it is optional) for each."""
         found = []
-        if self._is(",") and self._lookahead.text == "]":
+        if self._token.text == "," and self._lookahead.text == "]":
             self._take()
         while not self._accept("]"):
             is_optional = self._accept("?")
             found.append((self._expression(), is_optional))
-            if not self._is("]"):
+            if self._token.text != "]":
                 self._expect(",")
         return found
 
     def _arguments(self) -> list[Expr]:
         self._expect("(")
-        found = [] if self._is(")") else [self._expression()]
+        found = [] if self._token.text == ")" else [self._expression()]
         while self._accept(","):
             found.append(self._expression())
         self._expect(")")
@@ -288,14 +292,14 @@ class _Parser:
     def _entries(self, parse_key: Callable[[], Key]) -> list[tuple[Key, Expr, bool]]:
         """Parses entries up to the closing brace. Returns (key, value, whether it is optional) for each."""
         found = []
-        if self._is(",") and self._lookahead.text == "}":
+        if self._token.text == "," and self._lookahead.text == "}":
             self._take()
         while not self._accept("}"):
             is_optional = self._accept("?")
             key = parse_key()
             self._expect(":")
             found.append((key, self._expression(), is_optional))
-            if not self._is("}"):
+            if self._token.text != "}":
                 self._expect(",")
         return found
 
@@ -364,8 +368,8 @@ class _Parser:
         return Uint(value) if is_unsigned else value
 
     def _string(self, token: Token) -> str | bytes:
-        start = min(at for at in (token.text.find('"'), token.text.find("'")) if at >= 0)
-        prefix, body = token.text[:start].lower(), token.text[start:]
+        body = token.text.lstrip("bBrR")
+        prefix = token.text.removesuffix(body).lower()
         quotes = 3 if body[:3] in ('"""', "'''") and len(body) >= 6 else 1
         body = body[quotes:-quotes].replace("\r\n", "\n").replace("\r", "\n")
         is_bytes = "b" in prefix

@@ -14,17 +14,19 @@ class CelType:
     """A CEL type.
 
     Attributes:
-        name: The name as CEL prints it. A single letter is a type variable, and so is a name such as "_var0".
+        name: The name as CEL prints it.
         parameters: The types of items, or of keys and values.
         size: The maximum number of items or characters of a value, for cost estimates. None if unknown.
+        is_variable: Whether this is a type variable, whose name is a single letter or like "_var0".
     """
 
-    __slots__ = ("name", "parameters", "size")
+    __slots__ = ("is_variable", "name", "parameters", "size")
 
     def __init__(self, name: str, *parameters: CelType, size: int | None = None) -> None:
         self.name = name
         self.parameters = parameters
         self.size = size
+        self.is_variable = len(name) == 1 or name.startswith("_")
 
     def __str__(self) -> str:
         return f"{self.name}({', '.join(map(str, self.parameters))})" if self.parameters else self.name
@@ -34,10 +36,6 @@ class CelType:
 
     def __hash__(self) -> int:
         return hash(self.name)
-
-    @property
-    def is_variable(self) -> bool:
-        return len(self.name) == 1 or self.name[0] == "_"
 
 
 KEYWORDS = frozenset((

@@ -11,6 +11,7 @@ import re
 import unicodedata
 from calendar import monthrange
 from collections.abc import Callable
+from functools import cache
 
 from apiserver.objects.meta.addresses import parse_cidr, parse_ip, without_zeros
 from apiserver.objects.meta.names import check_dns1123_label, check_dns1123_subdomain
@@ -22,8 +23,9 @@ _SPACE = r"[\t\n\f\r ]"  # \s in Go
 
 
 def _matches(pattern: str) -> Callable[[str], bool]:
-    compiled = re.compile(pattern, re.ASCII)
-    return lambda text: compiled.fullmatch(text) is not None
+    """Returns a predicate for a pattern, which is compiled on first use because most formats are rare."""
+    compiled = cache(lambda: re.compile(pattern, re.ASCII))
+    return lambda text: compiled().fullmatch(text) is not None
 
 
 def _parses(parse: Callable[[str], object], substring: str = "") -> Callable[[str], bool]:
@@ -45,7 +47,7 @@ _DATE = re.compile(r"(\d{4})-(0[1-9]|1[0-2])-(\d\d)", re.ASCII)
 _is_time_of_day = _matches(r"([01]\d|2[0-3]):[0-5]\d:[0-5]\d(.\d+)?(z|[+-]\d\d:\d\d)")
 _DURATION_TERM = re.compile(rf"(?<!\d)(\d++){_SPACE}*+([A-Za-zµ]++)", re.ASCII)
 _DURATION_UNITS = {
-    re.compile(names): nanoseconds
+    _matches(names): nanoseconds
     for names, nanoseconds in (
         ("ns|nano.*", 1), ("us|µs|micro.*", 10**3), ("ms|milli.*", 10**6), ("s|sec.*", 10**9), ("m|min.*", 60 * 10**9),
         ("h|hr|hour.*", 3600 * 10**9), ("d|day.*", 24 * 3600 * 10**9), ("w|wk|week.*", 7 * 24 * 3600 * 10**9),
@@ -79,7 +81,7 @@ def parse_schema_duration(text: str) -> int:
     if exact is not None:
         return exact
     terms = _DURATION_TERM.findall(text)
-    units = {unit: ns for _, unit in terms for names, ns in _DURATION_UNITS.items() if names.fullmatch(unit.lower())}
+    units = {unit: ns for _, unit in terms for is_unit, ns in _DURATION_UNITS.items() if is_unit(unit.lower())}
     if not units or not all(_is_int64(number) for number, _ in terms):
         raise ValueError(f"unable to parse {text} as duration")
     total = sum(int(number.lstrip("0") or 0) * units.get(unit, 0) for number, unit in terms)

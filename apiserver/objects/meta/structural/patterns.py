@@ -14,6 +14,8 @@ from typing import Any
 
 MAX_PATTERN = 20_000
 """Maximum length of a pattern, in characters."""
+MAX_CACHED_PATTERNS = 128
+"""The number of compiled patterns that are cached. The least recently used one is evicted."""
 MAX_CACHED_MATCHES, MAX_CACHED_CHARS = 4096, 128
 """The number and length of strings whose results `has_match` caches. The least recently used result is evicted."""
 
@@ -47,10 +49,11 @@ class PatternError(ValueError):
     """An invalid regular expression. The message is Go's."""
 
 
+@lru_cache(MAX_CACHED_PATTERNS)
 def compile_pattern(pattern: str) -> Any:
     """Compiles a google-re2 pattern, which has the methods of re.Pattern, but no groups. Raises PatternError.
 
-    The methods accept str or UTF-8 bytes; bytes are faster. The library caches patterns.
+    The methods accept str or UTF-8 bytes; bytes are faster.
     """
     import re2  # noqa: PLC0415 - only schemas with patterns need it
 

@@ -35,6 +35,7 @@ class Schema:
         allows_additional: Whether additional properties are allowed.
         holds_embedded: Whether the schema has an embedded resource at any depth. None until it is computed.
         holds_unique: Whether it has a list of type `set` or `map` at any depth.
+        holds_rules: Whether it has x-kubernetes-validations at any depth.
         holds_defaults: Whether a field or an item has a default, at any depth.
         defaulted: The properties that have a default, or contain a default at any depth.
         screen: The fast validity check from screening.py. None until it is built.
@@ -43,8 +44,8 @@ class Schema:
     __slots__ = (
         "additional", "all_of", "allows_additional", "any_of", "checked_format", "default", "defaulted", "embedded", "enum",
         "exclusive_maximum", "exclusive_minimum", "format", "has_additional", "has_default", "has_operators",
-        "holds_defaults", "holds_embedded", "holds_unique", "int_or_string", "items", "list_keys", "list_type", "map_type",
-        "matches_format", "max_items", "max_length", "max_properties", "maximum", "min_items", "min_length",
+        "holds_defaults", "holds_embedded", "holds_rules", "holds_unique", "int_or_string", "items", "list_keys", "list_type",
+        "map_type", "matches_format", "max_items", "max_length", "max_properties", "maximum", "min_items", "min_length",
         "min_properties", "minimum", "multiple_of", "not_", "nullable", "one_of", "pattern", "preserve", "properties",
         "regex", "required", "rules", "screen", "source", "type", "types",
     )  # fmt: skip
@@ -112,24 +113,22 @@ class Schema:
         """Records what the nested schemas have, so that walks through a value can skip the other fields."""
         self.holds_unique: bool = self.list_type in (SET, MAP)
         self.holds_defaults: bool = False
+        self.holds_rules: bool = bool(self.rules) or any(each.holds_rules for each in self.all_of)
+        self.defaulted: dict[str, Schema] = {}
         for each in self.children:
+            self.holds_rules |= each.holds_rules
             self.holds_unique |= each.holds_unique
             self.holds_defaults |= each.has_default or each.holds_defaults
-        self.defaulted = {
-            name: each for name, each in self.properties.items() if each.has_default or each.holds_defaults
-        }
+        for name, each in self.properties.items():
+            if each.has_default or each.holds_defaults:
+                self.defaulted[name] = each
 
     @property
     def children(self) -> list[Schema]:
         """The schemas of fields and items."""
         below = list(self.properties.values())
-        below += [each for each in (self.additional, self.items) if each is not None]
+        below += filter(None, (self.additional, self.items))
         return below
-
-
-def has_rules(schema: Schema) -> bool:
-    """Whether the schema has x-kubernetes-validations at any depth."""
-    return bool(schema.rules) or any(map(has_rules, [*schema.children, *schema.all_of]))
 
 
 def pattern_size(schema: Schema) -> int:

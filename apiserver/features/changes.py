@@ -3,5 +3,7 @@
 The names are ours. `is_enabled` accepts them like the names of gates, but --feature-gates does not.
 """
 
-CHANGES: dict[str, int] = {}
+CHANGES: dict[str, int] = {
+    "FeatureGateDependencies": 35,  # an enabled gate whose dependency is disabled is an error
+}
 """Maps each change to the first minor version that has it."""

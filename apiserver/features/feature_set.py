@@ -24,6 +24,8 @@ KubernetesVersion = Literal["1.34", "1.35", "1.36", "1.37"]
 DEFAULT_VERSION: KubernetesVersion = "1.37"
 RELEASES: Mapping[str, str] = {"1.34": "1.34.3", "1.35": "1.35.0", "1.36": "1.36.2", "1.37": "1.37.1"}
 """Maps each version to the patch release that /version reports."""
+_GROUPS = {"AllAlpha": "A", "AllBeta": "B"}
+"""Maps the names that set all gates of a stage to that stage."""
 
 
 class FeatureSet:
@@ -33,16 +35,47 @@ class FeatureSet:
         version: The version, such as "1.34".
         minor: The minor version, such as 34.
         release: The patch release, such as "1.34.3".
+        states: The state of each gate that the version knows; see `Gate.states`.
         enabled: Whether each feature gate and each ungated change is enabled.
     """
 
-    __slots__ = ("enabled", "minor", "release", "version")
+    __slots__ = ("enabled", "minor", "release", "states", "version")
 
     def __init__(self, version: str, overrides: Mapping[str, bool]) -> None:
         self.version = version
         self.minor = int(version.partition(".")[2])
         self.release = RELEASES[version]
-        self.enabled = {**{name: self.minor >= since for name, since in (GATES | CHANGES).items()}, **overrides}
+        column = list(RELEASES).index(version)
+        states = {name: gate.states.split()[column] for name, gate in GATES.items()}
+        self.states = {name: state for name, state in states.items() if not state.startswith(".")}
+        self.enabled = {name: "+" in state for name, state in states.items()}
+        self.enabled |= {name: self.minor >= since for name, since in CHANGES.items()}
+        self._override(overrides)
+        self._check_dependencies()
+
+    def _override(self, overrides: Mapping[str, bool]) -> None:
+        """Applies the values of --feature-gates. A gate's own value wins over AllAlpha and AllBeta."""
+        for group, stage in _GROUPS.items():
+            if group in overrides:
+                self.enabled |= {name: overrides[group] for name, state in self.states.items() if state[0] == stage}
+        for name, value in overrides.items():
+            if name in _GROUPS:
+                continue
+            if name not in self.states:
+                raise ConfigError(f"unrecognized feature gate: {name}")
+            state = self.states[name]
+            if "!" in state and value != ("+" in state):
+                given, locked = str(value).lower(), str(not value).lower()
+                raise ConfigError(f"cannot set feature gate {name} to {given}, feature is locked to {locked}")
+            self.enabled[name] = value
+
+    def _check_dependencies(self) -> None:
+        if not self.enabled["FeatureGateDependencies"]:
+            return
+        for name in self.states:
+            disabled = " ".join(each for each in GATES[name].requires.split() if not self.enabled[each])
+            if disabled and self.enabled[name]:
+                raise ConfigError(f"{name} is enabled, but depends on features that are disabled: [{disabled}]")
 
 
 def find_features(version: str = DEFAULT_VERSION, gates: Mapping[str, bool] = {}) -> FeatureSet:

@@ -25,7 +25,7 @@ from contextlib import asynccontextmanager, contextmanager
 from typing import Any
 
 from apiserver.client import Client, is_ready
-from apiserver.cluster.waiting import follow, wait_for
+from apiserver.cluster.waiting import wait_for, watch_objects
 from benchmarks.control_planes import ControlPlane, kubernetes, up
 from benchmarks.memory_up import NAMESPACE, build_deployment
 from benchmarks.servers import stop
@@ -86,9 +86,9 @@ class Pods:
         self._running = 0
         self._changed = asyncio.Event()
 
-    async def follow(self) -> None:
+    async def watch(self) -> None:
         """Watches pods and counts the running ones."""
-        async for running in follow(self._client, "pods", NAMESPACE, field_selector="status.phase=Running"):
+        async for running in watch_objects(self._client, "pods", NAMESPACE, field_selector="status.phase=Running"):
             self._running = len(running)
             self._changed.set()
 
@@ -154,7 +154,7 @@ async def following(
 ) -> AsyncIterator[Pods]:
     async with plane.connect() as client:
         pods = Pods(client, plane, report, together or asyncio.Barrier(1))
-        task = asyncio.create_task(pods.follow())
+        task = asyncio.create_task(pods.watch())
         try:
             yield pods
         finally:

@@ -77,6 +77,9 @@ else:
 __version__ = "0.1.0"
 
 __all__ = [
+    "READ",
+    "READWRITE",
+    "WRITE",
     "Alarm",
     "AsyncCluster",
     "AwaitableCluster",
@@ -108,8 +111,6 @@ __all__ = [
     "PutIfResult",
     "PutOp",
     "PutResult",
-    "READ",
-    "READWRITE",
     "RangeOp",
     "RangeOptions",
     "RangeResult",
@@ -124,7 +125,6 @@ __all__ = [
     "TxnOp",
     "TxnResult",
     "UnavailableError",
-    "WRITE",
     "WatchBatch",
     "Watcher",
     "connect",

@@ -67,7 +67,7 @@ class Links:
     def is_cut(self, a: str, b: str) -> bool:
         return a in self.groups and b in self.groups and self.groups[a] != self.groups[b]
 
-    def loses(self, a: str, b: str) -> bool:
+    def should_drop(self, a: str, b: str) -> bool:
         """Whether the next message between two members is lost, to a partition or to random packet loss."""
         from random import SystemRandom  # noqa: PLC0415 - members start faster without it
 

@@ -41,7 +41,7 @@ class LostLeadershipError(Exception):
     """Another process has become the leader. This process exits, as kube-controller-manager does."""
 
 
-async def lead(client: Client, name: str, elect: bool, run: Callable[[], Awaitable[None]]) -> None:
+async def run_with_leader_election(client: Client, name: str, elect: bool, run: Callable[[], Awaitable[None]]) -> None:
     """Runs a component; with `elect`, only while it holds the Lease kube-system/NAME.
 
     The upstream component uses the same Lease, so either can take over from the other.

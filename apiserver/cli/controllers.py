@@ -7,7 +7,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from apiserver.cli.clients import LostLeadershipError, lead, run_client
+from apiserver.cli.clients import LostLeadershipError, run_client, run_with_leader_election
 from apiserver.client import Client, load_kubeconfig
 from apiserver.cluster import check_cloud
 from apiserver.controllers import ControllerManager
@@ -31,7 +31,7 @@ def _read_authority(files: SigningFiles) -> Callable[[], tuple[bytes, bytes]] | 
     if files.certificate is None and files.key is None:
         return None
     if files.certificate is None or files.key is None:
-        raise UsageError("--cluster-signing-cert-file and --cluster-signing-key-file go together")
+        raise UsageError("--cluster-signing-cert-file and --cluster-signing-key-file must be given together")
     try:
         contents = read_file(files.certificate), read_file(files.key)
     except OSError as cause:
@@ -68,6 +68,6 @@ def run_controllers(
             )  # fmt: skip
         except ValueError as cause:
             raise UsageError(f"--controllers: {cause}") from cause
-        await lead(client, "kube-controller-manager", leader_elect, manager.run)
+        await run_with_leader_election(client, "kube-controller-manager", leader_elect, manager.run)
 
     return run_client(kubeconfig, log_level, "kube-controller-manager/kvcluster", start, LostLeadershipError)

@@ -47,7 +47,9 @@ def run_serve(
             await store.close()
             raise UsageError(str(cause)) from cause
         control = partial(forward_request, control_socket) if control_socket else StoreControl(store, store_tls).handle
-        server.control = Records(server.registry, store, lambda: Client(server.in_process_transport())).before(control)
+        server.control = Records(server.registry, store, lambda: Client(server.in_process_transport())).with_fallback(
+            control
+        )
         try:
             await server.start()
             if admin_kubeconfig is not None:

@@ -30,10 +30,10 @@ from apiserver.cluster import (
     ObjectCommands,
     ProcessFailed,
     SupervisedCluster,
+    access_control_for,
     find_free_kubeconfig,
     keep_system_pods,
     load_manifests,
-    protect,
     wait_devices,
     wait_nodes,
     wait_workloads,
@@ -96,7 +96,7 @@ def _build(
         raise UsageError(
             "--service-cluster-ip-range: only for simulated nodes; others have their DNS server at 10.96.0.10"
         )
-    access = protect(server.access, runtime)
+    access = access_control_for(server.access, runtime)
     config = load_scheduler_config(options.scheduler)
     port = _choose_port(options)
     if not options.has_processes:

@@ -125,7 +125,7 @@ async def _resolve_filter(client: Client, change_filter: Filter) -> tuple[dict[s
     return resources, namespace, selector
 
 
-async def _follow(client: Client, change_filter: Filter) -> AsyncIterator[Text]:
+async def _stream_changes(client: Client, change_filter: Filter) -> AsyncIterator[Text]:
     """Yields the recent history, and then a line for each new change."""
     resources, namespace, selector = await _resolve_filter(client, change_filter)
     lines = _LineRenderer(selector, change_filter.actor)
@@ -150,7 +150,7 @@ def run_watch(kubeconfig: Path | None, change_filter: Filter) -> int:
 
     async def command(client: Client) -> int:
         console = new_console(highlight=False)
-        async for line in _follow(client, change_filter):
+        async for line in _stream_changes(client, change_filter):
             console.print(line, soft_wrap=True)
         return 0
 

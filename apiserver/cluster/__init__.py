@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from apiserver.cluster.processes import ProcessFailed, SupervisedCluster
     from apiserver.cluster.real_nodes import RealNodes
     from apiserver.cluster.records import Records
-    from apiserver.cluster.runtimes import check_cloud, check_runtime, protect, runtime_name
+    from apiserver.cluster.runtimes import access_control_for, check_cloud, check_runtime, runtime_name
     from apiserver.cluster.sync import LocalCluster
     from apiserver.cluster.system_pods import keep_system_pods
     from apiserver.cluster.waiting import STALL_S, wait_devices, wait_for, wait_nodes, wait_workloads

@@ -23,7 +23,13 @@ from apiserver.cluster.components import Component, Components
 from apiserver.cluster.kubeconfig import build_kubeconfig
 from apiserver.cluster.objects import WAIT_S, ObjectCommands
 from apiserver.cluster.records import Records
-from apiserver.cluster.runtimes import add_implied_controllers, check_cloud, check_runtime, protect, runtime_name
+from apiserver.cluster.runtimes import (
+    access_control_for,
+    add_implied_controllers,
+    check_cloud,
+    check_runtime,
+    runtime_name,
+)
 from apiserver.cluster.store_access import StoreAccess
 from apiserver.cluster.waiting import wait_nodes
 from apiserver.config import AccessConfig, ApiServerConfig, AuthorizationMode, Cloud, Runtime
@@ -169,7 +175,7 @@ class AsyncLocalCluster:
         if authorization:
             modes = cast(tuple[AuthorizationMode, ...], split_list(authorization))  # the API server validates them
             access = access._replace(authorization_modes=modes)
-        self._access = protect(access, runtime)
+        self._access = access_control_for(access, runtime)
         self._server_config = server if version is None else server._replace(version=version)
         self._nodes = nodes
         if devices and runtime != "simulated":
@@ -280,7 +286,7 @@ class AsyncLocalCluster:
             return document
         from kvcluster.security.pki import KeyPair, issue_client
 
-        issued = issue_client(KeyPair(*self._api_server.signing()), user, groups, for_kubeconfig=True)
+        issued = issue_client(KeyPair(*self._api_server.signing_key_pair()), user, groups, for_kubeconfig=True)
         return build_kubeconfig(
             self.url, self.credentials._replace(token="", certificate=issued.certificate, key=issued.key)
         )
@@ -331,7 +337,7 @@ class AsyncLocalCluster:
             )
             self._server = ApiServer(config, self._kv, self._clock)
             self._records = Records(self._server.registry, self._kv, self.client)
-            self._server.control = self._records.before(self._handle_control)
+            self._server.control = self._records.with_fallback(self._handle_control)
             await self._server.start()
             await dry_run_devices(self.client(), self._devices.for_node("node-0", 0))
             if self._virtual_clock is not None:
@@ -425,7 +431,7 @@ class AsyncLocalCluster:
         from apiserver.controllers.clouds import simulated_cloud
 
         client, server = self._component_client("controllers", "kube-controller-manager/kvcluster"), self._api_server
-        signing = None if self._access.tls_cert_file else server.signing
+        signing = None if self._access.tls_cert_file else server.signing_key_pair
         self._manager = ControllerManager(
             client, self._clock, names=names, root_ca=server.ca.decode(), signing=signing,
             sign_account_token=server.sign_account_token,
@@ -561,7 +567,7 @@ class AsyncLocalCluster:
             RuntimeError: The cluster uses the real clock.
         """
         if self._virtual_clock is None:
-            raise RuntimeError("the time cannot be moved; use LocalCluster, or time=VirtualClock(…)")
+            raise RuntimeError("the clock cannot be advanced; use LocalCluster, or time=VirtualClock(…)")
         return self._virtual_clock
 
     def service(self, name: str, url: str) -> None:
@@ -576,7 +582,7 @@ class AsyncLocalCluster:
         Raises:
             ValueError: The name or the URL is malformed.
         """
-        self._api_server.service_addresses.name(name, url)
+        self._api_server.service_addresses.set_override(name, url)
 
     async def history(self, reference: str = "", *, namespace: str = "default") -> History:
         """Returns the changes since the start or the last `restore`, with their times and authors.
@@ -639,7 +645,7 @@ class AsyncLocalCluster:
                 denies it.
         """
         if self._virtual_clock is not None:
-            self._virtual_clock.stop_advancing("the cluster was restored while the time was being moved")
+            self._virtual_clock.stop_advancing("the cluster was restored while the clock was being advanced")
         async with self._restoring:
             await self.components.stop()
             if self._fault_injector is not None:
@@ -674,7 +680,7 @@ class AsyncLocalCluster:
         """
         if self._baseline is None:
             raise RuntimeError(
-                "the cluster has no state to go back to: it uses another store, or `set_baseline` was not called"
+                "the cluster has no baseline to restore: it uses an external store, or `set_baseline` was not called"
             )
         self._api_server.service_addresses.clear()
         await self.restore(self._baseline)

@@ -99,7 +99,7 @@ class Control(ABC):
 
     async def advance(self, seconds: float) -> None:
         """Advances the cluster's clock. Raises ValueError if it is the real clock."""
-        raise ValueError("the time of this cluster is the real time; start it with --time manual")
+        raise ValueError("this cluster runs on the real clock; start it with --time manual")
 
     @abstractmethod
     async def change(self, name: str, verb: str) -> None:

@@ -54,7 +54,9 @@ async def open_node_host(runtime: str, clock: Clock = SystemClock()) -> AsyncIte
             await network.close()
     elif socket:
         bare_node = BareNode()
-        bare_node.limits = "Pods have the network of their container runtime: there are no Services and no cluster DNS."
+        bare_node.limitations = (
+            "Pods have the network of their container runtime: there are no Services and no cluster DNS."
+        )
         await bare_node.start()
         try:
             yield NodeHost(bare_node, lambda name, address: opened(CriRuntime(socket, name, address=address)))

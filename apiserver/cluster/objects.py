@@ -103,7 +103,7 @@ class ObjectCommands:
         """
         resource, slash, name = text.partition("/")
         if not slash or not name or "/" in name:
-            raise ValueError(f'{text!r} names no object: write it as kubectl does, such as "deployment/blog"')
+            raise ValueError(f'{text!r} is not an object reference: expected TYPE/NAME, such as "deployment/blog"')
         found = await self._resource(resource)
         return Reference(found, name, namespace if found.namespaced else None)
 

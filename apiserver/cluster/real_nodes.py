@@ -77,7 +77,7 @@ class RealNodes:
         """Registers the nodes and runs their pods until cancelled."""
         with PrivateDir() as private:
             async with self._open_node_host(self._runtime, self._clock) as node_host:
-                self.limitations = node_host.network.limits
+                self.limitations = node_host.network.limitations
                 if self.limitations:
                     log.warning("%s", self.limitations)
                 try:
@@ -114,7 +114,7 @@ class RealNodes:
                     start(f"node-{index}")
                 while network.is_running:
                     await self._clock.routine.sleep(CHECK_S)
-                raise RuntimeError("the pod network has stopped, and the pods with it")
+                raise RuntimeError("the pod network has stopped, which terminated all pods")
         finally:
             cloud.close()
 

@@ -62,11 +62,11 @@ class Records:
                 "user_agent": writer.user_agent,
                 "manager": writer.manager,
             }
-            for revision, (time_s, writer) in writers.after(after)
+            for revision, (time_s, writer) in writers.writes_after(after)
         }
         return {"first": writers.first, "writes": writes}
 
-    def before(self, fallback: Extension) -> Extension:
+    def with_fallback(self, fallback: Extension) -> Extension:
         """Returns an extension that handles these two endpoints, and delegates other requests to `fallback`."""
 
         async def handle(request: Request, serve: Serve) -> Response | None:

@@ -70,7 +70,7 @@ def check_cloud(name: str, nodes: int, runtime: str) -> bool:
     return name == "simulated" and nodes > 0 and runtime == "simulated"
 
 
-def protect(access: AccessConfig, runtime: str) -> AccessConfig:
+def access_control_for(access: AccessConfig, runtime: str) -> AccessConfig:
     """Returns the access control settings for a cluster with this runtime.
 
     Real pods run with the permissions of the user who started the cluster, so no one else may create them. An open API

@@ -48,14 +48,14 @@ async def wait_for(
 
     It has no timeout of its own: use asyncio.timeout. Raises StatusError from the server.
     """
-    async with aclosing(follow(client, resource, namespace, field_selector=field_selector)) as changes:
+    async with aclosing(watch_objects(client, resource, namespace, field_selector=field_selector)) as changes:
         async for by_key in changes:
             if done(by_key.values()):
                 return [by_key[key] for key in sorted(by_key)]
     raise AssertionError("unreachable")
 
 
-async def follow(
+async def watch_objects(
     client: Client, resource: ResourceLike | str, namespace: str | None = None, *, field_selector: str = ""
 ) -> AsyncGenerator[Mapping[tuple[str, str], Object]]:
     """Yields the objects, keyed by namespace and name, now and after each change. It always yields the same mapping.
@@ -133,7 +133,7 @@ async def wait_nodes(
     def is_usable(node: Object | None) -> bool:
         return node is not None and is_ready(node) and not (untaints and node["spec"].get("taints"))
 
-    async with stall_timeout(stall_s, clock) as report_progress, aclosing(follow(client, "nodes")) as changes:
+    async with stall_timeout(stall_s, clock) as report_progress, aclosing(watch_objects(client, "nodes")) as changes:
         async for by_key in changes:
             while pending and is_usable(by_key.get(("", pending[-1]))):
                 pending.pop()

@@ -99,7 +99,7 @@ def is_updated(owner: Object, pod: Object, hash_value: str) -> bool:
     return bool(hash_value) and labels.get(REVISION_LABEL) == hash_value
 
 
-def limits(owner: Object, desired: int) -> tuple[int, int]:
+def rolling_update_counts(owner: Object, desired: int) -> tuple[int, int]:
     """Returns (maxSurge, maxUnavailable) in pods. Both are rounded up, and they are never both 0."""
     rolling = (owner["spec"].get("updateStrategy") or {}).get("rollingUpdate") or {}
     surge = scaled(rolling.get("maxSurge", 0), desired, math.ceil)
@@ -109,7 +109,7 @@ def limits(owner: Object, desired: int) -> tuple[int, int]:
 
 def allows_surge(owner: Object) -> bool:
     strategy = owner["spec"].get("updateStrategy") or {}
-    return strategy.get("type") != "OnDelete" and limits(owner, 100)[0] > 0
+    return strategy.get("type") != "OnDelete" and rolling_update_counts(owner, 100)[0] > 0
 
 
 class DaemonPodPair(NamedTuple):
@@ -137,7 +137,7 @@ def plan_update(
     Without surge, it deletes all old pods that are unavailable, and available ones within maxUnavailable. With surge,
     it starts new pods within maxSurge, and deletes an old pod once the new one is available.
     """
-    max_surge, max_unavailable = limits(owner, desired)
+    max_surge, max_unavailable = rolling_update_counts(owner, desired)
     pairs = {node: find_pair(owner, pods, hash_value) for node, pods in by_node.items()}
     if max_surge:
         return _plan_surge(pairs, max_surge, is_available)

@@ -151,14 +151,14 @@ class DeviceTaintEvictionController(PodEviction):
 
     def _taints(self, allocated: Object, rules: Objects) -> Iterator[tuple[Object, Object | None]]:
         names = allocated["driver"], allocated["pool"], allocated["device"]
-        for device in self._published(_pool(allocated)):
+        for device in self._published_devices(_pool(allocated)):
             if device["name"] == allocated["device"]:
                 yield from ((taint, None) for taint in device.get("taints") or () if _is_evicting(taint))
         for rule in rules:
             if rule_selects(rule, *names):
                 yield {**rule["spec"]["taint"], "effect": NO_EXECUTE}, rule
 
-    def _published(self, pool: str) -> Iterator[Object]:
+    def _published_devices(self, pool: str) -> Iterator[Object]:
         """Returns the devices in the newest generation of a pool's ResourceSlices."""
         slices = self._slices.store.by_index(_POOL, pool)
         newest = max((found["spec"]["pool"]["generation"] for found in slices), default=0)
@@ -234,7 +234,7 @@ class DeviceTaintEvictionController(PodEviction):
         published = sum(
             rule_selects(rule, spec["driver"], spec["pool"]["name"], device["name"])
             for pool, spec in pools.items()
-            for device in self._published(pool)
+            for device in self._published_devices(pool)
         )
         allocated = chain.from_iterable(map(claim_devices, self._claims.list()))
         return published, sum(rule_selects(rule, each["driver"], each["pool"], each["device"]) for each in allocated)

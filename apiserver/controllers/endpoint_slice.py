@@ -172,10 +172,10 @@ async def replace_slices(
     names = {_name(owner, index): index for index in range(len(found) + len(wanted))}
     left = sorted(found, key=lambda each: names.pop(each["metadata"]["name"], len(found)))
     free = iter(names)
-    kept = [_take(left, built, "addressType", "ports") for built in wanted]
+    kept = [_pop_matching(left, built, "addressType", "ports") for built in wanted]
     with ignoring_termination():
         for built, current in zip(wanted, kept, strict=True):
-            current = current or _take(left, built, "addressType")
+            current = current or _pop_matching(left, built, "addressType")
             if current is None:
                 name, namespace = owner["metadata"]["name"], owner["metadata"]["namespace"]
                 built["metadata"] |= {"name": next(free), "generateName": f"{name}-", "namespace": namespace}
@@ -190,7 +190,7 @@ def _name(owner: Object, index: int) -> str:
     return f"{metadata['name']}-{template_hash({'uid': metadata['uid'], 'slice': index})[-5:]}"
 
 
-def _take(slices: Objects, built: Object, *fields: str) -> Object | None:
+def _pop_matching(slices: Objects, built: Object, *fields: str) -> Object | None:
     """Removes and returns the first slice that has the same values as `built` in these fields."""
     for index, found in enumerate(slices):
         if all((found.get(field) or []) == built[field] for field in fields):

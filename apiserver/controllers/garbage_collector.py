@@ -157,7 +157,7 @@ class GarbageCollector(Controller):
     async def _delete_dependents_first(self, location: ObjectLocation, obj: Object) -> None:
         """Foreground deletion: queues the dependents, and removes the finalizer when none of them blocks."""
         dependents = [dependent for _, dependent in self._graph.dependents(_uid(obj))]
-        blocking = [dependent for dependent in dependents if self._blocks(dependent, _uid(obj))]
+        blocking = [dependent for dependent in dependents if self._blocks_owner_deletion(dependent, _uid(obj))]
         for dependent in dependents:
             if not is_deleting(dependent):
                 self.queue.add(_uid(dependent))
@@ -170,7 +170,7 @@ class GarbageCollector(Controller):
             await self._keep_references(ObjectLocation(resource, key_of(dependent)), dependent, kept)
         await set_finalizer(self._client, location.resource.name, obj, ORPHAN, present=False)
 
-    def _blocks(self, dependent: Object, uid: str) -> bool:
+    def _blocks_owner_deletion(self, dependent: Object, uid: str) -> bool:
         references = dependent["metadata"].get("ownerReferences") or ()
         return any(reference["uid"] == uid and reference.get("blockOwnerDeletion") for reference in references)
 

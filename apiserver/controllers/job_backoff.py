@@ -28,7 +28,7 @@ class JobBackoff(NamedTuple):
             return 0.0
         return self.last_s + backoff_s(self.failures, INITIAL_BACKOFF_S, MAX_BACKOFF_S) - now_s
 
-    def after(self, succeeded_s: list[float], failed_s: list[float]) -> JobBackoff:
+    def with_finished_pods(self, succeeded_s: list[float], failed_s: list[float]) -> JobBackoff:
         """Returns the backoff after more pods have finished at these times."""
         if succeeded_s:
             failed_s = [time_s for time_s in failed_s if time_s > max(succeeded_s)]

@@ -154,7 +154,7 @@ def _count(job: Object, state: JobState, backoff: JobBackoff) -> None:
                 state.fail_message = match.message
             if uid not in known and match.action != IGNORE and (valid or not indexed):
                 state.uncounted_failed.append(uid)
-    state.backoff = backoff.after(finish_times_s[False], finish_times_s[True])
+    state.backoff = backoff.with_finished_pods(finish_times_s[False], finish_times_s[True])
     if not indexed:
         return
     state.succeeded_indexes = done

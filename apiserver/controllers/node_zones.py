@@ -64,7 +64,7 @@ class Zones:
         nodes.ready[name] = is_ready
         nodes.count_ready += is_ready
         self._count_ready += is_ready
-        return affected + self._affected(nodes, before, was_disrupted)
+        return affected + self._affected_nodes(nodes, before, was_disrupted)
 
     def remove(self, name: str) -> list[str]:
         zone = self._zone_of.pop(name, None)
@@ -79,14 +79,14 @@ class Zones:
         self._count_ready -= is_ready
         if not nodes.ready:
             del self._zones[zone]
-        return self._affected(nodes, before, was_disrupted)
+        return self._affected_nodes(nodes, before, was_disrupted)
 
     @property
     def is_fully_disrupted(self) -> bool:
         """Whether no node of the cluster is ready (full disruption). Then no pod is evicted."""
         return not self._count_ready
 
-    def _affected(self, nodes: _Nodes, interval_s: float | None, was_disrupted: bool) -> list[str]:
+    def _affected_nodes(self, nodes: _Nodes, interval_s: float | None, was_disrupted: bool) -> list[str]:
         if self.is_fully_disrupted != was_disrupted:
             return list(self._zone_of)
         return (

@@ -138,13 +138,13 @@ class PodControl:
         finally:
             self._busy_owners -= 1
 
-    def _share(self) -> int:
+    def _concurrency_limit(self) -> int:
         """Returns the number of concurrent requests that one owner may send."""
         return max(MAX_REQUESTS // self._busy_owners, 1)
 
     async def _change(self, key: str, owner: Object, create: Objects, delete: Objects) -> None:
         self._expectations.expect(key, len(create), [pod["metadata"]["uid"] for pod in delete])
-        done, failure = await slow_start(create, lambda pod: self._create(owner, pod), self._share)
+        done, failure = await slow_start(create, lambda pod: self._create(owner, pod), self._concurrency_limit)
         if failure is not None:
             # The watch never reports a pod that was not created.
             self._expectations.creation_seen(key, len(create) - done)
@@ -152,7 +152,7 @@ class PodControl:
                 self._expectations.deletion_seen(key, pod["metadata"]["uid"])
             raise failure
         results = []
-        for batch in _batches(delete, MAX_REQUESTS, self._share):
+        for batch in _batches(delete, MAX_REQUESTS, self._concurrency_limit):
             results += await asyncio.gather(*(self._delete(key, owner, pod) for pod in batch), return_exceptions=True)
         failure = next((result for result in results if result is not None), None)
         if failure is not None:

@@ -23,10 +23,10 @@ class PolicyTypesController(ObjectController):
         generation = policy["metadata"].get("generation", 0)
         if (policy.get("status") or {}).get("observedGeneration", 0) >= generation:
             return
-        from apiserver.objects.kinds.admissionregistration.type_checking import find_named, find_warnings  # noqa: PLC0415 - CEL is slow to load
+        from apiserver.objects.kinds.admissionregistration.type_checking import explicit_resources, find_warnings  # noqa: PLC0415 - CEL is slow to load
 
         types: dict[str, tuple[str, Type | Object]] = {}
-        for group, version, plural in find_named(policy):
+        for group, version, plural in explicit_resources(policy):
             found = await self._find(group, version, plural=plural)
             if found is not None:
                 types[f"{group}/{version}, Kind={found[0]}"] = found

@@ -86,7 +86,7 @@ class ReplicaSetController(PodOwnerController):
         find = cache.find
         claimed = await claim(self._client, PODS, owner, self._pods, lambda pod: find(pod).is_matching)
         replicas = [find(pod) for pod in claimed]
-        cache.keep(replicas)
+        cache.evict_all_except(replicas)
         counted = [replica for replica in replicas if replica.is_active]
         active = [replica.pod for replica in counted]
         failure: StatusError | None = None

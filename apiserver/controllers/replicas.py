@@ -46,7 +46,7 @@ class Replicas:
             )
         return entry
 
-    def keep(self, replicas: list[Replica]) -> None:
+    def evict_all_except(self, replicas: list[Replica]) -> None:
         """Evicts the cache entries of all pods except `replicas`."""
         if len(self._entries) > len(replicas):
             self._entries = {replica.pod["metadata"]["name"]: replica for replica in replicas}

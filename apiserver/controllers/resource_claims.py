@@ -55,7 +55,7 @@ class ResourceClaimController(Controller):
         self._templates = context.informers.informer(TEMPLATES)
         # The claims that were created here and that the informer has not observed yet, by key.
         self._created: dict[str, Object] = {}
-        self._pods.store.add_index(_USES, _uses)
+        self._pods.store.add_index(_USES, _index_keys)
         self._pods.add_handler(on_change=self._on_pod_event, on_delete=self._release)
         self._claims.add_handler(on_change=self._on_claim_event, on_delete=self._claim_deleted)
         self._templates.add_handler(on_change=lambda template: self._enqueue_users(_TEMPLATE + key_of(template)))
@@ -232,7 +232,7 @@ def _is_done(pod: Object) -> bool:
     return is_finished(pod) or (is_deleting(pod) and not node_name_of(pod))
 
 
-def _uses(pod: Object) -> Iterable[str]:
+def _index_keys(pod: Object) -> Iterable[str]:
     """Returns the pod's index keys: its claims, and the templates that it needs."""
     if not uses_claims(pod):
         return ()

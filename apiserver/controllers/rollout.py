@@ -186,7 +186,7 @@ def scale(deployment: Object, new: Object | None, old: Objects) -> list[Resize]:
     sizes: list[int] = []
     left = missing
     for replica_set in ordered:
-        share = _share(replica_set, allowed, replicas) if left else 0
+        share = _proportion(replica_set, allowed, replicas) if left else 0
         share = max(min(share, left), 0) if missing > 0 else min(max(share, left), 0)
         sizes.append(desired(replica_set) + share)
         left -= share
@@ -194,7 +194,7 @@ def scale(deployment: Object, new: Object | None, old: Objects) -> list[Resize]:
     return [Resize(r, size) for r, size in zip(ordered, sizes, strict=True)]
 
 
-def _share(replica_set: Object, allowed: int, replicas: int) -> int:
+def _proportion(replica_set: Object, allowed: int, replicas: int) -> int:
     """Returns the ReplicaSet's proportional size change, based on the Deployment's maximum at its last resize."""
     if replicas == 0:
         return -desired(replica_set)

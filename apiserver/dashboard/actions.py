@@ -29,7 +29,7 @@ class DashboardAction(NamedTuple):
     is_last: bool = False
 
 
-async def act(client: Client, key: str, label: str) -> str:
+async def run_action(client: Client, key: str, label: str) -> str:
     """Runs an action, and returns its equivalent command. Raises StatusError."""
     for action in await find_actions(client, key):
         if action.label == label:

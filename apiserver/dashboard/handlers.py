@@ -17,7 +17,7 @@ from mimetypes import guess_type
 from aiohttp import web
 
 from apiserver.client import Client, split_key
-from apiserver.dashboard.actions import act
+from apiserver.dashboard.actions import run_action
 from apiserver.dashboard.details import describe
 from apiserver.dashboard.events import stream_events
 from apiserver.errors import ServerUnreachableError, StatusError, no_such_resource
@@ -55,7 +55,7 @@ class DashboardHandler:
                     return _json_response(await describe(self._client, key))
                 case "POST", ["act"] if request.content_type == "application/json":  # prevents CSRF
                     body = decode_json(await request.read()).obj
-                    return _json_response(await act(self._client, str(body.get("key")), str(body.get("label"))))
+                    return _json_response(await run_action(self._client, str(body.get("key")), str(body.get("label"))))
                 case "GET", []:
                     return web.Response(status=308, headers={"Location": f"{request.path}/"})
                 case "GET", _:

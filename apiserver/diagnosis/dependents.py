@@ -53,7 +53,7 @@ def _explain_service(known: KnownObjects, explain: Explain, service: Object) -> 
         for port in spec.get("ports") or ():
             target = port.get("targetPort")
             if isinstance(target, str) and target not in names:
-                return Obstacle(f"its port {port['port']} leads nowhere", f'no pod has a port "{target}"', service)
+                return Obstacle(f"its port {port['port']} has no endpoints", f'no pod has a port "{target}"', service)
         if not any(map(is_ready, pods)) and (cause := explain("Pod", pods[-1])):
             return cause._replace(state=f"0 of {len(pods)} pods are ready")
     if spec.get("type") == "LoadBalancer" and not (service["status"].get("loadBalancer") or {}).get("ingress"):
@@ -99,7 +99,7 @@ def _explain_hpa(known: KnownObjects, explain: Explain, hpa: Object) -> Obstacle
     able, active = find_condition(hpa, "AbleToScale") or {}, find_condition(hpa, "ScalingActive") or {}
     for condition in (able, active if active.get("reason") == "FailedGetResourceMetric" else {}):
         if condition.get("status") == "False":
-            return Obstacle("it does not scale", condition.get("message", ""), hpa)
+            return Obstacle("it cannot scale", condition.get("message", ""), hpa)
     return None
 
 

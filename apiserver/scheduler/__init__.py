@@ -70,6 +70,9 @@ from apiserver.scheduler.scheduler import Scheduler
 from apiserver.scheduler.simulation import Placement, Simulation, simulate
 
 __all__ = [
+    "MAX_NODE_SCORE",
+    "SKIP",
+    "SUCCESS",
     "AffinityTerm",
     "BindPlugin",
     "Candidate",
@@ -83,7 +86,6 @@ __all__ = [
     "InformerFactory",
     "InformerPlugin",
     "LabelSelector",
-    "MAX_NODE_SCORE",
     "NamedPlugin",
     "NodeInfo",
     "NodeToStatus",
@@ -109,8 +111,6 @@ __all__ = [
     "Requirement",
     "ReservePlugin",
     "RuleCountPlugin",
-    "SKIP",
-    "SUCCESS",
     "Scheduler",
     "SchedulerConfig",
     "ScorePlugin",

@@ -44,7 +44,7 @@ class ClaimWriter:
             if allocation is not None:
                 if status.get("allocation"):
                     raise BindingError(f"claim {key_of(claim)} got allocated elsewhere in the meantime")
-                claim = await self._protect(claim)
+                claim = await self._add_finalizer(claim)
                 status = {
                     **status,
                     "allocation": {"allocationTimestamp": format_time(self._clock.now_s()), **allocation},
@@ -63,7 +63,7 @@ class ClaimWriter:
     async def _read(self, claim: Object) -> Object:
         return await self._client.get(CLAIMS, claim["metadata"]["name"], claim["metadata"]["namespace"])
 
-    async def _protect(self, claim: Object) -> Object:
+    async def _add_finalizer(self, claim: Object) -> Object:
         """Adds the finalizer that protects a claim while it has devices."""
         finalizers = claim["metadata"].get("finalizers") or []
         if CLAIM_PROTECTION in finalizers:

@@ -164,7 +164,7 @@ class SchedulingCycle:
         totals = candidates.score_groups(groups)
         if self._profile.uncached["score"]:
             return ScheduleResult(self._best_of_all(state, pod, groups, totals), state)
-        return ScheduleResult(self._best(groups, totals), state)
+        return ScheduleResult(self._select_host(groups, totals), state)
 
     def _reject_all_nodes(self, pod: PodInfo, rejection: Status) -> NodeToStatus:
         cache = self._cache
@@ -359,7 +359,7 @@ class SchedulingCycle:
                 break
         return nomination, reasons
 
-    def _best(self, groups: Groups, totals: dict[Group, int]) -> str:
+    def _select_host(self, groups: Groups, totals: dict[Group, int]) -> str:
         """Picks one of the nodes with the highest score. Such nodes are always in the highest bucket of their group."""
         tops = {group: max(buckets) for group, buckets in groups.items()}
         best = max(total + tops[group] for group, total in totals.items())

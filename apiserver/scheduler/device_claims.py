@@ -81,7 +81,7 @@ class DeviceClaims:
 
         return DevicesInUse()
 
-    def follow(self, informers: InformerFactory) -> None:
+    def add_event_handlers(self, informers: InformerFactory) -> None:
         """Registers handlers with these informers. It is idempotent."""
         if self._informers:
             return

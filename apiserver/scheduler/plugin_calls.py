@@ -25,7 +25,7 @@ class PluginFailure(Exception):
     """A plugin returned ERROR or an invalid score, or raised an exception. This aborts the scheduling cycle."""
 
 
-def running(point: str, name: str) -> str:
+def plugin_error_prefix(point: str, name: str) -> str:
     """Returns kube-scheduler's message prefix for a plugin error. `prepare` counts as a filter."""
     if point in ("filter", "prepare"):
         return f'running "{name}" filter plugin'
@@ -87,7 +87,7 @@ async def call_async(clock: TimerClock, name: str, method: Callable[..., Awaitab
         timer.cancel()
     if isinstance(status, Status):
         is_error = status.code is Code.ERROR
-        reason = f"{running(method.__name__, name)}: {status.reason}" if is_error else status.reason
+        reason = f"{plugin_error_prefix(method.__name__, name)}: {status.reason}" if is_error else status.reason
         return status._replace(plugin=name, reason=reason)
     return error(f"plugin {name}: {method.__name__} returned {status!r}, which is not a Status")
 
@@ -105,5 +105,5 @@ def check_score(name: str, node_name: object, score: object) -> int:
 def rejection_of(name: str, status: Status, point: str = "filter") -> Status:
     """Returns the rejection with the plugin's name set. Raises PluginFailure if the status is not a rejection."""
     if not status.rejected:
-        raise PluginFailure(f"{running(point, name)}: {status.reason or status.code.name}")
+        raise PluginFailure(f"{plugin_error_prefix(point, name)}: {status.reason or status.code.name}")
     return status._replace(plugin=name)

@@ -202,7 +202,7 @@ class SchedulingQueue:
         elif spec_changed and key in self._in_flight:
             self._in_flight[key] = -1
         elif spec_changed and key in self._waiting.get(queued.equivalence_key, UnschedulableGroup()).pods:
-            self._leave(queued)
+            self._remove_from_group(queued)
             self._activate_after_backoff(queued)
 
     def remove(self, key: PodKey) -> None:
@@ -212,7 +212,7 @@ class SchedulingQueue:
         self._backoff_keys.pop(key, None)
         self._ungate(key)
         self._in_flight.pop(key, None)
-        if queued is not None and self._leave(queued):
+        if queued is not None and self._remove_from_group(queued):
             self._activate_probe(queued.equivalence_key)
 
     # ---- active pods ----
@@ -286,10 +286,10 @@ class SchedulingQueue:
         missed = popped < 0 or any(self._last_events.get(_event_type(event), 0) > popped for event in queueing_hints)
         if missed or ANY_EVENT in queueing_hints:
             self._activate_after_backoff(queued)
-            if ANY_EVENT in queueing_hints and self._leave(queued):
+            if ANY_EVENT in queueing_hints and self._remove_from_group(queued):
                 self._activate_probe(queued.equivalence_key)  # the error may concern this pod only
             return True
-        if self._leave(queued):
+        if self._remove_from_group(queued):
             self._wait_for_event(queued.equivalence_key)
         queued.equivalence_key = key if equivalence_key is None else (equivalence_key, queued.info.priority)
         waiting = self._waiting.setdefault(queued.equivalence_key, UnschedulableGroup())
@@ -347,7 +347,7 @@ class SchedulingQueue:
         waiting.probe = next(iter(waiting.pods))
         self._activate_after_backoff(waiting.pods.pop(waiting.probe))
 
-    def _leave(self, queued: QueuedPod) -> bool:
+    def _remove_from_group(self, queued: QueuedPod) -> bool:
         """Removes the pod from its unschedulable group. Returns True if it was the group's probe."""
         waiting = self._waiting.get(queued.equivalence_key)
         if waiting is None:

@@ -191,7 +191,7 @@ class Scheduler:
                 break
             status = await call_async(self._clock.routine, name, method, info, nodes)
             if not status.ok:
-                self._park(queued, profile, ScheduleResult(None, {}, status.reason, failed=True))
+                self._handle_unschedulable(queued, profile, ScheduleResult(None, {}, status.reason, failed=True))
                 return False
         return info.key in self.queue  # another client may have bound or deleted it meanwhile
 
@@ -219,7 +219,7 @@ class Scheduler:
         profile = self._profile(info)
         decision = self._decide(info)
         if decision.node_name is None:
-            self._park(queued, profile, decision)
+            self._handle_unschedulable(queued, profile, decision)
             return
         self.cache.assume(info, decision.node_name)
         status, skip_pre_bind = self._reserve(profile, decision, info)
@@ -277,7 +277,9 @@ class Scheduler:
                 log.warning("pod %s: %s", queued.info.name, failure)
         self.cache.forget(queued.info.key)
         rejected_by = (status.plugin,) if status.rejected else ()
-        self._park(queued, profile, ScheduleResult(None, {}, status.reason, rejected_by, failed=not status.rejected))
+        self._handle_unschedulable(
+            queued, profile, ScheduleResult(None, {}, status.reason, rejected_by, failed=not status.rejected)
+        )
         self._handlers.on_event("Pod/Delete")
 
     async def _bind(
@@ -349,7 +351,7 @@ class Scheduler:
 
     # ---- rejections ----
 
-    def _park(self, queued: QueuedPod, profile: SchedulingProfile, decision: ScheduleResult) -> None:
+    def _handle_unschedulable(self, queued: QueuedPod, profile: SchedulingProfile, decision: ScheduleResult) -> None:
         nomination = decision.nomination
         if nomination.candidates and profile.points["preempt"]:
             self._preemptions.start(self._run_preempt_plugins(queued, profile, decision))
@@ -382,7 +384,7 @@ class Scheduler:
                 log.warning("pod %s: %s", queued.info.name, describe_exception(name, method, cause))
                 candidates = []
         nomination = nominate_best(candidates)._replace(candidates=()) if candidates else Nomination()
-        self._park(queued, profile, decision._replace(nomination=nomination))
+        self._handle_unschedulable(queued, profile, decision._replace(nomination=nomination))
         self._wake.set()
 
     async def _preempt(self, queued: QueuedPod, nomination: Nomination, queueing_hints: Collection[str]) -> None:

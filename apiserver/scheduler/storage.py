@@ -35,7 +35,7 @@ class Storage(NamedTuple):
     capacities: Indexer
 
     @classmethod
-    def follow(cls, informers: InformerFactory) -> Storage:
+    def from_informers(cls, informers: InformerFactory) -> Storage:
         found = cls(
             *(informers.informer(resource).store for resource in (CLAIMS, VOLUMES, CLASSES, DRIVERS, CAPACITIES))
         )

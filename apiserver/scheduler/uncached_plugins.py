@@ -16,8 +16,8 @@ from apiserver.scheduler.plugin_calls import (
     call_for_status,
     call_plugin,
     check_score,
+    plugin_error_prefix,
     rejection_of,
-    running,
 )
 from apiserver.scheduler.pod_info import PodInfo
 from apiserver.scheduler.profile import SchedulingProfile
@@ -87,7 +87,7 @@ def score_nodes(
         if status.code is Code.SKIP:
             skipped.append(name)
         elif not status.ok:
-            raise PluginFailure(f"{running('pre_score', name)}: {status.reason}")
+            raise PluginFailure(f"{plugin_error_prefix('pre_score', name)}: {status.reason}")
     for name, method in profile.uncached["score"]:
         if name in skipped:
             continue

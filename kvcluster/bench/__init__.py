@@ -15,15 +15,15 @@ Upstream: etcd's tools/benchmark.
 from kvcluster.bench.connections import LoadError
 from kvcluster.bench.dask import run_on_dask
 from kvcluster.bench.plan import Plan, PlanError
-from kvcluster.bench.progress import follow
+from kvcluster.bench.progress import progress_display
 from kvcluster.bench.result import Result, build_result
 from kvcluster.bench.workers import BenchProgress, run_plan
 
 __all__ = [
+    "BenchProgress",
     "LoadError",
     "Plan",
     "PlanError",
-    "BenchProgress",
     "Result",
     "run_on_dask",
     "run_plan",

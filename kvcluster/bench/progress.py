@@ -12,7 +12,9 @@ from kvcluster.bench.workers import BenchProgress
 
 
 @contextmanager
-def follow(plan: Plan, *, quiet: bool, stream: TextIO = sys.stderr) -> Iterator[Callable[[BenchProgress], object]]:
+def progress_display(
+    plan: Plan, *, quiet: bool, stream: TextIO = sys.stderr
+) -> Iterator[Callable[[BenchProgress], object]]:
     """Yields the `on_progress` callback for run_plan."""
     if quiet:
         yield lambda progress: None

@@ -96,14 +96,14 @@ class BoltReader:
                 key = at + position
                 value = key + key_bytes
                 if value + value_bytes > len(page):
-                    raise IndexError("an item beyond its page")
+                    raise IndexError("an element extends beyond its page")
                 yield element_flags, bytes(page[key:value]), bytes(page[value : value + value_bytes])
         elif flags & BRANCH and depth < MAX_DEPTH:
             for number in range(count):
                 _, _, child = BRANCH_ELEMENT.unpack_from(page, PAGE_HEADER.size + number * BRANCH_ELEMENT.size)
                 if child in seen:
-                    raise IndexError("a page that is in two places")
+                    raise IndexError("a page is referenced twice")
                 seen[child] = None
                 yield from self._walk(self._page(child), seen, depth + 1)
         else:
-            raise IndexError("a page of another kind")
+            raise IndexError("unexpected page type")

@@ -210,10 +210,10 @@ def _check_files(output: Mapping[str, Any]) -> None:
 
 def _run(plan: Any, output: Mapping[str, Any], on_result: Callable[[Any], int]) -> int:
     """Runs a bench.Plan. `on_result` reports its Result and returns the exit code."""
-    from kvcluster.bench import follow, run_on_dask, run_plan
+    from kvcluster.bench import progress_display, run_on_dask, run_plan
 
     async def run() -> int:
-        with follow(plan, quiet=output["no_progress"]) as on_progress:
+        with progress_display(plan, quiet=output["no_progress"]) as on_progress:
             if output["dask"]:
                 result = await run_on_dask(plan, output["dask"], on_progress)
             else:

@@ -267,7 +267,7 @@ def down(state_dir: StateDirOption = None, json: Json = False) -> None:
 # -- members ------------------------------------------------------------------------------------------------------------
 
 
-async def _each(names: list[str], method: Callable[[str], Awaitable[None]], done: str) -> Done:
+async def _for_each_member(names: list[str], method: Callable[[str], Awaitable[None]], done: str) -> Done:
     """Calls the method for each member. `done` is the past participle for the output, such as "killed"."""
     for name in names:
         await method(name)
@@ -277,13 +277,13 @@ async def _each(names: list[str], method: Callable[[str], Awaitable[None]], done
 @_for_cluster
 async def kill(cluster: ProcessCluster, names: Names) -> Done:
     """Kill members with SIGKILL, to simulate a crash."""
-    return await _each(names, cluster.faults.kill, "killed")
+    return await _for_each_member(names, cluster.faults.kill, "killed")
 
 
 @_for_cluster
 async def stop(cluster: ProcessCluster, names: Names) -> Done:
     """Stop members gracefully. A leader transfers leadership first."""
-    return await _each(names, cluster.stop_member, "stopped")
+    return await _for_each_member(names, cluster.stop_member, "stopped")
 
 
 async def _start(names: list[str], method: Callable[[str], Awaitable[bool]]) -> Done:
@@ -306,13 +306,13 @@ async def restart(cluster: ProcessCluster, names: Names) -> Done:
 @_for_cluster
 async def pause(cluster: ProcessCluster, names: Names) -> Done:
     """Freeze members with SIGSTOP. They keep their connections."""
-    return await _each(names, cluster.faults.pause, "paused")
+    return await _for_each_member(names, cluster.faults.pause, "paused")
 
 
 @_for_cluster
 async def resume(cluster: ProcessCluster, names: Names) -> Done:
     """Resume paused members."""
-    return await _each(names, cluster.faults.resume, "resumed")
+    return await _for_each_member(names, cluster.faults.resume, "resumed")
 
 
 @_for_cluster
@@ -341,13 +341,13 @@ async def add(
 @_for_cluster
 async def promote(cluster: ProcessCluster, names: Names) -> Done:
     """Promote learners to voting members."""
-    return await _each(names, cluster.promote, "promoted")
+    return await _for_each_member(names, cluster.promote, "promoted")
 
 
 @_for_cluster
 async def remove(cluster: ProcessCluster, names: Names) -> Done:
     """Remove members from the cluster and stop them."""
-    return await _each(names, cluster.remove_member, "removed")
+    return await _for_each_member(names, cluster.remove_member, "removed")
 
 
 # -- links between members: only after `up --faults` --------------------------------------------------------------------
@@ -383,7 +383,7 @@ def _parse_delay(argument: str) -> float:
 
 def _parse_percentage(argument: str) -> float:
     if not re.fullmatch(r"\d+(\.\d+)?%", argument) or float(argument[:-1]) > 100:
-        raise typer.BadParameter(f'"{argument}" is not a share; expected for example 10%')
+        raise typer.BadParameter(f'"{argument}" is not a percentage; expected for example 10%')
     return float(argument[:-1]) / 100
 
 

@@ -513,7 +513,7 @@ class AsyncCluster:
             if member is None:
                 raise ValueError("no other member can lead")
         await self.client(old_leader.name).move_leader(self._members[member].config.id)
-        return self._members.number(member)
+        return self._members.index_of(member)
 
 
 class LocalFaults(ClusterFaults[int]):

@@ -106,7 +106,7 @@ class ClusterFaults(ABC, Generic[Id]):
             ValueError: The delay is negative.
         """
         if delay_s < 0:
-            raise ValueError(f"messages cannot arrive {-delay_s:g} s earlier")
+            raise ValueError(f"the delay must not be negative: {delay_s:g} s")
         name = self._name(member)
         async with self._changed_links() as links:
             links.delays_s[name] = delay_s
@@ -122,7 +122,7 @@ class ClusterFaults(ABC, Generic[Id]):
             ValueError: The fraction is out of range.
         """
         if not 0 <= share <= 1:
-            raise ValueError(f"the share of lost messages must be from 0 to 1, not {share:g}")
+            raise ValueError(f"the message loss rate must be from 0 to 1, not {share:g}")
         name = self._name(member)
         async with self._changed_links() as links:
             links.losses[name] = share

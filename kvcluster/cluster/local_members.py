@@ -172,9 +172,9 @@ class LocalMembers:
 
     def __getitem__(self, member: MemberRef) -> LocalMember:
         """Returns a member by number or name. Raises ValueError if there is none."""
-        return self.all[self.number(member)]
+        return self.all[self.index_of(member)]
 
-    def number(self, member: MemberRef) -> int:
+    def index_of(self, member: MemberRef) -> int:
         """Returns a member's number. Raises ValueError if there is no such member."""
         numbers = {each.name: number for number, each in enumerate(self.all) if not each.is_removed}
         number = member if isinstance(member, int) else numbers.get(member.strip(), -1)
@@ -200,12 +200,12 @@ class LocalMembers:
         member.starts += 1
         config = member.config = replace(member.config, incarnation=member.starts, seed=self._rng.getrandbits(32))
         driver = Driver(Member(config, member.storage), member.storage, tick_s=config.tick_ms / 1000)
-        driver.peers = self.network.join(config.id, driver.deliver, member.name)
+        driver.peers = self.network.register(config.id, driver.deliver, member.name)
         member.services = RpcServices(driver.member, progress_interval_s=self._progress_interval_s)
         driver.on_tick += [member.services.tick, partial(self._on_tick, member)]
         if self._clock is not None:
             member.lease_time = LeaseTime(self._clock, driver)
-            self._clock.follow(member.lease_time)
+            self._clock.add_follower(member.lease_time)
         member.driver = driver
         member.leaderless_ticks = 0
         self._loop = driver.loop
@@ -216,9 +216,9 @@ class LocalMembers:
         """Stops a running member and closes its ports. Returns the stopped Member."""
         driver, member.driver = member.running, None
         if self._clock is not None and member.lease_time is not None:
-            self._clock.unfollow(member.lease_time)
+            self._clock.remove_follower(member.lease_time)
             member.lease_time = None
-        self.network.leave(member.config.id)
+        self.network.unregister(member.config.id)
         driver.stop()
         await member.ports.close()
         trim_wire_cache()

@@ -121,7 +121,7 @@ class ProcessCluster:
         """Whether `stop` may terminate the processes in the state directory."""
         self.faults = ProcessFaults(self, self._directory)
         if faults and self._planner.peer_scheme == "https":
-            raise ConfigError("faults of links need connections between members without TLS")
+            raise ConfigError("link fault injection requires peer connections without TLS")
 
     @classmethod
     def attach(cls, state_dir: str | Path | None = None, *, ready_s: float = READY_S) -> ProcessCluster:

@@ -107,7 +107,7 @@ class StateDir:
                 if running:
                     pids = ", ".join(f"{member.name} pid {member.pid}" for member in running)
                     raise ClusterError(f"a cluster is running already ({pids}); stop it with: {self._down}") from None
-                starter, started = self.starter()
+                starter, started = self.starting_process()
                 if starter and starter != os.getpid() and is_alive(starter, started):
                     raise ClusterError(f"a cluster is being started by pid {starter}") from None
                 self._file.unlink(missing_ok=True)  # left over from a cluster that has exited
@@ -119,7 +119,7 @@ class StateDir:
             if path.exists():
                 raise ClusterError(f"{path} exists and belongs to no cluster; move it, or use a different --state-dir")
 
-    def starter(self) -> tuple[int, str]:
+    def starting_process(self) -> tuple[int, str]:
         """Returns the PID and start time of the process that is starting a cluster here. The PID is 0 if there is none."""
         state = self._read()
         return int(state.get("starting", 0)), str(state.get("started", ""))

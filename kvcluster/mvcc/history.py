@@ -57,16 +57,16 @@ class EventHistory:
         newest.append(batch if len(batch) <= LARGE_BATCH else _condense(batch))
         self.last += 1
         if not len(newest) % STEP or len(newest) == self._size:
-            self._age(len(newest))
+            self._condense_old_revisions(len(newest))
 
     def append_records(self, kvs: KeyValue | list[KeyValue]) -> None:
         """Adds a past revision as its record, or a list of several. Events are created when a watcher needs them."""
         self._newest.append(kvs)
         self.last += 1
         if len(self._newest) == self._size:
-            self._age(self._size)
+            self._condense_old_revisions(self._size)
 
-    def _age(self, count: int) -> None:
+    def _condense_old_revisions(self, count: int) -> None:
         """Condenses the revisions that are a block older than the newest ones. `count` is the newest block's length."""
         if len(self._blocks) > 1:
             block, begin = self._blocks[-2], (count - 1) // STEP * STEP

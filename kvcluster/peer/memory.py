@@ -22,26 +22,26 @@ class MemoryNetwork:
         self._deliver: dict[int, Deliver] = {}
         self._names: dict[int, str] = {}
         self.links = Links()
-        """Faults of the links between members, by the names given to `join`."""
+        """Faults of the links between members, by the names given to `register`."""
 
-    def join(self, member_id: int, deliver: Deliver, name: str = "") -> MemoryTransport:
+    def register(self, member_id: int, deliver: Deliver, name: str = "") -> MemoryTransport:
         """Registers the function that receives messages to `member_id`."""
         self._deliver[member_id] = deliver
         self._names[member_id] = name
         return MemoryTransport(self, member_id)
 
-    def leave(self, member_id: int) -> None:
+    def unregister(self, member_id: int) -> None:
         self._deliver.pop(member_id, None)
 
     def _send(self, sender: int, messages: Sequence[PeerMessage]) -> None:
         loop = asyncio.get_running_loop()
         for message in messages:
-            loop.call_soon(self._arrive, sender, message, self._deliver.get(message.to))
+            loop.call_soon(self._on_arrival, sender, message, self._deliver.get(message.to))
 
-    def _arrive(self, sender: int, message: PeerMessage, deliver: Deliver | None) -> None:
+    def _on_arrival(self, sender: int, message: PeerMessage, deliver: Deliver | None) -> None:
         if not self.links.are_healthy and message.to in self._names:
             names = self._names[sender], self._names[message.to]
-            if self.links.loses(*names):
+            if self.links.should_drop(*names):
                 return
             if delay_s := self.links.delay_s(*names):
                 asyncio.get_running_loop().call_later(delay_s, self._deliver_if_joined, message, deliver)

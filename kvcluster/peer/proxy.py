@@ -89,7 +89,7 @@ class Proxy:
             header = await reader.readexactly(LENGTH.size)
             message = header + await reader.readexactly(LENGTH.unpack(header)[0])
             links, name = self._links, self._names.get(sender, "")
-            if links.loses(name, target):
+            if links.should_drop(name, target):
                 continue
             delay_s = links.delay_s(name, target)
             if delay_s or delayed:  # never overtakes a message that is still delayed

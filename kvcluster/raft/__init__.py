@@ -53,6 +53,7 @@ from kvcluster.raft.types import (
 )
 
 __all__ = [
+    "NO_MEMBER",
     "ConfState",
     "Config",
     "Entry",
@@ -65,7 +66,6 @@ __all__ = [
     "MemoryStorage",
     "Message",
     "MessageType",
-    "NO_MEMBER",
     "Prng",
     "ProgressState",
     "ProgressStatus",

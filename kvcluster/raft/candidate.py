@@ -9,7 +9,7 @@ Upstream: campaign and stepCandidate in raft.go.
 from __future__ import annotations
 
 from kvcluster.raft.errors import ProposalDropped
-from kvcluster.raft.follower import follow, step_follower
+from kvcluster.raft.follower import become_follower, step_follower
 from kvcluster.raft.leader import become_leader
 from kvcluster.raft.quorum import VoteResult
 from kvcluster.raft.raft import Raft
@@ -66,7 +66,7 @@ def step_candidate(raft: Raft, m: Message) -> None:
         elif result is VoteResult.LOST:
             raft.become_follower(raft.term, NO_MEMBER)
     elif type is APP or type is HEARTBEAT or type is SNAP:
-        follow(raft, m.sender)
+        become_follower(raft, m.sender)
         step_follower(raft, m)
     elif type is PROP:
         raise ProposalDropped(f"no leader at term {raft.term}")

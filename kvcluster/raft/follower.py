@@ -46,8 +46,11 @@ def step_follower(raft: Raft, m: Message) -> None:
     # READ_INDEX is not forwarded, because the response would be sent here and not to the sender, which retries after a timeout.
 
 
-def follow(raft: Raft, leader: int) -> None:
-    """Becomes a follower of the term's leader, whose message has arrived, and resets the election timer."""
+def become_follower(raft: Raft, leader: int) -> None:
+    """Becomes a follower of the term's leader, whose message has arrived, and resets the election timer.
+
+    Unlike `Raft.become_follower`, it does not reset the state of a member that is a follower already.
+    """
     if raft.role is not FOLLOWER:
         raft.become_follower(raft.term, leader)
     raft.leader = leader
@@ -60,30 +63,30 @@ def handle_append(raft: Raft, m: Message) -> None:
     if m.index < log.committed:
         # An outdated append. The committed entries match the leader's log, and reach beyond the append's previous
         # index.
-        follow(raft, m.sender)
+        become_follower(raft, m.sender)
         raft.send(APP_RESP, m.sender, index=log.committed)
         return
     if log.try_append(m.index, m.log_term, m.entries):
         last_new = m.index + len(m.entries)
-        follow(raft, m.sender)
+        become_follower(raft, m.sender)
         log.commit_to(min(m.commit, last_new))
         raft.send(APP_RESP, m.sender, index=last_new)
         return
-    follow(raft, m.sender)
+    become_follower(raft, m.sender)
     hint, hint_term = log.find_conflict_by_term(min(m.index, log.last_index()), m.log_term)
     raft.send(APP_RESP, m.sender, index=m.index, reject=True, reject_hint=hint, log_term=hint_term)
 
 
 def handle_heartbeat(raft: Raft, m: Message) -> None:
     """Advances the commit index and acknowledges. step.py has checked that the index is within this log."""
-    follow(raft, m.sender)
+    become_follower(raft, m.sender)
     raft.log.commit_to(m.commit)
     raft.send(HEARTBEAT_RESP, m.sender, context=m.context)
 
 
 def handle_snapshot(raft: Raft, m: Message) -> None:
     """Restores a snapshot if necessary, and responds with the index up to which this log matches the leader's."""
-    follow(raft, m.sender)
+    become_follower(raft, m.sender)
     snapshot = m.snapshot
     if snapshot is not None and _try_restore(raft, snapshot):
         raft.send(APP_RESP, m.sender, index=raft.log.last_index())

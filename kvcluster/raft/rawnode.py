@@ -304,7 +304,7 @@ class RawNode:
             RuntimeError: The previous Ready was not advanced.
         """
         if self._pending is not None:
-            raise RuntimeError("the Ready before this one has not been advanced")
+            raise RuntimeError("the previous Ready has not been advanced")
         raft = self._raft
         if raft.append_due or raft.heartbeat_due:
             replication.flush(raft)
@@ -331,7 +331,7 @@ class RawNode:
             ValueError: It is not the Ready that was returned last.
         """
         if ready is not self._pending:
-            raise ValueError("this is not the Ready that was taken last")
+            raise ValueError("only the most recent Ready can be advanced")
         self._pending = None
         raft = self._raft
         log = raft.log

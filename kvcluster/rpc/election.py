@@ -10,7 +10,7 @@ from typing import Any, Final
 from kvcluster import pb
 from kvcluster.member import Member, ops
 from kvcluster.rpc.decoding import decode
-from kvcluster.rpc.lock import create_if_missing, oldest, own_key, prefix_of
+from kvcluster.rpc.lock import create_if_missing, first_key_request, own_key, prefix_of
 from kvcluster.rpc.recipe import RecipeError, Recipes, RecipeSession
 from kvcluster.wire import ServiceCall
 
@@ -83,7 +83,7 @@ class ElectionService:
     # ---- observers ----
 
     async def leader(self, session: RecipeSession, request: pb.LeaderRequest) -> None:
-        found = await session.range(oldest(*prefix_of(request.name)))
+        found = await session.range(first_key_request(*prefix_of(request.name)))
         if not found.kvs:
             raise RecipeError(NO_LEADER)
         response = pb.LeaderResponse(kv=found.kvs[0])
@@ -93,7 +93,7 @@ class ElectionService:
         """Streams each leader and each value that it proclaims, from now on."""
         prefix, end = prefix_of(request.name)
         while True:
-            found = await session.range(oldest(prefix, end))
+            found = await session.range(first_key_request(prefix, end))
             if found.kvs:
                 kv, revision = found.kvs[0], found.header.revision
             else:

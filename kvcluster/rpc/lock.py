@@ -24,7 +24,7 @@ def own_key(name: bytes, lease: int) -> bytes:
     return name + b"/%x" % lease
 
 
-def oldest(prefix: bytes, end: bytes) -> pb.RangeRequest:
+def first_key_request(prefix: bytes, end: bytes) -> pb.RangeRequest:
     """Builds the request that reads the first key in the queue."""
     return pb.RangeRequest(
         key=prefix, range_end=end, limit=1, sort_target=pb.RangeRequest.CREATE, sort_order=pb.RangeRequest.ASCEND
@@ -55,7 +55,7 @@ class LockService:
         prefix, end = prefix_of(request.name)
         attempt = create_if_missing(key, b"", session.lease)
         for branch in (attempt.success, attempt.failure):
-            branch.append(pb.RequestOp(request_range=oldest(prefix, end)))
+            branch.append(pb.RequestOp(request_range=first_key_request(prefix, end)))
         response = await session.create_key_txn(key, attempt)
         if response.succeeded:
             own_revision = response.header.revision

@@ -115,9 +115,9 @@ class DiskWriter:
         """Disarms the alarm of a disk that is no longer full. A proposal that fails is retried by the next call."""
         if self._storage.has_disk_alarm and self._has_space and self._member.leader and not self._is_disarming:
             self._is_disarming = True
-            self._member.disarm_no_space(self._disarmed)
+            self._member.disarm_no_space(self._on_alarm_disarmed)
 
-    def _disarmed(self, applied: Applied) -> None:
+    def _on_alarm_disarmed(self, applied: Applied) -> None:
         self._is_disarming = False
         if applied.error is None and self._has_space:  # otherwise the disk is full again, and so the alarm will return
             self._storage.set_disk_alarm(False)

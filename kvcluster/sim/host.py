@@ -161,7 +161,7 @@ class SimulatedHost:
 
     def _log(self, ready: Ready, now: int) -> None:
         """Persists a Ready, and sends a leader's new entries to its followers in parallel (Raft thesis, 10.2.1)."""
-        self._reach(CrashPoint.BEFORE_PERSIST)
+        self._crash_if_at(CrashPoint.BEFORE_PERSIST)
         if ready.snapshot is not None:
             self.storage.apply_snapshot(ready.snapshot)
         self.storage.append(ready.entries)
@@ -173,7 +173,7 @@ class SimulatedHost:
             early = [message for message in ready.messages if _may_precede_sync(message, ready)]
             ready.messages = [message for message in ready.messages if not _may_precede_sync(message, ready)]
             self._send(early)
-        self._reach(CrashPoint.BEFORE_SYNC)
+        self._crash_if_at(CrashPoint.BEFORE_SYNC)
 
     def _sync(self) -> bool:
         """Makes the Ready durable if it must be. Returns False while the disk is full."""
@@ -190,13 +190,13 @@ class SimulatedHost:
     def _finish(self, member: Member) -> None:
         ready, self._unsynced = self._unsynced, None
         assert ready is not None
-        self._reach(CrashPoint.BEFORE_SEND)
+        self._crash_if_at(CrashPoint.BEFORE_SEND)
         self._send(ready.messages)
-        self._reach(CrashPoint.BEFORE_APPLY)
+        self._crash_if_at(CrashPoint.BEFORE_APPLY)
         self._observe_committed(self.id, ready.committed)
         member.advance(ready)
 
-    def _reach(self, point: CrashPoint) -> None:
+    def _crash_if_at(self, point: CrashPoint) -> None:
         if self.crash_point is point:
             raise _Crash
 

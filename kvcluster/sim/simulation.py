@@ -125,7 +125,7 @@ class Simulation:
         self.log_matching.observe_committed(id, entries)
         self.lease_expiry.observe_committed(id, entries)
 
-    def note(self, message: str) -> None:
+    def add_trace_line(self, message: str) -> None:
         """Adds a line to the trace."""
         line = f"{self.now} {message}"
         self._hash.update(line.encode())
@@ -160,9 +160,9 @@ class Simulation:
         if faults:
             broken = self.faults.step(self.now, self)
             if broken is not None:
-                self.note(f"fault: {broken}")
+                self.add_trace_line(f"fault: {broken}")
         for line in self.workload.step(self.now, call):
-            self.note(line)
+            self.add_trace_line(line)
         for watcher in self.watchers:
             watcher.step(is_recovering=not faults)
         for message in self.network.deliver(self.now):
@@ -199,7 +199,9 @@ class Simulation:
             state = (store.revision, store.compacted_revision, store.hash(), member.lessor.snapshot())
             self.state_equality.observe_state(id, applied, state)
             self._states[id] = state
-        self.note(f"member {id} {role.name} term {term} leader {leader} applied {applied} {self._states[id][:3]}")
+        self.add_trace_line(
+            f"member {id} {role.name} term {term} leader {leader} applied {applied} {self._states[id][:3]}"
+        )
 
     def _follow_membership(self, member: Member) -> None:
         """Starts hosts for new members. A removed member stops when it has applied its removal, or at the end of the run."""

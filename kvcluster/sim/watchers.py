@@ -45,17 +45,17 @@ class SimulatedWatcher:
         """Moves, pauses or resumes the watch. With `is_recovering`, it never pauses, and moves only if the member is down."""
         member, random = self._member, self._random
         if member is None or self._members.find_member(member.id) is not member:
-            self._move()
+            self._switch_member()
         elif is_recovering or random.random() < 0.1:
             self._has_capacity = is_recovering or not self._has_capacity
             if self._has_capacity and self._subscription is not None:
                 member.hub.resume(self._subscription)
         elif random.random() < 0.02:
-            self._move()
+            self._switch_member()
         self._read_progress()
         self._check()
 
-    def _move(self) -> None:
+    def _switch_member(self) -> None:
         """Resumes on a random member. One time in ten, starts a new watch at that member's current revision instead."""
         if self._member is not None and self._subscription is not None:
             self._member.hub.cancel(self._subscription)

@@ -229,11 +229,11 @@ class VirtualClock(_Timers):
         if self._follows_real_time and heap[0][2] is timer:
             self._set_alarm()
 
-    def follow(self, follower: ClockFollower) -> None:
-        """Registers a follower, which is notified whenever the clock advances, until `unfollow`."""
+    def add_follower(self, follower: ClockFollower) -> None:
+        """Registers a follower, which is notified whenever the clock advances, until `remove_follower`."""
         self._followers.append(follower)
 
-    def unfollow(self, follower: ClockFollower) -> None:
+    def remove_follower(self, follower: ClockFollower) -> None:
         self._followers.remove(follower)
 
     def _set_alarm(self) -> None:
@@ -278,11 +278,11 @@ class VirtualClock(_Timers):
         """
         seconds += 60 * minutes + 3600 * hours
         if seconds < 0:
-            raise ValueError(f"the time cannot be moved by {seconds} s: it does not go back")
+            raise ValueError(f"the clock cannot be advanced by {seconds} s: the duration must not be negative")
         if not self.now_s() + seconds <= MAX_TIMESTAMP_S:  # also true for NaN
-            raise ValueError(f"the time cannot be moved by {seconds} s: it ends with the year 9999")
+            raise ValueError(f"the clock cannot be advanced by {seconds} s: the result would be after the year 9999")
         if self._advancing is not None:
-            raise RuntimeError("the time is being moved already")
+            raise RuntimeError("the clock is already being advanced")
         self._target_s = self.monotonic_s() + seconds
         self._advancing = self.loop.create_future()
         try:

@@ -48,7 +48,7 @@ class TortureCluster:
     async def kill_and_start(self, name: str) -> None:
         """Kills a member with SIGKILL, waits until its peers serve requests, and restarts it."""
         await self.cluster.faults.kill(name)
-        await self.progress.more(self.others(name))
+        await self.progress.wait_for_calls(self.others(name))
         await self.cluster.start_member(name)
 
 
@@ -71,13 +71,13 @@ async def pause_leader(target: TortureCluster) -> None:
     """Pauses the leader until its peers elect a new one. Once resumed, it briefly acts as a stale leader."""
     leader = await target.cluster.wait_leader()
     async with target.paused(leader):
-        await target.progress.more(target.others(leader))
+        await target.progress.wait_for_calls(target.others(leader))
 
 
 async def pause_follower(target: TortureCluster) -> None:
     follower = target.others(await target.cluster.wait_leader())[0]
     async with target.paused(follower):
-        await target.progress.more(target.others(follower))
+        await target.progress.wait_for_calls(target.others(follower))
 
 
 async def pause_quorum(target: TortureCluster) -> None:
@@ -100,7 +100,7 @@ async def resume_alone(target: TortureCluster) -> None:
     leader = await target.cluster.wait_leader()
     others = target.others(leader)
     await target.cluster.faults.pause(leader)
-    await target.progress.more(others)
+    await target.progress.wait_for_calls(others)
     async with target.paused(*others):
         await target.cluster.faults.resume(leader)
         await asyncio.sleep(ELECTION_S)

@@ -35,7 +35,7 @@ class Expiries:
         """Registers a key whose deletion is expected. Call it before writing the key."""
         self._waiting[key] = asyncio.Event()
 
-    async def seen(self, key: bytes) -> float:
+    async def wait_for_deletion(self, key: bytes) -> float:
         """Waits until the key is deleted; returns when that was first seen."""
         await self._waiting[key].wait()
         del self._waiting[key]
@@ -80,7 +80,7 @@ class LeaseHolder:
             except FAILURES:
                 break  # the outcome is unknown, so the last acknowledged renewal counts
             renewed_s = sent_s
-        check_lease(key, lease.ttl_s, renewed_s, await self._expiries.seen(key))
+        check_lease(key, lease.ttl_s, renewed_s, await self._expiries.wait_for_deletion(key))
         self.expired += 1
 
     async def _renew(self, client: RemoteClient, key: bytes, lease: LeaseInfo, renewed_s: float) -> None:

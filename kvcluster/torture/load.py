@@ -31,7 +31,7 @@ FAILURES = (KvClusterError, OSError, TimeoutError)
 
 
 class LoadProgress:
-    """Counts the acknowledged calls of each member. `more` waits for additional calls."""
+    """Counts the acknowledged calls of each member. `wait_for_calls` waits for additional calls."""
 
     def __init__(self, members: Iterable[str]) -> None:
         self.acknowledged = dict.fromkeys(members, 0)
@@ -42,7 +42,7 @@ class LoadProgress:
         self.acknowledged[member] += 1
         self._changed.set()
 
-    async def more(self, members: Iterable[str], calls: int = 20) -> None:
+    async def wait_for_calls(self, members: Iterable[str], calls: int = 20) -> None:
         """Waits until each of these members has acknowledged `calls` more calls."""
         goals = {member: self.acknowledged[member] + calls for member in members}
         while any(self.acknowledged[member] < goal for member, goal in goals.items()):
@@ -160,7 +160,7 @@ class Observer:
         self.on_delete: Callable[[bytes], None] = lambda key: None
         self._changed = asyncio.Event()
 
-    async def reach(self, revision: int) -> None:
+    async def wait_for_revision(self, revision: int) -> None:
         """Waits until this observer has received that revision."""
         while self.last_revision < revision:
             self._changed.clear()

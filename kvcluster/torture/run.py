@@ -72,10 +72,10 @@ async def torture(
                 return await _Run(cluster, Random(seed), DISK_FAULTS if disks else FAULTS).rounds(rounds, log)
             except* Violation as group:
                 logs = "".join(f"\n{member.name}: {_last_lines(cluster, member.name)}" for member in cluster.members)
-                raise Violation(f"{_first(group)}{logs}") from group
+                raise Violation(f"{_first_leaf_exception(group)}{logs}") from group
 
 
-def _first(group: BaseExceptionGroup[Any]) -> BaseException:
+def _first_leaf_exception(group: BaseExceptionGroup[Any]) -> BaseException:
     """Returns one leaf exception of a nested exception group."""
     error: BaseException = group
     while isinstance(error, BaseExceptionGroup):
@@ -139,7 +139,7 @@ class _Run:
         try:
             async with asyncio.timeout(ROUND_S):
                 await self._faults[name](target)
-                await self._progress.more(self._urls)
+                await self._progress.wait_for_calls(self._urls)
         except TimeoutError:
             raise Violation(f"round {number} ({name}): not all members respond after {ROUND_S:g} s") from None
         self._checker.check()
@@ -151,7 +151,7 @@ class _Run:
             last = (await client.put(b"last", b"last")).revision
         for observer in self._observers:
             if not observer.is_replaying:
-                await observer.reach(last)
+                await observer.wait_for_revision(last)
         self._checker.finish()
         hashes = {}
         for name, url in self._urls.items():

@@ -105,9 +105,7 @@ class Recovery:
         data = self._files.read(name)
         payloads, size = decode_frames(data, name, number, is_last=is_last)
         if number == synced[0] and size < synced[1]:
-            raise CorruptLogError(
-                name, f"has lost its end: {synced[1]} bytes were written, and only {size} are readable"
-            )
+            raise CorruptLogError(name, f"is truncated: {synced[1]} bytes were written, and only {size} are readable")
         if not payloads:
             if not is_last:
                 raise CorruptLogError(name, "is empty")

@@ -45,8 +45,8 @@ async def skip_without_namespaces() -> None:
     """Skips a test of real nodes if the host does not allow what they need."""
     node = await open_node()
     await node.close()
-    if node.limits:
-        pytest.skip(node.limits)
+    if node.limitations:
+        pytest.skip(node.limitations)
 
 
 def test_the_javascript_example(tmp_path: Path):

@@ -28,7 +28,7 @@ from apiserver.controllers.clouds.node_controllers import (
 from apiserver.controllers.clouds.routes import RouteController
 from apiserver.controllers.clouds.simulated import simulated_cloud
 
-__all__ = ["Cloud", "Instance", "CloudRoute", "cloud_controllers"]
+__all__ = ["Cloud", "CloudRoute", "Instance", "cloud_controllers"]
 
 
 def cloud_controllers(cloud: Cloud) -> dict[str, Callable[[ControllerContext], Controller]]:

@@ -162,7 +162,7 @@ class Claims:
         known = [each for each in claims if (pod["metadata"]["namespace"], each) in self._claims]
         return [device for each in known for device in self._select(pod, each, [request])]
 
-    def using(self, driver: str) -> set[str]:
+    def pods_using(self, driver: str) -> set[str]:
         """Returns the UIDs of the pods that use devices of this driver."""
         return {uid for claim in self._claims.values() if driver in claim.drivers for uid in claim.pods}
 

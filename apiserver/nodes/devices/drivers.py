@@ -90,7 +90,7 @@ class Drivers:
         drivers.append(driver)
         tasks = [
             self._tasks.start(driver.socket.keep_connected()),
-            self._tasks.start(self._health.follow(name, driver.socket, versions)),
+            self._tasks.start(self._health.watch_driver(name, driver.socket, versions)),
         ]
         self._sync_wipe(name)
 

@@ -47,12 +47,12 @@ class DeviceHealth:
             return {"health": "Unknown"}
         return {"health": found.state, **({"message": found.message} if found.message else {})}
 
-    async def follow(self, driver: str, socket: DriverSocket, versions: Sequence[str]) -> None:
+    async def watch_driver(self, driver: str, socket: DriverSocket, versions: Sequence[str]) -> None:
         """Reads the reports of a driver until cancelled. Returns at once if it has no such service."""
         service = next((service for service in SERVICES if service in versions), None)
         while service is not None:
             try:
-                async for report in socket.follow(
+                async for report in socket.call_stream(
                     f"/{service}/NodeWatchResources", pb.DevicesEmpty(), pb.DevicesHealth
                 ):
                     before = self._reports.get(driver, {})

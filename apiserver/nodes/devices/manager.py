@@ -80,10 +80,10 @@ class DeviceManager:
         self._clock = clock
         self._root = root
         self._pods = pods
-        self._health = DeviceHealth(clock, lambda driver: self.on_change(self.claims.using(driver)))
+        self._health = DeviceHealth(clock, lambda driver: self.on_change(self.claims.pods_using(driver)))
         self.drivers = Drivers(client, clock, node, self._health)
         self.plugins = DevicePlugins(
-            clock, root / "device-plugins", lambda resource: self.on_change(self.plugins.using(resource))
+            clock, root / "device-plugins", lambda resource: self.on_change(self.plugins.pods_using(resource))
         )
         self.claims = Claims(client, self.drivers, root)
         handlers = {"DRAPlugin": self.drivers.register, "DevicePlugin": self.plugins.register}
@@ -170,7 +170,7 @@ class DeviceManager:
     def with_health(self, pod: Object, containers: list[Object]) -> list[Object]:
         """Returns the pod's containerStatuses with the current health of their devices."""
         uid = pod["metadata"]["uid"]
-        if not pod["spec"].get("resourceClaims") and not self.plugins.holds(uid):
+        if not pod["spec"].get("resourceClaims") and not self.plugins.has_devices(uid):
             return containers
         specs = {each["name"]: each for each in pod["spec"]["containers"]}
         found = []

@@ -144,13 +144,13 @@ class DevicePlugins:
         resource.stopped_s = None
         if old is not None:
             old.close()
-        following = self._tasks.start(self._follow(resource, plugin))
+        following = self._tasks.start(self._list_and_watch(resource, plugin))
         return following.cancel
 
-    async def _follow(self, resource: ExtendedResource, plugin: DriverSocket) -> None:
+    async def _list_and_watch(self, resource: ExtendedResource, plugin: DriverSocket) -> None:
         """Keeps the devices of a resource up to date until its plugin stops."""
         try:
-            async for response in plugin.follow(_SERVICE + "ListAndWatch", pb.DevicesEmpty(), pb.PluginDevices):
+            async for response in plugin.call_stream(_SERVICE + "ListAndWatch", pb.DevicesEmpty(), pb.PluginDevices):
                 if resource.plugin is not plugin:
                     return
                 resource.healthy = {device.ID: device.health == "Healthy" for device in response.devices}
@@ -190,7 +190,7 @@ class DevicePlugins:
         uid = pod["metadata"]["uid"]
         if not self._resources or is_running or uid in self._pods:
             return
-        needs = [(container, *need) for container in _containers(pod) for need in self._needs(container)]
+        needs = [(container, *need) for container in _containers(pod) for need in self._requested_devices(container)]
         if not needs:
             return
         allocated: Allocated = {}
@@ -216,7 +216,7 @@ class DevicePlugins:
             raise
         self._write_state()
 
-    def _needs(self, container: Object) -> Iterator[tuple[str, int]]:
+    def _requested_devices(self, container: Object) -> Iterator[tuple[str, int]]:
         limits = (container.get("resources") or {}).get("limits") or {}
         return (
             (name, int_value(limits[name])) for name in limits if name in self._resources and int_value(limits[name])
@@ -230,21 +230,23 @@ class DevicePlugins:
         kept, preferred = list(reusable[:count]), []
         if len(kept) < count and resource.options.get_preferred_allocation_available:
             request = pb.PreferredDevices(
-                available_ids=[*kept, *self._free(resource, healthy)], must_include_ids=kept, allocation_size=count
+                available_ids=[*kept, *self._free_devices(resource, healthy)],
+                must_include_ids=kept,
+                allocation_size=count,
             )
             response = await _call(
                 resource, "GetPreferredAllocation", pb.PreferredAllocationRequest(container_requests=[request]),
                 pb.PreferredAllocationResponse,
             )  # fmt: skip
             preferred = [id for each in response.container_responses[:1] for id in each.ids]
-        free = self._free(resource, healthy)  # Recomputed, because other pods may have taken some meanwhile.
+        free = self._free_devices(resource, healthy)  # Recomputed, because other pods may have taken some meanwhile.
         if len(kept) + len(free) < count:
             counts = f"Requested: {count - len(kept)}, Available: {len(free)}"
             raise DriverError(f"requested number of devices unavailable for {resource.name}. {counts}")
         order = [*kept, *(id for id in preferred if id in free), *free]
         return list(dict.fromkeys(order))[:count]
 
-    def _free(self, resource: ExtendedResource, healthy: Iterable[str]) -> list[str]:
+    def _free_devices(self, resource: ExtendedResource, healthy: Iterable[str]) -> list[str]:
         used = {
             id
             for pod in self._pods.values()
@@ -284,7 +286,7 @@ class DevicePlugins:
             found.append({"name": name, "resources": devices})
         return found
 
-    def holds(self, uid: str) -> bool:
+    def has_devices(self, uid: str) -> bool:
         """Returns whether the pod has devices."""
         return uid in self._pods
 
@@ -292,7 +294,7 @@ class DevicePlugins:
         """Returns the UIDs of all pods with devices."""
         return {*self._pods}
 
-    def using(self, name: str) -> set[str]:
+    def pods_using(self, name: str) -> set[str]:
         """Returns the UIDs of the pods that use devices of this resource."""
         return {uid for uid, pod in self._pods.items() if any(resource == name for _, resource in pod)}
 

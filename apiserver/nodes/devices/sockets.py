@@ -83,7 +83,7 @@ class DriverSocket:
         except Exception as error:  # protobuf's errors have no common class
             raise DriverError(f"the response to {method} cannot be decoded: {error}") from error
 
-    async def follow(
+    async def call_stream(
         self, method: str, request: PluginRequest, response_type: type[_Response]
     ) -> AsyncIterator[_Response]:
         """Yields the messages of a server stream until the driver closes it. Only the newest message is buffered.

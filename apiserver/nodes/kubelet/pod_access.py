@@ -63,7 +63,7 @@ class KubeletPodAccess:
         id = _get_running(pod, container)
         command, flags = request.query.getall("command", []), request.query
         if self._commands[id] >= MAX_COMMANDS:
-            raise RejectedError(500, f'{MAX_COMMANDS} commands run in container "{container}" already')
+            raise RejectedError(500, f'{MAX_COMMANDS} commands are already running in container "{container}"')
 
         async def start() -> AttachedStreams:
             return await self._runtime.exec(id, command, tty="tty" in flags, stdin="input" in flags)

@@ -413,7 +413,7 @@ class PodWorker:
 
     def _spec(self, action: PodAction) -> Object:
         tracker = self.state_machine.trackers[action.name]
-        return {**tracker.spec, "resources": self.state_machine.size.granted(tracker)}
+        return {**tracker.spec, "resources": self.state_machine.size.allocated_resources(tracker)}
 
     def _target(self, action: PodAction) -> HandlerTarget:
         sandbox = self.state_machine.sandbox

@@ -137,7 +137,7 @@ class Volumes:
 
     def close(self) -> None:
         """Stops the object watches and the token renewal."""
-        self._sources.leave(self._uid)
+        self._sources.unregister_pod(self._uid)
         if self._renewal is not None:
             self._renewal.cancel()
             self._renewal = None
@@ -151,14 +151,14 @@ class Volumes:
             self.updated.add(volume["name"])
 
             async def find(resource: str, namespace: str, name: str) -> Object | None:
-                return await self._sources.follow(self._uid, self._on_change, resource, namespace, name)
+                return await self._sources.get_and_watch(self._uid, self._on_change, resource, namespace, name)
 
             async def issue(source: Object) -> str:
                 return await self._token(downward.pod, source)
 
             files = await build_files(downward, volume, find, issue)
             if group is not None:
-                files = _share(files, world_readable=own_group < 0)
+                files = _make_group_readable(files, world_readable=own_group < 0)
             write_files(path, files, own_group)
         elif "hostPath" in volume:
             path = _host_path(volume["hostPath"], self._root)
@@ -207,7 +207,7 @@ class Volumes:
         return _host_path(source, self._root)
 
 
-def _share(files: Files, *, world_readable: bool) -> Files:
+def _make_group_readable(files: Files, *, world_readable: bool) -> Files:
     """Makes the files readable for the pod's fsGroup.
 
     `world_readable` is needed if the files cannot be chowned to that group.

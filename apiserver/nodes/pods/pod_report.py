@@ -108,7 +108,7 @@ def _unready_names(machine: PodStateMachine, *roles: str) -> Sequence[str]:
 def _container_status(machine: PodStateMachine, tracker: ContainerTracker, runtime: str) -> Object:
     current = tracker.current
     image = tracker.spec.get("image", "")
-    wanted = machine.size.granted(tracker)
+    wanted = machine.size.allocated_resources(tracker)
     state, last = _states(machine, tracker, runtime)
     resources = tracker.resources if tracker.is_running else wanted
     status: Object = {

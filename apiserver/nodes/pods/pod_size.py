@@ -51,22 +51,23 @@ class PodSize:
         for field in ("initContainers", "containers"):
             if spec.get(field):
                 spec[field] = [
-                    {**each, "resources": self.granted(self._trackers[each["name"]])} for each in spec[field]
+                    {**each, "resources": self.allocated_resources(self._trackers[each["name"]])}
+                    for each in spec[field]
                 ]
         if spec.get("resources"):
             allocated = [tracker.resources[POD] for tracker in self._running() if POD in tracker.resources]
             spec["resources"] = allocated[0] if allocated else spec["resources"]
         return {**self.pod, "spec": spec}
 
-    def granted(self, tracker: ContainerTracker) -> Object:
+    def allocated_resources(self, tracker: ContainerTracker) -> Object:
         """Returns the resources that are allocated to a container."""
         is_kept = self.rejection is not None and tracker.current is not None
         return tracker.resources if is_kept else self._desired.get(tracker.name, {})
 
-    def follow(self) -> Iterator[PodEvent]:
+    def new_events(self) -> Iterator[PodEvent]:
         """Yields the resize events since the last call."""
-        is_done = all(tracker.resources == self.granted(tracker) for tracker in self._running())
-        for event in self.resizing.follow(self.pod, self.rejection, is_done=is_done):
+        is_done = all(tracker.resources == self.allocated_resources(tracker) for tracker in self._running())
+        for event in self.resizing.update(self.pod, self.rejection, is_done=is_done):
             yield PodEvent(*event)
 
     def fail(self, error: str) -> PodEvent:

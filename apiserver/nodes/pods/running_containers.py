@@ -34,7 +34,7 @@ class RunningContainers:
         seconds = self._size.pod["spec"].get("terminationGracePeriodSeconds")
         return DEFAULT_GRACE_S if seconds is None else float(seconds)
 
-    def keep(self, tracker: ContainerTracker) -> Iterator[PodAction]:
+    def ensure_running(self, tracker: ContainerTracker) -> Iterator[PodAction]:
         """Yields the next actions for a container that should run. Stops it if it must be restarted."""
         if tracker.post_start == "due" and tracker.current is not None:
             tracker.post_start = "running"
@@ -120,7 +120,7 @@ class RunningContainers:
 
     def _resize(self, tracker: ContainerTracker) -> Iterator[PodAction]:
         """Resizes a running container to the resources of its spec, or restarts it with them."""
-        wanted = self._size.granted(tracker)
+        wanted = self._size.allocated_resources(tracker)
         if wanted == tracker.resources or tracker.current is None:
             return
         if tracker.resize_s is None or not self._context.is_due(tracker.resize_s):

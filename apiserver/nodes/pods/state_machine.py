@@ -161,7 +161,7 @@ class PodStateMachine:
         self._check_termination()
         if self._stop_deadline_s is None:
             actions += self._run()
-            self._context.events += self.size.follow()
+            self._context.events += self.size.new_events()
         if self._stop_deadline_s is not None:
             actions += self._stop_all(self._stop_deadline_s)
         actions += self._running.probe(self.trackers.values(), is_terminating=self.is_terminating)
@@ -210,7 +210,7 @@ class PodStateMachine:
             self._terminate(self._context.now_s)
             return
         if not self.has_volumes:
-            yield from self._once(PodAction("mount"))
+            yield from self._yield_if_due(PodAction("mount"))
         if sandbox is None:
             if self.has_volumes:
                 yield from self._run_sandbox()
@@ -233,7 +233,7 @@ class PodStateMachine:
     def _run_sandbox(self) -> Iterator[PodAction]:
         """Creates the sandbox of a new pod, or replaces a sandbox that has stopped, along with all its containers."""
         attempt = self.sandboxes[-1].attempt + 1 if self.sandboxes else 0
-        for action in self._once(PodAction("run_sandbox", attempt=attempt)):
+        for action in self._yield_if_due(PodAction("run_sandbox", attempt=attempt)):
             if attempt:
                 self._context.record(
                     "Normal", "SandboxChanged", "Pod sandbox changed, it will be killed and re-created."
@@ -284,7 +284,7 @@ class PodStateMachine:
         if not tracker.is_running:
             yield from self._start(tracker)
             return
-        yield from self._running.keep(tracker)
+        yield from self._running.ensure_running(tracker)
 
     def _start(self, tracker: ContainerTracker) -> Iterator[PodAction]:
         """Yields the next action that starts a container (an image pull or the start), unless it must wait."""
@@ -351,11 +351,11 @@ class PodStateMachine:
             return
         for sandbox in self.sandboxes:
             if sandbox.is_ready:
-                yield from self._once(PodAction("stop_sandbox", id=sandbox.id))
+                yield from self._yield_if_due(PodAction("stop_sandbox", id=sandbox.id))
                 return
         self.is_over = True
         if self.is_deleted:
-            yield from self._once(PodAction("remove_pod"))
+            yield from self._yield_if_due(PodAction("remove_pod"))
 
     # ------------------------------------------------------------------------------------------------ results
 
@@ -410,7 +410,7 @@ class PodStateMachine:
                     own_role: Role = "sidecar" if is_sidecar else role
                     self.trackers[name] = ContainerTracker(container, own_role, policy, known.get(name))
 
-    def _once(self, action: PodAction) -> Iterator[PodAction]:
+    def _yield_if_due(self, action: PodAction) -> Iterator[PodAction]:
         """Yields a pod-level action, unless it is in progress or in backoff."""
         if action.verb not in self._busy and self._context.is_due(self._not_before_s.get(action.verb, 0.0)):
             self._busy.add(action.verb)

@@ -47,25 +47,25 @@ class Sources:
             return await self._client.get(resource, name, namespace or None)
         return None
 
-    async def follow(
+    async def get_and_watch(
         self, uid: str, on_change: Callable[[], object], resource: str, namespace: str, name: str
     ) -> Object | None:
         """Returns the object or None, and watches it.
 
-        Calls `on_change` after each later change, until `leave` is called with the pod's `uid`.
+        Calls `on_change` after each later change, until `unregister_pod` is called with the pod's `uid`.
         """
         informer = self._informers.informer(resource, namespace=namespace, field_selector=f"metadata.name={name}")
         users = self._users.get(informer)
         if users is None:
             users = self._users[informer] = {}
             informer.add_handler(on_change=partial(_call_all, users), on_delete=partial(_call_all, users))
-        # Registered before waiting, so that another pod's `leave` does not stop the watch.
+        # Registered before waiting, so that another pod's `unregister_pod` does not stop the watch.
         users.setdefault(uid, lambda: None)
         await informer.synced()
         users[uid] = on_change
         return informer.get(name, namespace)
 
-    def leave(self, uid: str) -> None:
+    def unregister_pod(self, uid: str) -> None:
         """Stops the watches that only this pod needs."""
         for informer, users in list(self._users.items()):
             users.pop(uid, None)

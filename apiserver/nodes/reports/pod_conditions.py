@@ -46,7 +46,7 @@ def format_os_error(error: OSError) -> str:
     return f"{error.filename}: {message}" if error.filename else message
 
 
-class Readiness(NamedTuple):
+class ConditionStatus(NamedTuple):
     """The status ("True" or "False"), reason and message of a pod condition, such as Ready."""
 
     status: str
@@ -54,7 +54,7 @@ class Readiness(NamedTuple):
     message: str = ""
 
 
-def readiness_of(pod: Object) -> Readiness:
+def readiness_of(pod: Object) -> ConditionStatus:
     """Returns the Ready condition of a pod whose containers are ready, according to its readiness gates."""
     conditions = {c["type"]: c.get("status") for c in (pod.get("status") or {}).get("conditions") or ()}
     unmet = []
@@ -64,7 +64,7 @@ def readiness_of(pod: Object) -> Readiness:
             unmet.append(f'corresponding condition of pod readiness gate "{type}" does not exist.')
         elif conditions[type] != "True":
             unmet.append(f'the status of pod readiness gate "{type}" is not "True", but {conditions[type]}')
-    return Readiness("False", "ReadinessGatesNotReady", ", ".join(unmet)) if unmet else Readiness("True")
+    return ConditionStatus("False", "ReadinessGatesNotReady", ", ".join(unmet)) if unmet else ConditionStatus("True")
 
 
 def is_stale(pod: Object) -> bool:
@@ -109,29 +109,29 @@ def build_pod_conditions(
     has_sandbox: bool,
     uninitialized: Sequence[str],
     unready: Sequence[str],
-    others: Mapping[str, Readiness] = {},
+    others: Mapping[str, ConditionStatus] = {},
 ) -> list[Object]:
     """Builds the pod's conditions at the timestamp `now`.
 
     `uninitialized` and `unready` are container names in spec order. `others` are further conditions, by type.
     """
     is_terminal = phase in _TERMINAL
-    initialized = Readiness("True", "PodCompleted" if phase == "Succeeded" else "")
+    initialized = ConditionStatus("True", "PodCompleted" if phase == "Succeeded" else "")
     if uninitialized:
         message = f"containers with incomplete status: {go_list(uninitialized)}"
-        initialized = Readiness("False", "ContainersNotInitialized", message)
-    containers_ready = Readiness("True")
+        initialized = ConditionStatus("False", "ContainersNotInitialized", message)
+    containers_ready = ConditionStatus("True")
     if is_terminal:
-        containers_ready = Readiness("False", "PodCompleted" if phase == "Succeeded" else "PodFailed")
+        containers_ready = ConditionStatus("False", "PodCompleted" if phase == "Succeeded" else "PodFailed")
     elif unready:
         message = f"containers with unready status: {go_list(unready)}"
-        containers_ready = Readiness("False", "ContainersNotReady", message)
+        containers_ready = ConditionStatus("False", "ContainersNotReady", message)
     conditions = {
-        "PodReadyToStartContainers": Readiness(str(has_sandbox and not is_terminal)),
+        "PodReadyToStartContainers": ConditionStatus(str(has_sandbox and not is_terminal)),
         "Initialized": initialized,
         "Ready": readiness_of(pod) if containers_ready.status == "True" else containers_ready,
         "ContainersReady": containers_ready,
-        "PodScheduled": Readiness("True"),
+        "PodScheduled": ConditionStatus("True"),
         **others,
     }
     generation = pod["metadata"].get("generation", 1)
@@ -149,7 +149,7 @@ def keep_times(status: Object, before: Object) -> None:
         status["startTime"] = before["startTime"]
 
 
-def _condition(type: str, readiness: Readiness, now: str, generation: int) -> Object:
+def _condition(type: str, readiness: ConditionStatus, now: str, generation: int) -> Object:
     condition = {"type": type, "status": readiness.status, "lastTransitionTime": now, "observedGeneration": generation}
     if readiness.reason:
         condition["reason"] = readiness.reason

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from typing import Literal, NamedTuple
 
 from apiserver.nodes.reports.admit import ResizeRejection
-from apiserver.nodes.reports.pod_conditions import RESIZE_IN_PROGRESS, Readiness
+from apiserver.nodes.reports.pod_conditions import RESIZE_IN_PROGRESS, ConditionStatus
 from apiserver.objects.meta import Object, encode, format_quantity, parse_quantity, quantity_format
 from apiserver.objects.placement import (
     RESIZE_PENDING,
@@ -51,7 +51,7 @@ class Resizing:
         self._pending = (pending.get("reason"), pending.get("message")) if pending else None
         self._is_in_progress = RESIZE_IN_PROGRESS in known
 
-    def follow(self, pod: Object, rejection: ResizeRejection | None, *, is_done: bool) -> Iterator[ResizeEvent]:
+    def update(self, pod: Object, rejection: ResizeRejection | None, *, is_done: bool) -> Iterator[ResizeEvent]:
         """Yields the events after a change of the pod or the node's free resources.
 
         `is_done` means that the resize has been applied.
@@ -76,11 +76,11 @@ class Resizing:
         self.error = error
         return ResizeEvent("Warning", "ResizeError", _message("Pod resize error", pod, error))
 
-    def conditions(self) -> dict[str, Readiness]:
+    def conditions(self) -> dict[str, ConditionStatus]:
         if self.rejection is not None:
-            return {RESIZE_PENDING: Readiness("True", self.rejection.reason, self.rejection.message)}
+            return {RESIZE_PENDING: ConditionStatus("True", self.rejection.reason, self.rejection.message)}
         if self._is_in_progress:
-            return {RESIZE_IN_PROGRESS: Readiness("True", "Error" if self.error else "", self.error)}
+            return {RESIZE_IN_PROGRESS: ConditionStatus("True", "Error" if self.error else "", self.error)}
         return {}
 
 

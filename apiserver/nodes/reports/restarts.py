@@ -5,7 +5,7 @@ Upstream: pkg/kubelet/status/generate.go.
 
 from __future__ import annotations
 
-from apiserver.nodes.reports.pod_conditions import Readiness
+from apiserver.nodes.reports.pod_conditions import ConditionStatus
 from apiserver.objects.meta import Object
 from apiserver.objects.placement import can_restart_all
 
@@ -20,15 +20,17 @@ RESTARTING_ALL_CODE = 137
 _CONDITION = "AllContainersRestarting"
 
 
-def restart_conditions(spec: Object, phase: str, *, is_restarting: bool) -> dict[str, Readiness]:
+def restart_conditions(spec: Object, phase: str, *, is_restarting: bool) -> dict[str, ConditionStatus]:
     """Builds the condition of a pod with a RestartAllContainers rule. `is_restarting` is true during such a restart."""
     if not can_restart_all(spec):
         return {}
     if phase in ("Succeeded", "Failed"):
-        return {_CONDITION: Readiness("False", "PodCompleted" if phase == "Succeeded" else "PodFailed")}
+        return {_CONDITION: ConditionStatus("False", "PodCompleted" if phase == "Succeeded" else "PodFailed")}
     if not is_restarting:
-        return {_CONDITION: Readiness("False")}
-    return {_CONDITION: Readiness("True", "RestartAllContainersStarted", "container exited with restart policy rule")}
+        return {_CONDITION: ConditionStatus("False")}
+    return {
+        _CONDITION: ConditionStatus("True", "RestartAllContainersStarted", "container exited with restart policy rule")
+    }
 
 
 class BackOff:

@@ -59,12 +59,12 @@ class PodAddresses:
         self._by_uid[uid] = address
         self._by_address[address] = uid
 
-    def share(self, uid: str) -> None:
+    def mark_reusable(self, uid: str) -> None:
         """Makes the address of a terminated pod available to other pods. It stays in that pod's status."""
         address = self._by_uid.get(uid, "")
         if self._by_address.get(address) == uid:
             del self._by_address[address]
 
     def release(self, uid: str) -> None:
-        self.share(uid)
+        self.mark_reusable(uid)
         self._by_uid.pop(uid, None)

@@ -138,7 +138,7 @@ class NodeDevices:
             self.capacity |= (each.get("status") or {}).get("capacity") or {}
         self.classes = by_kind["DeviceClass"]
         self._node = node
-        self._specs = [_complete(each["spec"], node) for each in by_kind["ResourceSlice"]]
+        self._specs = [_with_node_and_pool(each["spec"], node) for each in by_kind["ResourceSlice"]]
         self._taints: dict[Key, Object] = {}
         self._removed: set[Key] = set()
         self._health: dict[str, Object] = {}
@@ -241,7 +241,7 @@ def _key(spec: Object, device: Object) -> Key:
     return Key(spec["driver"], spec["pool"]["name"], device["name"])
 
 
-def _complete(spec: Object, node: str) -> Object:
+def _with_node_and_pool(spec: Object, node: str) -> Object:
     """Returns the spec with its node name and pool name filled in."""
     if _is_shared(spec):
         return {**spec, "pool": {"name": (spec.get("pool") or {}).get("name") or "shared"}}

@@ -210,7 +210,7 @@ class Fleet:
         pod = self._pods.get(name, namespace)
         node = None if pod is None else self._nodes.find_present(pod["spec"].get("nodeName") or "")
         if node is not None and node.failed:
-            raise RejectedError(0, f"the kubelet of {node.name} is silent")
+            raise RejectedError(0, f"the kubelet of {node.name} is not responding")
         return None if node is None else pod
 
     # ------------------------------------------------------------------------------------------------ events
@@ -273,7 +273,7 @@ class Fleet:
         uid = pod["metadata"]["uid"]
         address = (pod.get("status") or {}).get("podIP")
         if is_finished(pod):
-            node.pods.share(uid)
+            node.pods.mark_reusable(uid)
             self._sizes.remove(pod)
         elif address and not pod["spec"].get("hostNetwork"):
             node.pods.record(uid, address)

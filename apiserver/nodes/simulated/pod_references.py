@@ -42,9 +42,9 @@ class PodReferenceChecker:
         self._client = client
         self._sources = sources
 
-    def leave(self, uid: str) -> None:
+    def unregister_pod(self, uid: str) -> None:
         """Stops watching the objects that the pod was missing."""
-        self._sources.leave(uid)
+        self._sources.unregister_pod(uid)
 
     # ------------------------------------------------------------------------------------------------ environment
 
@@ -124,7 +124,7 @@ class PodReferenceChecker:
 
         async def find(resource: str, namespace: str, name: str) -> Object | None:
             found = await self._sources.find(resource, namespace, name)
-            return found or await self._sources.follow(uid, on_change, resource, namespace, name)
+            return found or await self._sources.get_and_watch(uid, on_change, resource, namespace, name)
 
         return find
 

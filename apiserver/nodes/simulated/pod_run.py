@@ -218,7 +218,7 @@ class PodRun:
         self._is_closed = True
         for timer in self._timers:
             timer.cancel()
-        self._context.references.leave(self.state_machine.pod["metadata"]["uid"])
+        self._context.references.unregister_pod(self.state_machine.pod["metadata"]["uid"])
 
     async def close(self, *, is_gone: bool) -> None:
         """Waits for the requests of a stopped simulation if the pod `is_gone`, and cancels them otherwise.
@@ -428,7 +428,7 @@ class PodRun:
     def _start(self, action: PodAction, now_s: float) -> None:
         tracker, uid = self.state_machine.trackers[action.name], self.state_machine.pod["metadata"]["uid"]
         id = f"{uid}/{action.name}/{action.attempt}" if action.attempt else f"{uid}/{action.name}"
-        granted, image = self.state_machine.size.granted(tracker), tracker.spec.get("image", "")
+        granted, image = self.state_machine.size.allocated_resources(tracker), tracker.spec.get("image", "")
         differs_from_spec = granted != (tracker.spec.get("resources") or {})
         self._containers[id] = Container(
             id, uid, action.name, action.attempt, "running", action.detail, now_s, now_s,

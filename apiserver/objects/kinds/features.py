@@ -84,16 +84,16 @@ def drop_on_update(
 
 def _drop(obj: Object, path: tuple[str, ...]) -> None:
     """Removes the field at `path`. A `lifecycle` that becomes empty is removed too."""
-    for holder in _holders(obj, path):
+    for holder in _parent_objects(obj, path):
         if holder.pop(path[-1], None) is not None and not holder and path[-2] == "lifecycle":
             _drop(obj, path[:-1])
 
 
 def _has(obj: Object, path: tuple[str, ...]) -> bool:
-    return any(path[-1] in holder for holder in _holders(obj, path))
+    return any(path[-1] in holder for holder in _parent_objects(obj, path))
 
 
-def _holders(obj: Object, path: tuple[str, ...]) -> list[Object]:
+def _parent_objects(obj: Object, path: tuple[str, ...]) -> list[Object]:
     """Returns the objects that may contain the last field of the path."""
     found: list[Any] = [obj]
     for step in path[:-1]:

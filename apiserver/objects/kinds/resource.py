@@ -12,7 +12,7 @@ The following hooks mutate `obj`, which is a private copy. No hook mutates `old`
     prepare_update(obj, old)          restores what an update may not change, such as the status
     prepare_status_update(obj, old)   restores what a write to /status may not change, such as the spec
     prepare_delete(obj, now)          on the first delete, sets fields besides metadata.deletionTimestamp
-    stamp(obj, old, now)              sets server-side timestamps, after prepare_…; `old` is None on create
+    set_timestamps(obj, old, now)     sets server-side timestamps, after prepare_…; `old` is None on create
 
 The following hooks are read-only. The validating hooks return or yield the errors:
 
@@ -166,7 +166,7 @@ class Resource:
     field_labels: Mapping[str, Callable[[Object], str]] = field(default_factory=dict)
     validate_change: Callable[[Object, Object], Causes] | None = None
     canonicalize: Callable[[Object], None] | None = None
-    stamp: Callable[[Object, Object | None, str], None] | None = None
+    set_timestamps: Callable[[Object, Object | None, str], None] | None = None
     warn: Callable[[Object, Object | None], list[str]] | None = None
     prepare_delete: Callable[[Object, str], None] = strategy.nothing_on_delete
     grace_s: Callable[[Object, int | None], int] | None = None
@@ -178,7 +178,7 @@ class Resource:
     openapi_schema: Mapping[str, Any] | None = None  # the openAPIV3Schema of a custom resource
     # Estimates the time to validate an object, as the size in bytes of JSON that takes as long to decode. None means
     # that the time is negligible.
-    effort: Callable[[Object], int] | None = None
+    validation_cost: Callable[[Object], int] | None = None
     is_custom: bool = False  # declared by a CRD: no protobuf, no strategic merge patches
     is_terminating: bool = False  # its CRD is being deleted, so creates are rejected
     is_virtual: bool = False  # never stored: reviews, component statuses

@@ -1,11 +1,11 @@
 """The DRA allocator: allocates devices to ResourceClaims as kube-scheduler does. It does no I/O and reads no clock.
 
-    inventory.set_slice(slice)                    the inventory: ResourceSlices, DeviceClasses, DeviceTaintRules
-    in_use.add(claim)                             the usage: the devices of all allocated claims
-    needs = PodDeviceRequests(claims, inventory)        once per pod: its unallocated claims, in the pod's order
-    found = allocate(needs, node, inventory, in_use)      per node: a DeviceChoice, or a DeviceRejection
-    found.allocations(new_uid)                    for the chosen node: the `status.allocation` of each claim
-    explain(needs, node, inventory, in_use)       diagnostics: what each request finds on a node
+    inventory.set_slice(slice)                           the inventory: ResourceSlices, DeviceClasses, DeviceTaintRules
+    in_use.add(claim)                                    the usage: the devices of all allocated claims
+    requests = PodDeviceRequests(claims, inventory)      once per pod: its unallocated claims, in the pod's order
+    found = allocate(requests, node, inventory, in_use)  per node: a DeviceChoice, or a DeviceRejection
+    found.allocations(new_uid)                           for the chosen node: the `status.allocation` of each claim
+    explain(requests, node, inventory, in_use)           diagnostics: what each request finds on a node
 
 All claims of a pod are allocated together, or none. Objects are plain dicts and never modified.
 
@@ -17,6 +17,6 @@ from __future__ import annotations
 from apiserver.scheduler.devices.explain import explain
 from apiserver.scheduler.devices.in_use import DevicesInUse
 from apiserver.scheduler.devices.inventory import DeviceInventory
-from apiserver.scheduler.devices.needs import PodDeviceRequests
+from apiserver.scheduler.devices.requests import PodDeviceRequests
 from apiserver.scheduler.devices.results import DeviceChoice
 from apiserver.scheduler.devices.search import allocate

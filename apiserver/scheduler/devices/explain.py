@@ -7,8 +7,8 @@ from collections import Counter
 from apiserver.scheduler.device_errors import DeviceAllocationError
 from apiserver.scheduler.devices.in_use import DevicesInUse
 from apiserver.scheduler.devices.inventory import DeviceInventory
-from apiserver.scheduler.devices.needs import DeviceRequest, PodDeviceRequests
 from apiserver.scheduler.devices.pools import NodeLike, PoolDevice
+from apiserver.scheduler.devices.requests import DeviceRequest, PodDeviceRequests
 from apiserver.scheduler.devices.usage import PartialAllocation
 
 

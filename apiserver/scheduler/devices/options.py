@@ -10,8 +10,8 @@ from typing import NamedTuple
 
 from apiserver.scheduler.device_errors import DeviceAllocationError
 from apiserver.scheduler.devices.in_use import DevicesInUse
-from apiserver.scheduler.devices.needs import DeviceRequest, PodDeviceRequests
 from apiserver.scheduler.devices.pools import DeviceId, Pool, PoolDevice
+from apiserver.scheduler.devices.requests import DeviceRequest, PodDeviceRequests
 
 MAX_DEVICES = 32
 """The maximum number of devices in the allocation of one claim (AllocationResultsMaxSize)."""

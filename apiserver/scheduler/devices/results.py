@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 
 from apiserver.objects.meta import Object
 from apiserver.scheduler.device_errors import DeviceAllocationError
-from apiserver.scheduler.devices.needs import DeviceRequest, PodDeviceRequests
+from apiserver.scheduler.devices.requests import DeviceRequest, PodDeviceRequests
 from apiserver.scheduler.devices.usage import Pick
 
 MAX_ALTERNATIVES = 8

@@ -15,9 +15,9 @@ from typing import NamedTuple
 from apiserver.scheduler.device_errors import DeviceAllocationError, DeviceRejection
 from apiserver.scheduler.devices.in_use import DevicesInUse
 from apiserver.scheduler.devices.inventory import DeviceInventory
-from apiserver.scheduler.devices.needs import PodDeviceRequests
 from apiserver.scheduler.devices.options import MAX_DEVICES, Option, Options
 from apiserver.scheduler.devices.pools import NodeLike
+from apiserver.scheduler.devices.requests import PodDeviceRequests
 from apiserver.scheduler.devices.results import DeviceChoice
 from apiserver.scheduler.devices.usage import PartialAllocation
 

@@ -13,8 +13,8 @@ from apiserver.objects.meta import Object
 from apiserver.scheduler.device_errors import DeviceAllocationError
 from apiserver.scheduler.devices.capacity import nano_value
 from apiserver.scheduler.devices.in_use import DevicesInUse
-from apiserver.scheduler.devices.needs import DeviceRequest, PodDeviceRequests
 from apiserver.scheduler.devices.pools import CounterName, DeviceId, Pool, PoolDevice, PoolId
+from apiserver.scheduler.devices.requests import DeviceRequest, PodDeviceRequests
 
 IN_USE, TAINTED, NO_COUNTERS, NO_CAPACITY = "in use", "tainted", "without free counters", "without free capacity"
 """The reasons why a matching device cannot be picked, other than constraints."""

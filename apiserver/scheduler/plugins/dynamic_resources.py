@@ -81,7 +81,7 @@ class DynamicResources:
 
     def use(self, informers: InformerFactory) -> None:
         self._is_used = True
-        self._devices.follow(informers)
+        self._devices.add_event_handlers(informers)
         informers.informer(CLAIMS).add_handler(on_change=self._claim_changed, on_delete=self._claim_changed)
 
     def _claim_changed(self, claim: Object) -> None:
@@ -333,11 +333,11 @@ class DynamicResources:
 
     def _start(self, write: Callable[..., Awaitable[None]], claim: Object, *details: PodInfo) -> None:
         if self._writer is not None:
-            task = asyncio.get_running_loop().create_task(self._try(write(self._writer, claim, *details)))
+            task = asyncio.get_running_loop().create_task(self._await_and_log(write(self._writer, claim, *details)))
             self._writes[task] = claim["metadata"]["uid"]
             task.add_done_callback(self._writes.pop)
 
-    async def _try(self, request: Awaitable[None]) -> None:
+    async def _await_and_log(self, request: Awaitable[None]) -> None:
         """Awaits a request, and logs its failure. The pod's next attempt retries the request."""
         try:
             await request

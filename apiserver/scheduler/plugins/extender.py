@@ -67,7 +67,7 @@ def _ssl_context(config: ExtenderConfig) -> ssl.SSLContext | None:
     return context
 
 
-def _lowered(response: Any) -> Object:
+def _lowercase_keys(response: Any) -> Object:
     return {key.lower(): value for key, value in response.items()} if isinstance(response, dict) else {}
 
 
@@ -128,7 +128,7 @@ class Extender:
         return {"Pod": pod.pod, "Nodes": {"metadata": {}, "items": [node.node for node in nodes]}, "NodeNames": None}
 
     async def _filter(self, pod: PodInfo, nodes: Sequence[NodeInfo]) -> dict[str, Status]:
-        response = _lowered(await self._post(self._config.filter_verb, self._arguments(pod, nodes)))
+        response = _lowercase_keys(await self._post(self._config.filter_verb, self._arguments(pod, nodes)))
         if response.get("error"):
             raise ServerUnreachableError(str(response["error"]))
         if self._config.sends_names:
@@ -144,7 +144,7 @@ class Extender:
         """Returns the scores by node, or {} if the extender does not respond."""
         try:
             response = await self._post(self._config.prioritize_verb, self._arguments(pod, nodes))
-            return {each["host"]: int(each["score"]) for each in map(_lowered, response)}
+            return {each["host"]: int(each["score"]) for each in map(_lowercase_keys, response)}
         except (ServerUnreachableError, KeyError, TypeError, ValueError) as failure:
             log.warning("pod %s: %s: no scores: %r", pod.name, self.name, failure)
             return {}
@@ -188,16 +188,16 @@ class Extender:
         }
         field = "NodeNameToMetaVictims" if self._config.sends_names else "NodeNameToVictims"
         try:
-            response = _lowered(await self._post(self._config.preempt_verb, {"Pod": pod.pod, field: by_name}))
+            response = _lowercase_keys(await self._post(self._config.preempt_verb, {"Pod": pod.pod, field: by_name}))
         except ServerUnreachableError as failure:
             log.warning("pod %s: %s: preemption: %s", pod.name, self.name, failure)
             return candidates if self._config.is_ignorable else ()
-        allowed = {name: _lowered(each) for name, each in (response.get("nodenametometavictims") or {}).items()}
+        allowed = {name: _lowercase_keys(each) for name, each in (response.get("nodenametometavictims") or {}).items()}
         narrowed = []
         for each in candidates:
             if each.node_name in allowed:
                 found = allowed[each.node_name]
-                uids = [_lowered(victim).get("uid") for victim in found.get("pods") or ()]
+                uids = [_lowercase_keys(victim).get("uid") for victim in found.get("pods") or ()]
                 victims = tuple(victim for victim in each.victims if victim.key.uid in uids)
                 narrowed.append(Candidate(each.node_name, victims, int(found.get("numpdbviolations") or 0)))
         return narrowed
@@ -208,7 +208,7 @@ class Extender:
         key = pod.key
         message = {"PodName": key.name, "PodNamespace": key.namespace, "PodUID": key.uid, "Node": node_name}
         try:
-            response = _lowered(await self._post(self._config.bind_verb, message))
+            response = _lowercase_keys(await self._post(self._config.bind_verb, message))
         except ServerUnreachableError as failure:
             return error(str(failure))
         return error(str(response["error"])) if response.get("error") else SUCCESS

@@ -97,7 +97,7 @@ class AffinityTracker:
             self._sum_up(pod, labels, -1)
 
     def _sum_up(self, pod: PodInfo, labels: Mapping[str, str], sign: int) -> None:
-        for index, key, amount in self._effects(pod, labels):
+        for index, key, amount in self._contributions(pod, labels):
             domain = labels.get(key)
             if domain is not None:
                 sums = self._sums[index]
@@ -107,7 +107,7 @@ class AffinityTracker:
                 else:
                     del sums[key, domain]
 
-    def _effects(self, other: PodInfo, labels: Mapping[str, str]) -> Iterator[tuple[int, str, int]]:
+    def _contributions(self, other: PodInfo, labels: Mapping[str, str]) -> Iterator[tuple[int, str, int]]:
         """Yields another pod's contributions as (sum index, topology key, amount). `labels` are those of its node."""
         if self._required and all(self._matches(term, other) for term in self._required):
             for term in self._required:

@@ -26,7 +26,7 @@ class NodeVolumeLimits:
         self._nodes = Indexer()
 
     def use(self, informers: InformerFactory) -> None:
-        self._storage = Storage.follow(informers)
+        self._storage = Storage.from_informers(informers)
         self._nodes = informers.informer(CSI_NODES).store
 
     def _volumes_of(self, pod: PodInfo) -> Iterator[tuple[str, str]]:

@@ -107,7 +107,7 @@ class Domains:
         if after is not None:
             self._levels[after] += 1
 
-    def lowest(self, min_domains: int) -> int:
+    def min_count(self, min_domains: int) -> int:
         """Returns the number of pods in the emptiest domain, or 0 if there are fewer than `min_domains` domains."""
         return 0 if len(self.pods) < min_domains else min(self._levels, default=0)
 
@@ -231,7 +231,7 @@ class SpreadTracker:
             if constraint.is_hard:
                 if domain_or_count is None:
                     return NO_LABEL
-                lowest = self._domains[index].lowest(constraint.min_domains)
+                lowest = self._domains[index].min_count(constraint.min_domains)
                 if self._pods(index, domain_or_count) + self._counts_itself[index] - lowest > constraint.max_skew:
                     return MAX_SKEW_EXCEEDED
         return SUCCESS
@@ -241,7 +241,7 @@ class SpreadTracker:
         if not soft:
             return {}
         scored = [g for g in groups if not self._needs_all_labels or all(g[index] is not None for index in soft)]
-        factors = {index: self._factor(index, scored, groups) for index in soft}
+        factors = {index: self._normalizing_weight(index, scored, groups) for index in soft}
         raw = dict.fromkeys(scored, 0)
         for group in scored:
             raw_score = 0.0
@@ -256,7 +256,7 @@ class SpreadTracker:
             scores[group] = MAX_NODE_SCORE * (top + low - value) // top if top else MAX_NODE_SCORE
         return scores
 
-    def _factor(self, index: int, scored: list[Any], groups: Mapping[Any, int]) -> float:
+    def _normalizing_weight(self, index: int, scored: list[Any], groups: Mapping[Any, int]) -> float:
         """Returns a constraint's weight. It grows with the number of domains, since more domains have fewer pods each."""
         if self._constraints[index].key == HOSTNAME:
             return math.log(sum(groups[group] for group in scored) + 2)

@@ -122,7 +122,7 @@ class VolumeBinding:
         self._changed: dict[str, asyncio.Event] = {}  # by PVC key
 
     def use(self, informers: InformerFactory) -> None:
-        self._storage = Storage.follow(informers)
+        self._storage = Storage.from_informers(informers)
         informers.informer(CLAIMS).add_handler(on_change=self._claim_changed, on_delete=self._claim_changed)
 
     def _claim_changed(self, claim: Object) -> None:

@@ -30,7 +30,7 @@ class VolumeZone:
     _storage: Storage | None = None
 
     def use(self, informers: InformerFactory) -> None:
-        self._storage = Storage.follow(informers)
+        self._storage = Storage.from_informers(informers)
 
     def pre_filter(self, state: CycleState, pod: PodInfo, nodes: Collection[NodeInfo]) -> Status:
         if not pod.claims or self._storage is None:

@@ -62,7 +62,7 @@ PLUGINS: tuple[Plugin, ...] = (
 )
 
 
-def without(plugins: Iterable[Plugin], names: Iterable[str]) -> tuple[Plugin, ...]:
+def remove_plugins(plugins: Iterable[Plugin], names: Iterable[str]) -> tuple[Plugin, ...]:
     """Removes the plugins with these names. Raises ValueError for an unknown name."""
     chain, disabled = tuple(plugins), tuple(names)
     unknown = [name for name in disabled if name not in {plugin.name for plugin in chain}]

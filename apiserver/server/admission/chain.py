@@ -168,19 +168,19 @@ class Steps(NamedTuple):
 class Chain(dict[tuple[str, Resource, str], Steps]):
     """The ordered steps of all plugins for each (operation, resource, subresource), selected lazily and cached.
 
-    The predicate `lacks` reports whether a resource has no objects. Call `clear` when the result of `lacks` or of a
+    The predicate `is_empty` reports whether a resource has no objects. Call `clear` when the result of `is_empty` or of a
     step's `applies_to` changes.
     """
 
-    def __init__(self, plugins: Iterable[Plugin], lacks: Callable[[str], bool] = lambda name: False) -> None:
+    def __init__(self, plugins: Iterable[Plugin], is_empty: Callable[[str], bool] = lambda name: False) -> None:
         super().__init__()
         self._plugins = tuple(plugins)
-        self._lacks = lacks
+        self._is_empty = is_empty
 
     def __missing__(self, key: tuple[str, Resource, str]) -> Steps:
         def select(phase: str) -> tuple[Step, ...]:
             steps = [each for plugin in self._plugins for each in getattr(plugin, phase)]
-            return tuple(each.step for each in steps if each.is_for(*key) and not self._lacks(each.only_if_exists))
+            return tuple(each.step for each in steps if each.is_for(*key) and not self._is_empty(each.only_if_exists))
 
         steps = self[key] = Steps(*map(select, Steps._fields))
         return steps

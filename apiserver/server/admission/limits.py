@@ -18,7 +18,7 @@ ANNOTATION = "kubernetes.io/limit-ranger"
 _LISTS = {"containers": "container", "initContainers": "init container"}
 
 
-async def _limits(attributes: Attributes) -> list[list[Object]]:
+async def _limit_range_items(attributes: Attributes) -> list[list[Object]]:
     """Returns spec.limits of each LimitRange in the namespace."""
     found = await attributes.objects.list_cached(RANGES, attributes.namespace)
     return [(each.get("spec") or {}).get("limits") or [] for each in found]
@@ -36,7 +36,7 @@ async def _set_defaults(attributes: Attributes) -> None:
     pod = attributes.obj
     lists = {field: [dict(each) for each in pod["spec"][field]] for field in _LISTS if pod["spec"].get(field)}
     pod["spec"] = {**pod["spec"], **lists}  # a resized pod shares its containers with the stored one
-    for limits in await _limits(attributes):
+    for limits in await _limit_range_items(attributes):
         defaults: dict[str, Object] = {"requests": {}, "limits": {}}
         for limit in limits:
             if limit.get("type") == "Container":
@@ -72,7 +72,7 @@ def _apply_defaults(container_type: str, container: Object, defaults: dict[str, 
 async def _check_pod(attributes: Attributes) -> None:
     pod = attributes.obj
     consumers = {"Container": [each.get("resources") or {} for _, each in _containers(pod)]}
-    for limits in await _limits(attributes):
+    for limits in await _limit_range_items(attributes):
         if any(limit.get("type") == "Pod" for limit in limits):
             consumers["Pod"] = [{field: pod_quantities(pod["spec"], field) for field in ("requests", "limits")}]
         pairs = [(limit, consumer) for limit in limits for consumer in consumers.get(limit["type"], ())]
@@ -83,7 +83,7 @@ async def _check_pvc(attributes: Attributes) -> None:
     requests = ((attributes.obj.get("spec") or {}).get("resources") or {}).get("requests") or {}
     if (attributes.old or {}).get("metadata", {}).get("deletionTimestamp"):
         return
-    for limits in await _limits(attributes):
+    for limits in await _limit_range_items(attributes):
         pvc_limits = [limit for limit in limits if limit.get("type") == "PersistentVolumeClaim"]
         _reject_any(attributes, [message for limit in pvc_limits for message in _pvc_violations(limit, requests)])
 

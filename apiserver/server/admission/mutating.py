@@ -126,7 +126,7 @@ class Reinvocation:
         self.waiting: set[object] = set()  # keys to reinvoke after a later change
         self.outdated: set[object] = set()  # waiting keys whose object has changed since
 
-    def note(self, key: object, is_reinvoked: bool, is_changed: bool) -> None:
+    def record_invocation(self, key: object, is_reinvoked: bool, is_changed: bool) -> None:
         """Records that a webhook or policy has run. `is_reinvoked` is true if its reinvocationPolicy is IfNeeded."""
         if is_changed:
             self.is_needed = True
@@ -137,7 +137,7 @@ class Reinvocation:
 
 
 Run = Callable[[Attributes, Callable[[object], bool], Reinvocation], Awaitable[None]]
-"""A function that runs the webhooks or policies whose keys satisfy the predicate, and calls `note` for each."""
+"""A function that runs the webhooks or policies whose keys satisfy the predicate, and calls `record_invocation` for each."""
 
 
 async def run_reinvocable(run: Run, attributes: Attributes) -> Reinvoke:

@@ -58,7 +58,7 @@ class MutatingPolicies(Policies):
             is_changed, failures = await self._apply(invocation, attributes)
             if not policy.ignores_failures:
                 errors += [f"{subject} denied request: {failure}" for failure in failures]
-            reinvocation.note(key, policy.spec.get("reinvocationPolicy") == "IfNeeded", is_changed)
+            reinvocation.record_invocation(key, policy.spec.get("reinvocationPolicy") == "IfNeeded", is_changed)
         if errors:
             raise _denial(attributes, errors)
 

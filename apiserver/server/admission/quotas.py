@@ -37,7 +37,7 @@ async def _charge(attributes: Attributes) -> list[Companion]:
     usage, before = await _usages(name, attributes) if quotas else ({}, {})
     changed = []
     for quota in quotas:
-        delta = _added(usage, before if _was_in_scope(quota, name, attributes) else {})
+        delta = _usage_increase(usage, before if _was_in_scope(quota, name, attributes) else {})
         new = _charged(attributes, quota, delta)
         if new is not quota:
             changed.append(Companion(QUOTAS, new))
@@ -88,7 +88,7 @@ async def _usages(name: str, attributes: Attributes) -> tuple[Object, Object]:
     return usage, usage_of(name, attributes.old, now_s, devices) if attributes.old else {}
 
 
-def _added(usage: Object, before: Object) -> Object:
+def _usage_increase(usage: Object, before: Object) -> Object:
     """Returns the increase in usage."""
     delta = {each: parse_quantity(quantity) - parse_quantity(before.get(each, "0")) for each, quantity in usage.items()}
     return {

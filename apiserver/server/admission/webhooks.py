@@ -160,7 +160,7 @@ class Webhooks:
             result = await webhook.invoke(self._call, attributes, may_patch=True) if is_wanted(webhook.key) else None
             if result is not None:
                 is_changed = await _patch(webhook.name, attributes, *result)
-                reinvocation.note(webhook.key, webhook.is_reinvoked, is_changed)
+                reinvocation.record_invocation(webhook.key, webhook.is_reinvoked, is_changed)
 
 
 async def _patch(webhook: str, attributes: Attributes, version: Resource, response: ReviewResponse) -> bool:

@@ -38,7 +38,7 @@ async def check(registry: Registry, addresses: ServiceAddresses, spec: Object, t
     """Checks the server of the APIService with this spec."""
     namespace, name = spec["service"]["namespace"], spec["service"]["name"]
     port, subject = spec["service"].get("port", 443), f'service/{name} in "{namespace}"'
-    if addresses.find_named(namespace, name) is None:
+    if addresses.find_override(namespace, name) is None:
         service = await registry.find_cached("services", namespace, name)
         if service is None:
             return Availability(False, "ServiceNotFound", f"{subject} is not present")

@@ -60,7 +60,7 @@ class ServiceRanges(NamedTuple):
     networks: tuple[str, ...]
     node_ports: tuple[int, int]
 
-    def parsed(self) -> tuple[Network, ...]:
+    def parse_networks(self) -> tuple[Network, ...]:
         """Parses the networks. Raises ValueError for an invalid one, and for two of the same IP family."""
         found = tuple(ipaddress.ip_network(cidr) for cidr in self.networks)
         if not found or len({network.version for network in found}) != len(found):
@@ -87,7 +87,7 @@ class ServiceAllocator:
     def __init__(self, registry: Registry, kv: Client, ranges: ServiceRanges) -> None:
         """Raises ValueError for invalid ranges."""
         self._registry = registry
-        self._addresses = ClusterIpAllocator(registry, ranges.parsed())
+        self._addresses = ClusterIpAllocator(registry, ranges.parse_networks())
         first, last = ranges.node_ports
         self._ports = NodePortAllocator(kv, range(first, last + 1), self._find_used_ports)
 

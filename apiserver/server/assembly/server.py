@@ -22,7 +22,7 @@ from apiserver.errors import service_unavailable
 from apiserver.features import using_features
 from apiserver.objects.kinds import METRICS, Catalog, catalog
 from apiserver.objects.meta import format_time
-from apiserver.server.admission import IGNORED_OBJECTS, NODE_RESTRICTION, PLUGINS, without
+from apiserver.server.admission import IGNORED_OBJECTS, NODE_RESTRICTION, PLUGINS, remove_plugins
 from apiserver.server.aggregation import ApiAggregator
 from apiserver.server.allocation import ServiceAllocator, ServiceRanges
 from apiserver.server.assembly.access_control import AccessControl, check_access
@@ -103,12 +103,12 @@ class ApiServer:
         allocators: dict[str, Allocator] = {
             ServiceAllocator.storage_prefix: self._services,
             RepairLoop.storage_prefix: self._repair,
-            **self._watches.effects(),
+            **self._watches.write_hooks(),
         }
         disabled = {*config.disabled_admission}
         if "Node" not in config.access.authorization_modes:
             disabled.add(NODE_RESTRICTION.name)
-        self.registry.extend(without(chain, disabled), allocators, empty.lacks)
+        self.registry.extend(remove_plugins(chain, disabled), allocators, empty.is_empty)
         self._identity = ServerIdentity()
         self._signing: tuple[bytes, bytes] | None = None
         self._custom = CustomResources(self.registry, kinds)
@@ -236,7 +236,7 @@ class ApiServer:
         """Returns the token for a secret of type kubernetes.io/service-account-token."""
         return issue_for_secret(self._access.auth.accounts.keys, account, secret_name)
 
-    def signing(self) -> tuple[bytes, bytes]:
+    def signing_key_pair(self) -> tuple[bytes, bytes]:
         """Returns the (certificate, private key) of the CA that signs CSRs, in PEM.
 
         This is the server's own CA. A server without TLS creates a CA on the first call. Raises LookupError if the

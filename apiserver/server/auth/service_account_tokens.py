@@ -263,7 +263,7 @@ class ServiceAccountTokens:
         secret = await self._lookup("secrets", namespace, secret_name)
         if secret is None or "deletionTimestamp" in secret["metadata"]:  # these tokens have no leeway
             raise InvalidTokenError("Token has been invalidated")
-        if not _holds(secret, token):
+        if not _contains_token(secret, token):
             raise InvalidTokenError("Token does not match server's copy")
         account = await self._check_account(namespace, name, uid)
         if "deletionTimestamp" in account["metadata"]:
@@ -324,6 +324,6 @@ def _format_list(values: Sequence[str]) -> str:
     return "[" + " ".join(f'"{value}"' for value in values) + "]"
 
 
-def _holds(secret: Object, token: str) -> bool:
+def _contains_token(secret: Object, token: str) -> bool:
     held = (secret.get("data") or {}).get("token", "")
     return hmac.compare_digest(held.encode(), base64.b64encode(token.encode()))

@@ -73,10 +73,10 @@ class EmptyResources:
             watches.add("", plural, partial(self._on_change, plural))
 
     def _on_change(self, plural: str, objects: list[Object]) -> None:
-        if self.lacks(plural) == bool(objects):
+        if self.is_empty(plural) == bool(objects):
             (self._empty.discard if objects else self._empty.add)(plural)
             self._registry.renew_admission()
 
-    def lacks(self, plural: str) -> bool:
+    def is_empty(self, plural: str) -> bool:
         """Returns whether the resource has no objects."""
         return plural in self._empty

@@ -146,7 +146,7 @@ class ConfigurationWatches:
 
         self.add("admissionregistration.k8s.io", plural, on_change)
 
-    def effects(self) -> Mapping[str, Allocator]:
+    def write_hooks(self) -> Mapping[str, Allocator]:
         """Returns the hooks that make writes wait until they take effect, by storage prefix, for `Registry.extend`."""
         return {watch.resource.storage_prefix: _PropagationHook(watch) for watch in self._watches}
 

@@ -48,7 +48,7 @@ class ApiFaults:
 
     async def __call__(self, request: Request, serve: Serve) -> Response:
         response = await (self._dispatch(request, serve, self._rules) if self._rules else serve(request))
-        return self._watches.follow(request, response) if request.info.verb == "watch" else response
+        return self._watches.wrap_response(request, response) if request.info.verb == "watch" else response
 
     async def _dispatch(self, request: Request, serve: Serve, rules: tuple[RequestRule, ...]) -> Response:
         """Passes the request to the first rule that applies; the rule may pass it on to the rules after it."""

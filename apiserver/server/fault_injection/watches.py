@@ -43,7 +43,7 @@ class WatchFaults:
         self._holding: dict[FaultRule, float | None] = {}  # with the delay in seconds
         self._expired: dict[FaultRule, int] = {}  # with the oldest resourceVersion that is still valid
 
-    def follow(self, request: Request, response: Response) -> Response:
+    def wrap_response(self, request: Request, response: Response) -> Response:
         """Wraps the response to a watch, so that faults can terminate or delay it."""
         if response.stream is None:
             return response

@@ -35,17 +35,17 @@ ADMIN_FROM_POD_MESSAGE = (
 # Users ----------------------------------------------------------------------------------------------------------------
 
 
-async def admit(request: Request, auth: AuthChain) -> None:
+async def authenticate_and_authorize(request: Request, auth: AuthChain) -> None:
     """Authenticates and authorizes a request, and sets its user. Raises Unauthorized or Forbidden."""
-    if not try_admit(request, auth):
+    if not try_authenticate_and_authorize(request, auth):
         request.user = await auth.authenticator.authenticate(
             request.headers, request.certificate, request.warnings.append
         )
         _check_user(request, auth)
 
 
-def try_admit(request: Request, auth: AuthChain) -> bool:
-    """Works like `admit`, but returns False if a token needs asynchronous verification."""
+def try_authenticate_and_authorize(request: Request, auth: AuthChain) -> bool:
+    """Works like `authenticate_and_authorize`, but returns False if a token needs asynchronous verification."""
     request.auth = auth
     if request.user is ANONYMOUS_USER:  # otherwise an in-process caller has already set the user
         check_origin(request.headers, is_open=auth.is_open, may_be_sandboxed=has_key(request.info))

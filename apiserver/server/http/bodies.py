@@ -155,7 +155,7 @@ def patch_type(content_type: str, *, is_custom: bool) -> str:
 # Objects --------------------------------------------------------------------------------------------------------------
 
 
-def _weight(body: bytes, media: str) -> int:
+def _decode_cost(body: bytes, media: str) -> int:
     """Returns the cost of decoding a body, as the equivalent number of bytes of JSON."""
     return yaml_weight(body) if media == YAML else len(body)
 
@@ -178,7 +178,7 @@ async def read_object(
         decode = partial(
             decode_body, resource, request.body, yaml=media == YAML, field_validation=field_validation, known=known
         )
-        weight = _weight(request.body, media)
+        weight = _decode_cost(request.body, media)
         obj, warnings = decode() if weight <= LARGE_BYTES else await offload(weight, decode)
         request.warnings.extend(warnings)
     if "ownerReferences" in obj["metadata"]:
@@ -196,7 +196,7 @@ async def read_object_of(
     """
     _, version, kind = schema_name.split(".")
     media = body_media(request.headers.get("content-type", ""))
-    weight = _weight(request.body, media)
+    weight = _decode_cost(request.body, media)
     if media == PROTOBUF:
         obj = await offload(weight, _decode, request.body, schema_name, kind)
         check_type_meta(obj, group, version, kind, also)
@@ -215,7 +215,7 @@ async def read_delete_options(request: Request) -> Object:
     if not request.body:
         return {}
     media = body_media(request.headers.get("content-type", ""))
-    weight = _weight(request.body, media)
+    weight = _decode_cost(request.body, media)
     if media == PROTOBUF:
         obj = await offload(weight, _decode, request.body, "meta.v1.DeleteOptions", "DeleteOptions")
         if obj.get("kind", "DeleteOptions") != "DeleteOptions":

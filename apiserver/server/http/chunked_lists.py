@@ -70,7 +70,7 @@ class ChunkedList:
                 chunk = await encoding.encode(items[start:end])
                 found = (encoding.separator + chunk if start else chunk), end
                 if shared is not None:
-                    shared.keep((self._key, start), *found)
+                    shared.put((self._key, start), *found)
             chunk, start = found
             yield chunk
         yield encoding.tail

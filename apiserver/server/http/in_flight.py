@@ -79,7 +79,7 @@ class InFlight:
         self._by_flow: Counter[Flow] = Counter()
 
     def try_enter(self, request: Request) -> Seat | None:
-        """Admits an authorized request. Returns its seat, which must be passed to `leave`, or None if no seat is free."""
+        """Admits an authorized request. Returns its seat, which must be passed to `release`, or None if no seat is free."""
         kind = READ_ONLY if request.method in READ_ONLY_METHODS else MUTATING
         if request.info.is_long_running:
             return ""
@@ -99,7 +99,7 @@ class InFlight:
     def has_capacity(self, kind: str) -> bool:
         return self.now[kind] < self.limits[kind]
 
-    def leave(self, seat: Seat) -> None:
+    def release(self, seat: Seat) -> None:
         if isinstance(seat, Flow):
             self._by_level[seat.level] -= 1
             self._by_flow[seat] -= 1

@@ -217,7 +217,7 @@ async def delete(registry: Registry, request: Request, target: RequestTarget) ->
     request.warnings.extend(delete_warnings(resource, options))
     stored, is_removed = await registry.delete(resource, target.namespace, target.name, options)
     if is_removed and not resource.returns_deleted:
-        return responder.unstored(_deleted_status(resource, stored.obj))
+        return responder.unstored_object(_deleted_status(resource, stored.obj))
     return responder.object(stored, 202 if options.cascades and not is_removed else 200)
 
 

@@ -23,7 +23,7 @@ from apiserver.features import CURRENT_FEATURES
 from apiserver.objects.kinds import Catalog, Resource
 from apiserver.objects.meta import MAX_BODY_BYTES
 from apiserver.server.auth import AuthChain
-from apiserver.server.http.access import admit, try_admit
+from apiserver.server.http.access import authenticate_and_authorize, try_authenticate_and_authorize
 from apiserver.server.http.discovery import (
     find_document,
     find_openapi_document,
@@ -129,7 +129,7 @@ class Pipeline:
             return None
         started_s = perf_counter()
         try:
-            if not try_admit(request, self._auth) or not self.in_flight.has_capacity(READ_ONLY):
+            if not try_authenticate_and_authorize(request, self._auth) or not self.in_flight.has_capacity(READ_ONLY):
                 return None
             found = self._route(request)
             if found is None or found[0] is not OBJECT_HANDLERS["get"]:
@@ -152,10 +152,10 @@ class Pipeline:
         try:
             if len(request.body) > MAX_BODY_BYTES:
                 raise too_large(f"Request entity too large: limit is {MAX_BODY_BYTES}")
-            await admit(request, self._auth)
+            await authenticate_and_authorize(request, self._auth)
             seat = self.in_flight.try_enter(request)
             if seat is not None and request.unread is not None and request.method not in READ_ONLY_METHODS:
-                self.in_flight.leave(seat)  # a request is not counted while its body arrives
+                self.in_flight.release(seat)  # a request is not counted while its body arrives
                 request.body = await request.unread()
                 seat = self.in_flight.try_enter(request)
         except Exception as error:
@@ -218,7 +218,7 @@ class Pipeline:
         except Exception as error:
             response = error_response(error, request.headers.get("accept", ""))
         finally:
-            self.in_flight.leave(seat)
+            self.in_flight.release(seat)
         if request.warnings:
             warnings = dict.fromkeys(request.warnings)  # a retried write adds its warnings again
             response = response._replace(warnings=tuple(warnings))

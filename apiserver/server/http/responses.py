@@ -214,7 +214,7 @@ class Responder:
             body = encode_yaml(stored.obj)
         return Response(status, self._headers, body)
 
-    def unstored(self, obj: Object) -> Response:
+    def unstored_object(self, obj: Object) -> Response:
         """Responds with an object that has its own apiVersion and kind, such as the Status of a deletion."""
         return Response(200, self._headers, encode_as(self.format.media, obj))
 
@@ -270,7 +270,7 @@ class Responder:
                     await encode_messages(resource, page.items)
                 return await offload(self.encoding_cost(page.items), self.list, page.items, metadata)
             cached = _list_tail(resource, page.items), len(page.items)
-            shared.keep(resource, *cached)
+            shared.put(resource, *cached)
         head = encode(_list_head(resource, metadata))[:-1]
         return Response(200, self._headers, head, rest=cached[0])
 

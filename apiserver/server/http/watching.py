@@ -149,7 +149,7 @@ class WatchBodyStream:
             events = [render(ADDED, items[index], not index) for index in range(start, end)]
             lines = join_lines(page.revision, events)
             if shared is not None and not lines.shared:
-                shared.keep((render.key, start), lines.data, end)
+                shared.put((render.key, start), lines.data, end)
             start = end
             yield lines
 

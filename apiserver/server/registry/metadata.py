@@ -62,7 +62,7 @@ class Identities:
         digits = f"{bits & ~(0xF000 << 64 | 0xC000 << 48) | 0x4000 << 64 | 0x8000 << 48:032x}"
         return f"{digits[:8]}-{digits[8:12]}-{digits[12:16]}-{digits[16:20]}-{digits[20:]}"
 
-    def name(self, resource: Resource, namespace: str, base: str) -> str:
+    def generate_name(self, resource: Resource, namespace: str, base: str) -> str:
         """Generates a name from `base`, the object's generateName."""
         return generate_name(base, self._random_for(f"{resource.storage_prefix}{namespace}/{base}").choice)
 

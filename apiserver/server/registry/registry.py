@@ -79,7 +79,7 @@ from apiserver.server.registry.metadata import (
     writer_of,
 )
 from apiserver.server.registry.resources import ServedResources, as_served
-from apiserver.server.registry.writes import Write, changed_to_hub, own
+from apiserver.server.registry.writes import Write, changed_to_hub, copy_shared_fields
 from apiserver.server.storage import NEWEST, Page, PageRequest, Replacement, Stored, WatchCache, encode_value
 from kvcluster.client import Client
 from kvcluster.errors import RequestTooLargeError
@@ -139,13 +139,13 @@ class Registry(ServedResources):
         super().__init__(catalog, kv, clock)
 
     def extend(
-        self, plugins: Sequence[Plugin], allocators: Mapping[str, Allocator], lacks: Callable[[str], bool]
+        self, plugins: Sequence[Plugin], allocators: Mapping[str, Allocator], is_empty: Callable[[str], bool]
     ) -> None:
         """Sets the admission plugins and allocators. They need the registry, so the constructor cannot take them.
 
-        `allocators` are keyed by the storage prefix of their resource. `lacks` is as in Chain.
+        `allocators` are keyed by the storage prefix of their resource. `is_empty` is as in Chain.
         """
-        self._chain = Chain(plugins, lacks)
+        self._chain = Chain(plugins, is_empty)
         self._allocators = allocators
 
     def new_uid(self, resource: Resource, namespace: str, name: str) -> str:
@@ -188,7 +188,7 @@ class Registry(ServedResources):
         for _ in range(NAME_ATTEMPTS if is_generated else 1):
             candidate = deep_copy(obj) if is_generated else obj
             if is_generated:
-                candidate["metadata"]["name"] = self._identities.name(resource, namespace, base)
+                candidate["metadata"]["name"] = self._identities.generate_name(resource, namespace, base)
             stored = await self._try_create(resource, namespace, candidate, options, is_unnamed=is_generated)
             if stored is not None:
                 return stored if resource.hub is None else await self.view(resource, stored)
@@ -217,8 +217,8 @@ class Registry(ServedResources):
         if is_unnamed or obj["metadata"].get("name", "") != name:  # a webhook may change the name
             attributes.name, attributes.is_unnamed = obj["metadata"]["name"], False
         resource.prepare_create(obj)
-        if resource.stamp is not None:
-            resource.stamp(obj, None, now)
+        if resource.set_timestamps is not None:
+            resource.set_timestamps(obj, None, now)
         return await self._reserve_and_store(attributes, resource.validate, steps)
 
     async def admit(
@@ -320,8 +320,8 @@ class Registry(ServedResources):
             _prepare_update(resource, subresource, obj, old)
             if resource.tracks_generation and subresource != "status" and resource.generation_changed(obj, old):
                 obj["metadata"]["generation"] = old["metadata"].get("generation", 0) + 1
-        if resource.stamp is not None:
-            resource.stamp(obj, old, now)
+        if resource.set_timestamps is not None:
+            resource.set_timestamps(obj, old, now)
         find_causes = partial(_causes_of_update, write, old, before.is_checked)
         return await self._reserve_and_store(attributes, find_causes, steps, before)
 
@@ -346,8 +346,8 @@ class Registry(ServedResources):
         self, attributes: Attributes, find_causes: FindCauses, steps: Steps, before: Stored | None
     ) -> Stored | None:
         resource, obj = attributes.resource, attributes.obj
-        if resource.effort is not None:  # schema validation may be slow
-            causes = await offload_if_slow(resource.effort(obj), find_causes, obj)
+        if resource.validation_cost is not None:  # schema validation may be slow
+            causes = await offload_if_slow(resource.validation_cost(obj), find_causes, obj)
         elif len(obj["metadata"].get("labels") or ()) > MANY_LABELS:
             causes = await offload(LARGE_BYTES + 1, find_causes, obj)
         else:
@@ -552,9 +552,9 @@ def _change(write: Write, old: Object, shares_fields: bool) -> Object:
     """Applies the change. The result shares with the old object only fields that later steps do not mutate."""
     obj = write.change(old)
     if not shares_fields:
-        own(obj, old)
+        copy_shared_fields(obj, old)
     elif not write.is_internal and "spec" in obj and obj["spec"] is not old["spec"]:
-        own(obj["spec"], old["spec"], 1)
+        copy_shared_fields(obj["spec"], old["spec"], 1)
     return obj
 
 

@@ -68,7 +68,7 @@ class Writers:
         """The oldest recorded revision; 0 if there is none."""
         return next(iter(self._older or self._newer), 0)
 
-    def after(self, revision: int) -> Iterator[tuple[int, tuple[float, WriteAuthor]]]:
+    def writes_after(self, revision: int) -> Iterator[tuple[int, tuple[float, WriteAuthor]]]:
         """Returns the writes after a revision, with their revisions."""
         return (
             write for generation in (self._older, self._newer) for write in generation.items() if write[0] > revision

@@ -48,7 +48,7 @@ class Write(NamedTuple):
     sets_defaults: bool = True
 
 
-def own(subtree: Object, old: Object, levels: int = 2) -> None:
+def copy_shared_fields(subtree: Object, old: Object, levels: int = 2) -> None:
     """Copies the fields that a changed object or subtree shares with the old one, so that it can be mutated.
 
     managedFields stay shared: they are a third of a pod, and are never mutated.
@@ -61,7 +61,7 @@ def own(subtree: Object, old: Object, levels: int = 2) -> None:
             if name != "managedFields":
                 subtree[name] = deep_copy(value)
         elif levels > 1 and type(value) is dict and type(before) is dict:
-            own(value, before, levels - 1)
+            copy_shared_fields(value, before, levels - 1)
 
 
 def changed_to_hub(write: Write, obj: Object, seen: Object, old: Object) -> Object:
@@ -83,7 +83,7 @@ def edited(edit: Callable[[Object], object]) -> Change:
 
     def change(old: Object) -> Object:
         obj = {**old, "metadata": dict(old["metadata"])}
-        own(obj, old)
+        copy_shared_fields(obj, old)
         edit(obj)
         return obj
 

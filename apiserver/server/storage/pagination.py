@@ -38,7 +38,7 @@ class SharedChunks:
         """Returns the chunk, and the index of the object that follows it."""
         return self._chunks.get(key)
 
-    def keep(self, key: Hashable, chunk: bytes, end: int) -> None:
+    def put(self, key: Hashable, chunk: bytes, end: int) -> None:
         if len(chunk) <= self._capacity_bytes:
             self._capacity_bytes -= len(chunk)
             self._chunks[key] = (chunk, end)

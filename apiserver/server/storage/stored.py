@@ -208,7 +208,7 @@ class Stored:
             self._keep(self._obj)
         return shared
 
-    def follow(self, former: Stored) -> None:
+    def share_subtrees_with(self, former: Stored) -> None:
         """Computes `shared` now if informers used it in the previous version, `former`, and reuses its subtrees."""
         if former._shared is not None:
             self._share(former)
@@ -226,13 +226,13 @@ class Stored:
             labels = self._labels = self.content["metadata"].get("labels") or _NO_LABELS
         return labels
 
-    def keep(self, obj: Object) -> None:
+    def set_decoded(self, obj: Object) -> None:
         """Sets the decoded object. The caller may not change it any more."""
         if obj is not self._obj:
             obj["metadata"]["resourceVersion"] = str(self.revision)
             self._keep(obj)
 
-    def slim(self) -> None:
+    def drop_decoded(self) -> None:
         """Drops everything but the stored bytes, for objects that are rarely read again."""
         self._encoded = self._obj = self._shared = None
         self._views = None

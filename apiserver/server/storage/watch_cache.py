@@ -371,9 +371,9 @@ class WatchCache:
         if known is not None and known.revision == stored.revision:
             if not self._keeps_decoded:
                 return stored
-            known.keep(obj)
+            known.set_decoded(obj)
             return known
-        stored.keep(obj)
+        stored.set_decoded(obj)
         if self.is_listed and stored.revision > self.changed_revision:
             if len(self._written) >= MAX_WRITTEN:
                 self._written.clear()
@@ -453,12 +453,12 @@ class WatchCache:
                 now = written
             elif expected is not None and expected[0] == event.kv.value:
                 now = Stored(key, expected[0], revision)
-                now.keep(expected[1])
+                now.set_decoded(expected[1])
             else:
                 now = self.store.read(event.kv)
         if now is not None:
             if before is not None:
-                now.follow(before)
+                now.share_subtrees_with(before)
             self._objects[key] = now
             self.store_watch.current.add(now)
         elif self._objects.pop(key, None) is None:
@@ -469,16 +469,16 @@ class WatchCache:
         change = CacheEvent(revision, now, before)
         self.watches.publish(change)
         if now is None:
-            change.slim()
+            change.drop_decoded()
         elif not self._keeps_decoded:
-            now.slim()
+            now.drop_decoded()
         self._append_to_ring(change)
 
     def _append_to_ring(self, change: CacheEvent) -> None:
         ring, limits = self._ring, self._limits
         ring.append(change)
         if change.before is not None:
-            change.before.slim()
+            change.before.drop_decoded()
             self.store_watch.replaced.add(change.before)
         self._ring_bytes += change.size_bytes
         while len(ring) > limits.ring or self._ring_bytes > limits.ring_bytes:
@@ -486,7 +486,7 @@ class WatchCache:
 
     def _evict_oldest(self) -> None:
         oldest = self._ring.popleft()
-        oldest.slim()
+        oldest.drop_decoded()
         self._ring_bytes -= oldest.size_bytes
         self._oldest = oldest.revision
 

@@ -68,7 +68,7 @@ class SharedRender:
     def __call__(self, type: str, stored: Stored, first: bool) -> SharedEvent:
         event = SharedEvent(type, stored.shared)
         if type == DELETED:
-            stored.slim()  # the ring of recent changes keeps this object, but need not keep it decoded
+            stored.drop_decoded()  # the ring of recent changes keeps this object, but need not keep it decoded
         return event
 
 
@@ -120,10 +120,10 @@ class CacheEvent:
             return DELETED, self._deleted
         return None
 
-    def slim(self) -> None:
+    def drop_decoded(self) -> None:
         """Frees the decoded forms of a deleted object, which few watches replay. Called after publishing and on eviction."""
         if self._deleted is not None:
-            self._deleted.slim()
+            self._deleted.drop_decoded()
 
 
 class EncodedLines:

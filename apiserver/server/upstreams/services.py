@@ -52,7 +52,7 @@ class ServiceAddresses:
         self._socket_of = socket_of
         self._named: dict[str, str] = {}
 
-    def name(self, service: str, url: str) -> None:
+    def set_override(self, service: str, url: str) -> None:
         """Overrides the address of the Service "NAMESPACE/NAME", which need not exist.
 
         `url` is an http or https URL, or "" to remove the override. Raises ValueError.
@@ -68,11 +68,11 @@ class ServiceAddresses:
             self._named[service] = url.rstrip("/")
 
     def clear(self) -> None:
-        """Removes all overrides that `name` has set."""
+        """Removes all overrides that `set_override` has set."""
         self._named.clear()
 
-    def find_named(self, namespace: str, name: str) -> Upstream | None:
-        """Returns the override that the `name` method has set for a Service, or None."""
+    def find_override(self, namespace: str, name: str) -> Upstream | None:
+        """Returns the override that the `set_override` method has set for a Service, or None."""
         url = self._named.get(f"{namespace}/{name}")
         return None if url is None else Upstream(url, f"{name}.{namespace}.svc")
 
@@ -86,7 +86,7 @@ class ServiceAddresses:
         `only_in_cluster` ignores the type ExternalName, and endpoints with a host name. Use it for requests of users, who
         must not reach every host that the API server can.
         """
-        named = self.find_named(namespace, name)
+        named = self.find_override(namespace, name)
         if named is not None:
             return named
         service = await self._objects.find_cached("services", namespace, name)

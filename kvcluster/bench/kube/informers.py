@@ -29,7 +29,7 @@ class Informers(EventReader):
         plan = context.plan
         super().__init__(context, watchers=len(numbers), streams=len(numbers))
         since_ns = context.now_ns()
-        self.cache = BatchCache(lambda line: self.deliveries.enter(parse_line(line, since_ns)))
+        self.cache = BatchCache(lambda line: self.deliveries.register_batch(parse_line(line, since_ns)))
         self._numbers = numbers
         self._path = collection_path(plan.resource, plan.namespace)
         self._watchers = Watchers(len(numbers), lambda number: lambda key: True)

@@ -10,8 +10,8 @@ from __future__ import annotations
 import json
 from collections.abc import Callable
 
-from kvcluster.bench.kube.objects import STAMP
-from kvcluster.bench.watching import Batch, BatchCache, Deliveries, Watchers, read_stamp_text
+from kvcluster.bench.kube.objects import WRITE_TIME_ANNOTATION
+from kvcluster.bench.watching import Batch, BatchCache, Deliveries, Watchers, parse_header
 
 EVENTS = ("ADDED", "MODIFIED", "DELETED")
 
@@ -57,11 +57,11 @@ def parse_line(line: bytes, since_ns: int) -> Batch | None:
         revision = int(metadata["resourceVersion"])
     except (ValueError, KeyError, TypeError):
         return None
-    stamp = read_stamp_text((metadata.get("annotations") or {}).get(STAMP))
+    header = parse_header((metadata.get("annotations") or {}).get(WRITE_TIME_ANNOTATION))
     is_terminating = event["type"] == "MODIFIED" and "deletionTimestamp" in metadata
-    if stamp is None or stamp[0] < since_ns or is_terminating:
+    if header is None or header[0] < since_ns or is_terminating:
         return Batch((), (), ())
-    return Batch((revision,), (b"",), () if event["type"] == "DELETED" else (stamp[0],), len(line))
+    return Batch((revision,), (b"",), () if event["type"] == "DELETED" else (header[0],), len(line))
 
 
 def bookmark_of(line: bytes) -> str:

@@ -12,9 +12,9 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from kvcluster.bench.connections import LoadError
-from kvcluster.bench.watching import stamp_text
+from kvcluster.bench.watching import format_header
 
-STAMP = "kvcluster/written"
+WRITE_TIME_ANNOTATION = "kvcluster/written"
 PADDING = "kvcluster/padding"
 LABEL = "kvcluster-load"
 SELECTOR = f"labelSelector={LABEL}%3Dtrue"
@@ -63,10 +63,10 @@ def verb_of(put: int, objects: int) -> str:
 
 def build_object(resource: str, name: str, written_ns: int, number: int, val_size: int) -> dict[str, Any]:
     kind = find_resource(resource)
-    annotations = {STAMP: stamp_text(written_ns, number), PADDING: "x" * val_size}
+    annotations = {WRITE_TIME_ANNOTATION: format_header(written_ns, number), PADDING: "x" * val_size}
     metadata = {"name": name, "labels": {LABEL: "true"}, "annotations": annotations}
     return {"apiVersion": kind.api_version, "kind": kind.kind, "metadata": metadata, **kind.fields}
 
 
 def build_patch(written_ns: int, number: int) -> dict[str, Any]:
-    return {"metadata": {"annotations": {STAMP: stamp_text(written_ns, number)}}}
+    return {"metadata": {"annotations": {WRITE_TIME_ANNOTATION: format_header(written_ns, number)}}}

@@ -13,7 +13,7 @@ from typing import Any
 from kvcluster.bench.connections import LoadError
 from kvcluster.bench.kube.api import Api, Rejected
 from kvcluster.bench.kube.objects import SELECTOR, build_object, build_patch, collection_path, object_name, verb_of
-from kvcluster.bench.watching import Done, StampedWriter, wait_readers
+from kvcluster.bench.watching import Done, TimestampWriter, wait_readers
 from kvcluster.bench.workloads import BenchWorkload, WorkerContext
 from kvcluster.process.tasks import Tasks, cancel_tasks
 
@@ -26,7 +26,7 @@ class ObjectWriter(BenchWorkload):
         plan = context.plan
         self._context = context
         self._readers = readers
-        self._writer = StampedWriter(context, self._write)
+        self._writer = TimestampWriter(context, self._write)
         self._path = collection_path(plan.resource, plan.namespace)
         self._locks = [asyncio.Lock() for _ in range(plan.objects)]
         self._tasks = Tasks()
@@ -68,10 +68,10 @@ class ObjectWriter(BenchWorkload):
         await self._writer.run(self._readers)
         await wait_readers(self._context, self._readers)  # the readers must finish before `close` deletes the objects
 
-    def _write(self, number: int, stamp_ns: int, done: Done) -> None:
-        self._tasks.start(self._send(number, stamp_ns, done))
+    def _write(self, number: int, written_ns: int, done: Done) -> None:
+        self._tasks.start(self._send(number, written_ns, done))
 
-    async def _send(self, number: int, stamp_ns: int, done: Done) -> None:
+    async def _send(self, number: int, written_ns: int, done: Done) -> None:
         api, plan = self._api, self._context.plan
         assert api is not None
         index = number % plan.objects
@@ -80,10 +80,10 @@ class ObjectWriter(BenchWorkload):
             async with self._locks[index]:
                 verb = verb_of(number, plan.objects)
                 if verb == "create":
-                    body = build_object(plan.resource, name, stamp_ns, number, plan.val_size)
+                    body = build_object(plan.resource, name, written_ns, number, plan.val_size)
                     await api.request("POST", self._path, body, server=number)
                 elif verb == "update":
-                    body, path = build_patch(stamp_ns, number), f"{self._path}/{name}"
+                    body, path = build_patch(written_ns, number), f"{self._path}/{name}"
                     await api.request("PATCH", path, body, content_type=MERGE_PATCH, server=number)
                 else:
                     await api.request("DELETE", f"{self._path}/{name}?gracePeriodSeconds=0", server=number)

@@ -1,14 +1,14 @@
 """Watch benchmarks: one writer, many watchers, and checks for delivery latency, loss, duplicates and order.
 
-stamp        the timestamp and sequence number that prefix each value
-selection    the watched and written keys, and the expected event counts
-batch        the events of a payload, parsed once for all watchers that receive it
-payload      decodes WatchResponses without protobuf, for speed
-deliveries   measures latency, lag and skew; counts lost, duplicate and reordered events
-phases       synchronizes the warm-up and the measurement between writer and readers
-writer       sends the puts
-reader       runs the watchers
-metrics      merges the partial results into the "watch" block of a result
+value_header  the timestamp and sequence number that prefix each value
+selection     the watched and written keys, and the expected event counts
+batch         the events of a payload, parsed once for all watchers that receive it
+payload       decodes WatchResponses without protobuf, for speed
+deliveries    measures latency, lag and skew; counts lost, duplicate and reordered events
+phases        synchronizes the warm-up and the measurement between writer and readers
+writer        sends the puts
+reader        runs the watchers
+metrics       merges the partial results into the "watch" block of a result
 
 Upstream: etcd's tools/benchmark/cmd/watch.go.
 """
@@ -16,8 +16,8 @@ Upstream: etcd's tools/benchmark/cmd/watch.go.
 from kvcluster.bench.watching.batch import Batch, BatchCache
 from kvcluster.bench.watching.deliveries import Deliveries, Watchers
 from kvcluster.bench.watching.metrics import merge, partial_result_of
-from kvcluster.bench.watching.phases import WriteReport, follow, wait_readers
+from kvcluster.bench.watching.phases import WriteReport, run_reader_phases, wait_readers
 from kvcluster.bench.watching.reader import EventReader, Reader
 from kvcluster.bench.watching.selection import KeySelection
-from kvcluster.bench.watching.stamp import read_stamp_text, stamp_text, stamp_value
-from kvcluster.bench.watching.writer import Done, StampedWriter
+from kvcluster.bench.watching.value_header import encode_value, format_header, parse_header
+from kvcluster.bench.watching.writer import Done, TimestampWriter

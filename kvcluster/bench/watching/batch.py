@@ -15,14 +15,14 @@ MAX_CACHE_BYTES = 8 * 1024 * 1024
 class Batch:
     """The events of one payload. `pending` counts its deliveries during the current socket read (deliveries.py)."""
 
-    __slots__ = ("first", "last", "count", "revisions", "keys", "stamps", "size_bytes", "pending", "sampled")
+    __slots__ = ("first", "last", "count", "revisions", "keys", "write_times_ns", "size_bytes", "pending", "sampled")
 
     def __init__(
-        self, revisions: Sequence[int], keys: Sequence[bytes], stamps: Sequence[int], size_bytes: int = 0
+        self, revisions: Sequence[int], keys: Sequence[bytes], write_times_ns: Sequence[int], size_bytes: int = 0
     ) -> None:
         self.revisions = revisions
         self.keys = keys
-        self.stamps = stamps
+        self.write_times_ns = write_times_ns
         """The write time of each event, in nanoseconds of the run's clock."""
         self.size_bytes = size_bytes
         self.count = len(revisions)

@@ -64,7 +64,7 @@ class Deliveries:
         self.sampling = 1
         """The sampling interval: revisions divisible by it are sampled. It doubles when there are too many samples."""
 
-    def enter(self, batch: Batch | None) -> Batch | None:
+    def register_batch(self, batch: Batch | None) -> Batch | None:
         """Registers the events of a batch that was just parsed."""
         if batch is None or not batch.count:
             return batch
@@ -81,7 +81,7 @@ class Deliveries:
         batch.sampled = [revision for revision in batch.revisions if not revision % sampling]
         return batch
 
-    def late(self, watchers: Watchers, number: int, batch: Batch) -> bool:
+    def handle_out_of_order(self, watchers: Watchers, number: int, batch: Batch) -> bool:
         """Handles a batch that has an event not newer than the watcher's last revision, or no event of this run.
 
         Returns whether it counts as a delivery.
@@ -102,7 +102,7 @@ class Deliveries:
         """Counts the events up to revision `last` that this process has seen and that match the predicate."""
         return sum(bisect_right(seen, last) for key, seen in self._revisions_of.items() if selects(key))
 
-    def touch(self, batch: Batch) -> None:
+    def record_first_delivery(self, batch: Batch) -> None:
         """Registers the first delivery of a batch in this turn."""
         if not self._touched:
             self._turn_ns = self._now_ns()
@@ -114,12 +114,12 @@ class Deliveries:
         if batch.first > watchers.lasts[number]:
             watchers.lasts[number] = batch.last
             watchers.counts[number] += batch.count
-        elif not self.late(watchers, number, batch):
+        elif not self.handle_out_of_order(watchers, number, batch):
             return
         if batch.pending:
             batch.pending += 1
         else:
-            self.touch(batch)
+            self.record_first_delivery(batch)
 
     def end_turn(self) -> None:
         """Computes the metrics of everything that this turn delivered."""
@@ -139,8 +139,8 @@ class Deliveries:
             self._recorder.moved_bytes += deliveries * batch.size_bytes
             lag = high - batch.last
             lags[lag] = lags.get(lag, 0) + deliveries
-            for stamp in batch.stamps:
-                latency_us = (now_ns - stamp) // 1000
+            for written_ns in batch.write_times_ns:
+                latency_us = (now_ns - written_ns) // 1000
                 counts[latency_us] = counts.get(latency_us, 0) + deliveries
             if batch.sampled:
                 self._sample(batch.sampled, now_ns, deliveries)

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from kvcluster import pb
 from kvcluster.bench.watching.batch import Batch, BatchCache
 from kvcluster.bench.watching.deliveries import Deliveries, Watchers
-from kvcluster.bench.watching.stamp import read_stamp
+from kvcluster.bench.watching.value_header import decode_header
 
 
 def make_receiver(
@@ -28,7 +28,7 @@ def make_receiver(
     lasts = watchers.lasts
     counts = watchers.counts
     find = cache.find
-    late, touch = deliveries.late, deliveries.touch
+    handle_out_of_order, record_first_delivery = deliveries.handle_out_of_order, deliveries.record_first_delivery
     last_body, last_batch = b"\xff", Batch((), (), ())  # no real body begins like this
 
     def on_message(payload: bytes) -> None:
@@ -65,12 +65,12 @@ def make_receiver(
         if batch.first > last_of_watcher:
             lasts[watch_id] = batch.last
             counts[watch_id] += batch.count
-        elif not late(watchers, watch_id, batch):
+        elif not handle_out_of_order(watchers, watch_id, batch):
             return
         if batch.pending:
             batch.pending += 1
         else:
-            touch(batch)
+            record_first_delivery(batch)
 
     return on_message
 
@@ -87,11 +87,11 @@ def parse_body(body: bytes) -> Batch | None:
 
 def batch_of(response: pb.WatchResponse, size_bytes: int) -> Batch:
     """Returns the events of this run in a response. Skips deletions and values without a timestamp."""
-    revisions, keys, stamps = [], [], []
+    revisions, keys, write_times_ns = [], [], []
     for event in response.events:
-        stamp = read_stamp(event.kv.value)
-        if stamp is not None:
+        header = decode_header(event.kv.value)
+        if header is not None:
             revisions.append(event.kv.mod_revision)
             keys.append(event.kv.key)
-            stamps.append(stamp[0])
-    return Batch(revisions, keys, stamps, size_bytes)
+            write_times_ns.append(header[0])
+    return Batch(revisions, keys, write_times_ns, size_bytes)

@@ -48,7 +48,7 @@ async def wait_readers(context: WorkerContext, readers: int) -> None:
             ready.add(message["ready"])
 
 
-async def follow(
+async def run_reader_phases(
     context: WorkerContext,
     deliveries: Deliveries,
     missing: Callable[[WriteReport], int],

@@ -16,7 +16,7 @@ from kvcluster.bench.watching.batch import BatchCache
 from kvcluster.bench.watching.deliveries import Deliveries, Watchers
 from kvcluster.bench.watching.metrics import partial_result_of
 from kvcluster.bench.watching.payload import batch_of, make_receiver, parse_body
-from kvcluster.bench.watching.phases import WriteReport, follow
+from kvcluster.bench.watching.phases import WriteReport, run_reader_phases
 from kvcluster.bench.watching.selection import KeySelection
 from kvcluster.bench.workloads import BenchWorkload, WorkerContext
 from kvcluster.client import Channel
@@ -45,7 +45,7 @@ class EventReader(BenchWorkload):
         """Returns the number of expected events that have not been received."""
 
     async def run(self) -> None:
-        self._written = await follow(self._context, self.deliveries, self._missing, self._reset)
+        self._written = await run_reader_phases(self._context, self.deliveries, self._missing, self._reset)
 
     def _reset(self, written: WriteReport) -> None:
         self._before = written
@@ -78,7 +78,7 @@ class Reader(EventReader):
         offset: int = 0,
     ) -> None:
         super().__init__(context, watchers=len(streams) * per_stream, streams=len(streams))
-        self._cache = BatchCache(lambda body: self.deliveries.enter(parse_body(body)))
+        self._cache = BatchCache(lambda body: self.deliveries.register_batch(parse_body(body)))
         self._selection = selection
         self._streams = streams
         self._per_stream = per_stream
@@ -135,7 +135,7 @@ class Reader(EventReader):
                 self._ready.set_result(None)
         elif response.events:
             if 0 < response.watch_id < len(watchers.lasts):
-                batch = self.deliveries.enter(batch_of(response, len(payload)))
+                batch = self.deliveries.register_batch(batch_of(response, len(payload)))
                 if batch is not None:
                     self.deliveries.deliver(watchers, response.watch_id, batch)
             else:

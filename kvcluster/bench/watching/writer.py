@@ -3,7 +3,7 @@
     closed loop   `clients` callers, each with one put in flight; the timestamp is the time of sending
     open loop     put i is due at start + i / rate; that is its timestamp, so latencies show when a server stalls
 
-`write(number, stamp_ns, done)` sends one put and calls done(None) or done(error message) once, possibly immediately. Exactly
+`write(number, written_ns, done)` sends one put and calls done(None) or done(error message) once, possibly immediately. Exactly
 `total` puts are made, because the number of expected events is computed from it.
 """
 
@@ -28,7 +28,7 @@ STOP_GRACE_S = 1.0
 """The grace period for responses after the run was stopped."""
 
 
-class StampedWriter:
+class TimestampWriter:
     def __init__(self, context: WorkerContext, write: Write) -> None:
         self.first_put_ns = self.last_put_ns = 0
         """The timestamp of the first put, and the time of the last response, in the current phase."""
@@ -108,12 +108,12 @@ class StampedWriter:
                 self.puts += 1
         self._check_finished()
 
-    def _send(self, stamp_ns: int, callback: Callable[[], None]) -> None:
+    def _send(self, written_ns: int, callback: Callable[[], None]) -> None:
         number = self.puts
         self.puts += 1
-        self.first_put_ns = self.first_put_ns or stamp_ns
+        self.first_put_ns = self.first_put_ns or written_ns
         self._in_flight.add(number)
-        self._write(number, stamp_ns, partial(self._done, number, callback))
+        self._write(number, written_ns, partial(self._done, number, callback))
 
     def _done(self, number: int, callback: Callable[[], None], error: str | None) -> None:
         if number not in self._in_flight:  # it was counted as failed already

@@ -1,6 +1,6 @@
 """The `watch` workload: one process writes, plan.workers processes hold streams × watch_per_stream watchers.
 
-Each value begins with its write time (watching/stamp.py). Every delivery is checked and its latency counted; the "watch"
+Each value begins with its write time (watching/value_header.py). Every delivery is checked and its latency counted; the "watch"
 block of the result is built by watching/metrics.py.
 
 Upstream: etcd's tools/benchmark/cmd/watch.go.
@@ -13,7 +13,7 @@ from typing import Any
 from kvcluster import pb
 from kvcluster.bench.connections import open_channels
 from kvcluster.bench.plan import Plan
-from kvcluster.bench.watching import Done, KeySelection, Reader, StampedWriter, merge, stamp_value
+from kvcluster.bench.watching import Done, KeySelection, Reader, TimestampWriter, encode_value, merge
 from kvcluster.bench.workloads import BenchWorkload, WorkerContext
 from kvcluster.bench.workloads.unary import PUT
 from kvcluster.client import Channel
@@ -56,7 +56,7 @@ class WriterWorkload(BenchWorkload):
         self._context = context
         self._selection = selection
         self._readers = readers
-        self._writer = StampedWriter(context, self._put)
+        self._writer = TimestampWriter(context, self._put)
         self._channels: list[Channel] = []
 
     async def prepare(self) -> None:
@@ -67,8 +67,8 @@ class WriterWorkload(BenchWorkload):
     async def run(self) -> None:
         await self._writer.run(self._readers)
 
-    def _put(self, number: int, stamp_ns: int, done: Done) -> None:
-        value = stamp_value(stamp_ns, number, self._context.plan.val_size)
+    def _put(self, number: int, written_ns: int, done: Done) -> None:
+        value = encode_value(written_ns, number, self._context.plan.val_size)
         request = pb.PutRequest(key=self._selection.key(number), value=value).SerializeToString()
 
         def on_response(outcome: Outcome) -> None:

@@ -243,7 +243,7 @@ def test_top_shows_the_devices_of_pods(kube: LocalCluster):
 @pytest.mark.parametrize(
     ("arguments", "error"),
     [
-        (("history", "web"), "'web' names no object"),
+        (("history", "web"), "'web' is not an object reference"),
         (("history", "pod/web"), 'pods "web" not found'),
         (("why", "pod/web"), 'pods "web" not found'),
         (("history", "shop/web"), 'the server has no resource "shop"'),

@@ -146,7 +146,7 @@ def test_advance_is_cancelled_by_a_reset(kube: Kube):
         kube("reset")
         response = HTTPResponse(connection)
         response.begin()
-        assert json.load(response) == {"error": "the cluster was restored while the time was being moved"}
+        assert json.load(response) == {"error": "the cluster was restored while the clock was being advanced"}
     kube("advance", minutes=1)
 
 
@@ -175,7 +175,12 @@ def test_an_earlier_state_is_restored(kube: Kube):
     [
         ("advance", {"minute": 1}, 400, "there is no argument 'minute'; there are: seconds, minutes, hours"),
         ("advance", {"minutes": "1"}, 400, "minutes '1': expected a number"),
-        ("advance", {"hours": 1e9}, 400, "the time cannot be moved by 3600000000000.0 s: it ends with the year 9999"),
+        (
+            "advance",
+            {"hours": 1e9},
+            400,
+            "the clock cannot be advanced by 3600000000000.0 s: the result would be after the year 9999",
+        ),
         ("advance", [], 400, "the arguments must be an object"),
         ("fail", {"resource": "jbos"}, 400, "Did you mean jobs?"),
         ("delay", {"resource": "jobs"}, 400, "the argument 'seconds' is missing"),

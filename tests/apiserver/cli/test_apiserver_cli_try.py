@@ -272,10 +272,10 @@ async def test_objects_whose_target_is_missing_are_mistakes_unless_an_operator_m
         "not ready: poddisruptionbudget/web (all.yaml)",
         "    it selects no pod: no pod has the labels app=web",
         "not ready: horizontalpodautoscaler/api (all.yaml)",
-        "    it does not scale: the HPA was unable to compute the replica count: failed to get cpu utilization: "
+        "    it cannot scale: the HPA was unable to compute the replica count: failed to get cpu utilization: "
         "missing request for cpu in container c of Pod api-…",
         "not ready: service/api (all.yaml)",
-        '    its port 80 leads nowhere: no pod has a port "http"',
+        '    its port 80 has no endpoints: no pod has a port "http"',
         "10 objects, 7 problems",
     ]
     (tmp_path / "all.yaml").write_text(OPERATED)

@@ -103,7 +103,7 @@ def test_the_error_after_a_timeout_describes_the_object(kube: LocalCluster):
 
 @pytest.mark.parametrize("reference", ["web", "pod/", "pod/a/b", "nonsense/a"])
 def test_invalid_references_are_rejected(kube: LocalCluster, reference: str):
-    with pytest.raises(ValueError, match="names no object|has no resource"):
+    with pytest.raises(ValueError, match="is not an object reference|has no resource"):
         kube.get(reference)
 
 

@@ -14,9 +14,9 @@ from aiohttp import web
 from apiserver.cluster import AsyncLocalCluster
 from kvcluster.bench import BenchProgress, LoadError, Plan, run_plan
 from kvcluster.bench.kube.lines import bookmark_of, make_receiver, parse_line
-from kvcluster.bench.kube.objects import STAMP, verb_of
+from kvcluster.bench.kube.objects import WRITE_TIME_ANNOTATION, verb_of
 from kvcluster.bench.recorder import Recorder
-from kvcluster.bench.watching import BatchCache, Deliveries, Watchers, stamp_text
+from kvcluster.bench.watching import BatchCache, Deliveries, Watchers, format_header
 from tests.waiting import WAIT_S
 
 SMALL = Plan(
@@ -27,7 +27,7 @@ MS = 1_000_000
 
 
 def line(kind: str, revision: int, written_ns: int | None = 0) -> bytes:
-    annotations = {} if written_ns is None else {STAMP: stamp_text(written_ns, 1)}
+    annotations = {} if written_ns is None else {WRITE_TIME_ANNOTATION: format_header(written_ns, 1)}
     metadata = {"name": "x", "resourceVersion": str(revision), "annotations": annotations}
     return json.dumps({"type": kind, "object": {"metadata": metadata}}).encode() + b"\n"
 
@@ -38,7 +38,7 @@ class Informers:
     def __init__(self) -> None:
         self.recorder = Recorder()
         self.deliveries = Deliveries(self.recorder, lambda: 9 * MS)
-        self.cache = BatchCache(lambda body: self.deliveries.enter(parse_line(body, MS)))
+        self.cache = BatchCache(lambda body: self.deliveries.register_batch(parse_line(body, MS)))
         self.watchers = Watchers(3, lambda number: lambda key: True)
         self.non_events: list[bytes] = []
         self.receive = [
@@ -60,7 +60,7 @@ def test_each_line_is_parsed_once_for_all_informers():
 
 
 def test_deletion_timestamp_does_not_count_as_an_event():
-    metadata = {"name": "x", "resourceVersion": "6", "annotations": {STAMP: stamp_text(5 * MS, 1)}}
+    metadata = {"name": "x", "resourceVersion": "6", "annotations": {WRITE_TIME_ANNOTATION: format_header(5 * MS, 1)}}
     marked = {"type": "MODIFIED", "object": {"metadata": {**metadata, "deletionTimestamp": "2026-01-02T03:04:05Z"}}}
     batch = parse_line(json.dumps(marked).encode(), MS)
     assert batch is not None

@@ -11,7 +11,7 @@ from kvcluster.bench.watching.deliveries import MAX_SAMPLED_REVISIONS, Deliverie
 from kvcluster.bench.watching.metrics import merge, partial_result_of
 from kvcluster.bench.watching.payload import batch_of, make_receiver, parse_body
 from kvcluster.bench.watching.selection import KeySelection
-from kvcluster.bench.watching.stamp import read_stamp, read_stamp_text, stamp_text, stamp_value
+from kvcluster.bench.watching.value_header import decode_header, encode_value, format_header, parse_header
 from tests.call_counter import CountedCalls
 
 MS = 1_000_000
@@ -20,7 +20,7 @@ HEADER = pb.ResponseHeader(cluster_id=2**63 + 5, member_id=2**63 + 9, revision=4
 
 def response(watch_id: int, *revisions: int, key: bytes = b"bench/0", written_ns: int = 0) -> bytes:
     events = [
-        pb.Event(kv=pb.KeyValue(key=key, mod_revision=revision, value=stamp_value(written_ns, revision, 16)))
+        pb.Event(kv=pb.KeyValue(key=key, mod_revision=revision, value=encode_value(written_ns, revision, 16)))
         for revision in revisions
     ]
     return pb.WatchResponse(header=HEADER, watch_id=watch_id, events=events).SerializeToString()
@@ -35,7 +35,7 @@ class Reader:
         self.recorder = Recorder()
         self.deliveries = Deliveries(self.recorder, lambda: self.now_ns)
         self.watchers = Watchers(watchers, lambda number: selection.selects(number - 1))
-        self.cache = BatchCache(lambda body: self.deliveries.enter(parse_body(body)))
+        self.cache = BatchCache(lambda body: self.deliveries.register_batch(parse_body(body)))
         self.fallbacks: list[bytes] = []
         self.receive = make_receiver(self.cache, self.deliveries, self.watchers, self.fallbacks.append)
 
@@ -203,12 +203,12 @@ def test_selection_of_keys_and_ranges():
 
 
 def test_time_stamps_in_values():
-    assert read_stamp(stamp_value(12, 34, 256)) == (12, 34)
-    assert len(stamp_value(12, 34, 256)) == 256
-    assert len(stamp_value(12, 34, 8)) == 16
-    assert read_stamp(b"x" * 15) is None
-    assert read_stamp_text(stamp_text(12, 34)) == (12, 34)
-    assert [read_stamp_text(text) for text in ("", "x 1", "1", None)] == [None] * 4
+    assert decode_header(encode_value(12, 34, 256)) == (12, 34)
+    assert len(encode_value(12, 34, 256)) == 256
+    assert len(encode_value(12, 34, 8)) == 16
+    assert decode_header(b"x" * 15) is None
+    assert parse_header(format_header(12, 34)) == (12, 34)
+    assert [parse_header(text) for text in ("", "x 1", "1", None)] == [None] * 4
 
 
 def test_events_of_the_warm_up_are_remembered_but_not_measured():
@@ -229,7 +229,7 @@ def test_responses_parsed_by_protobuf_are_counted_equally():
     slow.now_ns = 7 * MS
     for payload in payloads:
         message = pb.WatchResponse.FromString(payload)
-        batch = slow.deliveries.enter(batch_of(message, 7))
+        batch = slow.deliveries.register_batch(batch_of(message, 7))
         assert batch is not None
         slow.deliveries.deliver(slow.watchers, message.watch_id, batch)
     slow.deliveries.end_turn()

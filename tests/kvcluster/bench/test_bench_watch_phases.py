@@ -13,11 +13,11 @@ from kvcluster.bench.watching import (
     Batch,
     Deliveries,
     Done,
-    StampedWriter,
+    TimestampWriter,
     Watchers,
     WriteReport,
-    follow,
     partial_result_of,
+    run_reader_phases,
 )
 from kvcluster.bench.workloads import WorkerContext
 from tests.waiting import WAIT_S
@@ -41,10 +41,10 @@ class Run:
         self.losing: set[int] = set()
         """Numbers of puts whose events do not reach the first reader."""
         self.numbers: list[int] = []
-        self.stamps: list[int] = []
+        self.write_times_ns: list[int] = []
         self.resets: list[WriteReport] = []
         self.respond = write or (lambda number, done: done(None))
-        self.writer = StampedWriter(self.contexts[-1], self._write)
+        self.writer = TimestampWriter(self.contexts[-1], self._write)
 
     def _broadcaster(self, index: int) -> Callable[[object], None]:
         def broadcast(data: object) -> None:
@@ -54,15 +54,15 @@ class Run:
 
         return broadcast
 
-    def _write(self, number: int, stamp_ns: int, done: Done) -> None:
+    def _write(self, number: int, written_ns: int, done: Done) -> None:
         self.numbers.append(number)
-        self.stamps.append(stamp_ns)
+        self.write_times_ns.append(written_ns)
 
         def finish(error: str | None) -> None:
             if error is None:
                 for reader, deliveries in enumerate(self.deliveries):
                     if reader or number not in self.losing:
-                        batch = deliveries.enter(Batch((number + 2,), (b"",), (stamp_ns,)))
+                        batch = deliveries.register_batch(Batch((number + 2,), (b"",), (written_ns,)))
                         assert batch is not None
                         deliveries.deliver(self.watchers[reader], 1, batch)
                         deliveries.end_turn()
@@ -80,7 +80,7 @@ class Run:
 
     async def run(self) -> list[WriteReport | None]:
         following = [
-            follow(
+            run_reader_phases(
                 self.contexts[reader],
                 self.deliveries[reader],
                 lambda written, reader=reader: self.missing(reader, written),
@@ -100,7 +100,7 @@ async def test_writer_makes_exactly_the_planned_puts():
     partial_result = run.writer.partial_result()
     assert (
         partial_result["puts"] == 20
-        and partial_result["first_put_ns"] == run.stamps[0] <= partial_result["last_put_ns"]
+        and partial_result["first_put_ns"] == run.write_times_ns[0] <= partial_result["last_put_ns"]
     )
 
 
@@ -113,7 +113,7 @@ async def test_warm_up_ends_when_all_readers_have_its_events():
     assert run.numbers == list(range(warm_up + 20))
     assert [deliveries.events for deliveries in run.deliveries] == [20, 20]
     assert run.writer.partial_result()["puts"] == 20
-    assert run.writer.partial_result()["first_put_ns"] == run.stamps[warm_up]
+    assert run.writer.partial_result()["first_put_ns"] == run.write_times_ns[warm_up]
 
 
 async def test_missing_events_are_lost():
@@ -163,7 +163,7 @@ async def test_writer_does_not_wait_for_a_lost_reader():
 async def test_open_loop_stamps_puts_with_the_time_when_they_were_due():
     run = Run(replace(PLAN, put_rate=10_000.0, put_total=50))
     await run.run()
-    steps = {later - earlier for earlier, later in pairwise(run.stamps)}
+    steps = {later - earlier for earlier, later in pairwise(run.write_times_ns)}
     assert run.numbers == list(range(50)) and steps == {100_000}
 
 
@@ -171,6 +171,6 @@ async def test_open_loop_stops_after_its_duration():
     run = Run(replace(PLAN, put_rate=1000.0, duration_s=0.03, warm_up_s=0.02))
     (written,) = await run.run()
     assert written is not None
-    measured = run.stamps[run.resets[0].puts :]
+    measured = run.write_times_ns[run.resets[0].puts :]
     assert 0 < len(measured) <= 31, "the timer of the warm-up is still sending"
     assert {later - earlier for earlier, later in pairwise(measured)} <= {1_000_000}

@@ -238,7 +238,7 @@ async def test_invalid_arguments_are_rejected():
         await three.faults.partition([0, 1], [1, 2])
     with pytest.raises(ValueError, match="must be from 0 to 1, not 10"):
         await three.faults.drop(0, 10)
-    with pytest.raises(ValueError, match="2 s earlier"):
+    with pytest.raises(ValueError, match="must not be negative: -2 s"):
         await three.faults.delay(0, -2)
 
 

@@ -137,7 +137,7 @@ def test_leases_expire_when_the_time_is_moved():
         assert etcd.keys() == ["20"]
         etcd.advance(minutes=1)
         assert etcd.keys() == []
-        with pytest.raises(ValueError, match="does not go back"):
+        with pytest.raises(ValueError, match="must not be negative"):
             etcd.advance(seconds=-1)
 
 

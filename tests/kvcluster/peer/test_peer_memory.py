@@ -22,7 +22,7 @@ async def settle() -> None:
 async def test_messages_arrive_in_order_in_the_next_turn_of_the_loop():
     network = MemoryNetwork()
     received: dict[int, list[Any]] = {1: [], 2: [], 3: []}
-    transports = {id: network.join(id, received[id].append) for id in received}
+    transports = {id: network.register(id, received[id].append) for id in received}
     sent = [heartbeat(1, 2, index) for index in range(5)] + [heartbeat(1, 3)]
     transports[1].send(sent)
     assert received == {1: [], 2: [], 3: []}
@@ -33,7 +33,7 @@ async def test_messages_arrive_in_order_in_the_next_turn_of_the_loop():
 async def test_a_cut_link_loses_all_messages_even_those_in_flight():
     network = MemoryNetwork()
     received: dict[int, list[Any]] = {1: [], 2: []}
-    transports = {id: network.join(id, received[id].append, f"m{id}") for id in received}
+    transports = {id: network.register(id, received[id].append, f"m{id}") for id in received}
     transports[1].send([heartbeat(1, 2)])
     network.links.groups = {"m1": 0, "m2": 1}
     transports[2].send([heartbeat(2, 1)])
@@ -48,10 +48,10 @@ async def test_a_cut_link_loses_all_messages_even_those_in_flight():
 async def test_messages_to_missing_members_are_lost():
     network = MemoryNetwork()
     received: list[Any] = []
-    link = network.join(1, lambda message: None)
-    network.join(2, received.append)
+    link = network.register(1, lambda message: None)
+    network.register(2, received.append)
     link.send([heartbeat(1, 2), heartbeat(1, 9)])
-    network.leave(2)
+    network.unregister(2)
     await settle()
     assert received == []
 
@@ -59,11 +59,11 @@ async def test_messages_to_missing_members_are_lost():
 async def test_messages_to_a_member_do_not_reach_its_successor():
     network = MemoryNetwork()
     received: list[Any] = []
-    link = network.join(1, lambda message: None)
-    network.join(2, lambda message: None)
+    link = network.register(1, lambda message: None)
+    network.register(2, lambda message: None)
     link.send([heartbeat(1, 2)])
-    network.leave(2)
-    network.join(2, received.append)
+    network.unregister(2)
+    network.register(2, received.append)
     await settle()
     assert received == []
 
@@ -71,7 +71,7 @@ async def test_messages_to_a_member_do_not_reach_its_successor():
 async def test_slow_links_delay_messages_and_lossy_links_lose_them():
     network = MemoryNetwork()
     received: asyncio.Queue[Any] = asyncio.Queue()
-    transports = {id: network.join(id, received.put_nowait, f"m{id}") for id in (1, 2, 3, 4)}
+    transports = {id: network.register(id, received.put_nowait, f"m{id}") for id in (1, 2, 3, 4)}
     network.links.losses["m1"] = 1.0
     network.links.delays_s["m2"] = 0.01
     transports[1].send([heartbeat(1, 2)])

@@ -157,7 +157,7 @@ def test_a_ready_must_be_advanced_before_the_next_one():
         node.ready()
     storage.append(ready.entries)
     node.advance(ready)
-    with pytest.raises(ValueError, match="taken last"):
+    with pytest.raises(ValueError, match="most recent Ready"):
         node.advance(ready)
 
 

@@ -138,7 +138,7 @@ def test_a_log_may_only_lose_an_end_that_was_never_synced(new_files: Any) -> Non
     for size in range(len(whole) + 1):
         files[name], files["synced"] = whole[:size], synced
         if size < acknowledged:
-            with pytest.raises(CorruptLogError, match=f"{name} has lost its end: {acknowledged} bytes were written"):
+            with pytest.raises(CorruptLogError, match=f"{name} is truncated: {acknowledged} bytes were written"):
                 open_log(files)
             assert files[name] == whole[:size]
             continue
@@ -210,7 +210,7 @@ def test_a_missing_file_is_damage(new_files: Any, removed: str) -> None:
                 {name: b"" if name in lost else data for name, data in whole.items() if is_left or name not in lost}
             )
             before = dict(files)
-            with pytest.raises(CorruptLogError, match="is missing|is empty|is corrupt|has lost its end"):
+            with pytest.raises(CorruptLogError, match="is missing|is empty|is corrupt|is truncated"):
                 open_log(files, must_exist=True)
             assert files == before
     files.update(whole)

@@ -3,7 +3,7 @@
 namespace      a node with namespaces
 bare_node      a node without namespaces, for systems that forbid them
 host_ports     the hostPorts of pods
-outgoing       egress from pods to other networks, such as the internet
+egress         egress from pods to other networks, such as the internet
 memory_limits  kills containers that exceed their memory limit
 
 The closest counterparts elsewhere are RootlessKit and the CNI bridge plugin.
@@ -12,6 +12,11 @@ The closest counterparts elsewhere are RootlessKit and the CNI bridge plugin.
 import subprocess
 
 from apiserver.nodes.runtimes.node_network.bare_node import BareNode
+from apiserver.nodes.runtimes.node_network.egress import (
+    connect_outside,
+    forward_egress,
+    open_http_proxy,
+)
 from apiserver.nodes.runtimes.node_network.host_ports import HostPorts
 from apiserver.nodes.runtimes.node_network.memory_limits import MemoryLimits
 from apiserver.nodes.runtimes.node_network.namespace import (
@@ -21,17 +26,12 @@ from apiserver.nodes.runtimes.node_network.namespace import (
     RunningProcess,
     StdioFds,
 )
-from apiserver.nodes.runtimes.node_network.outgoing import (
-    connect_outside,
-    forward_outgoing,
-    open_http_proxy,
-)
 from apiserver.nodes.runtimes.requirements import missing_packages
 from apiserver.nodes.runtimes.sandbox.launch import ProcessSpec
 
 
 async def open_node() -> NodeNamespace | BareNode:
-    """Starts a node with namespaces, or without them if the host forbids them. `limits` then says what does not work."""
+    """Starts a node with namespaces, or without them if the host forbids them. `limitations` then says what does not work."""
     try:
         return await open_namespace()
     except NamespacesRejectedError as rejected:
@@ -45,9 +45,9 @@ async def open_namespace(*, runs_images: bool = False) -> NodeNamespace:
     node = NodeNamespace(runs_images=runs_images)
     await node.start()
     try:
-        await forward_outgoing(node)
+        await forward_egress(node)
     except (OSError, subprocess.CalledProcessError) as error:
         missing = missing_packages("process")
         hint = f"apt-get install {' '.join(missing)}" if missing else f"`nft` does not run here: {error}"
-        node.limits = f"Services have no addresses, and pods cannot reach other networks: {hint}"
+        node.limitations = f"Services have no addresses, and pods cannot reach other networks: {hint}"
     return node

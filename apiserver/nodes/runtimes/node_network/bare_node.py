@@ -2,7 +2,7 @@
 
 It is for systems that forbid namespaces, such as Docker containers and Ubuntu's default for unprivileged users.
 Landlock keeps workloads from changing the user's files. BareNode has the NodeNamespace methods that the runtime
-`process` needs; `limits` describes the differences.
+`process` needs; `limitations` describes the differences.
 """
 
 from __future__ import annotations
@@ -47,12 +47,12 @@ class _Environment(NamedTuple):
 class BareNode:
     """A node without namespaces. Call `start` first and `close` last.
 
-    `reason` is the system's error, and `limits` describes what does not work. Each pod has its own address in
+    `reason` is the system's error, and `limitations` describes what does not work. Each pod has its own address in
     127.0.0.0/8, which is in the environment variables HOST and POD_IP.
     """
 
     def __init__(self, reason: str = "no namespaces") -> None:
-        self.limits = (
+        self.limitations = (
             f"Pods run as plain processes ({reason}): they can write only to $TMPDIR and their volumes below $POD_ROOT, ports "
             "below 1024 need root, and pods that use the same port have to listen on $POD_IP. Services have no addresses."
         )

@@ -88,7 +88,7 @@ class NodeNamespace:
         python: str = sys.executable,
         pod_cidr: IPv4Network = POD_CIDR,
     ) -> None:
-        self.limits = ""  # a message for users about what does not work on the host
+        self.limitations = ""  # a message for users about what does not work on the host
         self.servers: list[asyncio.Server] = []  # closed with the node
         self.host_ports: set[tuple[str, int, str]] = set()  # open on the host: (address, port, protocol)
         # The API server's ports if it runs on the host, or None while they are unknown.

@@ -101,13 +101,13 @@ def change_root(
             view.show("/" + name)
     for path in hidden:
         if not view.try_delete(path):
-            _hide(path, path)
+            _mask_path(path, path)
     for volume in mounts:
         _mount(volume)
     _protect_host(view)
     for path in hidden:
         if os.path.lexists(_HOST_ROOT + path):
-            _hide(path, _HOST_ROOT + path)
+            _mask_path(path, _HOST_ROOT + path)
     kernel.make_tree_read_only(_HOST_ROOT, kernel.MS_NODEV)
     kernel.detach(_LAYERS)  # mounts of its contents stay
     os.rmdir(_LAYERS)
@@ -175,7 +175,7 @@ def _protect_host(view: _View) -> None:
                 kernel.mount("/dev/null", _HOST_ROOT + path, flags=kernel.MS_BIND)
 
 
-def _hide(path: str, shown: str) -> None:
+def _mask_path(path: str, shown: str) -> None:
     """Masks a private path with an empty file or directory. `shown` is where the container sees it."""
     if os.path.realpath(shown) != shown:  # it is behind a symlink into _HOST_ROOT, and is masked there
         return

@@ -69,7 +69,7 @@ def open_beneath(
     try:
         for position, name in enumerate(names):
             if make:
-                _make(name, opened, is_file=make == "file" and position == len(names) - 1, mode=mode)
+                _create_if_missing(name, opened, is_file=make == "file" and position == len(names) - 1, mode=mode)
             parent, opened = opened, os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=opened)
             os.close(parent)
             if stat.S_ISLNK(os.fstat(opened).st_mode):
@@ -89,7 +89,7 @@ def make_dir(volume: str, path: str) -> str:
         return found
 
 
-def _make(name: str, parent: int, *, is_file: bool, mode: int | None) -> None:
+def _create_if_missing(name: str, parent: int, *, is_file: bool, mode: int | None) -> None:
     """Creates a file or directory, unless there is one."""
     try:
         os.stat(name, dir_fd=parent, follow_symlinks=False)

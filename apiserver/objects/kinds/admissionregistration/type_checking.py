@@ -30,7 +30,7 @@ _SCALARS = {
 }  # fmt: skip
 
 
-def find_named(policy: Object) -> list[tuple[str, str, str]]:
+def explicit_resources(policy: Object) -> list[tuple[str, str, str]]:
     """Returns (group, version, plural) for each resource that the policy names without a wildcard."""
     rules = find_field(policy, "spec.matchConstraints.resourceRules", ())
     found = {

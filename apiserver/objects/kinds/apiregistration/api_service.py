@@ -34,7 +34,7 @@ def _prepare_status_update(service: Object, old: Object) -> None:
     restore(service["metadata"], old["metadata"], *USER_METADATA)
 
 
-def _stamp(service: Object, old: Object | None, now: str) -> None:
+def _set_timestamps(service: Object, old: Object | None, now: str) -> None:
     """Sets missing condition timestamps. Works on a copy, because the status may be shared with the old object."""
     status = service.get("status") or {}
     conditions = status.get("conditions") or ()
@@ -121,7 +121,7 @@ RESOURCE = declare(
     defaults=_default,
     prepare_create=_prepare_create,
     prepare_status_update=_prepare_status_update,
-    stamp=_stamp,
+    set_timestamps=_set_timestamps,
     validate=_validate,
     validate_update=_validate_update,
     validate_status=_validate_status,

@@ -62,7 +62,7 @@ def _to_v2(hpa: Object) -> Object:
     spec, status = hpa.get("spec") or {}, hpa.get("status") or {}
     annotations = hpa["metadata"].get("annotations") or {}
     other_metrics = [_metric_to_v2(metric, "target") for metric in _read_list(annotations.pop(_METRICS, None))]
-    metrics = _checked("Spec", "metrics", other_metrics) or []
+    metrics = _canonical_or_none("Spec", "metrics", other_metrics) or []
     cpu = spec.pop("targetCPUUtilizationPercentage", None)
     if cpu is not None or not metrics:  # the conversion itself adds the default metric
         metrics.append(cpu_metric(cpu))
@@ -71,17 +71,19 @@ def _to_v2(hpa: Object) -> Object:
         status.pop("currentReplicas", None)  # v2 omits a zero
     used = status.pop("currentCPUUtilizationPercentage", None)
     observed = [_metric_to_v2(metric, "current") for metric in _read_list(annotations.pop(_CURRENT, None))]
-    current = _checked("Status", "currentMetrics", observed)
+    current = _canonical_or_none("Status", "currentMetrics", observed)
     if not current and used is not None:
         current = [{"type": "Resource", "resource": {"name": "cpu", "current": {"averageUtilization": used}}}]
     if current:
         status["currentMetrics"] = current
-    conditions = _checked("Status", "conditions", _read_list(annotations.pop(_CONDITIONS, None)))
+    conditions = _canonical_or_none("Status", "conditions", _read_list(annotations.pop(_CONDITIONS, None)))
     if conditions:
         status["conditions"] = conditions
     internal = _read(annotations.pop(_BEHAVIOR, None))
     behavior = (
-        _checked("Spec", "behavior", _from_internal(internal, _BEHAVIOR_FIELDS)) if isinstance(internal, dict) else None
+        _canonical_or_none("Spec", "behavior", _from_internal(internal, _BEHAVIOR_FIELDS))
+        if isinstance(internal, dict)
+        else None
     )
     if behavior is not None:
         spec["behavior"] = behavior
@@ -93,7 +95,7 @@ def _to_v2(hpa: Object) -> Object:
     return converted
 
 
-def _checked(section: str, field: str, value: Any) -> Any:
+def _canonical_or_none(section: str, field: str, value: Any) -> Any:
     """Returns the canonical value of a v2 spec or status field, or None if it contains a value of an invalid type."""
     holder = {field: value}
     try:

@@ -48,7 +48,7 @@ def _default(volume: Object) -> None:
     set_missing(volume.setdefault("status", {}), "phase", "Pending")
 
 
-def _stamp(volume: Object, old: Object | None, now: str) -> None:
+def _set_timestamps(volume: Object, old: Object | None, now: str) -> None:
     """Sets lastPhaseTransitionTime when the phase changes, unless the client has set it."""
     status, before = volume.setdefault("status", {}), (old or {}).get("status") or {}
     field = "lastPhaseTransitionTime"
@@ -182,7 +182,7 @@ RESOURCE = declare(
     returns_deleted=True,
     defaults=_default,
     prepare_create=initial_status({"phase": "Pending"}),
-    stamp=_stamp,
+    set_timestamps=_set_timestamps,
     validate=_validate,
     validate_update=_validate_update,
     warn=_warn,

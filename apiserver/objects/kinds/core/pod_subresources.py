@@ -83,11 +83,11 @@ def _take_resources(spec: Object, new: Object) -> None:
 
 def _prepare_resize(pod: Object, old: Object) -> None:
     """Prepares a resize. Does nothing if containers were added, removed or moved, which validation rejects."""
-    if not any(_misplaced(pod["spec"], old["spec"])):
+    if not any(_validate_container_order(pod["spec"], old["spec"])):
         _prepare_with(_take_resources)(pod, old)
 
 
-def _misplaced(spec: Object, before: Object) -> Iterator[Cause]:
+def _validate_container_order(spec: Object, before: Object) -> Iterator[Cause]:
     """Yields an error for containers that were added, removed, renamed or moved."""
     for field in _CONTAINER_LISTS:
         new, previous = spec.get(field) or [], before.get(field) or []
@@ -116,7 +116,7 @@ def _validate_resize(pod: Object, old: Object) -> list[Cause]:
         causes.append(forbidden("spec", "Pod running on node without support for resize"))
     if spec.get("resources") or before.get("resources"):
         causes += _resized_pod(spec.get("resources"), before.get("resources"))
-    misplaced = list(_misplaced(spec, before))
+    misplaced = list(_validate_container_order(spec, before))
     return causes + (
         misplaced or [cause for field in _CONTAINER_LISTS for cause in _resized_containers(spec, before, field)]
     )
@@ -125,7 +125,7 @@ def _validate_resize(pod: Object, old: Object) -> list[Cause]:
 def _resized_pod(new: Object | None, old: Object | None) -> Iterator[Cause]:
     """Validates a change of pod-level resources."""
     new, old = new or {}, old or {}
-    yield from _removed(new, old, "spec.resources", "pod-level resource")
+    yield from _validate_none_removed(new, old, "spec.resources", "pod-level resource")
     if _non_resizable(new) != _non_resizable(old):
         yield forbidden("spec", f"{_ONLY_CPU_AND_MEMORY} are mutable at pod-level")
 
@@ -134,7 +134,7 @@ def _resized_containers(spec: Object, before: Object, field: str) -> Iterator[Ca
     for index, (container, old) in enumerate(zip(spec.get(field) or (), before.get(field) or (), strict=True)):
         path = f"spec.{field}[{index}]"
         resources, previous = container.get("resources") or {}, old.get("resources") or {}
-        yield from _removed(resources, previous, f"{path}.resources", "resource")
+        yield from _validate_none_removed(resources, previous, f"{path}.resources", "resource")
         has_other_policy = (container.get("resizePolicy") or []) != (old.get("resizePolicy") or [])
         # Kubernetes rejects the resize of any pod that has a container with ResourceClaims.
         if _non_resizable(resources) != _non_resizable(previous) or previous.get("claims") or has_other_policy:
@@ -144,7 +144,7 @@ def _resized_containers(spec: Object, before: Object, field: str) -> Iterator[Ca
                 yield forbidden(path, f"{_ONLY_CPU_AND_MEMORY} for init or sidecar containers are mutable")
 
 
-def _removed(new: Object, old: Object, path: str, what: str) -> Iterator[Cause]:
+def _validate_none_removed(new: Object, old: Object, path: str, what: str) -> Iterator[Cause]:
     for field in _QUANTITY_FIELDS:
         if any(name not in (new.get(field) or {}) for name in old.get(field) or ()):
             yield forbidden(f"{path}.{field}", f"{what} {field} cannot be removed")

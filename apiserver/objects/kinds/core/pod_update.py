@@ -56,7 +56,7 @@ def validate_update(pod: Object, old: Object) -> list[Cause]:
             causes.append(forbidden(f"spec.schedulingGates[{index}].name", why))
     rest = _without_mutable_fields(spec, before)
     if gates:
-        causes += _narrowed(rest, before)
+        causes += _validate_only_narrowed(rest, before)
     if rest != before:
         why = f"pod updates may not change fields other than {_MUTABLE_FIELDS}\n{_diff(rest, before)}"
         causes.append(forbidden("spec", why))
@@ -90,7 +90,7 @@ def _without_mutable_fields(new: Object, old: Object) -> Object:
     return rest
 
 
-def _narrowed(rest: Object, old: Object) -> list[Cause]:
+def _validate_only_narrowed(rest: Object, old: Object) -> list[Cause]:
     """Validates that an update of a pod with scheduling gates only narrows its node selector and node affinity.
 
     Resets those fields in `rest` to their old values, so that the caller does not report them as immutable.

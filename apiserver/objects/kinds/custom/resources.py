@@ -168,7 +168,7 @@ def _declare_version(
         validate_status=rules.validate_status,
         canonicalize=canonicalize_custom,
         warn=warnings_for_finalizers,
-        effort=rules.effort,
+        validation_cost=rules.validation_cost,
         generation_changed=rules.generation_changed,
         field_labels=_field_labels(version.get("selectableFields") or []),
         own_type=lambda: rules.type,
@@ -274,8 +274,8 @@ class VersionRules:
     def _weight(self) -> int:
         return 1 + pattern_size(self.schema) // LIGHT_PATTERN
 
-    def effort(self, obj: Object) -> int:
-        """Estimates the cost of validating the object, as `Resource.effort` requires."""
+    def validation_cost(self, obj: Object) -> int:
+        """Estimates the cost of validating the object, as `Resource.validation_cost` requires."""
         return len(encode(obj)) * self._weight
 
     def validate(self, obj: Object, old: Object | None = None) -> list[Cause]:

@@ -53,8 +53,8 @@ def default_claim(spec: Object) -> None:
         default_tolerations(device_request)
 
 
-def claim_effort(spec: Object) -> int:
-    """Estimates the cost of compiling the claim's selectors, for `Resource.effort`."""
+def claim_validation_cost(spec: Object) -> int:
+    """Estimates the cost of compiling the claim's selectors, for `Resource.validation_cost`."""
     return COMPILE_WEIGHT * selectors_size(_device_requests(spec))
 
 

@@ -41,5 +41,5 @@ RESOURCE = declare(
     check_name=check_long_name,
     defaults=default_spec,
     validate=_validate,
-    effort=lambda device_class: COMPILE_WEIGHT * selectors_size([nested(device_class, "spec")]),
+    validation_cost=lambda device_class: COMPILE_WEIGHT * selectors_size([nested(device_class, "spec")]),
 )

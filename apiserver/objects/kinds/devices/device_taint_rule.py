@@ -37,7 +37,7 @@ def _validate_status(rule: Object, old: Object) -> Causes:
         yield too_many("status.conditions", len(found), MAX_CONDITIONS)
 
 
-def _stamp(rule: Object, old: Object | None, now: str) -> None:
+def _set_timestamps(rule: Object, old: Object | None, now: str) -> None:
     """Sets timeAdded when the taint's effect changes, unless the client has set it."""
     added, before = rule["spec"]["taint"], nested(nested(old or {}, "spec"), "taint")
     is_changed = added.get("effect") != before.get("effect")
@@ -65,7 +65,7 @@ RESOURCE = declare(
     defaults=default_fields({"spec.taint": {}}),
     prepare_create=empty_status,
     prepare_status_update=replace_only_status,
-    stamp=_stamp,
+    set_timestamps=_set_timestamps,
     validate=_validate,
     validate_status=_validate_status,
 )

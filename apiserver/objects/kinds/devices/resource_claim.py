@@ -14,7 +14,7 @@ from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.devices.claim_spec import (
     RequestNames,
     capacity_names,
-    claim_effort,
+    claim_validation_cost,
     configurations,
     default_claim,
     reference,
@@ -120,7 +120,7 @@ def _allocation(allocation: Object, path: str, names: RequestNames) -> list[Caus
         yield from _device_names(item, location)
         yield from binding_conditions(item, location)
         yield from each(item.get("tolerations"), f"{location}.tolerations", toleration)
-        yield from _share(item, location)
+        yield from _validate_share_id(item, location)
         yield from capacity_names(item.get("consumedCapacity"), f"{location}.consumedCapacity")
 
     causes = bounded(devices.get("results"), f"{path}.devices.results", MAX_RESULTS, result)
@@ -138,7 +138,7 @@ def _device_names(device: Object, path: str) -> list[Cause]:
     return causes + dns_label(device.get("device", ""), f"{path}.device")
 
 
-def _share(device: Object, path: str) -> list[Cause]:
+def _validate_share_id(device: Object, path: str) -> list[Cause]:
     uid, where = device.get("shareID"), f"{path}.shareID"
     if uid is None or _UID.fullmatch(uid):
         return []
@@ -155,7 +155,7 @@ def _share(device: Object, path: str) -> list[Cause]:
 
 
 def _device_status(device: Object, path: str, allocated: set[str]) -> list[Cause]:
-    causes = _device_names(device, path) + _share(device, path)
+    causes = _device_names(device, path) + _validate_share_id(device, path)
     if device_id(device) not in allocated:
         causes.append(invalid(path, device_id(device), "must be an allocated device in the claim"))
     found, where = device.get("conditions") or [], f"{path}.conditions"
@@ -207,5 +207,5 @@ RESOURCE = declare(
     validate=lambda claim: validate_claim(nested(claim, "spec"), "spec"),
     validate_update=immutable_fields("spec"),
     validate_status=_validate_status,
-    effort=lambda claim: claim_effort(nested(claim, "spec")),
+    validation_cost=lambda claim: claim_validation_cost(nested(claim, "spec")),
 )

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from apiserver.errors import Cause
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.devices.claim_spec import claim_effort, default_claim, validate_claim
+from apiserver.objects.kinds.devices.claim_spec import claim_validation_cost, default_claim, validate_claim
 from apiserver.objects.kinds.fields import immutable_fields
 from apiserver.objects.kinds.metadata import validate_template_metadata
 from apiserver.objects.kinds.tables import ONLY_AGE, nested
@@ -33,5 +33,5 @@ RESOURCE = declare(
     defaults=_default,
     validate=_validate,
     validate_update=immutable_fields("spec"),
-    effort=lambda template: claim_effort(nested(nested(template, "spec"), "spec")),
+    validation_cost=lambda template: claim_validation_cost(nested(nested(template, "spec"), "spec")),
 )

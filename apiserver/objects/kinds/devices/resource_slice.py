@@ -119,7 +119,7 @@ def _nodes_of_device(device: Object, path: str, per_device: bool | None) -> Caus
     return [invalid(path, None, _NOT_OF_DEVICE)] if any(device.get(field) is not None for field in _FIELDS) else []
 
 
-def _stamp(resource_slice: Object, old: Object | None, now: str) -> None:
+def _set_timestamps(resource_slice: Object, old: Object | None, now: str) -> None:
     """Sets timeAdded on new taints."""
     for device in nested(resource_slice, "spec").get("devices") or ():
         for taint in device.get("taints") or ():
@@ -149,7 +149,7 @@ RESOURCE = declare(
         "spec.pool.name": field_reader("spec", "pool", "name"),
     },
     defaults=_default,
-    stamp=_stamp,
+    set_timestamps=_set_timestamps,
     validate=_validate,
     validate_update=immutable_fields("spec.pool.name", "spec.driver", "spec.nodeName"),
     warn=_warn,

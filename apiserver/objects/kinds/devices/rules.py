@@ -19,7 +19,7 @@ MAX_SELECTOR_BYTES = 10 * 1024
 MAX_SELECTORS_CHARS = 128 * 1024
 """Limit for all selectors of an object together. Kubernetes has no such limit, but compiles faster."""
 COMPILE_WEIGHT = 100
-"""The time to compile a selector, relative to decoding JSON of the same length. See `Resource.effort`."""
+"""The time to compile a selector, relative to decoding JSON of the same length. See `Resource.validation_cost`."""
 MAX_CONFIGURATIONS = 32
 MAX_PARAMETERS_BYTES = 10 * 1024
 MAX_POOL_NAME = 253

@@ -127,14 +127,14 @@ def validate_containers(spec: Object, path: str, pod: PodContext) -> Causes:
         yield missing(f"{path}.containers")
     for index, container in enumerate(given):
         where = f"{path}.containers[{index}]"
-        yield from _common(container, where, pod)
+        yield from _validate_common_fields(container, where, pod)
         yield from _unique_name(container, where, names)
         yield from _restart(container, where)
         yield from _probes_and_hooks(container, where, pod.grace_s)
     yield from _host_ports(given, f"{path}.containers")
     for index, container in enumerate(spec.get("initContainers") or ()):
         where = f"{path}.initContainers[{index}]"
-        yield from _common(container, where, pod)
+        yield from _validate_common_fields(container, where, pod)
         yield from _unique_name(container, where, names)
         yield from _host_ports((container,), f"{path}.initContainers")
         yield from _restart(container, where)
@@ -159,7 +159,7 @@ def _ephemeral(given: list[Object], path: str, pod: PodContext, names: dict[str,
     targets = frozenset(names)
     for index, container in enumerate(given):
         where = f"{path}[{index}]"
-        yield from _common(container, where, pod)
+        yield from _validate_common_fields(container, where, pod)
         yield from trimmed_image(container, where)
         yield from _unique_name(container, where, names)
         target = container.get("targetContainerName")
@@ -194,7 +194,7 @@ def _unique_name(container: Object, path: str, names: dict[str, None]) -> list[C
     return []
 
 
-def _common(container: Object, path: str, pod: PodContext) -> Causes:
+def _validate_common_fields(container: Object, path: str, pod: PodContext) -> Causes:
     """Validates the fields that all three types of containers share."""
     get: Callable[..., Any] = container.get
     name = get("name")

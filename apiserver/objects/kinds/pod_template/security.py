@@ -60,7 +60,7 @@ def _app_armor(profile: Object, path: str) -> list[Cause]:
     return causes
 
 
-def _common(context: Object, path: str) -> list[Cause]:
+def _validate_common_fields(context: Object, path: str) -> list[Cause]:
     """Validates the fields that pod and container security contexts share."""
     options, profile = context.get("windowsOptions"), context.get("appArmorProfile")
     causes = [] if options is None else validate_windows_options(options, f"{path}.windowsOptions")
@@ -82,7 +82,7 @@ def validate_container_context(context: Object, path: str, host_users: bool) -> 
         if "CAP_SYS_ADMIN" in ((context.get("capabilities") or {}).get("add") or ()):
             why = "cannot set `allowPrivilegeEscalation` to false and `capabilities.Add` CAP_SYS_ADMIN"
             yield invalid(path, context, why)
-    yield from _common(context, path)
+    yield from _validate_common_fields(context, path)
 
 
 def validate_pod_context(context: Object, spec: Object, path: str) -> Causes:
@@ -99,7 +99,7 @@ def validate_pod_context(context: Object, spec: Object, path: str) -> Causes:
     yield from choice(policy, f"{path}.fsGroupChangePolicy", enum("v1.PodFSGroupChangePolicy"), nullable=True)
     if context.get("seccompProfile") is not None:
         yield from _seccomp(context["seccompProfile"], f"{path}.seccompProfile")
-    yield from _common(context, path)
+    yield from _validate_common_fields(context, path)
     for field, choices in (
         ("supplementalGroupsPolicy", enum("v1.SupplementalGroupsPolicy")),
         ("seLinuxChangePolicy", ("Recursive",)),  # MountOption is behind a disabled feature gate

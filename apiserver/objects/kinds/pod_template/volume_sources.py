@@ -98,14 +98,14 @@ def _mode(source: Object, path: str, field: str = "defaultMode") -> list[Cause]:
     return [] if mode is None or 0 <= mode <= 0o777 else [invalid(f"{path}.{field}", mode, MODE_RANGE)]
 
 
-def _item(item: Object, path: str) -> list[Cause]:
+def _validate_key_to_path(item: Object, path: str) -> list[Cause]:
     """Validates a key of a ConfigMap or Secret that becomes a file, and its path."""
     causes = [missing(f"{path}.{field}") for field in ("key", "path") if not item.get(field)]
     return causes + file_path(item.get("path", ""), f"{path}.path") + _mode(item, path, "mode")
 
 
-def _keyed(source: Object, path: str) -> list[Cause]:
-    return _mode(source, path) + each(source.get("items"), f"{path}.items", _item)
+def _validate_mode_and_items(source: Object, path: str) -> list[Cause]:
+    return _mode(source, path) + each(source.get("items"), f"{path}.items", _validate_key_to_path)
 
 
 def _downward(source: Object, path: str) -> list[Cause]:
@@ -156,7 +156,7 @@ def _check_projected(source: Object, path: str) -> list[Cause]:
             elif kind == "downwardAPI":
                 causes += _downward(projection, f"{where}.{kind}")
             else:
-                causes += each(projection.get("items"), f"{where}.{kind}.items", _item)
+                causes += each(projection.get("items"), f"{where}.{kind}.items", _validate_key_to_path)
             for item_path in filter(None, [item.get("path") for item in projection.get("items") or ()]):
                 if item_path in paths:
                     causes.append(invalid(path, projection.get("name", item_path), "conflicting duplicate paths"))
@@ -355,7 +355,7 @@ def _image(source: Object, path: str) -> list[Cause]:
 _CHECKS: Mapping[str, Callable[[Object, str], list[Cause]]] = {
     "awsElasticBlockStore": _partition,
     "azureDisk": _azure_disk,
-    "configMap": _keyed,
+    "configMap": _validate_mode_and_items,
     "downwardAPI": _downward,
     "emptyDir": _empty_dir,
     "ephemeral": _ephemeral,
@@ -370,6 +370,6 @@ _CHECKS: Mapping[str, Callable[[Object, str], list[Cause]]] = {
     "nfs": _nfs,
     "projected": _projected,
     "quobyte": _quobyte,
-    "secret": _keyed,
+    "secret": _validate_mode_and_items,
     "storageos": _storage_os,
 }

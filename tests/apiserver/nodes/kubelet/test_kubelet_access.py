@@ -94,7 +94,7 @@ async def test_commands_run_on_without_their_clients_but_their_number_is_limited
         first.kill()
         await first.communicate()  # wait() alone would wait for output that nobody reads
         second = await asyncio.create_subprocess_exec(*execute, "id", stderr=subprocess.PIPE)
-        assert b'1 commands run in container "web" already' in (await second.communicate())[1]
+        assert b'1 commands are already running in container "web"' in (await second.communicate())[1]
 
 
 @needs_nftables

@@ -145,9 +145,9 @@ async def test_a_watch_for_several_pods_continues_when_one_of_them_terminates(cl
     changes: list[str] = []
     async with Sources(client, clock) as sources:
         where = "configmaps", "default", "settings"
-        following = asyncio.create_task(sources.follow("new", lambda: changes.append("new"), *where))
+        following = asyncio.create_task(sources.get_and_watch("new", lambda: changes.append("new"), *where))
         await asyncio.sleep(0)
-        sources.leave("old")
+        sources.unregister_pod("old")
         await eventually(following.done)
         assert following.result()["data"] == {"a": "1"}
         await client.patch("configmaps", "settings", {"data": {"a": "2"}}, "default")

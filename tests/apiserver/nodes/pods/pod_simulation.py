@@ -158,7 +158,7 @@ class PodSimulation:
             id = f"{action.name}-{len(self.done)}"
             sandbox = self.sandboxes[-1]
             assert sandbox.is_ready
-            resources = self.state_machine.size.granted(self.state_machine.trackers[action.name])
+            resources = self.state_machine.size.allocated_resources(self.state_machine.trackers[action.name])
             self.containers[id] = Container(
                 id, sandbox.id, action.name, action.attempt, "running", started_s=self.now_s,
                 annotations={RESOURCES: json.dumps(resources)},

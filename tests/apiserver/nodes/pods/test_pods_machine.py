@@ -456,7 +456,10 @@ def test_the_limits_of_a_pod_apply_to_containers_without_limits():
     shared = {"limits": {"cpu": "2", "memory": "1Gi"}, "requests": {"cpu": "1", "memory": "1Gi"}}
     own = app_container("small", resources={"limits": {"cpu": "500m"}})
     sim = PodSimulation(shop_pod(app_container("web"), own, resources=shared))
-    assert [limits_of(sim.state_machine.size.granted(tracker)) for tracker in sim.state_machine.trackers.values()] == [
+    assert [
+        limits_of(sim.state_machine.size.allocated_resources(tracker))
+        for tracker in sim.state_machine.trackers.values()
+    ] == [
         Limits(2000, 2000, 1 << 30, 1 << 30),
         Limits(500, 500, 1 << 30, 1 << 30),
     ]

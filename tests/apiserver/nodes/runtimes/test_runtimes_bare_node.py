@@ -292,7 +292,9 @@ async def test_plain_processes_are_used_where_namespaces_are_rejected(tmp_path, 
     unshare.chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
     node = await open_node()
-    assert node.limits.startswith("Pods run as plain processes (unshare: unshare failed: Operation not permitted): ")
+    assert node.limitations.startswith(
+        "Pods run as plain processes (unshare: unshare failed: Operation not permitted): "
+    )
     await node.close()
 
 

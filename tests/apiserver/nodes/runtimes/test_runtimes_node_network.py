@@ -16,7 +16,7 @@ from apiserver.nodes.runtimes.node_network import (
     ProcessSpec,
     RunningProcess,
     StdioFds,
-    forward_outgoing,
+    forward_egress,
     open_http_proxy,
 )
 
@@ -109,7 +109,7 @@ with socket.create_connection(("198.51.100.7", 443)) as outside:
     outside.shutdown(socket.SHUT_WR)
     print(outside.recv(99).decode())
 """
-    await forward_outgoing(node, connect=connect)
+    await forward_egress(node, connect=connect)
     async with internet:
         await node.add_pod("a", "a")
         _, output = await processes.start("python3", "-S", "-c", ask, pod="a")
@@ -155,7 +155,7 @@ async def test_packets_of_pods_do_not_reach_host_processes(node, processes):
         targets.put_nowait(host)
         raise ConnectionRefusedError
 
-    await forward_outgoing(node, connect=connect)
+    await forward_egress(node, connect=connect)
     await node.add_pod("a", "a")
     command = ["python3", "-S", "-c", CONNECT_BY_PACKETS, node.address]
     await processes.start(*command, pod="a", volumes=[])

@@ -82,6 +82,6 @@ async def test_processes_run_as_pods_without_nftables_but_have_no_services(binar
     node = await open_node()
     await node.close()
     if isinstance(node, BareNode):
-        pytest.skip(node.limits)
+        pytest.skip(node.limitations)
     install = "apt-get install nftables"
-    assert node.limits == f"Services have no addresses, and pods cannot reach other networks: {install}"
+    assert node.limitations == f"Services have no addresses, and pods cannot reach other networks: {install}"

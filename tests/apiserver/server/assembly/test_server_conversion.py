@@ -94,7 +94,7 @@ CRDS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
 async def world(start: Start) -> AsyncIterator[World]:
     world = World(await start(AccessConfig()))
     async with serving(world.handle) as url:
-        world.server.service_addresses.name("hooks/sites", url)
+        world.server.service_addresses.set_override("hooks/sites", url)
         status, body = await world.call("POST", CRDS, CRD)
         assert status == 201, body
         async with aclosing(world.watch(CRDS)) as events:

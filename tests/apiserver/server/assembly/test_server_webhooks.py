@@ -69,7 +69,7 @@ class World:
 async def world(start: Start) -> AsyncIterator[World]:
     world = World(await start(AccessConfig()))
     async with serving(world.handle) as url:
-        world.server.service_addresses.name("hooks/hook", url)
+        world.server.service_addresses.set_override("hooks/hook", url)
         yield world
 
 

@@ -26,7 +26,7 @@ def test_reads_and_writes_have_separate_limits():
     limits = InFlight(2, 1)
     assert [limits.try_enter(request()) for _ in range(3)] == ["readOnly", "readOnly", None]
     assert [limits.try_enter(request("POST")), limits.try_enter(request("PATCH"))] == ["mutating", None]
-    limits.leave("readOnly")
+    limits.release("readOnly")
     assert limits.try_enter(request("HEAD")) == "readOnly"
     assert limits.dropped == {"readOnly": 1, "mutating": 1}
 
@@ -129,7 +129,7 @@ def test_reserved_seats_are_limited_and_given_back():
         assert len(seats) == LEVEL_SEATS
         assert limits.try_enter(put(NODE_LEASE, NODE))
         for seat in seats:
-            limits.leave(seat)
+            limits.release(seat)
 
 
 async def test_nodes_write_their_leases_while_other_writes_get_429():

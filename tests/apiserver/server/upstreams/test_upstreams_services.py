@@ -86,9 +86,9 @@ async def test_errors_have_the_messages_of_kubernetes(service, port, code, messa
 
 async def test_an_address_set_by_a_test_has_priority():
     addresses = _addresses(_service(), _slice(POD))
-    addresses.name("shop/web", "http://127.0.0.1:8080/")
+    addresses.set_override("shop/web", "http://127.0.0.1:8080/")
     assert await addresses.resolve("shop", "web") == Upstream("http://127.0.0.1:8080", "web.shop.svc")
-    addresses.name("shop/web", "")
+    addresses.set_override("shop/web", "")
     assert (await addresses.resolve("shop", "web")).pod == "shop/web-0"
 
 
@@ -97,4 +97,4 @@ async def test_an_address_set_by_a_test_has_priority():
 )
 def test_an_invalid_address_is_rejected(service, url):
     with pytest.raises(ValueError, match="expected"):
-        _addresses(None).name(service, url)
+        _addresses(None).set_override(service, url)

@@ -37,10 +37,10 @@ test_rows = rows(
 
 def test_local_api_services_are_available_at_once():
     services = find("apiregistration.k8s.io/v1 apiservices")
-    assert services.stamp is not None
+    assert services.set_timestamps is not None
     service: dict[str, Any] = {"metadata": {"name": "v1.x.io"}, "spec": {"group": "x.io", "version": "v1"}}
     services.prepare_create(service)
-    services.stamp(service, None, "2026-01-02T03:04:05Z")
+    services.set_timestamps(service, None, "2026-01-02T03:04:05Z")
     (condition,) = service["status"]["conditions"]
     assert (condition["type"], condition["status"], condition["reason"]) == ("Available", "True", "Local")
     assert condition["lastTransitionTime"] == "2026-01-02T03:04:05Z"

@@ -85,15 +85,15 @@ test_warnings = warnings(
 
 def test_the_status_has_the_time_of_the_last_phase_change():
     volumes = find("v1 persistentvolumes")
-    assert volumes.stamp is not None
+    assert volumes.set_timestamps is not None
     volume: dict[str, Any] = {"metadata": {"name": "x"}}
     volumes.defaults(volume)
     volumes.prepare_create(volume)
-    volumes.stamp(volume, None, "2026-01-02T03:04:05Z")
+    volumes.set_timestamps(volume, None, "2026-01-02T03:04:05Z")
     assert volume["status"] == {"phase": "Pending", "lastPhaseTransitionTime": "2026-01-02T03:04:05Z"}
     bound = deep_copy(volume)
-    volumes.stamp(bound, volume, "2026-01-02T03:04:06Z")
+    volumes.set_timestamps(bound, volume, "2026-01-02T03:04:06Z")
     assert bound == volume
     bound["status"]["phase"] = "Bound"
-    volumes.stamp(bound, volume, "2026-01-02T03:04:06Z")
+    volumes.set_timestamps(bound, volume, "2026-01-02T03:04:06Z")
     assert bound["status"]["lastPhaseTransitionTime"] == "2026-01-02T03:04:06Z"

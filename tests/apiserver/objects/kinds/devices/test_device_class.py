@@ -64,5 +64,5 @@ def test_very_long_selectors_are_not_compiled():
 
 def test_long_selectors_are_compiled_in_a_thread():
     classes = find("resource.k8s.io/v1 deviceclasses")
-    assert classes.effort is not None
-    assert classes.effort({"spec": {"selectors": [{"cel": {"expression": "true" * 1000}}]}}) > LARGE_BYTES
+    assert classes.validation_cost is not None
+    assert classes.validation_cost({"spec": {"selectors": [{"cel": {"expression": "true" * 1000}}]}}) > LARGE_BYTES

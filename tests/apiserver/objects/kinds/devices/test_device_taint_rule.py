@@ -39,13 +39,13 @@ test_rows = rows(
 
 def test_a_taint_has_the_time_of_the_last_change_of_its_effect():
     rules = find("resource.k8s.io/v1 devicetaintrules")
-    assert rules.stamp is not None
+    assert rules.set_timestamps is not None
     rule = {"metadata": {"name": "x"}, "spec": {"taint": {"key": "k", "effect": "None"}}}
-    rules.stamp(rule, None, "2026-01-02T03:04:05Z")
+    rules.set_timestamps(rule, None, "2026-01-02T03:04:05Z")
     changed = deep_copy(rule)
     changed["spec"]["taint"]["key"] = "other"
-    rules.stamp(changed, rule, "2026-01-02T03:04:06Z")
+    rules.set_timestamps(changed, rule, "2026-01-02T03:04:06Z")
     assert changed["spec"]["taint"]["timeAdded"] == "2026-01-02T03:04:05Z"
     changed["spec"]["taint"]["effect"] = "NoExecute"
-    rules.stamp(changed, rule, "2026-01-02T03:04:06Z")
+    rules.set_timestamps(changed, rule, "2026-01-02T03:04:06Z")
     assert changed["spec"]["taint"]["timeAdded"] == "2026-01-02T03:04:06Z"

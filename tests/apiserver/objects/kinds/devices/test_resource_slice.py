@@ -126,10 +126,10 @@ def test_a_missing_quantity_is_zero():
 
 def test_new_taints_get_a_timestamp():
     slices = find(SLICES)
-    assert slices.stamp is not None
+    assert slices.set_timestamps is not None
     old = create(slices, _slice([{"name": "a", "taints": [{"key": "k", "effect": "None"}]}]))
-    slices.stamp(old, None, "2026-01-02T03:04:05Z")
+    slices.set_timestamps(old, None, "2026-01-02T03:04:05Z")
     new = deep_copy(old)
     new["spec"]["devices"][0]["taints"].append({"key": "l", "effect": "NoExecute"})
-    slices.stamp(new, old, "2026-01-02T03:04:06Z")
+    slices.set_timestamps(new, old, "2026-01-02T03:04:06Z")
     assert [taint["timeAdded"][-3:] for taint in new["spec"]["devices"][0]["taints"]] == ["05Z", "06Z"]

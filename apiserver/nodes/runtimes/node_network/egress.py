@@ -47,7 +47,7 @@ async def connect_outside(
     return await asyncio.open_connection(host, port)
 
 
-async def forward_outgoing(node: NodeNamespace, connect: Connect | None = None) -> None:
+async def forward_egress(node: NodeNamespace, connect: Connect | None = None) -> None:
     """Forwards egress connections until the node is closed. Raises FileNotFoundError if `nft` is not installed.
 
     `connect` opens a connection from the host to an address and port. The default is `connect_outside`.

@@ -14,6 +14,7 @@ import json
 from collections.abc import Iterable, Iterator
 from typing import Any
 
+from apiserver.objects.meta import equal_json
 from kvcluster.terminal import sanitize_line
 
 MAX_VALUE_CHARS = 100
@@ -34,7 +35,7 @@ ADDRESSES = ("ip", "addresses")
 
 def differences(old: Any, new: Any, path: str = "") -> Iterator[str]:
     """Yields a line for each changed field that is not in IGNORED_FIELDS. None stands for an absent field."""
-    if old == new:
+    if equal_json(old, new):
         return
     if _is_condition(old) or _is_condition(new):
         if _format_value(old) != _format_value(new):

@@ -23,6 +23,7 @@ from apiserver.objects.meta import (
     check_qualified_name,
     cidr_error,
     duplicate,
+    equal_json,
     find_field,
     forbidden,
     invalid,
@@ -270,7 +271,7 @@ def file_path(value: str, path: str) -> list[Cause]:
 
 
 def unchanged(new: Any, path: str, old: Any) -> list[Cause]:
-    return [] if new == old else [invalid(path, new, "field is immutable")]
+    return [] if equal_json(new, old) else [invalid(path, new, "field is immutable")]
 
 
 def immutable_fields(*paths: str) -> Callable[[Object, Object], list[Cause]]:

@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from apiserver.errors import Cause
-from apiserver.objects.meta import Object, deep_copy, parse_path
+from apiserver.objects.meta import Object, deep_copy, equal_json, parse_path
 
 _NOT_SPEC = ("apiVersion", "kind", "metadata", "status")
 USER_METADATA = ("labels", "annotations", "finalizers", "ownerReferences")
@@ -126,6 +126,4 @@ def no_update_causes(obj: Object, old: Object) -> list[Cause]:
 
 def spec_changed(obj: Object, old: Object) -> bool:
     """Returns whether a field other than metadata and status changed. This is the default `generation_changed` hook."""
-    return {key: value for key, value in obj.items() if key not in _NOT_SPEC} != {
-        key: value for key, value in old.items() if key not in _NOT_SPEC
-    }
+    return not all(equal_json(obj.get(key), old.get(key)) for key in {*obj, *old} if key not in _NOT_SPEC)

@@ -47,6 +47,7 @@ from apiserver.objects.meta.codec import (
     deep_copy,
     encode,
     encode_yaml,
+    equal_json,
     go_float,
     go_format,
     go_type,

@@ -38,8 +38,9 @@ def shown(value: Any) -> str:
 
 
 def shown_as_json(value: Any) -> str:
-    """Formats a value like Go's JSON encoder, which escapes <, > and &."""
-    return orjson.dumps(value).decode().replace("<", r"\u003c").replace(">", r"\u003e").replace("&", r"\u0026")
+    """Formats a value like Go's JSON encoder, which escapes <, >, & and the line and paragraph separators."""
+    text = orjson.dumps(value).decode().replace("<", r"\u003c").replace(">", r"\u003e").replace("&", r"\u0026")
+    return text.replace("\u2028", r"\u2028").replace("\u2029", r"\u2029")
 
 
 def missing(path: str, detail: str = "") -> Cause:

@@ -63,6 +63,19 @@ def sorted_json(obj: Any) -> str:
     return orjson.dumps(obj, option=orjson.OPT_SORT_KEYS).decode()
 
 
+def equal_json(left: Any, right: Any) -> bool:
+    """Returns whether two JSON values are equal. As in Python, 1 equals 1.0. Unlike in Python, it does not equal true."""
+    if left is right:
+        return True
+    if left != right:
+        return False
+    if not isinstance(left, dict | list):
+        return isinstance(left, bool) == isinstance(right, bool)
+    if orjson.dumps(left, option=orjson.OPT_SORT_KEYS) == orjson.dumps(right, option=orjson.OPT_SORT_KEYS):
+        return True
+    return all(equal_json(left[key], right[key]) for key in (left if isinstance(left, dict) else range(len(left))))
+
+
 def check_objects(value: Any, bound: int) -> None:
     """Raises RequestEntityTooLarge for a value with too many objects. `bound` is a known upper bound of their number."""
     if bound <= MAX_OBJECTS:

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from apiserver.objects.meta.codec import equal_json
 from apiserver.objects.meta.field_set import LEAF, SELF, Node, make_node, union
 from apiserver.objects.meta.shape import LEAF as LEAF_SHAPE
 from apiserver.objects.meta.shape import LIST_MAP, SET, STRUCT, UNKNOWN, Shape, added
@@ -23,7 +24,7 @@ def compare(shape: Shape, old: dict[str, Any], new: dict[str, Any]) -> tuple[Nod
     for key, value in new.items():
         if key in old:
             before = old[key]
-            if before is not value and before != value:
+            if before is not value and not equal_json(before, value):
                 label, inner = steps.get(key) or shape.find_step(key)
                 _compare_values(label, inner, before, value, changed, removed)
         else:
@@ -79,7 +80,7 @@ def _compare_lists(shape: Shape, old: list[Any], new: list[Any]) -> tuple[Node, 
         known = before.get(label)
         if known is None:
             changed[label] = _item_fields(shape, values)
-        elif known != values:
+        elif not equal_json(known, values):
             if len(known) == len(values) == 1:
                 _compare_values(label, item, known[0], values[0], changed, removed)
             elif len(known) > 1 and len(values) > 1:

@@ -16,6 +16,7 @@ Upstream: structured-merge-diff's package fieldpath.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from decimal import Decimal
 from functools import lru_cache
@@ -24,7 +25,7 @@ from typing import Any
 import orjson
 
 from apiserver.objects.meta.causes import shown_as_json
-from apiserver.objects.meta.codec import reencode
+from apiserver.objects.meta.codec import go_format, go_quote, reencode
 
 Node = dict[str, Any]
 
@@ -167,14 +168,17 @@ def set_of_path(path: tuple[str, ...]) -> Node:
 
 
 def paths(node: Node, prefix: str = "") -> Iterator[str]:
-    """Yields the members as strings, such as `.spec.containers[name="c"].image`, in Kubernetes' order."""
+    """Yields the members as strings, such as `.spec.containers[name="c"].image`, in Kubernetes' order.
+
+    All numbers appear as floats, because that is how Kubernetes decodes them from managedFields.
+    """
     labels = sorted((label for label in node if label != SELF), key=_order)
     for label in labels:
         if is_member(node[label]):
-            yield prefix + render_step(label)
+            yield prefix + render_step(label, as_floats=True)
     for label in labels:
         if node[label]:
-            yield from paths(node[label], prefix + render_step(label))
+            yield from paths(node[label], prefix + render_step(label, as_floats=True))
 
 
 _KINDS = {"f": 0, "k": 1, "v": 2, "i": 3}
@@ -221,14 +225,23 @@ def _rank(value: Any) -> tuple[int, Any]:
     return (1, value) if isinstance(value, str) else (2, orjson.dumps(value))
 
 
-def render_step(label: str) -> str:
+def render_step(label: str, *, as_floats: bool = False) -> str:
+    """Formats a step for a message (upstream: PathElement.String). `as_floats` turns 1000000 into 1e+06."""
     kind, rest = label[0], label[2:]
     if kind == "f":
         return f".{rest}"
     if kind == "k":
-        pairs = ",".join(f"{key}={orjson.dumps(value).decode()}" for key, value in orjson.loads(rest).items())
+        pairs = ",".join(f"{key}={_render_value(value, as_floats)}" for key, value in orjson.loads(rest).items())
         return f"[{pairs}]"
-    return f"[={rest}]" if kind == "v" else f"[{rest}]"
+    return f"[={_render_value(orjson.loads(rest), as_floats)}]" if kind == "v" else f"[{rest}]"
+
+
+def _render_value(value: Any, as_floats: bool) -> str:
+    if isinstance(value, str):
+        return go_quote(value)
+    if type(value) in (int, float):
+        return go_format(float(value) if as_floats or value >= 2**63 else value)
+    return orjson.dumps(value).decode()
 
 
 def parse_fields(fields: Any, depth: int = 0) -> Node:
@@ -260,11 +273,18 @@ def _parse_label(label: str) -> str:
     return item_label(kind, value)
 
 
+_LONG_ESCAPES = {r"\b": r"\u0008", r"\f": r"\u000c"}
+
+
 def item_label(kind: str, value: Any) -> str:
-    """Returns the label of a list item, from its keys ("k") or its value ("v"), in JSON as Go writes it."""
+    """Returns the label of a list item, from its keys ("k") or its value ("v"), in JSON as Go's jsoniter writes it."""
     if kind == "k":
-        return "k:{" + ",".join(f"{shown_as_json(key)}:{_encode(value[key])}" for key in sorted(value)) + "}"
-    return f"v:{_encode(value)}"
+        text = "{" + ",".join(f"{orjson.dumps(key).decode()}:{_encode(value[key])}" for key in sorted(value)) + "}"
+    else:
+        text = _encode(value)
+    if "\\" in text:
+        text = re.sub(r"\\.", lambda escape: _LONG_ESCAPES.get(escape[0], escape[0]), text)
+    return f"{kind}:{text}"
 
 
 def _encode(value: Any) -> str:

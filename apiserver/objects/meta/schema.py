@@ -72,8 +72,8 @@ class Type:
     """
 
     __slots__ = (
-        "decode", "drops_zero", "fields", "go_name", "is_atomic", "item", "kind", "list_map_keys", "list_type", "name",
-        "present", "required",
+        "decode", "drops_zero", "fields", "go_name", "is_atomic", "item", "keeps_empty", "kind", "list_map_keys",
+        "list_type", "name", "present", "required",
     )  # fmt: skip
 
     def __init__(self, kind: str, name: str, go_name: str, item: Type | None = None) -> None:
@@ -85,6 +85,7 @@ class Type:
         self.required: frozenset[str] = frozenset()
         self.drops_zero: frozenset[str] = frozenset()  # fields that are omitted if they are "", 0 or false
         self.present: frozenset[str] = frozenset()  # fields that are always present
+        self.keeps_empty = False  # whether decoding keeps optional lists and maps that are empty
         self.is_atomic = False
         self.list_type = ""  # only for a list inside a list or map; otherwise see Field.list_type
         self.list_map_keys: tuple[str, ...] = ()

@@ -256,8 +256,10 @@ def _decode_struct(obj: Any, type_: Type, path: _Path, owner: Type, unknown: lis
             made = _DECODERS[kind](value, field_type, (path, key), type_, unknown)
             if made is not value:
                 obj[key] = made
-            if not made and ((kind is LIST or kind is MAP) and key not in type_.required or key in drops_zero):
-                dropped.append(key)
+            if not made:
+                is_optional_collection = (kind is LIST or kind is MAP) and key not in type_.required
+                if (is_optional_collection and not type_.keeps_empty) or key in drops_zero:
+                    dropped.append(key)
     for key in dropped:
         del obj[key]
     return obj

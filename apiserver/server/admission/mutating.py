@@ -11,7 +11,7 @@ from typing import Any
 
 from apiserver.errors import Cause, StatusError, bad_request, invalid
 from apiserver.objects.kinds import Resource, apply_scale, check_type_meta, find_type, restore, subresource_schema
-from apiserver.objects.meta import DecodeError, Object, decode_typed, deep_copy
+from apiserver.objects.meta import DecodeError, Object, decode_typed, deep_copy, equal_json
 from apiserver.objects.meta import invalid as invalid_value
 from apiserver.server.admission.chain import CREATE, Attributes, Reinvoke
 from apiserver.server.admission.reviews import find_other_kind, request_kind
@@ -148,7 +148,7 @@ async def run_reinvocable(run: Run, attributes: Attributes) -> Reinvoke:
 
     async def reinvoke(attributes: Attributes) -> None:
         wanted = first.outdated
-        if first.waiting and attributes.obj != snapshot:  # another plugin has changed it
+        if first.waiting and not equal_json(attributes.obj, snapshot):  # another plugin has changed it
             wanted = wanted | first.waiting
         if wanted:
             await run(attributes, wanted.__contains__, Reinvocation())

@@ -17,7 +17,7 @@ from typing import Any
 from apiserver.errors import PatchError, StatusError, internal_error
 from apiserver.objects.kinds import Resource
 from apiserver.objects.kinds.admissionregistration.mutating_admission_policy import PATCHES
-from apiserver.objects.meta import DecodeError, Object, deep_copy, json_patch, overlay
+from apiserver.objects.meta import DecodeError, Object, deep_copy, equal_json, json_patch, overlay
 from apiserver.server.admission.chain import CREATE, DELETE, UPDATE, Attributes, Plugin, PluginStep, Reinvoke, reject
 from apiserver.server.admission.matching import MatchConditionError, evaluate_with_budget, objects_in
 from apiserver.server.admission.mutating import Reinvocation, decode_patched, replace, run_reinvocable
@@ -82,7 +82,7 @@ class MutatingPolicies(Policies):
         for mutation in policy.spec["mutations"]:
             try:
                 patched = await evaluate_with_budget(partial(patch, policy, mutation, version, data))
-                if patched == data["object"]:
+                if equal_json(patched, data["object"]):
                     continue
                 _decode(attributes, version, patched, mutation["patchType"])
             except MutationError as error:

@@ -17,7 +17,7 @@ from uuid import uuid4
 
 from apiserver.errors import bad_request, internal_error
 from apiserver.objects.kinds import Resource
-from apiserver.objects.meta import DecodeError, Object
+from apiserver.objects.meta import DecodeError, Object, equal_json
 from apiserver.server.admission.chain import (
     CONNECT,
     CREATE,
@@ -169,7 +169,7 @@ async def _patch(webhook: str, attributes: Attributes, version: Resource, respon
         return False
     current = show(attributes, (await objects_in(version, attributes))[0], version)
     patched = apply_patch(webhook, current, response.patch)
-    if patched == current:
+    if equal_json(patched, current):
         return False
     try:
         decode_patched(attributes, version, patched)

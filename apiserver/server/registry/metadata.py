@@ -24,6 +24,7 @@ from apiserver.objects.meta import (
     create_entries,
     deep_copy,
     equal_ignoring_times,
+    equal_json,
     fits_shape,
     generate_name,
     immutable,
@@ -249,7 +250,7 @@ def has_same_content(obj: Object, old: Object) -> bool:
     if obj.keys() != old.keys():
         return False
     for key, value in obj.items():  # noqa: SIM110 - called several times for each write
-        if key != "metadata" and value is not old[key] and value != old[key]:
+        if key != "metadata" and value is not old[key] and not equal_json(value, old[key]):
             return False
     return True
 

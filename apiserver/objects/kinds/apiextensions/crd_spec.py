@@ -21,6 +21,7 @@ from apiserver.objects.meta import (
     check_dns1123_subdomain,
     child,
     duplicate,
+    equal_json,
     find_field,
     forbidden,
     immutable,
@@ -134,7 +135,7 @@ def _validate_versions(versions: list[Object]) -> Causes:
     shared = {
         field: value
         for field, value in (versions[0] if versions else {}).items()
-        if field in _SHAREABLE and all(version.get(field) == value for version in versions)
+        if field in _SHAREABLE and all(equal_json(version.get(field), value) for version in versions)
     }
     for index, version in enumerate(versions):
         if "openAPIV3Schema" not in version.get("schema", ()):

@@ -38,6 +38,7 @@ from apiserver.objects.meta import (
     at,
     check_dns1123_subdomain,
     decode_typed,
+    equal_json,
     find_field,
     invalid,
     is_condition_true,
@@ -49,19 +50,32 @@ from apiserver.objects.meta import (
 _TYPE_NAME = "apiextensions.v1.CustomResourceDefinition"
 _PROPS = "apiextensions.v1.JSONSchemaProps"
 
+# Go tells an empty list or map from an absent one, and some checks of a schema reject the empty one (reflect.DeepEqual).
+# Decoding keeps an empty keyword only where validation rejects it, so none is ever stored.
+_NEVER_EMPTY = frozenset({"dependencies"})
+_NEVER_EMPTY_IN_METADATA = _NEVER_EMPTY | {"required", "x-kubernetes-list-map-keys", "x-kubernetes-validations"}
+_NEVER_EMPTY_IN_INT_OR_STRING = _NEVER_EMPTY_IN_METADATA | {"properties"}
+_NEVER_EMPTY_IN_ROOT_WITH_STATUS = _NEVER_EMPTY | {
+    "allOf", "anyOf", "definitions", "enum", "oneOf", "patternProperties", "x-kubernetes-list-map-keys",
+}  # fmt: skip
+_COLLECTIONS = _NEVER_EMPTY_IN_INT_OR_STRING | _NEVER_EMPTY_IN_ROOT_WITH_STATUS
+
 
 @lru_cache(maxsize=1)
 def _crd_type() -> Type:
     """Returns the CRD type of schemas.json, extended to decode the nested schemas that it declares as raw JSON."""
     crd_type = copy(find_type(_TYPE_NAME))
     crd_type.decode = _decode
+    find_type(_PROPS).keeps_empty = True  # `_decode_raw` decides
     return crd_type
 
 
 def _decode(obj: Object) -> list[str]:
     unknown = decode_typed(obj, find_type(_TYPE_NAME))
-    for schema in _schemas(obj):
-        _decode_raw(schema)
+    for version in find_field(obj, "spec.versions", ()):
+        if (schema := find_field(version, "schema.openAPIV3Schema")) is not None:
+            has_status = find_field(version, "subresources.status") is not None
+            _decode_raw(schema, _NEVER_EMPTY_IN_ROOT_WITH_STATUS if has_status else _NEVER_EMPTY, is_root=True)
     return unknown
 
 
@@ -70,8 +84,15 @@ def _schemas(crd: Object) -> list[Object]:
     return [schema for schema in found if schema is not None]
 
 
-def _decode_raw(schema: Object) -> None:
-    """Decodes the nested schemas that schemas.json declares as raw JSON. Kubernetes drops their unknown fields silently."""
+def _decode_raw(schema: Object, never_empty: frozenset[str], *, is_root: bool = False) -> None:
+    """Decodes the nested schemas that schemas.json declares as raw JSON. Kubernetes drops their unknown fields silently.
+
+    Drops empty lists and maps, except for the keywords in `never_empty`.
+    """
+    if not all(schema.values()):
+        for name in (_COLLECTIONS - never_empty).intersection(schema):
+            if not schema[name]:
+                del schema[name]
     if not isinstance(schema.get("items", {}), dict | list) or schema.get("items") == []:
         del schema["items"]
     for name in ("additionalProperties", "additionalItems"):
@@ -84,10 +105,13 @@ def _decode_raw(schema: Object) -> None:
         decode_typed(inner, find_type(_PROPS))
     for name in ("properties", "patternProperties", "definitions"):
         nested += (schema.get(name) or {}).values()
-    for name in ("allOf", "anyOf", "oneOf"):
+    for name in ("allOf", "oneOf"):
         nested += schema.get(name) or ()
+    metadata = find_field(schema, "properties.metadata") if is_root else None
     for inner in [*nested, schema["not"]] if "not" in schema else nested:
-        _decode_raw(inner)
+        _decode_raw(inner, _NEVER_EMPTY_IN_METADATA if inner is metadata else _NEVER_EMPTY)
+    for inner in schema.get("anyOf") or ():  # only the alternatives of an int-or-string may have a type
+        _decode_raw(inner, _NEVER_EMPTY_IN_INT_OR_STRING if "type" in inner else _NEVER_EMPTY)
 
 
 def _default(crd: Object) -> None:
@@ -165,7 +189,8 @@ def _validate_change(crd: Object, old: Object) -> Causes:
     yield from validate_metadata(crd["metadata"], check_path_segment, namespaced=False)
     yield from validate_metadata_update(crd["metadata"], old["metadata"])
     spec, before = crd.get("spec") or {}, old.get("spec") or {}
-    if spec != before:
+    is_changed = not equal_json(spec, before)
+    if is_changed:
         errors = validate_spec(spec)
         # Existing errors are accepted (ratcheting): another server version may have had other rules.
         old_errors = validate_spec(before) if errors else []
@@ -179,7 +204,7 @@ def _validate_change(crd: Object, old: Object) -> Causes:
         yield from _validate_approval(crd)
     status = crd.get("status") or {}
     yield from validate_names(status.get("acceptedNames") or {}, "status.acceptedNames")
-    if spec != before or status == old.get("status"):  # a write to /status may set any storedVersions
+    if is_changed or status == old.get("status"):  # a write to /status may set any storedVersions
         yield from _validate_stored_versions(spec, status)
 
 

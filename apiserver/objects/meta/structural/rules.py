@@ -27,6 +27,8 @@ REASONS = ("FieldValueDuplicate", "FieldValueForbidden", "FieldValueInvalid", "F
 _UNSUPPORTED = ("id", "additionalItems", "patternProperties", "definitions", "dependencies", "$ref")
 _LIST_OPERATORS = ("allOf", "anyOf", "oneOf")
 _INT_OR_STRING = [{"type": "integer"}, {"type": "string"}]
+_DROPPED = "dependencies"
+"""If this keyword is empty, it is reported as unsupported, and the structural checks ignore it (NewStructural)."""
 _ROOT = "root"
 _ITEM = "item"
 _FIELD = "field"
@@ -50,6 +52,7 @@ _EMPTY_TO_BE_STRUCTURAL = {
     "x-kubernetes-map-type": "must be undefined to be structural",
     "x-kubernetes-validations": "must be empty to be structural",
 }
+_ALLOWED_IF_ZERO = {"additionalProperties": False, "x-kubernetes-list-map-keys": [], "x-kubernetes-validations": []}
 
 
 def check_keywords(schema: Object, path: str) -> tuple[list[Cause], set[str]]:
@@ -288,7 +291,7 @@ def _has_line_break(text: str) -> bool:
 
 
 def _is_int_or_string(alternatives: Any) -> bool:
-    return bool(alternatives == _INT_OR_STRING)
+    return [{name: each[name] for name in each.keys() - {_DROPPED}} for each in alternatives or ()] == _INT_OR_STRING
 
 
 def _invariants(schema: Object, level: str, path: str) -> Causes:
@@ -348,7 +351,7 @@ def _check_metadata(properties: Object, level: str, path: str) -> Causes:
         yield invalid(child(path, "type"), metadata.get("type") or "", "must be object")
     if level == _ROOT:
         inside = set(metadata.get("properties") or ())
-        if inside - {"name", "generateName"} or metadata.keys() - {"type", "default", "properties"}:
+        if inside - {"name", "generateName"} or metadata.keys() - {"type", "default", "properties", _DROPPED}:
             why = "must not specify anything other than name and generateName, but metadata is implicitly specified"
             yield forbidden(path, why)
 
@@ -378,7 +381,7 @@ def _nested(schema: Object, path: str, *, skip: bool = False) -> Causes:
             yield forbidden(where, "must not be specified in a nested context")
         yield from _nested(inner, where)
     for name, why in _EMPTY_TO_BE_STRUCTURAL.items():
-        if name in schema and (name != "additionalProperties" or schema[name] is not False):
+        if name in schema and (name not in _ALLOWED_IF_ZERO or schema[name] != _ALLOWED_IF_ZERO[name]):
             yield forbidden(child(path, name), why)
 
 

@@ -141,7 +141,8 @@ def _is_in_enum(value: Any, enum: list[Any]) -> bool:
     """Returns whether a value is in an enum. As in upstream's basicCommonValidator, null never is."""
     if isinstance(value, str):
         return value in enum
-    return value is not None and any(same(_converted(value, type(each)), each) for each in enum)
+    allowed = (float(each) if type(each) is int and each > MAX_INT64 else each for each in enum)
+    return value is not None and any(same(_converted(value, type(each)), each) for each in allowed)
 
 
 def _converted(value: Any, wanted: type) -> Any:

@@ -26,7 +26,7 @@ from apiserver.objects.meta.cel import (
     parse_timestamp,
 )
 from apiserver.objects.meta.cel.types import KEYWORDS
-from apiserver.objects.meta.cel.values import Evaluation, Invalid, LazyObject, equal, no_overload
+from apiserver.objects.meta.cel.values import Evaluation, Invalid, LazyObject, equal_items, no_overload
 from apiserver.objects.meta.structural import Schema, same
 from apiserver.objects.meta.structural.formats import parse_schema_duration
 
@@ -166,7 +166,11 @@ class _Fields(LazyObject):
         return value
 
     def __contains__(self, name: object) -> bool:
-        return self._find(name) is not _ABSENT
+        try:
+            self[name]
+        except KeyError:
+            return False
+        return True
 
     def __len__(self) -> int:
         return len(self.raw)
@@ -179,12 +183,6 @@ class _Fields(LazyObject):
     def items(self) -> Iterator[tuple[str, Any]]:  # type: ignore[override]
         return ((name, self[name]) for name in self if name in self)
 
-    def _find(self, name: Any) -> Any:
-        try:
-            return self[name]
-        except KeyError:
-            return _ABSENT
-
     def equals(self, other: Any, run: Evaluation) -> bool:
         """Compares all fields. An unknown field counts only if both objects have it."""
         if not isinstance(other, dict):
@@ -194,14 +192,26 @@ class _Fields(LazyObject):
         run.work(len(self))
         for key, value in self.raw.items():
             if self._additional is not None or key in self._properties:
-                mine, theirs = self._find(key), other[key] if key in other else _ABSENT  # noqa: SIM401 - `get` is not lazy
-                if mine is not theirs if _ABSENT is mine or _ABSENT is theirs else not equal(mine, theirs, run):
+                mine, theirs = _field(self, key), _field(other, key)
+                if (mine is _ABSENT) != (theirs is _ABSENT):
+                    return False
+                if mine is not _ABSENT and not equal_items(mine, theirs, run):
                     return False
             elif not isinstance(other, _Fields):
                 raise no_overload()
             elif key in other.raw and not _is_identical(value, other.raw[key], run):
                 return False
         return True
+
+
+def _field(fields: dict[str, Any], name: str) -> Any:
+    """Returns the value of a field, which may be _ABSENT or Invalid."""
+    try:
+        return fields[name]
+    except KeyError:
+        return _ABSENT
+    except EvaluationError as error:
+        return Invalid(str(error))
 
 
 class _List(list[Any]):
@@ -216,7 +226,7 @@ class _List(list[Any]):
         return len(self) == len(other) and self._has_items_of(other, run)
 
     def _has_items_of(self, other: list[Any], run: Evaluation) -> bool:
-        return all(equal(one, two, run) for one, two in zip(self, other, strict=True))
+        return all(equal_items(one, two, run) for one, two in zip(self, other, strict=True))
 
     def concatenate(self, other: list[Any]) -> list[Any]:
         return [*self, *other]
@@ -278,7 +288,9 @@ class _MapList(_List):
         key_of = self._key if self.is_merged else self._raw_key
         mine, keys = {key_of(item): item for item in self}, list(map(key_of, other))
         pairs = zip(keys, other, strict=True)
-        return all(key in mine and equal(mine[key], item, run) for key, item in pairs) and len(set(keys)) == len(mine)
+        return all(key in mine and equal_items(mine[key], item, run) for key, item in pairs) and len(set(keys)) == len(
+            mine
+        )
 
     def concatenate(self, other: list[Any]) -> list[Any]:
         merged = _MapList(self.keys, self, is_merged=True)

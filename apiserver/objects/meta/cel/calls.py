@@ -160,13 +160,6 @@ def _mismatch(name: str, values: list[Any]) -> EvaluationError:
     return no_overload("" if is_unnamed else name)
 
 
-def check_key(value: Any) -> Any:
-    """Returns the value. Raises EvaluationError if it cannot be the key of a map."""
-    if type(value) not in KEY_TYPES:
-        raise EvaluationError(f"unsupported key type: {class_type(type(value))}")
-    return value
-
-
 def get_item(values: Any, key: Any) -> Any:
     """Returns a field or item. Values without fields, such as null and strings, count as empty maps."""
     found = find_item(values, key)

@@ -17,7 +17,6 @@ from apiserver.objects.meta.cel.calls import (
     build_call,
     build_constant_match,
     build_constant_membership,
-    check_key,
     find_item,
     get_item,
 )
@@ -36,6 +35,7 @@ from apiserver.objects.meta.cel.values import (
     decide,
     go_name,
     no_overload,
+    to_key,
     type_name,
 )
 from apiserver.objects.meta.structural.patterns import compile_pattern
@@ -236,7 +236,7 @@ class Builder:
             run.left -= MAP_COST
             made: dict[Any, Any] = {}
             for key, value, is_optional in entries:
-                name = check_key(key(run))
+                name = to_key(key(run))
                 given = _given(value(run), is_optional, name)
                 if given:
                     made[name] = given[0]

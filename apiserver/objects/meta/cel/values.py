@@ -8,7 +8,7 @@ Upstream: cel-go's package common/types.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Hashable, Iterable
 from functools import partial
 from math import ceil
 from typing import Any
@@ -80,6 +80,18 @@ class LazyObject(dict[str, Any]):
 
     __slots__ = ("raw",)
     raw: dict[str, Any]
+
+
+class _ListKey(list[Any]):
+    """A list that is the key of a map. As with a pointer in Go, an equal list is another key."""
+
+    __hash__ = object.__hash__  # type: ignore[assignment]
+
+
+class _MapKey(dict[Any, Any]):
+    """A map that is the key of a map. An equal map is another key."""
+
+    __hash__ = object.__hash__  # type: ignore[assignment]
 
 
 class Invalid:
@@ -199,8 +211,21 @@ def equal(left: Any, right: Any, run: Evaluation) -> bool:
     if kind is not other:
         return False
     if kind is Optional:
-        return left is right or (left is not NONE and right is not NONE and equal(left.value, right.value, run))
+        return left is right or (left is not NONE and right is not NONE and equal_items(left.value, right.value, run))
     return bool(left.name == right.name if kind is CelType else left == right)
+
+
+def equal_items(left: Any, right: Any, run: Evaluation) -> bool:
+    """Compares values inside optionals and custom resources, where the left value alone decides.
+
+    Unlike with `==`, it is an error to compare a list or an object of a custom resource with null, and a scalar is
+    merely unequal to an Invalid value. Upstream: the method Equal of each value.
+    """
+    if right is None and hasattr(left, "equals"):
+        return bool(left.equals(right, run))
+    if type(right) is Invalid and type(left) in _SCALARS:
+        return False
+    return equal(left, right, run)
 
 
 def _may_equal(left: Any, right: Any, run: Evaluation) -> bool:
@@ -230,14 +255,26 @@ def contains(values: list[Any], wanted: Any, run: Evaluation) -> bool:
         return True
     if type(values) is list:
         return any(is_equal(wanted, value, run) for value in values)
-    return decide(run, (partial(equal, value, wanted) for value in values), True)
+    return decide(run, (partial(equal_items, value, wanted) for value in values), True)
 
 
 def has_key(values: dict[Any, Any], key: Any) -> bool:
-    """Whether a map has a key. Unlike in Python, `1` and `true` are different keys."""
+    """Whether a map has a key. Unlike in Python, the number 1 differs from `true` and from a duration of 1 ns."""
     if type(key) is str:
         return key in values
-    return type(key) in KEY_TYPES and key in values and (next(iter(values)).__class__ is bool) == (type(key) is bool)
+    if not isinstance(key, Hashable) or key not in values:
+        return False
+    kind, stored = type(key), type(next(iter(values)))
+    return kind is stored or (kind in _NUMBERS and stored in _NUMBERS)
+
+
+def to_key(value: Any) -> Any:
+    """Returns a value as the key of a new map. cel-go allows every type but bytes, which raises EvaluationError."""
+    if type(value) is bytes:
+        raise EvaluationError("unsupported key type: bytes")
+    if isinstance(value, list):
+        return _ListKey(value)
+    return _MapKey(value.items()) if isinstance(value, dict) else value
 
 
 def decide(run: Evaluation, steps: Iterable[Callable[[Evaluation], Any]], decisive: bool) -> bool:

@@ -19,7 +19,9 @@ EXPLAINED = {
     "version: 1.34 ignores example and externalDocs in the schema of metadata": (
         r"CRD : only ours: .*properties\[metadata\].*metadata is implicitly specified"
     ),
-    "version: in 1.34, an optional oldSelf loses its schema: formats, list types, escaped names": r"oldSelf\.value\(\)",
+    "version: in 1.34, an optional oldSelf is not checked against its schema": (
+        r"only ours: .*invalid data, .* evaluating rule: .*oldSelf\.value\(\)"
+    ),
     "not imitated: managedFields name an item -0, or round its number beyond 2^53": (
         r"managedFields.*\.[kv]:(.*:)?(-0|-?\d{16,})[,}.:]"
     ),

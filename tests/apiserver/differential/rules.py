@@ -1,7 +1,8 @@
 """Generates CEL validation rules: typed expressions over a schema, and slightly ill-typed ones.
 
 A probe is a rule that always fails, with the value of an expression as its message. One rejected object thus compares the values
-of dozens of expressions. No expression depends on the order of a map's keys, which is random in Go.
+of dozens of expressions. No expression depends on the order of a map's keys, which is random in Go, or on the
+version of Kubernetes.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from typing import NamedTuple
 from apiserver.client import Object
 from tests.apiserver.differential.choices import Choices
 from tests.apiserver.differential.objects import EMBEDDED, INT_OR_STRING
+from tests.apiserver.differential.versions import OPTIONAL_OLD, depends_on_version
 
 RULES = "x-kubernetes-validations"
 
@@ -132,6 +134,7 @@ _PARSED = {
 _FORMAT_TYPES = {"date-time": "timestamp", "date": "timestamp", "duration": "duration", "byte": "bytes"}
 _RESERVED = ("namespace", "if")
 _ESCAPES = {"__": "__underscores__", ".": "__dot__", "-": "__dash__", "/": "__slash__"}
+_TRANSITION_PROBE = "oldSelf == oldSelf && false"
 _PLACEHOLDER = re.compile(r"\$([A-Z]s?|[a-z]+)")
 _MISTAKES: dict[str, list[object]] = {
     "rule": ["", " ", "self ==", "1", "self.unknown", "oldSelf == self", "[1, 'a'] == []", "'a'.matches('(')"],
@@ -158,8 +161,17 @@ class Rules:
         self._schema = schema
         self._noise = noise
         self._scope: list[Reference] = []
+        self._operands: list[Reference] = []
 
     def rule(self, *, is_probe: bool) -> Object:
+        while True:
+            self._operands = []
+            rule = self._any_rule(is_probe=is_probe)
+            text = rule.get("messageExpression", "") + ("" if rule["rule"] == _TRANSITION_PROBE else rule["rule"])
+            if not any(depends_on_version(text, *operand) for operand in self._operands):
+                return rule
+
+    def _any_rule(self, *, is_probe: bool) -> Object:
         choices = self._choices
         self._scope = list(_references("self", self._schema, 3))
         rule: Object = {}
@@ -167,12 +179,12 @@ class Rules:
         if choices.chance(0.3):
             if choices.chance(0.3):
                 rule["optionalOldSelf"], guard = True, "!oldSelf.hasValue() || "
-            self._scope += _references("oldSelf.value()" if guard else "oldSelf", self._schema, 3)
+            self._scope += _references(OPTIONAL_OLD if guard else "oldSelf", self._schema, 3)
         if is_probe and not guard:
             kind = choices.choice(["bool", "bool", "int", "int", "string", "string", *_VARIABLES["T"]])
             value = self._expression(kind, choices.randint(1, 2))
             label = json.dumps(json.dumps(value).replace("%", "%%") + " is %s")
-            rule["rule"] = "oldSelf == oldSelf && false" if "oldSelf" in value else "false"
+            rule["rule"] = _TRANSITION_PROBE if "oldSelf" in value else "false"
             return rule | {"messageExpression": f"{label}.format([{value}])", "reason": "FieldValueForbidden"}
         rule["rule"] = guard + self._expression("bool", choices.randint(1, 3))
         return rule if guard else rule | self._options()  # its message identifies an explained difference
@@ -216,9 +228,10 @@ class Rules:
     def _leaf(self, kind: str) -> str:
         choices = self._choices
         wanted = "string" if kind in _PARSED else kind
-        references = [each.text for each in self._scope if _type_of(each.schema) == wanted]
+        references = [each for each in self._scope if _type_of(each.schema) == wanted]
         if references and choices.chance(0.15 if kind in _PARSED else 0.7):
-            return choices.choice(references)
+            self._operands.append(reference := choices.choice(references))
+            return reference.text
         if kind in _CONSTRUCTORS:
             return self._fill(_CONSTRUCTORS[kind], 0)
         if kind in _CONSTANTS:
@@ -234,8 +247,10 @@ class Rules:
     def _about(self, reference: Reference, depth: int) -> str:
         """Returns a condition on a value of any type, including objects and lists of objects."""
         choices, (text, schema) = self._choices, reference
-        peers = [each.text for each in self._scope if each.schema is schema and each.text != text]
-        other = choices.choice(self._scope).text if choices.chance(0.1) else choices.choice(peers or [text])
+        peers = [each for each in self._scope if each.schema is schema and each.text != text]
+        peer = choices.choice(self._scope if choices.chance(0.1) else peers or [reference])
+        other = peer.text
+        self._operands += reference, peer
         forms = [f"({text} == {other})"] * 2 + [f"({text} != null)", f"(type({text}) == type({other}))"]
         if names := [name for name in _fields(schema) if name.isidentifier()]:
             name = choices.choice(names)

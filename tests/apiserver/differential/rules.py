@@ -41,7 +41,7 @@ _GRAMMAR = {
         int($string) ; int($dyn) ; int($timestamp) ; size($string) ; $bytes.size() ; size($Es) ; $map.size() ;
         $ints[$int] ; $map[$string] ; $ints.sum() ; $ints.min() ; $ints.max() ; $Es.indexOf($E) ;
         $Es.lastIndexOf($E) ; $string.indexOf($string) ; $string.lastIndexOf($string) ;
-        $string.indexOf($string, $int) ; $string.lastIndexOf($string, $int) ; $timestamp.$getter() ;
+        $string.indexOf($needle, $int) ; $string.lastIndexOf($needle, $int) ; $timestamp.$getter() ;
         $timestamp.$getter($zone) ; $duration.getHours() ; $duration.getMinutes() ; $duration.getSeconds() ;
         $duration.getMilliseconds() ; $quantity.asInteger() ; sign($quantity) ; $quantity.compareTo($quantity) ;
         $ip.family() ; $cidr.prefixLength() ; $semver.major() ; $semver.minor() ; $semver.patch() ;
@@ -101,6 +101,7 @@ _CONSTANTS = {
     "map": ["{'a': 1}", "{'a': 0, 'b': 2}"],
     "optional": ["optional.of(1)", "optional.none()"],
     "regex": ["'a'", "'^[a-z]+$'", r"r'\d+'", "''", "'b*'", "'(a)|(c)'", "'.'"],
+    "needle": ["'a'", "'b'", "'ab'", "'€'"],  # not empty, because 1.34 would return even an offset outside the string
     "zone": ["'UTC'", "'+05:30'", "'-08:00'", "'Europe/Berlin'"],
     "getter": [
         *("getFullYear", "getMonth", "getDate", "getDayOfMonth", "getDayOfWeek", "getDayOfYear"),

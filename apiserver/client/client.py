@@ -365,7 +365,7 @@ class Client:
         """
         media_type = PATCH_MEDIA_TYPES.get(patch_type)
         if media_type is None:
-            raise ValueError(f"patch_type {patch_type!r}: one of {', '.join(PATCH_MEDIA_TYPES)}")
+            raise ValueError(f"patch_type {patch_type!r}: expected one of {', '.join(PATCH_MEDIA_TYPES)}")
         query = _pairs(fieldManager=field_manager, force="true" if force else "", dryRun="All" if dry_run else "")
         path = path_of(resource, namespace, name, subresource)
         return await self._call("PATCH", path, query, patch, (("Content-Type", media_type),))

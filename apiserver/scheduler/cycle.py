@@ -65,7 +65,7 @@ class ScheduleResult(NamedTuple):
     queueing_hints: tuple[str, ...] = ()
 
 
-def _names_nodes(pod: PodInfo) -> list[str] | None:
+def _required_node_names(pod: PodInfo) -> list[str] | None:
     names = named_nodes(pod.spec) if "affinity" in pod.spec else None
     return names if names is None or len(names) <= MAX_NAMED else None
 
@@ -94,9 +94,12 @@ def _filter_node(
 
 
 class ClassKey(NamedTuple):
-    """Identifies an equivalence class: pods that no plugin distinguishes. Pods with equal `needs` share a ScoreCache."""
+    """Identifies an equivalence class: pods that no plugin distinguishes.
 
-    needs: Hashable
+    Pods with equal signatures of the cacheable plugins share a ScoreCache.
+    """
+
+    cached_signatures: Hashable
     other_signatures: Hashable
 
 
@@ -123,7 +126,7 @@ class SchedulingCycle:
     def prepare(self, pod: PodInfo) -> Iterator[None]:
         """Precomputes the candidates of a pod with very many rules for `decide`, yielding so that other tasks can run."""
         rules = _count_rules(pod) + sum(call_plugin(name, rules, pod) for name, rules in self._profile.points["rules"])
-        if rules * len(self._cache.nodes) < MANY_COMPARISONS or _names_nodes(pod) is not None:
+        if rules * len(self._cache.nodes) < MANY_COMPARISONS or _required_node_names(pod) is not None:
             return
         key = self._class_of(pod)
         if key not in self._classes:
@@ -245,7 +248,7 @@ class SchedulingCycle:
     # ---- candidates ----
 
     def _candidates(self, pod: PodInfo) -> Candidates:
-        names = _names_nodes(pod)
+        names = _required_node_names(pod)
         if names is not None:  # typically a DaemonSet pod, which has no equivalents
             score_cache = ScoreCache(self._profile, pod, self._cache)
             return self._scan(Candidates(self._profile, pod, self._cache, score_cache, only=names))
@@ -273,13 +276,13 @@ class SchedulingCycle:
             return None
         equal = pod.with_new_owner()
         equal_key = self._class_of(equal)
-        if equal_key == key or equal_key.needs != key.needs:
+        if equal_key == key or equal_key.cached_signatures != key.cached_signatures:
             return None
         return self._candidates_of(equal_key, equal).copy_for(pod)
 
     def _new_candidates(self, pod: PodInfo, key: ClassKey) -> Candidates:
-        score_cache = self._score_caches.pop(key.needs, None) or ScoreCache(self._profile, pod, self._cache)
-        _lru_put(self._score_caches, key.needs, score_cache)
+        score_cache = self._score_caches.pop(key.cached_signatures, None) or ScoreCache(self._profile, pod, self._cache)
+        _lru_put(self._score_caches, key.cached_signatures, score_cache)
         return Candidates(self._profile, pod, self._cache, score_cache)
 
     def _scan(self, candidates: Candidates) -> Candidates:
@@ -293,9 +296,9 @@ class SchedulingCycle:
         self._cache.topology_keys.update(dict.fromkeys(term.topology_key for term in pod.terms))
         selected = self._cache.selected_labels
         labels = frozenset([item for item in pod.labels.items() if item[0] in selected])
-        needs = [call_plugin(name, sign, pod) for name, sign in self._cached_signers]
+        cached = [call_plugin(name, sign, pod) for name, sign in self._cached_signers]
         rest = [call_plugin(name, sign, pod) for name, sign in self._other_signers]
-        return ClassKey((pod.key.namespace, *needs), (len(self._cache.topology_keys), len(selected), labels, *rest))
+        return ClassKey((pod.key.namespace, *cached), (len(self._cache.topology_keys), len(selected), labels, *rest))
 
     # ---- the result ----
 
@@ -330,7 +333,7 @@ class SchedulingCycle:
         nomination, reasons = self._nominate(state, pod, rejections)
         plugins = [status.plugin for status in rejections.counts]
         in_order = tuple(name for name in self._profile.weights if name in plugins)
-        is_pod_specific = is_pod_specific or bool(nomination.node_name) or _names_nodes(pod) is not None
+        is_pod_specific = is_pod_specific or bool(nomination.node_name) or _required_node_names(pod) is not None
         equivalence_key = None if is_pod_specific else (self._profile.name, self._class_of(pod))
         reason = f"{rejections.message} {', '.join(reasons)}".rstrip()
         queueing_hints = rejections.pre_filter_status.queueing_hints if rejections.pre_filter_status is not None else ()

@@ -3,9 +3,9 @@
 Creating a message of the protobuf library, and reading its fields one by one, costs more than the rest of a small request. So the
 common forms are parsed by hand:
 
-    PutRequest      1 key  2 value  3 lease, or none
-    RangeRequest    1 key  7 serializable, or not
-    Compare         1 result  2 target  3 key  4, 5 or 6: the version or revision that `target` names
+    PutRequest      the fields key (1), value (2) and, optionally, lease (3)
+    RangeRequest    the fields key (1) and, optionally, serializable (7)
+    Compare         the fields result (1), target (2), key (3) and the expected version or revision (4, 5 or 6)
 
 This covers keys under 128 bytes and values under 16 KB. Everything else is left to the library: other fields or another order,
 malformed input. A test compares these parsers with the library.
@@ -77,7 +77,7 @@ def put_fields(request: pb.PutRequest) -> PutFields:
     )
 
 
-def plan_compare(compare: pb.Compare) -> ParsedCompare:
+def convert_compare(compare: pb.Compare) -> ParsedCompare:
     """Converts a Compare message. An unknown target compares zero with zero, as in etcd."""
     target = compare.target
     expected = getattr(compare, _EXPECTED[target]) if 0 <= target < len(_EXPECTED) else 0
@@ -150,4 +150,4 @@ def parse_compare(data: bytes, at: int, end: int) -> ParsedCompare:
                 return _new(ParsedCompare, (data[at + 2 : key_end], b"", target, result, expected))
     except IndexError:
         pass
-    return plan_compare(pb.Compare.FromString(data[begin:end]))
+    return convert_compare(pb.Compare.FromString(data[begin:end]))

@@ -15,10 +15,10 @@ from kvcluster import pb
 from kvcluster.apply.requests import (
     KeyRead,
     ParsedCompare,
+    convert_compare,
     parse_compare,
     parse_put,
     parse_range,
-    plan_compare,
     put_fields,
 )
 from kvcluster.encoding.varints import read_varint
@@ -68,7 +68,7 @@ class TxnPlan:
 
 def plan_txn(request: pb.TxnRequest) -> TxnPlan:
     # [:] copies a repeated field into a list. Iterating over the field itself is many times slower.
-    compares = [plan_compare(compare) for compare in request.compare[:]]
+    compares = [convert_compare(compare) for compare in request.compare[:]]
     success, failure = [_plan_op(op) for op in request.success[:]], [_plan_op(op) for op in request.failure[:]]
     plan = TxnPlan(compares, success, failure)
     for kind, op in success + failure:

@@ -40,6 +40,8 @@ from apiserver.objects.meta.cel import (
     CostError,
     EvaluationError,
     Optional,
+    Program,
+    all_true,
 )
 from apiserver.objects.meta.cel.functions.strings import trim
 from apiserver.objects.meta.cel.values import Invalid
@@ -135,6 +137,14 @@ class Expressions:
     def _uses_old(self) -> bool:
         return any(rule.uses_old for rule in self._rules)
 
+    @cached_property
+    def _programs(self) -> dict[bool, list[Program]]:
+        """The programs that apply without (False) and with (True) an old value. Empty if `all_true` cannot run them."""
+        programs = [(rule.condition.program, rule) for rule in self._rules if rule.condition.program]
+        if len(programs) < len(self._rules) or any(rule.is_optional for rule in self._rules):
+            return {}
+        return {has_old: [each for each, rule in programs if has_old or not rule.uses_old] for has_old in (False, True)}
+
     def validate(self, obj: Object, old: Object | None) -> list[Cause]:
         """Evaluates the rules for a resource. `old` is the stored object, or None on create.
 
@@ -194,12 +204,13 @@ class Expressions:
 
     def _evaluate(self, value: Any, old: Any, path: str, run: _Run, change: _Change) -> list[Cause]:
         """Evaluates the rules of this schema."""
-        if not run.ratchets and not has_type(
-            self._schema
-        ):  # only defaults are checked before the CRD is known to be valid
+        # Only defaults are checked before the CRD is known to be valid.
+        if not run.ratchets and not has_type(self._schema):
             return [invalid(path, self._schema.type, _NO_TYPE)]
-        causes = []
         data = _Variables(value, old if self._uses_old else None, self._schema, self._is_whole)
+        if self._programs and all_true(self._programs[old is not None], data, run.budget):
+            return []
+        causes = []
         for rule in self._rules:
             if rule.uses_old and old is None and not rule.is_optional:
                 continue

@@ -7,7 +7,8 @@ parser      source → syntax tree (nodes)
 checker     finds the type of each node, and the overloads of each call
 inference   decides which types are assignable, and binds type variables
 literals    validates literal lists, maps, patterns, times and format strings
-evaluator   syntax tree → Python functions
+constants   evaluates constant subexpressions
+evaluator   syntax tree → a Python function, written with source; it uses runtime and calls
 estimator   estimates the worst-case cost of an expression; call_costs has the rule for each function
 functions/  the functions that expressions can call
 
@@ -32,6 +33,7 @@ from apiserver.objects.meta.cel.program import (
     MAX_TOTAL_COST,
     Budget,
     Program,
+    all_true,
     build_program,
     check_types,
     compile_expression,

@@ -1,4 +1,16 @@
-"""The CEL evaluator: compiles a checked syntax tree to closures, each of which returns the value of its node.
+"""The CEL evaluator: translates a checked syntax tree to a Python function.
+
+Each node becomes statements that charge its cost and assign its value to a variable. For example, `!has(self.a)` becomes:
+
+    def v0(run, data):
+        try: v1 = data[c0]
+        except KeyError: raise no_variable(c0) from None
+        v2 = has_field(run, v1, c1)
+        run.left -= 1
+        v3 = not v2
+        return v3
+
+No text of the expression is part of the source: `c0` and `c1` are constants that hold "self" and "a" (see source.py).
 
 Costs are those of cel-go: 1 for a name, a field or a call, 10 for a list, 30 for a map, more for long strings and lists.
 Constants cost nothing, and neither do lists, maps and conversions of constants. Loops and calls check the limit.
@@ -8,424 +20,348 @@ Upstream: cel-go's package interpreter.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterator
+from contextlib import contextmanager, nullcontext
 from typing import Any
 
-from apiserver.objects.meta.cel import nodes
-from apiserver.objects.meta.cel.calls import (
-    Step,
-    build_call,
-    build_constant_match,
-    build_constant_membership,
-    find_item,
-    get_item,
-)
-from apiserver.objects.meta.cel.checker import TYPE_NAMES, dotted_name
-from apiserver.objects.meta.cel.errors import CostError, EvaluationError
-from apiserver.objects.meta.cel.functions.formatting import show
-from apiserver.objects.meta.cel.functions.lists import pairwise_cost, sort_by
-from apiserver.objects.meta.cel.nodes import Expr
+from apiserver.objects.meta.cel import nodes, runtime
+from apiserver.objects.meta.cel.calls import Invocation
+from apiserver.objects.meta.cel.checker import dotted_name
+from apiserver.objects.meta.cel.errors import CostError
+from apiserver.objects.meta.cel.nodes import INDEXING, NOT_CONSTANT, Expr
+from apiserver.objects.meta.cel.source import SourceWriter
 from apiserver.objects.meta.cel.types import StructType
-from apiserver.objects.meta.cel.values import (
-    NONE,
-    Evaluation,
-    Invalid,
-    LazyObject,
-    Optional,
-    decide,
-    go_name,
-    no_overload,
-    to_key,
-    type_name,
-)
+from apiserver.objects.meta.cel.values import KEY_TYPES, Evaluation, to_key
 from apiserver.objects.meta.structural.patterns import compile_pattern
 
 LIST_COST = 10
 MAP_COST = 30
 STRUCT_COST = 40
 
-_CONVERSIONS = frozenset(("bool", "bytes", "double", "duration", "dyn", "int", "string", "timestamp", "type", "uint"))
-_SEARCHES = ("matches", "find", "findAll")
-_INDEXING = ("_[_]", "_[?_]")
-_CONSTANT_BUDGET = 10**9
+MAX_INDENTATION, MAX_NESTED_NODES = 12, 40
+"""A node that is nested deeper gets a function of its own, because Python limits nested blocks (to 20) and recursion."""
+
+_GLOBALS = {**vars(runtime), "CostError": CostError, "to_key": to_key}
+"""The names that generated code can use."""
+
+_INLINE: dict[str, tuple[tuple[type, ...], str, type]] = {
+    "!_": ((bool,), "not {}", bool),
+    "size": ((list,), "len({})", int),
+    **{f"_{symbol}_": ((int, int), f"{{}} {symbol} {{}}", bool) for symbol in ("<", "<=", ">", ">=")},
+}
+"""Frequent overloads that cost 1 and cannot fail: the classes of the operands, the code, and the class of the result."""
 
 
-class Builder:
-    """Compiles one expression to closures.
+def generate_function(node: Expr, variables: Collection[str]) -> Callable[[Evaluation, dict[str, Any]], Any]:
+    """Returns the function for a tree whose constants are folded. `variables` are the keys of its second argument."""
+    return _Generator(variables).generate(node)
 
-    Args:
-        variables: The names of the variables in an Evaluation's data.
 
-    Attributes:
-        slots: The number of variables that macros need. It is final after `build`.
-    """
+class _Generator:
+    """Generates the code of one expression. Each method for a node returns the Python name of the node's value."""
 
-    def __init__(self, variables: Iterable[str]) -> None:
-        self._variables = frozenset(variables)
-        self._scope: dict[str, int] = {}
-        self._constants: dict[Step, Any] = {}
-        self.slots = 0
+    def __init__(self, variables: Collection[str]) -> None:
+        self._variables = variables
+        self._code = SourceWriter()
+        self._scope: dict[str, str] = {}
+        """The Python name of each variable of the enclosing macros."""
+        self._classes: dict[str, type] = {}
+        """The classes of the values that need no check at runtime. The checker's types are not certain: data can be null."""
+        self._pending: list[tuple[str, Expr, int, dict[str, str]]] = []
+        """The functions that are still to be written: signature, node, cost of a path's start, and scope."""
+        self._depth = 0
 
-    def build(self, node: Expr) -> Step:
-        """Calls the method for the class of the node, such as `_literal`.
+    def generate(self, root: Expr) -> Callable[..., Any]:
+        code = self._code
+        name = code.new_name()
+        self._pending.append((f"{name}(run, data)", root, 1, {}))
+        while self._pending:
+            signature, node, cost, self._scope = self._pending.pop()
+            with code.block(f"def {signature}"):
+                code.write(f"return {self._value(node, cost)}")
+        return code.compile(name, _GLOBALS)
 
-        Raises EvaluationError or PatternError for an invalid constant.
-        """
-        step: Step = getattr(self, node.visitor)(node)
-        return step
+    def _value(self, node: Expr, cost: int = 1) -> str:
+        """Calls the method for the class of the node, such as `_select`. For `cost`, see `_path`."""
+        code = self._code
+        if node.constant is not NOT_CONSTANT:
+            return self._typed(code.constant(node.constant), type(node.constant))
+        if code.indentation > MAX_INDENTATION or self._depth > MAX_NESTED_NODES:
+            signature = f"{code.new_name()}({', '.join(['run', 'data', *self._scope.values()])})"
+            self._pending.append((signature, node, cost, self._scope))
+            return code.assign(signature)
+        self._depth += 1
+        method = getattr(self, node.visitor)
+        result: str = method(node, cost) if _is_path(node) else method(node)
+        self._depth -= 1
+        return result
 
-    def _literal(self, node: nodes.Literal) -> Step:
-        return self._constant(node.value)
+    def _typed(self, name: str, kind: type) -> str:
+        self._classes[name] = kind
+        return name
 
-    def _constant(self, value: Any) -> Step:
-        def constant(run: Evaluation) -> Any:
-            return value
-
-        self._constants[constant] = value
-        return constant
-
-    def _fold_constants(self, step: Step, operands: Iterable[Step]) -> Step:
-        """Evaluates a step now if all its operands are constants. Raises EvaluationError. Upstream: decOptimize."""
-        if any(operand not in self._constants for operand in operands):
-            return step
-        return self._constant(step(Evaluation({}, 0, _CONSTANT_BUDGET, _CONSTANT_BUDGET)))
+    def _charge(self, cost: int) -> None:
+        if cost:
+            self._code.write(f"run.left -= {cost}")
 
     # ---- names, fields and items ----
 
-    def _path(self, node: Expr, cost: int) -> Step:
-        """Compiles the start of a path such as `a.b[c]`, which cel-go calls an attribute.
+    def _path(self, node: Expr, cost: int) -> str:
+        """Writes the start of a path such as `a.b[c]`, which cel-go calls an attribute.
 
         The start costs 1, and each field or index 1 more. `cost` is 0 where cel-go does not charge for the start: in
         `has`, in an index, and in the branches of a conditional.
         """
-        if isinstance(node, nodes.Name):
-            return self._name(node, cost)
-        if isinstance(node, nodes.Select):
-            return self._select(node, cost)
-        if isinstance(node, nodes.Call) and node.name in _INDEXING:
-            return self._index(node, cost)
-        step = self.build(node)
-        if not cost or isinstance(node, nodes.Choice):
-            return step
+        if not _is_path(node) and not isinstance(node, nodes.Choice):
+            self._charge(cost)
+        return self._value(node, cost)
 
-        def start(run: Evaluation) -> Any:
-            run.left -= cost
-            return step(run)
+    def _name(self, node: nodes.Name, cost: int) -> str:
+        code = self._code
+        self._charge(cost)
+        if local := self._scope.get(node.name):
+            code.write(f"if type({local}) is Invalid: raise EvaluationError({local}.message)")
+            return local
+        name, result = code.constant(node.name), code.new_name()
+        code.write(f"try: {result} = data[{name}]", f"except KeyError: raise no_variable({name}) from None")
+        return result
 
-        return start
-
-    def _name(self, node: nodes.Name, cost: int = 1) -> Step:
-        name = node.name
-        slot = self._scope.get(name)
-
-        def from_macro(run: Evaluation) -> Any:
-            run.left -= cost
-            value = run.slots[slot]  # type: ignore[index]
-            if type(value) is Invalid:
-                raise EvaluationError(value.message)
-            return value
-
-        def from_data(run: Evaluation) -> Any:
-            run.left -= cost
-            try:
-                return run.data[name]
-            except KeyError:
-                raise EvaluationError(f"no such attribute(s): {name}") from None
-
-        if slot is not None:
-            return from_macro
-        return from_data if name in self._variables else self._constant(TYPE_NAMES[name])
-
-    def _select(self, node: nodes.Select, cost: int = 1) -> Step:
-        path = dotted_name(node)
-        if path in self._variables or path in TYPE_NAMES:
+    def _select(self, node: nodes.Select, cost: int) -> str:
+        code = self._code
+        if (path := dotted_name(node)) in self._variables:
             return self._name(nodes.Name(node.at, path), cost)
-        target, name = self._path(node.target, 0 if node.is_test else cost), node.name
-        is_escaped = "__" in name
+        target, name = self._path(node.target, 0 if node.is_test else cost), code.constant(node.name)
+        if node.is_test:
+            return self._typed(code.assign(f"has_field(run, {target}, {name})"), bool)
+        return code.assign(f"{'select_optional' if node.is_optional else 'select_field'}(run, {target}, {name})")
 
-        def select(run: Evaluation) -> Any:
-            value = target(run)
-            if not isinstance(value, dict):
-                return _qualify(run, value, name)
-            run.left -= 1
-            try:
-                return value[name]
-            except KeyError:
-                raise EvaluationError(f"no such key: {name}") from None
-
-        def test(run: Evaluation) -> bool:
-            value = target(run)
-            if type(value) is Optional:
-                return _find(run, value, name) is not NONE
-            run.left -= 1
-            if isinstance(value, LazyObject) and not is_escaped and name not in value.raw:
-                return False  # faster than the KeyError
-            if not isinstance(value, dict):
-                return find_item(value, name) is not NONE
-            try:
-                value[name]  # some maps compute their values, which can fail
-            except KeyError:
-                return False
-            return True
-
-        return test if node.is_test else (lambda run: _find(run, target(run), name)) if node.is_optional else select
-
-    def _index(self, node: nodes.Call, cost: int = 1) -> Step:
-        target, key = self._path(node.arguments[0], cost), self._path(node.arguments[1], 0)
-        if key in self._constants:
-            find_item(
-                None, self._constants[key]
-            )  # cel-go rejects a constant of an invalid type when it creates the program
-        qualify = _qualify if node.name == "_[_]" else _find
-
-        def index(run: Evaluation) -> Any:
-            values = target(run)
-            return NONE if values is NONE else qualify(run, values, key(run))
-
-        return index
+    def _index(self, node: nodes.Call, cost: int) -> str:
+        code, function = self._code, "select_item" if node.name == "_[_]" else "select_optional"
+        result = code.assign(self._path(node.arguments[0], cost))
+        with code.block(f"if {result} is not NONE"):
+            code.write(f"{result} = {function}(run, {result}, {self._path(node.arguments[1], 0)})")
+        return result
 
     # ---- calls ----
 
-    def _call(self, node: nodes.Call) -> Step:
-        if node.name in _INDEXING:
-            return self._index(node)
-        operands = [self.build(operand) for operand in ([] if node.target is None else [node.target]) + node.arguments]
-        if node.name == "@in" and len(node.overloads) == 1 and isinstance(self._constants.get(operands[1]), list):
-            membership = build_constant_membership(operands[0], self._constants[operands[1]])
-            if membership is not None:
-                return membership
-        if node.name in _SEARCHES and isinstance(pattern := self._constants.get(operands[1]), str):
-            if node.name == "matches":
-                return build_constant_match(operands[0], pattern, is_method=node.target is not None)
-            compile_pattern(pattern)  # cel-go rejects an invalid constant pattern when it creates the program
-        call = build_call(node, operands)
-        return self._fold_constants(call, operands) if node.name in _CONVERSIONS else call
+    def _call(self, node: nodes.Call, cost: int = 1) -> str:
+        if node.name in INDEXING:
+            return self._index(node, cost)
+        if node.name in ("or", "orValue"):
+            return self._alternative(node)
+        if node.name == "@in":
+            return self._membership(node)
+        if node.name == "matches" and isinstance(node.arguments[-1].constant, str):
+            return self._constant_match(node)
+        operands = [self._value(operand) for operand in node.children]
+        if node.name == "_==_":
+            return self._typed(self._code.assign(f"equals(run, {', '.join(operands)}, True)"), bool)
+        if node.name == "_!=_":
+            return self._typed(self._code.assign(f"not equals(run, {', '.join(operands)}, False)"), bool)
+        if node.name in _INLINE and any(each.takes(_INLINE[node.name][0]) for each in node.overloads):
+            return self._inline(node, operands)
+        return self._code.assign(self._invocation(node, operands))
 
-    def _logic(self, node: nodes.Logic) -> Step:
-        terms, is_or = [self.build(term) for term in node.terms], node.is_or
-        return lambda run: decide(run, terms, is_or)
+    def _invocation(self, node: nodes.Call, operands: list[str]) -> str:
+        invocation = Invocation(node)
+        function = self._code.constant(invocation.call_binary if len(operands) == 2 else invocation.call)
+        return f"{function}({', '.join(['run', *operands])})"
 
-    def _choice(self, node: nodes.Choice) -> Step:
-        condition = self.build(node.condition)
-        yes = self._path(node.yes, 0)
-        no = self._path(node.no, 0)
+    def _inline(self, node: nodes.Call, operands: list[str]) -> str:
+        """Writes an overload from _INLINE, and a normal call for operands of other classes."""
+        code = self._code
+        classes, template, result_class = _INLINE[node.name]
+        checks = [
+            f"isinstance({name}, list)" if kind is list else f"type({name}) is {kind.__name__}"
+            for name, kind in zip(operands, classes, strict=True)
+            if self._classes.get(name) is not kind
+        ]
+        with code.block(f"if {' and '.join(checks)}") if checks else nullcontext():
+            self._charge(1)
+            result = code.assign(template.format(*operands))
+        if checks:
+            code.write(f"else: {result} = {self._invocation(node, operands)}")
+        return self._typed(result, result_class)
 
-        def choose(run: Evaluation) -> Any:
-            chosen = condition(run)
-            if type(chosen) is not bool:
-                raise no_overload()
-            return yes(run) if chosen else no(run)
+    def _alternative(self, node: nodes.Call) -> str:
+        """Writes `or` or `orValue`. They cost nothing, and evaluate their argument only if it is needed."""
+        code, (target, argument) = self._code, node.children
+        result = code.assign(self._value(target))
+        code.write(f"if type({result}) is not Optional: raise no_overload()")
+        with code.block(f"if {result} is NONE"):
+            code.write(f"{result} = {self._value(argument)}")
+        if node.name == "orValue":
+            code.write(f"else: {result} = {result}.value")
+        return result
 
-        return choose
+    def _membership(self, node: nodes.Call) -> str:
+        """Writes `in`, which costs nothing for a constant list of scalars. Upstream: maybeOptimizeSetMembership."""
+        code, (left, right) = self._code, node.arguments
+        is_typed, members = len(node.overloads) == 1, right.constant
+        if not is_typed or not isinstance(members, list) or any(type(each) not in KEY_TYPES for each in members):
+            test = f"is_in(run, {self._value(left)}, {self._value(right)}, {is_typed})"
+        elif members:
+            value, keys = self._value(left), code.constant({(type(each) is bool, each) for each in members})
+            test = f"type({value}) in KEY_TYPES and (type({value}) is bool, {value}) in {keys}"
+        else:
+            test = "False"
+        return self._typed(code.assign(test), bool)
+
+    def _constant_match(self, node: nodes.Call) -> str:
+        code, (text, pattern) = self._code, node.children
+        regex, size = code.constant(compile_pattern(pattern.constant)), code.constant(len(pattern.constant))
+        call = f"matches(run, {self._value(text)}, {regex}, {size}, {node.target is not None})"
+        return self._typed(code.assign(call), bool)
+
+    # ---- conditions ----
+
+    def _condition(self, node: Expr) -> str:
+        value = self._value(node)
+        if self._classes.get(value) is not bool:
+            self._code.write(f"if type({value}) is not bool: raise no_overload()")
+        return value
+
+    def _choice(self, node: nodes.Choice) -> str:
+        code = self._code
+        result = code.new_name()
+        for header, branch in ((f"if {self._condition(node.condition)}", node.yes), ("else", node.no)):
+            with code.block(header):
+                code.write(f"{result} = {self._path(branch, 0)}")
+        return result
+
+    def _logic(self, node: nodes.Logic) -> str:
+        """Writes `||` or `&&`. The first error of a term is raised only if no other term decides the result."""
+        code = self._code
+        result, error = code.assign(f"{not node.is_or}"), code.assign("None")
+        for index, term in enumerate(node.terms):
+            with code.block(f"if {result} is not {node.is_or}") if index else nullcontext():
+                self._term(term, result, error)
+        code.write(f"if {error} and {result} is not {node.is_or}: raise {error}")
+        return self._typed(result, bool)
+
+    def _term(self, node: Expr, result: str, error: str) -> None:
+        """Assigns a condition to `result`. If it fails, assigns the error to `error`, unless that has an earlier one."""
+        with self._code.block("try"):
+            self._code.write(f"{result} = {self._condition(node)}")
+        self._code.write(f"except EvaluationError as error: {error} = {error} or error")
 
     # ---- lists, maps and objects ----
 
-    def _items(self, node: nodes.Items) -> Step:
-        items = [(self.build(item), is_optional) for item, is_optional in node.items]
+    def _items(self, node: nodes.Items) -> str:
+        self._charge(LIST_COST)
+        result = self._code.assign("[]")
+        for item, is_optional in node.items:
+            self._code.write(f"append_item({result}, {self._value(item)}, {is_optional})")
+        return result
 
-        def make(run: Evaluation) -> list[Any]:
-            run.left -= LIST_COST
-            return [value for item, is_optional in items for value in _given(item(run), is_optional)]
+    def _entries(self, node: nodes.Entries) -> str:
+        code = self._code
+        self._charge(MAP_COST)
+        result = code.assign("{}")
+        for key, value, is_optional in node.entries:
+            checked = code.assign(f"to_key({self._value(key)})")
+            code.write(f"set_entry({result}, {checked}, {self._value(value)}, {is_optional})")
+        return result
 
-        return self._fold_constants(make, (item for item, _ in items))
-
-    def _entries(self, node: nodes.Entries) -> Step:
-        entries = [(self.build(key), self.build(value), is_optional) for key, value, is_optional in node.entries]
-
-        def make(run: Evaluation) -> dict[Any, Any]:
-            run.left -= MAP_COST
-            made: dict[Any, Any] = {}
-            for key, value, is_optional in entries:
-                name = to_key(key(run))
-                given = _given(value(run), is_optional, name)
-                if given:
-                    made[name] = given[0]
-                else:
-                    made.pop(name, None)
-            return made
-
-        return self._fold_constants(make, (step for key, value, _ in entries for step in (key, value)))
-
-    def _struct(self, node: nodes.Struct) -> Step:
-        fields = [(name, self.build(value), is_optional) for name, value, is_optional in node.fields]
-        struct = node.type
-        assert isinstance(struct, StructType)
-
-        def make(run: Evaluation) -> Any:
-            run.left -= STRUCT_COST
-            made = {
-                name: given for name, value, is_optional in fields for given in _given(value(run), is_optional, name)
-            }
-            return struct.build(made)
-
-        return make
+    def _struct(self, node: nodes.Struct) -> str:
+        assert isinstance(node.type, StructType)
+        code = self._code
+        self._charge(STRUCT_COST)
+        fields = code.assign("{}")
+        for name, value, is_optional in node.fields:
+            code.write(f"set_entry({fields}, {code.constant(name)}, {self._value(value)}, {is_optional})")
+        return code.assign(f"{code.constant(node.type.build)}({fields})")
 
     # ---- macros ----
 
-    def _bind(self, node: nodes.Bind) -> Step:
-        value, kind = self.build(node.value), node.optional
-        (slot,), (body,) = self._with_variables((node.name,), (node.body,))
-        assert body is not None
-
-        def bind(run: Evaluation) -> Any:
-            before = run.left
-            found = value(run)
-            if kind:
-                if type(found) is not Optional:
-                    raise no_overload(f"hasValue({type_name(found)})")
-                if found is NONE:
-                    run.left -= 2
-                    return NONE
-                run.spend(before - run.left + (3 if kind == "optMap" else 2))  # cel-go evaluates the optional twice
-                found = found.value
-            run.slots[slot] = found
-            result = body(run)
-            return Optional(result) if kind == "optMap" else result
-
-        return bind
-
-    def _with_variables(
-        self, names: tuple[str, ...], bodies: tuple[Expr | None, ...]
-    ) -> tuple[list[int], list[Step | None]]:
-        """Compiles expressions in a scope with new variables. Returns the variables' slots and the closures."""
-        slots = [self.slots + at for at in range(len(names))]
-        self.slots += len(names)
+    @contextmanager
+    def _declare(self, variables: dict[str, str]) -> Iterator[None]:
         outside = self._scope
-        self._scope = {**outside, **dict(zip(names, slots, strict=True))}
-        built = [None if body is None else self.build(body) for body in bodies]
+        self._scope = outside | variables
+        yield
         self._scope = outside
-        return slots, built
 
-    def _fold(self, node: nodes.Fold) -> Step:
-        source = self.build(node.source)
-        slots, (condition, result) = self._with_variables(node.names, (node.condition, node.result))
-        iterations = _iterations(source, slots)
-        if node.kind in ("all", "exists"):
-            assert condition is not None
-            return _quantifier(iterations, condition, decisive=node.kind == "exists")
-        # These are the costs of the operations that cel-go's macros expand to, for each item that is chosen.
-        is_constant = result in self._constants
-        item_cost = {"one": 2, "map": 3, "entries": 2}.get(node.kind, 2 if is_constant else 2 + LIST_COST)
-
-        def chosen(run: Evaluation) -> Iterator[tuple[Any, Any]]:
-            """Yields the key or index and the value of the items for which the condition is true."""
-            for entry in iterations(run):
-                holds = True if condition is None else condition(run)
-                if type(holds) is not bool:
-                    raise no_overload()
-                if holds:
-                    run.left -= item_cost
-                    yield entry
-            run.left -= 2 if node.kind == "one" else 1
-
-        if node.kind == "one":
-            return lambda run: len([*chosen(run)]) == 1
-        assert result is not None
-
-        def merge(run: Evaluation) -> dict[Any, Any]:
-            made: dict[Any, Any] = {}
-            for _ in chosen(run):
-                more = result(run)
-                if not isinstance(more, dict):
-                    raise no_overload(f"cel.@mapInsert(map, {type_name(more)})")
-                run.work(len(more))
-                for key, value in more.items():
-                    if key in made:
-                        raise EvaluationError(f"insert failed: key {show(key)} already exists")
-                    made[key] = value
-            return made
-
-        def sort(run: Evaluation) -> list[Any]:
-            pairs = [(value, result(run)) for _, value in chosen(run)]
-            keys = [key for _, key in pairs]
-            run.spend(2 + pairwise_cost(keys))
-            try:
-                return sort_by([value for value, _ in pairs], keys)
-            except ValueError as error:
-                raise EvaluationError(str(error)) from None
-
-        steps: dict[str, Step] = {
-            "list": lambda run: [result(run) for _ in chosen(run)],
-            "map": lambda run: {key: result(run) for key, _ in chosen(run)},
-            "entries": merge,
-            "sort": sort,
-        }
-        return steps[node.kind]
-
-
-def _find(run: Evaluation, values: Any, key: Any) -> Optional:
-    """Returns a field or item as an optional. A missing one costs nothing."""
-    found = find_item(values, key)
-    if found is not NONE:
-        run.left -= 1
-    return found
-
-
-def _qualify(run: Evaluation, values: Any, key: Any) -> Any:
-    """Returns a field or item. If `values` is an optional, so is the result."""
-    if type(values) is Optional:
-        return _find(run, values, key)
-    run.left -= 1
-    return get_item(values, key)
-
-
-_Iterations = Callable[[Evaluation], Iterator[tuple[Any, Any]]]
-
-
-def _iterations(source: Step, slots: list[int]) -> _Iterations:
-    """Returns a generator that sets the variables of a macro for each item, and yields the key or index and the value."""
-    is_pair = len(slots) == 2
-    first = slots[0]
-    last = slots[-1]
-
-    def iterations(run: Evaluation) -> Iterator[tuple[Any, Any]]:
-        values = source(run)
-        entries: Iterable[tuple[Any, Any]]
-        if isinstance(values, list):
-            entries = enumerate(values)
-        elif isinstance(values, dict):
-            entries = values.items() if is_pair else ((key, key) for key in values)
-        else:
-            kind = go_name(type(values))
-            why = (
-                f"unsupported comprehension range type: {kind}" if is_pair else f"got '{kind}', expected iterable type"
-            )
-            raise EvaluationError(why)
-        variables = run.slots
-        for entry in entries:
-            run.work_left -= 1  # bounds loops whose iterations cost nothing
-            if run.left < 0 or run.work_left < 0:
-                raise CostError
-            variables[first], variables[last] = entry
-            yield entry
-
-    return iterations
-
-
-def _quantifier(iterations: _Iterations, condition: Step, *, decisive: bool) -> Step:
-    """Compiles the macro `exists` (`decisive` is True) or `all` (False)."""
-    loop_cost = 3 if decisive else 2  # the cost of cel-go's loop condition
-
-    def quantify(run: Evaluation) -> bool:
-        entries = iterations(run)
-
-        def steps() -> Iterator[Step]:
-            for _ in entries:
-                run.left -= loop_cost + 1
-                yield condition
-
-        result = decide(run, steps(), decisive)
-        run.left -= 1 if next(entries, None) is None else 1 + loop_cost
+    def _bind(self, node: nodes.Bind) -> str:
+        code = self._code
+        if not node.optional:
+            with self._declare({node.name: code.assign(self._value(node.value))}):
+                return self._value(node.body)
+        is_map = node.optional == "optMap"
+        before, result = code.assign("run.left"), code.assign("NONE")
+        optional = self._value(node.value)
+        cost = f"{before} - run.left + {3 if is_map else 2}"  # cel-go evaluates the optional twice
+        with (
+            code.block(f"if has_value(run, {optional}, {cost})"),
+            self._declare({node.name: code.assign(f"{optional}.value")}),
+        ):
+            body = self._value(node.body)
+            code.write(f"{result} = Optional({body})" if is_map else f"{result} = {body}")
         return result
 
-    return quantify
+    @contextmanager
+    def _loop(self, node: nodes.Fold) -> Iterator[list[str]]:
+        """Writes the loop of a macro, and yields the names of its variables."""
+        code = self._code
+        names = [code.new_name() for _ in node.names]
+        values = f"{'iterate_pairs' if len(names) == 2 else 'iterate'}({self._value(node.source)})"
+        with (
+            code.block(f"for {', '.join(names)} in {values}"),
+            self._declare(dict(zip(node.names, names, strict=True))),
+        ):
+            code.write("run.work_left -= 1")  # bounds loops whose iterations cost nothing
+            code.write("if run.left < 0 or run.work_left < 0: raise CostError")
+            yield names
+
+    def _fold(self, node: nodes.Fold) -> str:
+        """Writes a macro with a loop. The costs are those of the operations that cel-go expands the macro to."""
+        if node.kind in ("all", "exists"):
+            return self._quantifier(node)
+        if node.kind == "one":
+            return self._exists_one(node)
+        assert node.result is not None
+        code = self._code
+        list_cost = 0 if node.result.constant is not NOT_CONSTANT else LIST_COST
+        result = code.assign("{}" if node.kind in ("map", "entries") else "[]")
+        with (
+            self._loop(node) as names,
+            code.block(f"if {self._condition(node.condition)}") if node.condition else nullcontext(),
+        ):
+            self._charge({"map": 3, "entries": 2}.get(node.kind, 2 + list_cost))
+            value = self._value(node.result)
+            statements = {
+                "list": f"{result}.append({value})",
+                "sort": f"{result}.append(({names[-1]}, {value}))",
+                "map": f"{result}[{names[0]}] = {value}",
+                "entries": f"merge_entries(run, {result}, {value})",
+            }
+            code.write(statements[node.kind])
+        self._charge(1)
+        return code.assign(f"sort_pairs(run, {result})") if node.kind == "sort" else result
+
+    def _quantifier(self, node: nodes.Fold) -> str:
+        """Writes `exists` or `all`, which treat errors like `||` and `&&`."""
+        assert node.condition is not None
+        code, decisive = self._code, node.kind == "exists"
+        result, error = code.assign(f"{not decisive}"), code.assign("None")
+        with self._loop(node):
+            self._charge(3 if decisive else 2)  # cel-go's loop condition
+            code.write(f"if {result} is {decisive}: break")
+            self._charge(1)
+            self._term(node.condition, result, error)
+        code.write(f"if {error} and {result} is not {decisive}: raise {error}")
+        self._charge(1)
+        return self._typed(result, bool)
+
+    def _exists_one(self, node: nodes.Fold) -> str:
+        assert node.condition is not None
+        code = self._code
+        count = code.assign("0")
+        with self._loop(node), code.block(f"if {self._condition(node.condition)}"):
+            self._charge(2)
+            code.write(f"{count} += 1")
+        self._charge(2)
+        return self._typed(code.assign(f"{count} == 1"), bool)
 
 
-def _given(value: Any, is_optional: bool, key: Any = None) -> tuple[Any, ...]:
-    """Returns `(value,)`, or `()` for an empty optional. `key` names the map entry or field in errors."""
-    if not is_optional:
-        return (value,)
-    if type(value) is not Optional:
-        what = "list element" if key is None else f"entry '{show(key)}'"
-        raise EvaluationError(f"cannot initialize optional {what} from non-optional value {show(value)}")
-    return () if value is NONE else (value.value,)
+def _is_path(node: Expr) -> bool:
+    return isinstance(node, nodes.Name | nodes.Select) or (isinstance(node, nodes.Call) and node.name in INDEXING)

@@ -9,8 +9,8 @@ import re
 from collections.abc import Iterator
 
 from apiserver.objects.meta.cel import nodes
+from apiserver.objects.meta.cel.constants import fold_constants
 from apiserver.objects.meta.cel.errors import EvaluationError, Problem
-from apiserver.objects.meta.cel.evaluator import Builder
 from apiserver.objects.meta.cel.nodes import Expr
 from apiserver.objects.meta.cel.types import DURATION, DYN, NULL, OPTIONAL, TIMESTAMP, CelType, describe
 from apiserver.objects.meta.structural.patterns import PatternError, compile_pattern
@@ -74,7 +74,7 @@ def _check_call(node: nodes.Call) -> Iterator[Problem]:
             if node.name == "matches":
                 compile_pattern(first.value)  # for `matches(text, pattern)`, cel-go compiles `text`, not `pattern`
             else:
-                Builder(()).build(node)  # evaluates the constant
+                fold_constants(node, ())
         except (PatternError, EvaluationError):
             yield first.at, f"invalid {node.name} argument"
 

@@ -11,6 +11,10 @@ from typing import Any, ClassVar
 
 from apiserver.objects.meta.cel.types import DYN, CelType
 
+INDEXING = ("_[_]", "_[?_]")
+"""The names of the calls `a[b]` and `a[?b]`."""
+NOT_CONSTANT: Any = object()
+
 
 class Expr:
     """A node of the syntax tree.
@@ -18,11 +22,13 @@ class Expr:
     Attributes:
         at: The position in the source, in characters.
         type: The type of the value, which the checker sets.
+        constant: The value, if `fold_constants` has found it.
         visitor: The name of the method that handles this class of node in a pass over the tree, such as `_literal`.
     """
 
     at: int
     type: CelType = DYN
+    constant: Any = NOT_CONSTANT
     visitor: ClassVar[str]
 
     def __init_subclass__(cls) -> None:

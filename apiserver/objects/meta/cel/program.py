@@ -5,12 +5,13 @@ Upstream: cel-go's cel.Program.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from apiserver.objects.meta.cel.checker import Checker, Structs
+from apiserver.objects.meta.cel.constants import fold_constants
 from apiserver.objects.meta.cel.errors import CompileError, CostError, EvaluationError, InstantiationError, join_errors
-from apiserver.objects.meta.cel.evaluator import Builder
+from apiserver.objects.meta.cel.evaluator import generate_function
 from apiserver.objects.meta.cel.functions import functions
 from apiserver.objects.meta.cel.literals import check_literals
 from apiserver.objects.meta.cel.nodes import Expr
@@ -42,25 +43,33 @@ class Budget:
 
 
 class Program:
-    """A compiled expression. `type` is its result type."""
+    """A compiled expression. `type` is its result type.
 
-    __slots__ = ("_run", "_slots", "source", "type")
+    Its code is generated when it is first evaluated, because most rules of a large CRD never are.
+    """
+
+    __slots__ = ("_function", "source", "type")
 
     def __init__(self, source: str, node: Expr, variables: Mapping[str, CelType]) -> None:
-        builder = Builder(variables)
+        names = frozenset(variables)
+        fold_constants(node, names)
+
+        def generate_and_run(run: Evaluation, data: dict[str, Any]) -> Any:
+            self._function = generate_function(node, names)
+            return self._function(run, data)
+
         self.source = source
         self.type = node.type
-        self._run = builder.build(node)
-        self._slots = builder.slots
+        self._function: Callable[[Evaluation, dict[str, Any]], Any] = generate_and_run
 
     def evaluate(self, data: dict[str, Any], budget: Budget) -> Any:
         """Evaluates the program with the variables in `data`. Raises EvaluationError, or CostError above a cost limit."""
         if budget.left < 0:
             raise CostError
         allowed, work = min(MAX_CALL_COST, budget.left), budget.work_left
-        run = Evaluation(data, self._slots, allowed, work)
+        run = Evaluation(allowed, work)
         try:
-            return self._run(run)
+            return self._function(run, data)
         except RecursionError:
             raise EvaluationError("expression recursion limit exceeded") from None
         finally:
@@ -68,6 +77,27 @@ class Program:
             budget.work_left -= work - run.work_left
             if run.left < 0:
                 raise CostError
+
+
+def all_true(programs: Iterable[Program], data: dict[str, Any], budget: Budget) -> bool:
+    """Returns whether all programs evaluate to true, and together stay within the cost limit of one.
+
+    This is faster than evaluating each. The budget is charged only if the result is true, so that the caller can
+    otherwise evaluate the programs one by one.
+    """
+    allowed = budget.left if budget.left < MAX_CALL_COST else MAX_CALL_COST
+    run = Evaluation(allowed, budget.work_left)
+    try:
+        for program in programs:
+            if program._function(run, data) is not True or run.left < 0:
+                return False
+            if run.patterns:
+                run.patterns.clear()
+    except (CostError, EvaluationError, RecursionError):
+        return False
+    budget.left -= allowed - run.left
+    budget.work_left = run.work_left
+    return True
 
 
 def _no_structs(name: str) -> None:

@@ -154,18 +154,14 @@ class Evaluation:
     """The state of one evaluation of an expression.
 
     Attributes:
-        data: The variables by name.
-        slots: The variables of macros.
         left: The remaining cost budget, counted as Kubernetes counts it. Calls and loops check it.
         work_left: The remaining budget for work that Kubernetes does not count, such as comparing nested lists.
         patterns: The regular expressions used so far, up to a limit.
     """
 
-    __slots__ = ("data", "left", "patterns", "slots", "work_left")
+    __slots__ = ("left", "patterns", "work_left")
 
-    def __init__(self, data: dict[str, Any], slots: int, left: int, work_left: float) -> None:
-        self.data = data
-        self.slots: list[Any] = [None] * slots
+    def __init__(self, left: int, work_left: float) -> None:
         self.left = left
         self.work_left = work_left
         self.patterns: set[str] = set()

@@ -38,14 +38,14 @@ def _crd(spec: Any) -> dict[str, Any]:
 
 @pytest.fixture
 def evaluated(monkeypatch: pytest.MonkeyPatch) -> list[threading.Thread]:
-    """The thread of each evaluation of a rule."""
-    threads, evaluate = [], expressions._evaluate_rule
+    """The thread of each evaluation of the rules for a value."""
+    threads, evaluate = [], expressions.all_true
 
     def record(*arguments: Any) -> Any:
         threads.append(threading.current_thread())
         return evaluate(*arguments)
 
-    monkeypatch.setattr(expressions, "_evaluate_rule", record)
+    monkeypatch.setattr(expressions, "all_true", record)
     return threads
 
 
@@ -85,6 +85,14 @@ def test_values_that_have_passed_still_use_up_the_cost_budget():
     (cause,) = rules.validate({"texts": [costs_810_000] * 13}, None)
     assert cause.field == "texts[12]"
     assert "running out of cost budget" in cause.message
+
+
+def test_the_cost_limit_of_one_rule_does_not_apply_to_all_rules_of_a_value():
+    text = {"type": "string", "x-kubernetes-validations": [{"rule": "self.contains(self)"}] * 2}
+    rules = compile_rules(Schema(_object(text=text)))
+    assert rules.validate({"text": "x" * 9000}, None) == []  # each rule costs 810,000
+    (cause,) = rules.validate({"text": "x" * 11_000}, None)
+    assert "call cost exceeds limit" in cause.message
 
 
 async def test_a_status_update_does_not_decode_the_spec_again(api: Api, monkeypatch: pytest.MonkeyPatch):

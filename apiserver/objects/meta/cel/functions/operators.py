@@ -234,7 +234,7 @@ def _comparisons() -> list[Overload]:
 
 
 FUNCTIONS = (
-    # These declarations are only for the checker. calls.py implements ==, !=, in and indexing.
+    # These declarations are only for the checker. runtime.py implements ==, !=, in and indexing.
     declare("_==_(A, A) bool", operator.eq),
     declare("_!=_(A, A) bool", operator.ne),
     declare("@in(A, list(A)) bool", operator.contains),

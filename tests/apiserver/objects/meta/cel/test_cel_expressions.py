@@ -255,3 +255,21 @@ def test_depth_of_expressions_is_limited():
         evaluate(" " * 100_000 + "1")
     assert evaluate("||".join(["false"] * 1000)) is False
     assert evaluate("+".join(["1"] * 200)) == 200
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ("[1].all(x, x == 1 && ", ")"),
+        ("spec.replicas == 0 ? false : (", ")"),
+        ("spec.missing || !(false || !(", "))"),
+        ("spec.?missing.orValue(", ")"),
+    ],
+)
+def test_expressions_can_nest_deeper_than_python_blocks(before: str, after: str):
+    assert evaluate(f"[3].exists(outer, {before * 30}outer == spec.replicas{after * 30})") is True
+
+
+def test_the_text_of_an_expression_is_never_python():
+    assert evaluate(r"""spec.image + '"); raise {c0}\n'""") == SPEC["image"] + '"); raise {c0}\n'
+    assert evaluate("[1].map(run, [2].map(data, run + data + c0.None))", c0={"None": 4}) == [[7]]

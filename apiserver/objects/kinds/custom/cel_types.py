@@ -7,6 +7,8 @@ Upstream: apiserver/pkg/cel/common/schemas.go, apiextensions-apiserver/pkg/apise
 
 from __future__ import annotations
 
+from collections.abc import Container
+
 from apiserver.objects.kinds.custom.cel_values import escape
 from apiserver.objects.meta.cel import DYN, LIST, MAP, CelType, StructType, parse_type
 from apiserver.objects.meta.structural import Schema
@@ -26,13 +28,16 @@ _TIMES = {"duration": ("duration", 3, 32), "date": ("timestamp", 12, 12), "date-
 """For each time format, the CEL type and the minimum and maximum size of a value as JSON."""
 
 
-def type_of(schema: Schema, name: str = SELF_TYPE, *, is_whole: bool = False) -> CelType | None:
+def type_of(
+    schema: Schema, name: str = SELF_TYPE, *, is_whole: bool = False, only: Container[str] | None = None
+) -> CelType | None:
     """Returns the CEL type of a schema's values, or None if they have none (SchemaDeclType).
 
     Args:
         schema: The schema. Whether it is nullable makes no difference.
         name: The name for an object type. Objects in it are named by their paths, so they all have different types.
         is_whole: Whether the schema is a resource root, which has apiVersion, kind and metadata.
+        only: The names of the fields that objects have at any depth, or None for all fields.
     """
     if not has_type(schema):
         return None
@@ -44,15 +49,18 @@ def type_of(schema: Schema, name: str = SELF_TYPE, *, is_whole: bool = False) ->
         return parse_type(_SCALARS[schema.type][0])
     if schema.type == "array":
         assert schema.items is not None
-        items = type_of(schema.items, f"{name}.@idx") or DYN
+        items = type_of(schema.items, f"{name}.@idx", only=only) or DYN
         return CelType(LIST, items, size=_max_count(schema.max_items, min_json_bytes(schema.items) + 1))
     if schema.additional is not None:
-        values = type_of(schema.additional, f"{name}.@elem") or DYN
+        values = type_of(schema.additional, f"{name}.@elem", only=only) or DYN
         size = _max_count(schema.max_properties, min_json_bytes(schema.additional) + 6)
         return CelType(MAP, parse_type("string"), values, size=size)
     fields = {}
     for key, inner in typed_properties(schema, is_whole=is_whole).items():
-        if (escaped := escape(key)) is not None and (found := type_of(inner, f"{name}.{escaped}")) is not None:
+        escaped = escape(key)
+        if escaped is None or not (only is None or escaped in only or key in only):  # a keyword has both names
+            continue
+        if (found := type_of(inner, f"{name}.{escaped}", only=only)) is not None:
             fields[escaped] = found
     return StructType(name, fields)
 

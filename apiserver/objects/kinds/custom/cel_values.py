@@ -58,7 +58,7 @@ _EXPECTED = {
 
 def escape(name: str) -> str | None:
     """Returns a property's name in CEL, or None if it cannot be escaped."""
-    if escape_keyword(name) != name:
+    if name.isascii() and name.isalpha():  # includes all keywords
         return escape_keyword(name)
     if not _ACCESSIBLE.fullmatch(name):
         return None

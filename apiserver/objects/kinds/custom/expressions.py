@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 from apiserver.errors import Cause
 from apiserver.objects.kinds.custom.cel_types import has_type, typed_properties
 from apiserver.objects.kinds.custom.cel_values import to_cel
-from apiserver.objects.kinds.custom.validation_rule import ValidationRule, rules_of
+from apiserver.objects.kinds.custom.validation_rule import ValidationRule
 from apiserver.objects.meta import (
     RATCHETED,
     Object,
@@ -131,7 +131,8 @@ class Expressions:
 
     @cached_property
     def _rules(self) -> list[ValidationRule]:
-        return rules_of(self._declared, self._schema, is_whole=self._is_whole)
+        declared = self._declared
+        return [ValidationRule(source, declared, self._schema, is_whole=self._is_whole) for source in declared.rules]
 
     @cached_property
     def _uses_old(self) -> bool:

@@ -18,7 +18,7 @@ from apiserver.objects.kinds.custom.cel_types import (
     min_json_bytes,
     typed_properties,
 )
-from apiserver.objects.kinds.custom.validation_rule import ValidationRule, rules_of
+from apiserver.objects.kinds.custom.validation_rule import ValidationRule
 from apiserver.objects.kinds.fields import as_go_struct
 from apiserver.objects.meta import Object, at, child, forbidden, internal, invalid
 from apiserver.objects.meta.structural import Schema
@@ -94,8 +94,9 @@ def _check(schema: Schema, location: _Location, costs: _Costs, skipped: Containe
         return
     if location.cardinality is None:
         location = location._replace(cardinality=MAX_REQUEST_BYTES // (min_json_bytes(typed) + 1))
-    for index, rule in enumerate(rules_of(schema, typed, is_whole=location.is_whole)):
-        yield from _check_rule(schema.rules[index], rule, location._replace(path=at(path, index)), costs)
+    for index, source in enumerate(schema.rules):
+        rule = ValidationRule(source, schema, typed, is_whole=location.is_whole)
+        yield from _check_rule(source, rule, location._replace(path=at(path, index)), costs)
 
 
 def _nested(schema: Schema, location: _Location) -> Iterator[tuple[Schema, _Location]]:

@@ -5,12 +5,14 @@ Upstream: apiextensions-apiserver/pkg/apiserver/schema/cel/compilation.go.
 
 from __future__ import annotations
 
+import re
+from collections.abc import Hashable
 from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
 from apiserver.objects.kinds.custom.cel_types import type_of
-from apiserver.objects.meta import Object, remember, sorted_json
+from apiserver.objects.meta import Object, remember
 from apiserver.objects.meta.cel import (
     DYN,
     OPTIONAL,
@@ -18,6 +20,7 @@ from apiserver.objects.meta.cel import (
     CompileError,
     InstantiationError,
     Program,
+    StructType,
     build_program,
     check_types,
     estimate_cost,
@@ -26,10 +29,11 @@ from apiserver.objects.meta.cel import (
 )
 from apiserver.objects.meta.structural import Schema, resolve_field_path
 
-MAX_CACHED_SCHEMAS = 256
-"""The number of schemas whose compiled rules are cached. When it is reached, the cache is cleared."""
+MAX_CACHED_EXPRESSIONS = 1024
+"""The number of compiled expressions that are cached. When it is reached, the cache is cleared."""
 
-_cache: dict[int, list[ValidationRule]] = {}
+_WORD = re.compile(r"\w+", re.ASCII)
+_cache: dict[int, Compiled] = {}
 
 
 class Compiled(NamedTuple):
@@ -83,8 +87,8 @@ class ValidationRule:
         "uses_old",
     )
 
-    def __init__(self, source: Object, schema: Schema, self_type: CelType) -> None:
-        """Compiles a rule of `schema`. `self_type` is the CEL type of the variable `self`."""
+    def __init__(self, source: Object, schema: Schema, typed: Schema, *, is_whole: bool) -> None:
+        """Compiles a rule of `schema`. `typed` gives `self` its type, and `is_whole` is whether it is a resource root."""
         self.expression: str = (source.get("rule") or "").strip()
         self.message: str = (source.get("message") or "").strip()
         self.reason: str = source.get("reason") or "FieldValueInvalid"
@@ -92,11 +96,11 @@ class ValidationRule:
         self.field_path = ""
         with suppress(ValueError):  # reported when the CRD is validated
             self.field_path = resolve_field_path(source.get("fieldPath") or "", schema).shown
-        variables = {"self": self_type, "oldSelf": CelType(OPTIONAL, self_type) if self.is_optional else self_type}
-        self.condition = _compile(source.get("rule") or "", variables, _RULE_ERRORS)
+        compile_cached = partial(_compile_cached, typed=typed, is_whole=is_whole, is_optional=self.is_optional)
+        self.condition = compile_cached(source.get("rule") or "", _RULE_ERRORS)
         self.uses_old = self.condition.uses_old
         message = "" if self.condition.error else source.get("messageExpression") or ""
-        self.message_expression = _compile(message, variables, _MESSAGE_ERRORS)
+        self.message_expression = compile_cached(message, _MESSAGE_ERRORS)
 
     @property
     def label(self) -> str:
@@ -104,26 +108,33 @@ class ValidationRule:
         return self.message or self.expression
 
 
-def rules_of(schema: Schema, typed: Schema, *, is_whole: bool) -> list[ValidationRule]:
-    """Returns the compiled rules of a schema, without those of nested ones. `typed` gives `self` its type.
+def _compile_cached(expression: str, errors: _Errors, *, typed: Schema, is_whole: bool, is_optional: bool) -> Compiled:
+    """Compiles an expression, or returns the cached result.
 
-    They are cached, because they are needed to validate the CRD, its defaults and its objects, and CRDs repeat subschemas.
+    A rule is needed to validate the CRD, its defaults and its objects, and CRDs repeat rules in similar schemas. The result
+    depends only on the fields that the expression names, so the type of `self` has no others.
     """
-    if not schema.rules:
-        return []
-    fingerprint = hash((sorted_json(schema.source), typed is schema or sorted_json(typed.source), is_whole))
-    rules = _cache.get(fingerprint)
-    if rules is None:
-        self_type = type_of(typed, is_whole=is_whole) or DYN
-        rules = [ValidationRule(source, schema, self_type) for source in schema.rules]
-        remember(_cache, fingerprint, rules, MAX_CACHED_SCHEMAS)
-    return rules
+    if not expression.strip():
+        return Compiled()
+    self_type = type_of(typed, is_whole=is_whole, only=set(_WORD.findall(expression))) or DYN
+    fingerprint = hash((expression, errors, is_optional, _structure(self_type)))
+    compiled = _cache.get(fingerprint)
+    if compiled is None:
+        variables = {"self": self_type, "oldSelf": CelType(OPTIONAL, self_type) if is_optional else self_type}
+        compiled = _compile(expression, variables, errors)
+        remember(_cache, fingerprint, compiled, MAX_CACHED_EXPRESSIONS)
+    return compiled
+
+
+def _structure(type_: CelType) -> Hashable:
+    """Returns all that a type consists of, including the sizes and fields that `==` on types ignores."""
+    if isinstance(type_, StructType):
+        return type_.name, *((name, _structure(field)) for name, field in (type_.fields or {}).items())
+    return type_.name, str(type_.size), *map(_structure, type_.parameters)  # integers have colliding hashes
 
 
 def _compile(expression: str, variables: dict[str, CelType], errors: _Errors) -> Compiled:
     """Compiles an expression (upstream: compileRule). Its type must be exactly `errors.wanted`; dyn is rejected."""
-    if not expression.strip():
-        return Compiled()
     try:
         node = check_types(expression, variables)
         if node.type.name != errors.wanted:

@@ -282,7 +282,7 @@ def _common(results: list[CelType]) -> CelType | None:
     """Returns the type of a call from the result types of its matching overloads, or None if there are none."""
     if not results:
         return None
-    return results[0] if all(result == results[0] for result in results) else DYN
+    return results[0] if results.count(results[0]) == len(results) else DYN
 
 
 def dotted_name(node: Expr | None) -> str:

@@ -83,9 +83,11 @@ class Inference:
         """Replaces the variables of a signature, such as A, by new ones."""
         if type_.parameters:
             return CelType(type_.name, *(self._instantiate(each, fresh) for each in type_.parameters))
-        if type_.is_variable and type_.name not in fresh:
+        if not type_.is_variable:
+            return type_
+        if type_.name not in fresh:
             fresh[type_.name] = self.new_variable()
-        return fresh.get(type_.name, type_)
+        return fresh[type_.name]
 
     def _resolve(self, type_: CelType, unbound: CelType | None) -> CelType:
         self._step()

@@ -85,13 +85,13 @@ def parse_type(text: str) -> CelType:
 
 def split_types(text: str) -> list[str]:
     """Splits a list of types at its commas."""
-    names, depth, start = [], 0, 0
-    for at, char in enumerate(text):
-        depth += {"(": 1, ")": -1}.get(char, 0)
-        if char == "," and not depth:
-            names.append(text[start:at].strip())
-            start = at + 1
-    return [*names, text[start:].strip()] if text.strip() else []
+    names: list[str] = []
+    for part in text.split(",") if text.strip() else ():
+        if names and names[-1].count("(") > names[-1].count(")"):
+            names[-1] += f",{part}"
+        else:
+            names.append(part.strip())
+    return names
 
 
 DYN, BOOL, INT, UINT, DOUBLE, STRING, BYTES, NULL = (

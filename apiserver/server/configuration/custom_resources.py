@@ -161,15 +161,17 @@ class CustomResources:
         name, uid = crd["metadata"]["name"], crd["metadata"]["uid"]
         seen = crd.get("status")
 
-        def change(newest: Object) -> None:
+        def change(newest: Object) -> Object:
+            changed = {**newest, "metadata": dict(newest["metadata"])}  # shares the spec, which may be large
             if newest["metadata"]["uid"] == uid and newest.get("status") == seen:
-                newest["status"] = status  # otherwise the CRD has changed, and is reconciled again
+                changed["status"] = status  # otherwise the CRD has changed, and is reconciled again
+            return changed
 
         await self._update(name, change)
 
-    async def _update(self, name: str, change: Callable[[Object], None]) -> None:
+    async def _update(self, name: str, change: Callable[[Object], Object]) -> None:
         with ignoring("NotFound"):
-            await self._registry.update(Write(self._resource, "", name, edited(change), "status", is_internal=True))
+            await self._registry.update(Write(self._resource, "", name, change, "status", is_internal=True))
 
     # ---- publishing ----
 
@@ -218,12 +220,12 @@ class CustomResources:
             try:
                 _, resources = self._declared.get(uid, (None, []))
                 if resources:
-                    await self._update(name, lambda newest: self._set_condition(newest, DELETION_IN_PROGRESS))
+                    await self._update(name, edited(lambda crd: self._set_condition(crd, DELETION_IN_PROGRESS)))
                 while resources:
                     if await self._delete_remaining(_storage_version(resources)):
                         break
                     await asyncio.sleep(RETRY_S)
-                return await self._update(name, self._remove_finalizer)
+                return await self._update(name, edited(self._remove_finalizer))
             except Exception:
                 log.exception("removing the objects of %s", name)
                 await asyncio.sleep(RETRY_S)

@@ -288,6 +288,7 @@ _declared = declare(
     storage_name="apiextensions.k8s.io/customresourcedefinitions",
     own_type=_crd_type,
     tracks_generation=True,
+    shares_fields=True,  # `_default` and `_canonicalize` change nothing in fields that have been stored
     unconditional_update=False,
     status_reset_fields={"f:spec": {}, "f:metadata": {}},
     defaults=_default,

@@ -31,7 +31,7 @@ _GO_MESSAGES = {
     "pattern too large - compile failed": "expression too large",
     "trailing \\": "trailing backslash at end of expression",
 }
-_TOKEN = re.compile(r"\\Q.*?(?:\\E|\Z)|\\[pP](?:\{[^{}]*+\}|.)|\\.|\[:\^?[a-z]++:\]|\[\^?\]?|\]", re.DOTALL)
+_TOKEN = r"(?s)\\Q.*?(?:\\E|\Z)|\\[pP](?:\{[^{}]*+\}|.)|\\.|\[:\^?[a-z]++:\]|\[\^?\]?|\]"
 _CATEGORIES = {
     "Letter": "L", "Lowercaseletter": "Ll", "Uppercaseletter": "Lu", "Titlecaseletter": "Lt", "Modifierletter": "Lm",
     "Otherletter": "Lo", "Mark": "M", "Combiningmark": "M", "Spacingmark": "Mc", "Enclosingmark": "Me",
@@ -97,7 +97,7 @@ def _for_re2(pattern: str) -> str:
             is_in_class = not (token.endswith("]") and (is_in_class or token == "]"))
         return _unicode_class(token, is_in_class) if token[:2] in (r"\p", r"\P") else token
 
-    return _TOKEN.sub(translate, pattern) if re.search(r"\\[pPC]", pattern) else pattern
+    return re.sub(_TOKEN, translate, pattern) if re.search(r"\\[pPC]", pattern) else pattern
 
 
 def _unicode_class(token: str, is_in_class: bool) -> str:

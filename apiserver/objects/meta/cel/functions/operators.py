@@ -22,12 +22,9 @@ from apiserver.objects.meta.cel.values import CHARACTER, Duration, Timestamp, Ui
 from apiserver.objects.meta.times import parse_duration_ns
 
 _INTEGER = re.compile(r"([+-]?)(?=[0-9])0*+([0-9]{0,20})")
-_DOUBLE = re.compile(
-    r"""[+-]?(?:(?:\d++(?:_\d++)*+(?:\.(?:\d++(?:_\d++)*+)?)?|\.\d++(?:_\d++)*+)(?:e[+-]?\d++(?:_\d++)*+)?
-    |(?P<hex>0x_?(?:[\da-f]++(?:_[\da-f]++)*+\.?[\da-f]*+|\.[\da-f]++)p[+-]?\d++)|(?P<infinite>inf|infinity))|nan""",
-    re.ASCII | re.IGNORECASE | re.VERBOSE,
-)
-"""The syntax of Go's strconv.ParseFloat."""
+_DOUBLE = r"""(?aix)[+-]?(?:(?:\d++(?:_\d++)*+(?:\.(?:\d++(?:_\d++)*+)?)?|\.\d++(?:_\d++)*+)(?:e[+-]?\d++(?:_\d++)*+)?
+    |(?P<hex>0x_?(?:[\da-f]++(?:_[\da-f]++)*+\.?[\da-f]*+|\.[\da-f]++)p[+-]?\d++)|(?P<infinite>inf|infinity))|nan"""
+"""The syntax of Go's strconv.ParseFloat. It is compiled on first use, because few rules need it."""
 _MIN = -(2**63)
 _MAX = 2**63 - 1
 _MAX_UNSIGNED = 2**64 - 1
@@ -120,7 +117,7 @@ def _string_to_uint(text: str) -> Uint:
 
 
 def _string_to_double(text: str) -> float:
-    found = _DOUBLE.fullmatch(text)
+    found = re.fullmatch(_DOUBLE, text)
     if found is None:
         raise _not_convertible("double")
     try:

@@ -90,12 +90,16 @@ class SubresourceStrategy(NamedTuple):
 
 
 class HubConversion(NamedTuple):
-    """The resource that stores the objects of a view, and the functions that convert them."""
+    """The resource that stores the objects of a view, and the functions that convert them.
+
+    `needs_no_conversion` returns true only for a stored object that `from_hub` would not change.
+    """
 
     resource: Resource
     to_hub: Callable[[Object], Object]
     from_hub: Callable[[Object], Object]
     has_own_strategy: bool = False
+    needs_no_conversion: Callable[[Object], bool] | None = None
 
 
 def field_reader(*path: str, default: str = "") -> Callable[[Object], str]:

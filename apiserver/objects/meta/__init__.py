@@ -51,6 +51,7 @@ from apiserver.objects.meta.codec import (
     go_float,
     go_format,
     go_type,
+    is_reencoded,
     load_config_file,
     load_documents,
     not_a_patch,

@@ -13,7 +13,7 @@ import orjson
 
 from apiserver.errors import StatusError
 from apiserver.objects.meta.causes import MAX_PATH_CHARS
-from apiserver.objects.meta.codec import go_type, sorted_json
+from apiserver.objects.meta.codec import go_type
 from apiserver.objects.meta.field_set import Node, is_member, render_step
 from apiserver.objects.meta.result_cache import remember
 from apiserver.objects.meta.schema import (
@@ -25,7 +25,6 @@ from apiserver.objects.meta.schema import (
     INT_OR_STRING,
     QUANTITY,
     RAW,
-    STRING,
 )
 from apiserver.objects.meta.schema import LIST as LIST_TYPE
 from apiserver.objects.meta.schema import MAP as MAP_TYPE
@@ -39,7 +38,6 @@ _ABSENT: Any = object()
 _FieldError = tuple[str, str]
 """A path and a message."""
 
-_USUAL_KINDS = {str: STRING, int: INT64, bool: BOOLEAN}
 _NO_SCALAR: dict[type, str] = {
     type(None): "associative list without keys has an element that's an explicit null",
     dict: "associative list without keys has an element that's a map type",
@@ -52,7 +50,7 @@ _NO_SCALAR: dict[type, str] = {
 
 def find_schema_errors(shape: Shape, obj: Any, *, allow_duplicates: bool = False) -> list[str]:
     """Validates an object against its shape. Reports unknown fields, invalid types, duplicate items and items without keys."""
-    errors = _check(shape, obj, allow_duplicates)[:MAX_ERRORS]
+    errors = [] if _is_plainly_valid(shape, obj) else _check(shape, obj, allow_duplicates)[:MAX_ERRORS]
     return [f"{path}: {message}" if path else message for path, message in errors]
 
 
@@ -62,8 +60,12 @@ def fits_shape(shape: Shape, obj: dict[str, Any]) -> bool:
     Most fields have been checked by an earlier write, so the hashes of valid fields are cached.
     """
     for key, value in obj.items():
-        if key != "metadata" and (fingerprint := hash((key, sorted_json(value)))) not in shape.fitting:
-            if _check(shape, {key: value}, allow_duplicates=True):
+        if key == "metadata" or (type(value) is str and shape.field(key).usual_class is str):
+            continue
+        field = {key: value}
+        fingerprint = hash(orjson.dumps(field, option=orjson.OPT_SORT_KEYS))
+        if fingerprint not in shape.fitting:
+            if not _is_plainly_valid(shape, field) and _check(shape, field, allow_duplicates=True):
                 return False
             remember(shape.fitting, fingerprint, None)
     return True
@@ -80,8 +82,42 @@ def format_errors(errors: list[str]) -> str:
     return errors[0] if len(errors) == 1 else "\n".join(["errors:", *(f"  {message}" for message in errors)])
 
 
+def _is_plainly_valid(shape: Shape, value: Any) -> bool:
+    """Returns whether `_check` would find no errors, and no duplicates. It is faster, because it collects nothing."""
+    if type(value) is not shape.usual_class:
+        return not _check(shape, value, allow_duplicates=False)
+    fields, item = shape.fields, shape.item
+    if type(value) is dict:
+        for key, inner in value.items():
+            below = fields.get(key, item)
+            if below is None:
+                if _is_closed(shape):
+                    return False
+            elif not (type(inner) is str and below.usual_class is str) and not _is_plainly_valid(below, inner):
+                return False
+    elif type(value) is list:
+        for inner in value:
+            if not _is_plainly_valid(item or UNKNOWN, inner):
+                return False
+        return shape.kind == LEAF_SHAPE or _has_distinct_items(shape, value)
+    return True
+
+
+def _is_closed(shape: Shape) -> bool:
+    """Returns whether a field without a shape is an error."""
+    return shape.kind == STRUCT or bool(shape.fields)
+
+
+def _has_distinct_items(shape: Shape, items: list[Any]) -> bool:
+    """Returns whether each item of a SET or a LIST_MAP has an identity of its own."""
+    for item in items:
+        if _check_identity(shape, item):
+            return False
+    return len(items) < 2 or len({shape.label_of(item) for item in items}) == len(items)
+
+
 def _check(shape: Shape, value: Any, allow_duplicates: bool) -> list[_FieldError]:
-    """Checks a value, also inside atomic lists and maps. Paths are built only for errors, because every write is checked."""
+    """Checks a value, also inside atomic lists and maps."""
     kind = shape.type.kind
     if value is None or kind == RAW:
         return []
@@ -102,9 +138,7 @@ def _check_fields(shape: Shape, value: dict[str, Any], allow_duplicates: bool) -
     for key, inner in value.items():
         below = shape.fields.get(key, shape.item)
         if below is None:
-            found = [("", "field not declared in schema")] if shape.kind == STRUCT or shape.fields else []
-        elif _USUAL_KINDS.get(type(inner)) == below.type.kind:
-            continue
+            found = [("", "field not declared in schema")] if _is_closed(shape) else []
         else:
             found = _check(below, inner, allow_duplicates)
         if found:
@@ -183,10 +217,8 @@ def merge(shape: Shape, live: dict[str, Any], config: dict[str, Any]) -> dict[st
 
 
 def _merge(shape: Shape, left: Any, right: Any) -> Any:
-    """Returns the merged value. Both arguments and the result may be _ABSENT."""
+    """Returns the merged value. `left` may be _ABSENT."""
     kind = shape.kind
-    if right is _ABSENT:
-        return left
     if right is None and kind != LEAF_SHAPE and left and isinstance(left, list if kind in (LIST_MAP, SET) else dict):
         return left  # null means an empty list or map, which removes no items
     if kind in (LIST_MAP, SET):
@@ -198,16 +230,9 @@ def _merge(shape: Shape, left: Any, right: Any) -> Any:
     if kind == LEAF_SHAPE or not isinstance(right, dict) or (not right and not left):
         return right
     before = left if isinstance(left, dict) else {}
-    out = {}
-    for key, value in before.items():
-        made = _merge(shape.field(key), value, right.get(key, _ABSENT))
-        if made is not _ABSENT:
-            out[key] = made
+    out = dict(before)
     for key, value in right.items():
-        if key not in before:
-            made = _merge(shape.field(key), _ABSENT, value)
-            if made is not _ABSENT:
-                out[key] = made
+        out[key] = value if type(value) is str else _merge(shape.field(key), before.get(key, _ABSENT), value)
     return out
 
 

@@ -120,9 +120,13 @@ def shorten_floats(obj: dict[str, Any]) -> None:
     _shorten_floats(obj, orjson.dumps(obj))
 
 
-def _shorten_floats(obj: Any, encoded: bytes) -> None:
+def _may_have_whole_floats(encoded: bytes) -> bool:
     shapes = encoded.translate(_NUMBER_SHAPES, b"+")
-    if b".0," not in shapes and b"0e00," not in shapes and b"0000000000000000000," not in shapes:
+    return b".0," in shapes or b"0e00," in shapes or b"0000000000000000000," in shapes
+
+
+def _shorten_floats(obj: Any, encoded: bytes) -> None:
+    if not _may_have_whole_floats(encoded):
         return
     stack: list[Any] = [obj]
     while stack:
@@ -182,6 +186,11 @@ def reencode(value: Any) -> Any:
     value = orjson.loads(encoded)
     _shorten_floats(value, encoded)
     return value
+
+
+def is_reencoded(encoded: bytes, value: Any) -> bool:
+    """Returns true only if `reencode` would not change a map or list. `encoded` is the result of `encode` for it."""
+    return encoded == orjson.dumps(value, option=orjson.OPT_SORT_KEYS) and not _may_have_whole_floats(encoded)
 
 
 _GO_TYPES = {

@@ -23,9 +23,9 @@ import orjson
 
 from apiserver.objects.meta.field_set import LEAF as LEAF_NODE
 from apiserver.objects.meta.field_set import SELF, Node, item_label
+from apiserver.objects.meta.schema import BOOLEAN, INT32, INT64, RAW, STRING, Field, Type
 from apiserver.objects.meta.schema import LIST as LIST_TYPE
 from apiserver.objects.meta.schema import MAP as MAP_TYPE
-from apiserver.objects.meta.schema import RAW, STRING, Field, Type
 from apiserver.objects.meta.schema import STRUCT as STRUCT_TYPE
 
 LEAF, STRUCT, MAP, LIST_MAP, SET, DEDUCED = range(6)
@@ -34,6 +34,9 @@ MAX_LABELS = 4096
 """Maximum number of cached item labels per list."""
 MAX_LABEL_CHARS = 256
 """Maximum length of a value whose label is cached."""
+_USUAL_CLASSES: dict[str, type] = {
+    STRUCT_TYPE: dict, MAP_TYPE: dict, LIST_TYPE: list, STRING: str, INT32: int, INT64: int, BOOLEAN: bool,
+}  # fmt: skip
 
 
 class Shape:
@@ -47,16 +50,19 @@ class Shape:
         present: The fields that are always present.
         labels: A cache of the labels of items, such as `k:{"name":"c"}`.
         fitting: The fingerprints of the fields that `fits_shape` has accepted.
+        usual_class: The Python class of most valid values, or None.
     """
 
     __slots__ = (
         "fields", "fitting", "item", "keys", "key_defaults", "kind", "labels", "name", "present", "steps", "type",
+        "usual_class",
     )  # fmt: skip
 
     def __init__(self, kind: int, type_: Type) -> None:
         self.kind = kind
         self.type = type_
         self.name = type_.name
+        self.usual_class = _USUAL_CLASSES.get(type_.kind)
         self.fields: dict[str, Shape] = {}
         self.item: Shape | None = None
         self.keys: tuple[str, ...] = ()

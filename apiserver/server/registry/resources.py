@@ -288,4 +288,4 @@ def as_served(resource: Resource, stored: Stored) -> Stored:
     """Returns a stored object in the version of the resource. A conversion by a webhook must be cached already."""
     if resource.hub is None or stored.origin is not None:
         return stored
-    return stored.view(resource, resource.from_hub)
+    return stored.view(resource, resource.from_hub, resource.hub.needs_no_conversion)

@@ -238,11 +238,19 @@ class Stored:
         self._views = None
         self.message = None
 
-    def view(self, key: Hashable, convert: Callable[[Object], Object]) -> Stored:
-        """Returns the object in another version, converted once and cached under `key`. `convert` receives a copy."""
+    def view(
+        self, key: Hashable, convert: Callable[[Object], Object], is_same: Callable[[Object], bool] | None = None
+    ) -> Stored:
+        """Returns the object in another version, converted once and cached under `key`.
+
+        `convert` receives a copy. It is not called if the predicate `is_same` accepts the object.
+        """
         views = self._views
         if views is not None and key in views:
             return views[key] or self
+        if is_same is not None and is_same(self.obj):
+            self._views = {**(views or {}), key: None}
+            return self
         return self.set_view(key, convert(deep_copy(self.obj)))
 
     def set_view(self, key: Hashable, obj: Object) -> Stored:

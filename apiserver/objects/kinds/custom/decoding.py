@@ -30,6 +30,8 @@ from apiserver.objects.meta import (
 )
 from apiserver.objects.meta.structural import Schema, describe, drop_nulls, prune
 
+_SORTED_METADATA = ("labels", "annotations")
+
 
 @lru_cache(maxsize=1)
 def object_meta() -> Type:
@@ -97,9 +99,15 @@ def canonicalize_custom(obj: Object) -> None:
     content = reencode({**obj, "metadata": None})
     obj.clear()
     obj.update(content, metadata=metadata)
-    for name in ("labels", "annotations"):
+    for name in _SORTED_METADATA:
         if name in metadata:
             metadata[name] = dict(sorted(metadata[name].items()))
+
+
+def has_canonical_metadata(obj: Object) -> bool:
+    """Returns whether `canonicalize_custom` would leave the metadata as it is."""
+    maps = [obj["metadata"].get(name, ()) for name in _SORTED_METADATA]
+    return all(list(each) == sorted(each) for each in maps)
 
 
 def _decode_metadata(obj: Object, path: str, unknown: list[str]) -> None:

@@ -24,6 +24,7 @@ from apiserver.objects.kinds.custom.columns import custom_table
 from apiserver.objects.kinds.custom.decoding import (
     canonicalize_custom,
     decode_custom,
+    has_canonical_metadata,
     has_embedded,
     object_meta,
     repair_custom,
@@ -173,7 +174,7 @@ def _declare_version(
         field_labels=_field_labels(version.get("selectableFields") or []),
         own_type=lambda: rules.type,
         openapi_schema=rules.source,
-        hub=HubConversion(hub, to_hub, from_hub, has_own_strategy=True),
+        hub=HubConversion(hub, to_hub, from_hub, has_own_strategy=True, needs_no_conversion=rules.is_decoded),
         versions=versions,
         **common,
     )
@@ -204,6 +205,7 @@ class VersionRules:
     def __init__(self, version: Object, hub: Resource) -> None:
         self.source: Object = (version.get("schema") or {}).get("openAPIV3Schema") or {"type": "object"}
         self.scale = _scale_paths((version.get("subresources") or {}).get("scale"))
+        self._api_version = join_api_version(hub.group, version["name"])
         self._kind = hub.kind
         self._namespaced = hub.namespaced
         self._has_status = "status" in (version.get("subresources") or {})
@@ -246,6 +248,14 @@ class VersionRules:
             canonicalize_custom(stored)
 
         self._settled.learn(read, obj)
+
+    def is_decoded(self, obj: Object) -> bool:
+        """Returns true only if an object is stored in this version, and `decode_stored` would not change it."""
+        return (
+            obj.get("apiVersion") == self._api_version
+            and has_canonical_metadata(obj)
+            and self._settled.covers(obj, self.schema)
+        )
 
     def prepare_create(self, obj: Object) -> None:
         if self._has_status:

@@ -1,8 +1,8 @@
 """A cache that skips decoding for fields of custom resources that it would not change, such as an unchanged spec.
 
 Every write is pruned and defaulted twice: when the request is decoded, and when the result is read from the store. A
-top-level field is "settled" if it was once read from the store and these steps left it unchanged. A field with the same
-name and value then skips them.
+top-level field is "settled" if it was once read from the store and these steps had nothing to change. A field with the
+same name and value then skips them, and a stored object whose fields are all settled is served without a copy.
 
 Upstream: none.
 """
@@ -12,7 +12,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, TypeVar
 
-from apiserver.objects.meta import Object, encode, remember
+from apiserver.objects.meta import Object, encode, is_reencoded, remember
+from apiserver.objects.meta.structural import WHOLE_OBJECT, Schema
 
 T = TypeVar("T")
 
@@ -38,6 +39,23 @@ class SettledFields:
             if before not in self._known and name in obj and _fingerprint(name, obj[name]) == before:
                 remember(self._known, before, None)
 
+    def covers(self, obj: Object, schema: Schema) -> bool:
+        """Returns true only if decoding would change nothing in a stored object, apart from its metadata.
+
+        Unlike `learn`, it does not run the steps, so it needs no copy. The fields that it accepts become settled.
+        """
+        names = [name for name in obj if name not in WHOLE_OBJECT]
+        if schema.embedded or names != sorted(names) or any(name not in obj for name in schema.default_names):
+            return False
+        for name in names:
+            field = {name: obj[name]}
+            encoded = encode(field)
+            if hash(encoded) not in self._known:
+                if not (_has_settled_fields(field, schema) and is_reencoded(encoded, field)):
+                    return False
+                remember(self._known, hash(encoded), None)
+        return True
+
     def _call_without(self, step: Callable[[Object], T], obj: Object, fingerprints: dict[str, int]) -> T:
         settled = {name: obj[name] for name, each in fingerprints.items() if each in self._known}
         obj.update(dict.fromkeys(settled, _PLACEHOLDER))
@@ -48,10 +66,38 @@ class SettledFields:
 
 
 def _fingerprint(name: str, value: Any) -> int:
-    return hash((name, encode(value)))
+    return hash(encode({name: value}))
 
 
 def _fingerprints(obj: Object) -> dict[str, int]:
     return {
         name: _fingerprint(name, value) for name, value in obj.items() if type(value) is dict and name != "metadata"
     }
+
+
+def _is_settled(value: Any, schema: Schema) -> bool:
+    """Returns true only if pruning and defaulting would not change a value. Embedded objects never pass."""
+    if type(value) is dict:
+        for name in schema.default_names:
+            if name not in value:
+                return False
+        return not schema.embedded and _has_settled_fields(value, schema)
+    if type(value) is list:
+        if schema.items is None:
+            return schema.preserve
+        for item in value:
+            if type(item) is not str and not _is_settled(item, schema.items):
+                return False
+    return value is not None or schema.nullable
+
+
+def _has_settled_fields(value: Object, schema: Schema) -> bool:
+    properties, additional = schema.properties, schema.additional
+    for name, inner in value.items():
+        field = properties.get(name, additional)
+        if field is None:
+            if schema.has_additional or not schema.preserve:
+                return False
+        elif type(inner) is not str and not _is_settled(inner, field):
+            return False
+    return True

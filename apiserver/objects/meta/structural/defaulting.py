@@ -25,10 +25,13 @@ def set_defaults(value: Any, schema: Schema) -> None:
     """Sets the schema's defaults in the value, in place."""
     if type(value) is dict:
         for key, field in schema.defaulted.items():
-            if field.has_default and value.get(key) is None and not (field.nullable and key in value):
-                value[key] = deep_copy(field.default)
-            if field.holds_defaults and key in value:
-                set_defaults(value[key], field)
+            inner = value.get(key)
+            if inner is None:
+                if not field.has_default or (field.nullable and key in value):
+                    continue
+                inner = value[key] = field.default if type(field.default) is str else deep_copy(field.default)
+            if field.holds_defaults:
+                set_defaults(inner, field)
         if schema.additional is not None:
             _default_elements(value, value.keys() - schema.properties.keys(), schema.additional)
     elif type(value) is list and schema.items is not None:

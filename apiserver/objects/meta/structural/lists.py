@@ -18,20 +18,45 @@ _NO_KEY = object()
 
 def find_duplicates(value: Any, schema: Schema, path: str = "") -> list[Cause]:
     """Returns one cause for each duplicate item, with the path of its second occurrence."""
+    return _find_duplicates(value, schema, path) if _has_errors(value, schema) else []
+
+
+def _has_errors(value: Any, schema: Schema) -> bool:
+    """Returns whether `_find_duplicates` would find anything. It is faster, because it builds no paths."""
+    if type(value) is dict:
+        for key, inner in value.items():
+            found = schema.properties.get(key, schema.additional)
+            if found is not None and found.holds_unique and _has_errors(inner, found):
+                return True
+    elif type(value) is list:
+        if schema.list_type in (SET, MAP) and any(_check_list(value, schema, "")):
+            return True
+        if schema.items is not None and schema.items.holds_unique:
+            for item in value:
+                if _has_errors(item, schema.items):
+                    return True
+    return False
+
+
+def _check_list(items: list[Any], schema: Schema, path: str) -> Causes:
+    if schema.list_type == SET:
+        return _duplicates(items, items, path)
+    return _duplicate_keys(items, schema.list_keys, path) if schema.list_type == MAP else ()
+
+
+def _find_duplicates(value: Any, schema: Schema, path: str) -> list[Cause]:
     causes: list[Cause] = []
     if type(value) is dict:
         for key, inner in value.items():
             found = schema.properties.get(key, schema.additional)
             if found is not None and found.holds_unique:
-                causes += find_duplicates(inner, found, child(path, key) if key in schema.properties else at(path, key))
+                where = child(path, key) if key in schema.properties else at(path, key)
+                causes += _find_duplicates(inner, found, where)
     elif type(value) is list:
-        if schema.list_type == SET:
-            causes += _duplicates(value, value, path)
-        elif schema.list_type == MAP:
-            causes += _duplicate_keys(value, schema.list_keys, path)
+        causes += _check_list(value, schema, path)
         if schema.items is not None and schema.items.holds_unique:
             for index, item in enumerate(value):
-                causes += find_duplicates(item, schema.items, at(path, index))
+                causes += _find_duplicates(item, schema.items, at(path, index))
     return causes
 
 

@@ -16,6 +16,7 @@ from apiserver.objects.meta.structural.schema import Schema
 from apiserver.objects.meta.typed import MAX_UNKNOWN
 
 WHOLE_OBJECT = ("apiVersion", "kind", "metadata")
+_CONTAINERS = frozenset((dict, list))
 
 
 def prune(value: Any, schema: Schema, unknown: list[str], *, is_whole: bool = False, path: str = "") -> None:
@@ -24,9 +25,31 @@ def prune(value: Any, schema: Schema, unknown: list[str], *, is_whole: bool = Fa
     `is_whole` means that the value is a resource, with apiVersion, kind and metadata.
     """
     if type(value) is dict:
-        _prune_map(value, schema, unknown, path, False, is_whole)
+        content = {key: value[key] for key in value if key not in WHOLE_OBJECT} if is_whole else value
+        if not _is_declared(content, schema):
+            _prune_map(value, schema, unknown, path, False, is_whole)
     elif type(value) is list:
         _prune_list(value, schema, unknown, path, False)
+
+
+def _is_declared(value: dict[str, Any] | list[Any], schema: Schema) -> bool:
+    """Returns true only if there is nothing to prune, as in most objects. It is faster, because it builds no paths."""
+    if isinstance(value, list):
+        if schema.items is None:
+            return schema.preserve
+        for item in value:  # noqa: SIM110 - a generator takes twice as long
+            if type(item) in _CONTAINERS and not _is_declared(item, schema.items):
+                return False
+        return True
+    properties, additional = schema.properties, schema.additional
+    for key, inner in value.items():
+        found = properties.get(key, additional)
+        if found is None:
+            if schema.has_additional or not schema.preserve:
+                return False
+        elif type(inner) in _CONTAINERS and not _is_declared(inner, found):
+            return False
+    return True
 
 
 def _prune_list(value: list[Any], schema: Schema, unknown: list[str], path: str, preserve: bool) -> None:

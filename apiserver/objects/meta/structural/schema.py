@@ -38,16 +38,17 @@ class Schema:
         holds_rules: Whether it has x-kubernetes-validations at any depth.
         holds_defaults: Whether a field or an item has a default, at any depth.
         defaulted: The properties that have a default, or contain a default at any depth.
+        default_names: The names of the properties that have a default.
         screen: The fast validity check from screening.py. None until it is built.
     """
 
     __slots__ = (
-        "additional", "all_of", "allows_additional", "any_of", "checked_format", "default", "defaulted", "embedded", "enum",
-        "exclusive_maximum", "exclusive_minimum", "format", "has_additional", "has_default", "has_operators",
-        "holds_defaults", "holds_embedded", "holds_rules", "holds_unique", "int_or_string", "items", "list_keys", "list_type",
-        "map_type", "matches_format", "max_items", "max_length", "max_properties", "maximum", "min_items", "min_length",
-        "min_properties", "minimum", "multiple_of", "not_", "nullable", "one_of", "pattern", "preserve", "properties",
-        "regex", "required", "rules", "screen", "source", "type", "types",
+        "additional", "all_of", "allows_additional", "any_of", "checked_format", "default", "default_names", "defaulted",
+        "embedded", "enum", "exclusive_maximum", "exclusive_minimum", "format", "has_additional", "has_default",
+        "has_operators", "holds_defaults", "holds_embedded", "holds_rules", "holds_unique", "int_or_string", "items",
+        "list_keys", "list_type", "map_type", "matches_format", "max_items", "max_length", "max_properties", "maximum",
+        "min_items", "min_length", "min_properties", "minimum", "multiple_of", "not_", "nullable", "one_of", "pattern",
+        "preserve", "properties", "regex", "required", "rules", "screen", "source", "type", "types",
     )  # fmt: skip
 
     def __init__(self, source: Object, *, is_for_defaults: bool = False) -> None:
@@ -115,6 +116,7 @@ class Schema:
         self.holds_defaults: bool = False
         self.holds_rules: bool = bool(self.rules) or any(each.holds_rules for each in self.all_of)
         self.defaulted: dict[str, Schema] = {}
+        self.default_names: list[str] = []
         for each in self.children:
             self.holds_rules |= each.holds_rules
             self.holds_unique |= each.holds_unique
@@ -122,6 +124,8 @@ class Schema:
         for name, each in self.properties.items():
             if each.has_default or each.holds_defaults:
                 self.defaulted[name] = each
+            if each.has_default:
+                self.default_names.append(name)
 
     @property
     def children(self) -> list[Schema]:

@@ -10,7 +10,7 @@ import pytest
 
 from apiserver.objects.kinds.custom import expressions, resources
 from apiserver.objects.kinds.custom.expressions import QUICK_COST, compile_rules
-from apiserver.objects.meta import remember
+from apiserver.objects.meta import deep_copy, encode, remember
 from apiserver.objects.meta.result_cache import MAX_FINGERPRINTS
 from apiserver.objects.meta.structural import Schema, find_causes
 from tests.apiserver.server.customresources.conftest import MERGE, WIDGETS, Api, make_crd, version, widget
@@ -110,6 +110,14 @@ async def test_a_status_update_does_not_decode_the_spec_again(api: Api, monkeypa
     assert not any(specs)
 
 
+async def test_an_object_that_needs_no_decoding_is_served_as_stored(api: Api, monkeypatch: pytest.MonkeyPatch):
+    await api.declare(_crd(_object(parts=_list(_object(size={**INTEGER, "default": 1})))))
+    repaired: list[Any] = []
+    monkeypatch.setattr(resources, "repair_custom", lambda obj, schema: repaired.append(obj))
+    assert (await api.create(WIDGETS, widget(parts=[{}])))["spec"] == {"parts": [{"size": 1}]}
+    assert not repaired
+
+
 def test_the_number_of_fingerprints_is_limited():
     results: dict[int, None] = {}
     for fingerprint in range(MAX_FINGERPRINTS + 1):
@@ -150,3 +158,42 @@ def test_screening_hides_no_error(type_: str):
         unscreened.screen = lambda _: False
         for value in _VALUES:
             assert find_causes(value, screened) == find_causes(value, unscreened), (keywords, value)
+
+
+_PRESERVE = {"x-kubernetes-preserve-unknown-fields": True}
+_DECODING_KEYWORDS: list[dict[str, Any]] = [
+    {},
+    _PRESERVE,
+    {"nullable": True},
+    {"default": {"a": 2}},
+    {"additionalProperties": True},
+    {"additionalProperties": True, **_PRESERVE},
+    {"additionalProperties": {**INTEGER, "default": 3}},
+    {"x-kubernetes-embedded-resource": True, **_PRESERVE},
+    {"properties": {"a": INTEGER, "b": {**INTEGER, "default": 1}}},
+    {"items": {**_object(a=INTEGER), "default": {}}},
+]
+_STORED_VALUES = [
+    *_VALUES, [{"a": 1}], [{"b": 1}], {"a": None}, {"a": 1.0}, {"a": {"b": 1}}, {"b": 1, "a": 1}, {"kind": 1},
+]  # fmt: skip
+
+
+@pytest.mark.parametrize("keywords", _DECODING_KEYWORDS)
+def test_objects_that_skip_decoding_would_not_be_changed_by_it(keywords: dict[str, Any]):
+    crd = _crd(keywords)
+    crd["status"] = {"acceptedNames": crd["spec"]["names"]}
+    contents: list[dict[str, Any]] = [
+        *({"spec": value} for value in _STORED_VALUES),
+        {},
+        {"unknown": 1},
+        {"status": {}, "spec": {}},
+        {"metadata": {"labels": {"b": "", "a": ""}}},
+    ]
+    skipped = 0
+    for content in contents:
+        (screened,), (unscreened,) = resources.declare_custom(crd), resources.declare_custom(crd)
+        obj = {"apiVersion": screened.api_version, "kind": screened.kind, "metadata": {}, **content}
+        if screened.hub.needs_no_conversion(obj):
+            skipped += 1
+            assert encode(unscreened.from_hub(deep_copy(obj))) == encode(obj)
+    assert 0 < skipped < len(contents)

@@ -81,6 +81,8 @@ kinds: | $(BIN)/pip  ## Rebuild the tables about Kubernetes from the packages in
 	rm -rf build/kinds
 	$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps --only-binary :all: \
 	  --platform manylinux2014_x86_64 --target build/kinds -r tools/kinds.txt
+	for models in $$(grep -v '^#' tools/kinds-older.txt); do \
+	  $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps --target build/kinds/$$models $$models || exit; done
 	$(BIN)/python tools/build_kinds.py build/kinds
 
 bench: $(TEST_STAMP)  ## Measure ours against etcd 3.5.1 in paired runs

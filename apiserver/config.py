@@ -12,7 +12,6 @@ from kvcluster.errors import ConfigError
 
 KUBERNETES_VERSION = RELEASES[DEFAULT_VERSION]
 """The Kubernetes release that is served by default. A test checks that the documentation names it."""
-KUBERNETES_MINOR = int(KUBERNETES_VERSION.split(".")[1])
 
 AuthorizationMode = Literal["AlwaysAllow", "AlwaysDeny", "Node", "RBAC"]
 """A value of kube-apiserver's --authorization-mode."""

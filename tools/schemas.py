@@ -150,6 +150,25 @@ def build(
     return dict(sorted(found.items()))
 
 
+def split_messages(messages: Messages, types: dict[str, Facts]) -> dict[str, Messages]:
+    """Returns the messages of each version: without the fields that only the schemas of other versions have.
+
+    `messages` have the fields of all versions, and `types` are the results of `build` by version.
+    """
+    published: dict[str, set[str]] = {}
+    for table in types.values():
+        for name, entry in table.items():
+            published.setdefault(name, set()).update(entry["f"])
+    split = {}
+    for version, table in types.items():
+        own = split[version] = dict(messages)
+        for name, entry in table.items():
+            absent = published[name] - entry["f"].keys()
+            for message in embedded_in(name, messages) if absent else ():
+                own[message] = {field: spec for field, spec in own[message].items() if field not in absent}
+    return split
+
+
 def package_of(resource: str) -> str:
     """Returns the package of a resource's types: core.v1 for "v1 pods", rbac.v1 for "rbac.authorization.k8s.io/v1
     roles".

@@ -43,7 +43,7 @@ from apiserver.config import ApiServerConfig
 from apiserver.dashboard import DashboardServer
 from apiserver.diagnosis.readiness import name_of
 from apiserver.nodes.simulated import DeviceSource
-from apiserver.objects.kinds import catalog
+from apiserver.objects.kinds import Catalog, catalog_of
 from apiserver.scheduler import PluginError
 from apiserver.server.registry import find_unreadable
 from kvcluster.cli.running import STOP_S, UsageError
@@ -125,7 +125,7 @@ def _build(
     )
 
 
-async def _show_snapshot(store_urls: Sequence[str], tls: TlsConfig, *, is_idle: bool) -> None:
+async def _show_snapshot(store_urls: Sequence[str], tls: TlsConfig, catalog: Catalog, *, is_idle: bool) -> None:
     """Reports how the cluster treats the data of --from-snapshot, and which objects are unreadable.
 
     Prints to stderr, which is also visible with `--json` and `--detach`. `is_idle` means that no scheduler, controllers
@@ -186,7 +186,8 @@ async def _bring_up(
             await _wait_ready("nodes", wait_nodes(client, options.node_count, options.controllers))
             await _wait_ready("devices", wait_devices(client, options.node_count, DeviceSource(options.devices)))
             if options.from_snapshot is not None:
-                await _show_snapshot(cluster.store_urls, cluster.store_tls, is_idle=options.is_idle)
+                catalog = catalog_of(options.server.version)
+                await _show_snapshot(cluster.store_urls, cluster.store_tls, catalog, is_idle=options.is_idle)
             if options.has_system_pods:
                 await stack.enter_async_context(keep_system_pods(client.with_user_agent(KUBELET_AGENT)))
             applied = await ObjectCommands(client).apply(objects)

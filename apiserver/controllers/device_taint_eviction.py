@@ -13,12 +13,13 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from itertools import chain
 
-from apiserver.client import Object, Objects, find_condition, is_deleting, key_of, split_key
+from apiserver.client import Indexer, Object, Objects, find_condition, is_deleting, key_of, split_key
 from apiserver.controllers.controller import ControllerContext
 from apiserver.controllers.pods import node_name_of
 from apiserver.controllers.resource_claims import CLAIMS
 from apiserver.controllers.taint_eviction import NO_EXECUTE, PODS, PodEviction
 from apiserver.errors import ignoring
+from apiserver.features import is_enabled
 from apiserver.objects.meta import format_time, parse_time
 from apiserver.objects.placement import (
     claim_devices,
@@ -48,7 +49,7 @@ class DeviceTaintEvictionController(PodEviction):
         super().__init__(context)
         self._claims = context.informers.informer(CLAIMS)
         self._slices = context.informers.informer(SLICES)
-        self._rules = context.informers.informer(RULES)
+        self._rules = Indexer()
         self._evicted: Counter[str] = Counter()  # the number of evicted pods, by rule UID
         self._claims.store.add_index(_POOL, lambda claim: {_pool(device) for device in claim_devices(claim)})
         self._slices.store.add_index(_POOL, lambda found: (_pool_of(found),))
@@ -59,7 +60,10 @@ class DeviceTaintEvictionController(PodEviction):
         self._slices.add_handler(
             on_add=self._on_slice_event, on_update=self._on_slice_event, on_delete=self._on_slice_event
         )
-        self._rules.add_handler(on_add=self._on_rule_event, on_update=self._rule_updated, on_delete=self._rule_deleted)
+        if is_enabled("DRADeviceTaintRules"):
+            rules = context.informers.informer(RULES)
+            rules.add_handler(on_add=self._on_rule_event, on_update=self._rule_updated, on_delete=self._rule_deleted)
+            self._rules = rules.store
 
     # ---- events that may change a pod's eviction time
 
@@ -109,7 +113,7 @@ class DeviceTaintEvictionController(PodEviction):
     async def reconcile(self, key: str) -> None:
         if split_key(key)[0]:
             await super().reconcile(key)
-        elif (rule := self._rules.get(key)) is not None:
+        elif (rule := self._rules.find(key)) is not None:
             await self._update_rule_status(rule)
 
     def _remaining_s(self, pod: Object, waited_s: float) -> float | None:
@@ -129,7 +133,7 @@ class DeviceTaintEvictionController(PodEviction):
                 self.queue.add_after(key_of(rule), STATUS_S)
 
     def _evicting_rules(self) -> Objects:
-        return [rule for rule in self._rules.list() if _is_evicting(rule["spec"]["taint"])]
+        return [rule for rule in self._rules.objects() if _is_evicting(rule["spec"]["taint"])]
 
     def _eviction_times(self, pod: Object, rules: Objects) -> Iterator[tuple[float, Object | None]]:
         """Yields the eviction time (seconds since the epoch) and the source rule for each taint of the pod's devices.

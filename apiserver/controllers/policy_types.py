@@ -9,6 +9,7 @@ import apiserver.objects.kinds as kinds  # lazy package: the kinds are slow to l
 from apiserver.client import Object
 from apiserver.controllers.controller import ObjectController
 from apiserver.errors import ignoring
+from apiserver.features import current_features
 from apiserver.objects.meta import Type, split_api_version
 
 POLICIES = "admissionregistration.k8s.io/v1/validatingadmissionpolicies"
@@ -42,7 +43,7 @@ class PolicyTypesController(ObjectController):
         self, group: str, version: str, *, plural: str = "", kind: str = ""
     ) -> tuple[str, Type | Object] | None:
         """Finds a resource by its plural or its kind. Returns (kind, type or schema), or None if it is unknown."""
-        catalog = kinds.catalog
+        catalog = kinds.catalog_of(current_features().version)
         known = catalog.find(group, version, plural) if plural else catalog.find_kind(group, version, kind)
         if known is not None:
             return known.kind, known.schema

@@ -9,6 +9,7 @@ from functools import cache
 from typing import Any
 
 from apiserver.errors import Causes
+from apiserver.features import DEFAULT_VERSION
 from apiserver.objects.meta import DecodeError, Object, Types, decode_typed, deep_copy, invalid, parse_duration
 from apiserver.scheduler.plugin_sets import GROUP_POINTS, POINTS
 from apiserver.scheduler.profile import PluginError
@@ -87,9 +88,9 @@ _TABLE = {
 
 @cache
 def _types() -> Types:
-    from apiserver.objects.kinds.schemas import table  # noqa: PLC0415 - the kinds are slow to load
+    from apiserver.objects.kinds.schemas import load_types  # noqa: PLC0415 - the kinds are slow to load
 
-    return Types(table()["types"] | _TABLE)
+    return Types(load_types(DEFAULT_VERSION) | _TABLE)
 
 
 def decode_strictly(document: Any, kind: str) -> Object:

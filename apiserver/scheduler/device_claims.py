@@ -16,6 +16,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 
 from apiserver.client import Informer, InformerFactory, Object, key_of
+from apiserver.features import is_enabled
 from apiserver.objects.placement import CLASS_RESOURCES, EXTENDED_RESOURCE_CLAIM
 from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.pod_info import PodInfo
@@ -85,10 +86,11 @@ class DeviceClaims:
         """Registers handlers with these informers. It is idempotent."""
         if self._informers:
             return
-        self._informers = {each: informers.informer(each) for each in (CLAIMS, SLICES, CLASSES, RULES, "nodes")}
+        self._informers = {each: informers.informer(each) for each in (CLAIMS, SLICES, CLASSES, "nodes")}
         self._informers[SLICES].add_handler(on_change=self._set_slice, on_delete=self._remove_slice)
         self._informers[CLASSES].add_handler(on_change=self._set_class, on_delete=self._remove_class)
-        self._informers[RULES].add_handler(on_change=self._set_rule, on_delete=self._remove_rule)
+        if is_enabled("DRADeviceTaintRules"):
+            informers.informer(RULES).add_handler(on_change=self._set_rule, on_delete=self._remove_rule)
         self._informers[CLAIMS].add_handler(on_change=self._set_claim, on_delete=self._remove_claim)
 
     # ---- queries ----

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+import json
 import re
 import subprocess
 import sys
@@ -15,8 +16,8 @@ import pytest
 
 import apiserver
 import kvcluster
-from apiserver.config import KUBERNETES_MINOR, KUBERNETES_VERSION
-from apiserver.objects.kinds.schemas import table
+from apiserver.config import KUBERNETES_VERSION
+from apiserver.features import RELEASES
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -34,14 +35,16 @@ def test_tables_about_kubernetes_are_up_to_date():
     command = [sys.executable, ROOT / "tools/build_kinds.py", "--check"]
     run = subprocess.run(command, capture_output=True, text=True, check=False)
     assert run.returncode == 0, run.stdout + run.stderr
-    assert table()["kubernetes"] == KUBERNETES_VERSION
+    table = json.loads((ROOT / "apiserver/objects/kinds/schemas.json").read_text())
+    assert table["kubernetes"] == KUBERNETES_VERSION
+    assert [*reversed(table["older"])] == [*RELEASES][:-1]
 
 
 def test_the_documentation_names_the_version_of_kubernetes_that_is_served():
     """Older versions are those `since` which something is as it is."""
     for path in [ROOT / "README.md", *(ROOT / "docs").glob("*.md")]:
         named = re.findall(r"(?<!since\s)Kubernetes\s1\.(\d+)", path.read_text())
-        assert {int(minor) for minor in named} <= {KUBERNETES_MINOR}, path
+        assert {f"1.{minor}" for minor in named} <= {*RELEASES}, path
 
 
 def _packages() -> list[str]:

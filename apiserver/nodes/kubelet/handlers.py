@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from apiserver.client import Object, TimerClock
-from apiserver.config import KUBERNETES_VERSION
+from apiserver.features import current_features
 from apiserver.nodes.pods import PROBE_ERROR, ActionFailure, find_port
 from apiserver.nodes.reports import format_os_error
 from apiserver.nodes.runtimes import Runtime, RuntimeFailure
@@ -23,7 +23,6 @@ from kvcluster.security.trust import build_client_context
 from kvcluster.wire import ClientConnection, Outcome, codes
 
 MAX_OUTPUT = 10 * 1024
-USER_AGENT = f"kube-probe/{KUBERNETES_VERSION.rpartition('.')[0]}"
 SERVING = b"\x08\x01"
 TIMED_OUT = "context deadline exceeded (Client.Timeout exceeded while awaiting headers)"
 
@@ -105,7 +104,7 @@ async def _get(target: HandlerTarget, http: Object) -> ActionFailure | None:
     port, host = find_port(target.container, http), http.get("host") or ""
     headers = {
         "Host": f"{host or target.address}:{port}",
-        "User-Agent": USER_AGENT,
+        "User-Agent": f"kube-probe/{current_features().version}",
         "Accept": "*/*",
         "Connection": "close",
     }

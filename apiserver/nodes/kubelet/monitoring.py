@@ -24,7 +24,7 @@ from prometheus_client.registry import Collector
 from apiserver.client import Object
 from apiserver.nodes.kubelet.host_facts import read_host_usage, total_memory_bytes
 from apiserver.nodes.kubelet.pod_worker import PodWorker
-from apiserver.nodes.reports import KUBELET_VERSION
+from apiserver.nodes.reports import kubelet_version
 from apiserver.nodes.runtimes import ResourceUsage, Runtime
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
@@ -97,7 +97,7 @@ class Monitoring:
                 ("container_state",),
                 {(state,): count for state, count in states.items()},
             ),
-            _gauge("kubernetes_build_info", "The version.", ("git_version",), {(KUBELET_VERSION,): 1}),
+            _gauge("kubernetes_build_info", "The version.", ("git_version",), {(kubelet_version(),): 1}),
             *PROCESS_COLLECTOR.collect(),
         )
 

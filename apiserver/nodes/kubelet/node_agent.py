@@ -13,7 +13,7 @@ from apiserver.client import Client, EventRecorder, Object, ServerUnreachableErr
 from apiserver.errors import StatusError, ignoring
 from apiserver.nodes.kubelet.host_facts import read_node_info
 from apiserver.nodes.registration import NODES, RENEW_INTERVAL_S, NodeRegistration
-from apiserver.nodes.reports import KUBELET_VERSION, build_node_conditions
+from apiserver.nodes.reports import build_node_conditions, kubelet_version
 from apiserver.nodes.runtimes import Runtime, RuntimeFailure, architecture
 from apiserver.objects.placement import DECLARED_FEATURES
 
@@ -129,7 +129,7 @@ class NodeAgent:
                 {"type": "InternalIP", "address": identity.address},
                 {"type": "Hostname", "address": identity.host or identity.name},
             ],
-            "nodeInfo": {**read_node_info(identity.name, self._version), "kubeletVersion": KUBELET_VERSION},
+            "nodeInfo": {**read_node_info(identity.name, self._version), "kubeletVersion": kubelet_version()},
             "images": await self._images(),
             "declaredFeatures": list(DECLARED_FEATURES),
         }

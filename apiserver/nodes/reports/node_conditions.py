@@ -7,10 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from apiserver.config import KUBERNETES_VERSION
+from apiserver.features import current_features
 from apiserver.objects.meta import Object, format_time
-
-KUBELET_VERSION = f"v{KUBERNETES_VERSION}"
 
 _HEALTHY = (
     ("MemoryPressure", "False", "KubeletHasSufficientMemory", "kubelet has sufficient memory available"),
@@ -18,6 +16,11 @@ _HEALTHY = (
     ("PIDPressure", "False", "KubeletHasSufficientPID", "kubelet has sufficient PID available"),
 )
 _READY = ("Ready", "True", "KubeletReady", "kubelet is posting ready status")
+
+
+def kubelet_version() -> str:
+    """Returns the version that nodes report, which is that of their cluster."""
+    return f"v{current_features().release}"
 
 
 def is_healthy(status: Object) -> bool:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from apiserver.client import Object
-from apiserver.nodes.reports import KUBELET_VERSION, build_node_conditions
+from apiserver.nodes.reports import build_node_conditions, kubelet_version
 from apiserver.objects.placement import DECLARED_FEATURES
 
 CAPACITY = {
@@ -70,7 +70,7 @@ def build_status(name: str, index: int, capacity: Mapping[str, str], address: st
             "kernelVersion": "6.12.0-simulated",
             "osImage": "Simulated Linux",
             "containerRuntimeVersion": "simulated://1.0.0",
-            "kubeletVersion": KUBELET_VERSION,
+            "kubeletVersion": kubelet_version(),
             "kubeProxyVersion": "",
             "operatingSystem": "linux",
             "architecture": ARCHITECTURE,

@@ -1,7 +1,7 @@
 """The built-in kinds that the API server serves, and their discovery and OpenAPI documents.
 
-Most directories are an API group, with one module for each kind. `builtin.py` lists the modules, and `catalog` holds
-their resources. Modules are imported lazily.
+Most directories are an API group, with one module for each kind. `builtin.py` lists the modules, and `catalog_of`
+returns their resources in a version of Kubernetes. Modules are imported lazily.
 
 Upstream: pkg/apis (defaults and validation), pkg/registry (strategies), pkg/printers (tables).
 """
@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from kvcluster.lazy import lazy_getattr
 
 if TYPE_CHECKING:
-    from apiserver.objects.kinds.builtin import BUILTIN, catalog
+    from apiserver.objects.kinds.builtin import BUILTIN, catalog, catalog_of
     from apiserver.objects.kinds.catalogs import GROUPS, Catalog
     from apiserver.objects.kinds.decoding import (
         FIELD_VALIDATIONS,

@@ -1,4 +1,4 @@
-"""The catalog of built-in kinds: all resources that Kubernetes 1.37 serves by default.
+"""The catalog of built-in kinds: all resources that Kubernetes serves by default.
 
 To add a kind, write its module and add the module's name to MODULES.
 
@@ -7,9 +7,12 @@ Upstream: pkg/controlplane/instance.go (the enabled resources and their storage 
 
 from __future__ import annotations
 
+from functools import cache
 from importlib import import_module
 
+from apiserver.features import DEFAULT_VERSION
 from apiserver.objects.kinds.catalogs import Catalog
+from apiserver.objects.kinds.declare import redeclare
 from apiserver.objects.kinds.resource import Resource
 
 MODULES = {
@@ -53,3 +56,10 @@ BUILTIN = tuple(
 )
 
 catalog = Catalog(BUILTIN)
+"""The catalog of the newest version, which has the kinds of all versions."""
+
+
+@cache
+def catalog_of(version: str) -> Catalog:
+    """Returns the catalog of a Kubernetes version, such as "1.34"."""
+    return catalog if version == DEFAULT_VERSION else Catalog(redeclare(BUILTIN, version))

@@ -10,20 +10,19 @@ Upstream: the rest.Storage and strategy of each resource in pkg/registry.
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from functools import lru_cache
-from importlib.resources import files
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+from functools import cache
 from typing import Any
 
-import orjson
-
 from apiserver.errors import Causes
+from apiserver.features import DEFAULT_VERSION
 from apiserver.objects.kinds.features import disabled_fields, drop_on_create, drop_on_update
 from apiserver.objects.kinds.metadata import CheckName, Validator, update_validator
 from apiserver.objects.kinds.resource import Resource, Subresource
 from apiserver.objects.kinds.strategy import drop_status, keep_status, no_causes, no_update_causes, replace_status
 from apiserver.objects.kinds.tables import ONLY_NAME, Table
-from apiserver.objects.meta import Object, check_dns1123_subdomain, deep_copy
+from apiserver.objects.meta import Object, check_dns1123_subdomain, deep_copy, load_table
 
 _ANY_FINALIZER = frozenset((
     "admissionregistration.k8s.io", "apiextensions.k8s.io", "apiregistration.k8s.io", "coordination.k8s.io", "node.k8s.io",
@@ -32,11 +31,44 @@ _ANY_FINALIZER = frozenset((
 """The groups whose objects may have finalizers without a domain."""
 
 
-@lru_cache(maxsize=1)
-def _discovery() -> dict[str, dict[str, Any]]:
-    content = files("apiserver.objects.kinds").joinpath("resources.json").read_bytes()
-    resources: dict[str, dict[str, Any]] = orjson.loads(content)["resources"]
-    return resources
+@cache
+def _discovery(kubernetes_version: str) -> dict[str, dict[str, Any]]:
+    return load_table("apiserver.objects.kinds", "resources.json", "resources", kubernetes_version)
+
+
+def _read_discovery(discovery: dict[str, Any]) -> dict[str, Any]:
+    """Returns the fields of `Resource` that an entry of resources.json decides."""
+    subresources = discovery.get("subresources", {})
+    return {
+        "kind": discovery["kind"],
+        "singular": discovery["singular"],
+        "namespaced": discovery.get("namespaced", False),
+        "verbs": tuple(discovery["verbs"]),
+        "short_names": tuple(discovery.get("shortNames", ())),
+        "categories": tuple(discovery.get("categories", ())),
+        "subresources": tuple(
+            Subresource(name, kind, tuple(verbs), group, version)
+            for name, (kind, verbs, group, version) in subresources.items()
+        ),
+        "has_status": "status" in subresources,
+    }
+
+
+def redeclare(resources: Iterable[Resource], kubernetes_version: str) -> list[Resource]:
+    """Returns copies of built-in resources for an older version of Kubernetes, without those that it does not serve.
+
+    A hub must precede its views.
+    """
+    copies: dict[Resource, Resource] = {}
+    for resource in resources:
+        name = f"{resource.api_version} {resource.plural}"
+        discovery = _discovery(kubernetes_version).get(name)
+        if discovery is None:
+            continue
+        changes = {} if discovery == _discovery(DEFAULT_VERSION)[name] else _read_discovery(discovery)
+        hub = resource.hub and resource.hub._replace(resource=copies[resource.stored])
+        copies[resource] = replace(resource, kubernetes_version=kubernetes_version, hub=hub, **changes)
+    return list(copies.values())
 
 
 def declare(
@@ -66,21 +98,10 @@ def declare(
     """
     group_version, _, plural = name.partition(" ")
     group, _, version = group_version.rpartition("/")
-    discovery = _discovery()[name]
-    subresources = tuple(
-        Subresource(sub, kind, tuple(verbs), sub_group, sub_version)
-        for sub, (kind, verbs, sub_group, sub_version) in discovery.get("subresources", {}).items()
-    )
+    discovery = _discovery(DEFAULT_VERSION)[name]
     namespaced = discovery.get("namespaced", False)
     fields: dict[str, Any] = {
-        "kind": discovery["kind"],
-        "singular": discovery["singular"],
-        "namespaced": namespaced,
-        "verbs": tuple(discovery["verbs"]),
-        "short_names": tuple(discovery.get("shortNames", ())),
-        "categories": tuple(discovery.get("categories", ())),
-        "subresources": subresources,
-        "has_status": "status" in discovery.get("subresources", {}),
+        **_read_discovery(discovery),
         "schema_name": f"{group.partition('.')[0] or 'core'}.{version}.{discovery['kind']}",
         "storage_prefix": f"/registry/{storage_name or plural}",
         "columns": table.columns,

@@ -47,8 +47,9 @@ from functools import cached_property
 from typing import Any, NamedTuple
 
 from apiserver.errors import Cause, Causes
+from apiserver.features import DEFAULT_VERSION
 from apiserver.objects.kinds import strategy
-from apiserver.objects.kinds.schemas import find_type
+from apiserver.objects.kinds.schemas import types_of
 from apiserver.objects.kinds.tables import ONLY_NAME
 from apiserver.objects.meta import Column, FieldNode, FieldSelector, Object, Shape, Type, join_api_version, shape_of
 
@@ -127,6 +128,7 @@ class Resource:
 
     Attributes:
         schema_name: The name of its type in schemas.json.
+        kubernetes_version: The version of Kubernetes that has this type.
         storage_prefix: Its key prefix in the store, "/registry/<resource>".
     """
 
@@ -138,6 +140,7 @@ class Resource:
     namespaced: bool
     schema_name: str
     storage_prefix: str
+    kubernetes_version: str = DEFAULT_VERSION
     verbs: tuple[str, ...] = ALL_VERBS
     short_names: tuple[str, ...] = ()
     categories: tuple[str, ...] = ()
@@ -178,7 +181,7 @@ class Resource:
         default_factory=dict
     )  # subresources other than status, by name
     custom_list_kind: str = ""  # the list kind, if it is not the kind with the suffix "List"
-    own_type: Callable[[], Type] | None = None  # builds the type, if schemas.json does not have it
+    own_type: Callable[[str], Type] | None = None  # builds the type for `kubernetes_version`, instead of schemas.json
     openapi_schema: Mapping[str, Any] | None = None  # the openAPIV3Schema of a custom resource
     # Estimates the time to validate an object, as the size in bytes of JSON that takes as long to decode. None means
     # that the time is negligible.
@@ -216,7 +219,9 @@ class Resource:
     @cached_property
     def schema(self) -> Type:
         """The type of the objects."""
-        return self.own_type() if self.own_type is not None else find_type(self.schema_name)
+        if self.own_type is not None:
+            return self.own_type(self.kubernetes_version)
+        return types_of(self.kubernetes_version).get(self.schema_name)
 
     @cached_property
     def shape(self) -> Shape:

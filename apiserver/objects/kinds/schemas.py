@@ -9,13 +9,11 @@ Upstream: the types of k8s.io/api, as published in api/openapi-spec.
 
 from __future__ import annotations
 
-from functools import lru_cache
-from importlib.resources import files
+from functools import cache
 from typing import Any
 
-import orjson
-
-from apiserver.objects.meta import Type, Types
+from apiserver.features import current_features
+from apiserver.objects.meta import Type, Types, load_table
 
 _API_PREFIX = "io.k8s.api."
 _META_PREFIX = "io.k8s.apimachinery.pkg.apis.meta.v1."
@@ -26,20 +24,24 @@ _OTHER_PREFIXES = {
 }
 
 
-@lru_cache(maxsize=1)
-def table() -> dict[str, Any]:
-    """Returns the parsed schemas.json: {"kubernetes": version, "types": {name: entry}}."""
-    loaded: dict[str, Any] = orjson.loads(files("apiserver.objects.kinds").joinpath("schemas.json").read_bytes())
-    return loaded
+def load_types(version: str) -> dict[str, Any]:
+    """Returns the entries of schemas.json in a Kubernetes version, by type name."""
+    return load_table("apiserver.objects.kinds", "schemas.json", "types", version)
 
 
-@lru_cache(maxsize=1)
+@cache
+def types_of(version: str) -> Types:
+    """Returns the types of a Kubernetes version, such as "1.34"."""
+    return Types(load_types(version))
+
+
 def types() -> Types:
-    return Types(table()["types"])
+    """Returns the types of the current cluster's version."""
+    return types_of(current_features().version)
 
 
 def find_type(name: str) -> Type:
-    """Returns the type with this name. Raises KeyError for a type that no served kind uses."""
+    """Returns the type with this name in the current cluster. Raises KeyError for a type that no served kind uses."""
     return types().get(name)
 
 

@@ -67,6 +67,7 @@ from apiserver.objects.meta.field_set import Node as FieldNode
 from apiserver.objects.meta.field_set import difference, set_of_path
 from apiserver.objects.meta.field_set import has as has_field
 from apiserver.objects.meta.field_versions import FieldVersion, FindVersion
+from apiserver.objects.meta.generated import load_table
 from apiserver.objects.meta.lines import split_lines
 from apiserver.objects.meta.managed_fields import (
     LAST_APPLIED,

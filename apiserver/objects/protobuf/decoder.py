@@ -22,6 +22,7 @@ from typing import Any
 
 import orjson
 
+from apiserver.features import RELEASES, current_features
 from apiserver.objects.meta import Object, canonical_quantity, format_time
 from apiserver.objects.protobuf.table import WireField, fields_of
 from apiserver.objects.protobuf.wire import (
@@ -72,17 +73,19 @@ def decode_message(name: str, data: bytes) -> Object:
     return obj
 
 
-_readers: dict[str, Reader] = {}
+_readers: dict[str, dict[str, Reader]] = {version: {} for version in RELEASES}
+"""The cache of readers, by Kubernetes version and message."""
 
 
 def reader(name: str) -> Reader:
     """Returns the cached reader of the message `name`. Also builds the readers of the messages in its fields."""
-    found = _readers.get(name)
+    readers = _readers[current_features().version]
+    found = readers.get(name)
     if found is None:
         fields = fields_of(name)
         entries: _Entries = {}
         # The reader is cached before its entries are filled, because messages can be recursive.
-        found = _readers[name] = _reader(entries, fields)
+        found = readers[name] = _reader(entries, fields)
         _fill(entries, fields)
     return found
 

@@ -20,6 +20,7 @@ from typing import Any
 
 import orjson
 
+from apiserver.features import RELEASES, current_features
 from apiserver.objects.meta import Object, parse_time
 from apiserver.objects.protobuf.table import WireField, fields_of
 from apiserver.objects.protobuf.wire import BYTES, FIXED64, VARINT, delimited, heads_of, tag_of
@@ -41,19 +42,21 @@ _CACHE_LIMIT = 128
 """The number of encoded values that a scalar field caches, and their maximum length in characters."""
 _Entry = tuple[dict[Any, bytes] | None, Put]
 """A field's cache of encoded values (None unless it is a scalar), and the function that encodes it."""
-_writers: dict[str, Body] = {}
+_writers: dict[str, dict[str, Body]] = {version: {} for version in RELEASES}
+"""The cache of encoders, by Kubernetes version and message."""
 
 
 def writer(name: str) -> Body:
     """Returns the cached encoder of the message `name`. Also builds the encoders of the messages in its fields."""
-    found = _writers.get(name)
+    writers = _writers[current_features().version]
+    found = writers.get(name)
     if found is None:
         fields = fields_of(name)
         entries: dict[str, _Entry] = {}
         inlines: list[tuple[int, Body]] = []
         has_inlines = any(field.inline for field in fields)
         # The encoder is cached before its fields are built, because messages can be recursive.
-        found = _writers[name] = _writer(entries, inlines if has_inlines else None)
+        found = writers[name] = _writer(entries, inlines if has_inlines else None)
         entries.update((field.name, _entry(field)) for field in fields if not field.inline)
         inlines += [(field.number, writer(field.type)) for field in fields if field.inline]
     return found

@@ -17,11 +17,11 @@ Upstream: the generated.proto files of k8s.io/api.
 
 from __future__ import annotations
 
-from functools import lru_cache
-from importlib.resources import files
+from functools import cache
 from typing import NamedTuple
 
-import orjson
+from apiserver.features import current_features
+from apiserver.objects.meta import load_table
 
 
 class WireField(NamedTuple):
@@ -40,13 +40,14 @@ class WireField(NamedTuple):
     inline: bool
 
 
-@lru_cache(maxsize=1)
 def messages() -> dict[str, dict[str, str]]:
-    """Returns the table: {message: {field: "number type"}}."""
-    loaded: dict[str, dict[str, str]] = orjson.loads(
-        files("apiserver.objects.protobuf").joinpath("messages.json").read_bytes()
-    )["messages"]
-    return loaded
+    """Returns the table of the current cluster's version: {message: {field: "number type"}}."""
+    return _load_messages(current_features().version)
+
+
+@cache
+def _load_messages(version: str) -> dict[str, dict[str, str]]:
+    return load_table("apiserver.objects.protobuf", "messages.json", "messages", version)
 
 
 def has_message(name: str) -> bool:

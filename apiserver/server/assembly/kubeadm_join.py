@@ -15,7 +15,7 @@ import json
 from base64 import b64encode
 from collections.abc import Iterator
 
-from apiserver.config import KUBERNETES_VERSION
+from apiserver.features import current_features
 from apiserver.objects.meta import Object
 from apiserver.server.assembly.initial_objects import InitialObject, ServerNetwork, merge
 
@@ -35,7 +35,7 @@ def node_join_objects(network: ServerNetwork, ca: bytes) -> Iterator[InitialObje
         "kind": "ClusterConfiguration",
         "clusterName": "kubernetes",
         "controlPlaneEndpoint": f"{host}:{network.port}",
-        "kubernetesVersion": f"v{KUBERNETES_VERSION}",
+        "kubernetesVersion": f"v{current_features().release}",
         "networking": networking,
     }
     kubelet = {

@@ -20,7 +20,7 @@ from urllib.parse import urlsplit
 from apiserver.config import ApiServerConfig
 from apiserver.errors import service_unavailable
 from apiserver.features import using_features
-from apiserver.objects.kinds import METRICS, Catalog, catalog
+from apiserver.objects.kinds import METRICS, Catalog, catalog_of
 from apiserver.objects.meta import format_time
 from apiserver.server.admission import IGNORED_OBJECTS, NODE_RESTRICTION, PLUGINS, remove_plugins
 from apiserver.server.aggregation import ApiAggregator
@@ -75,8 +75,9 @@ class ApiServer:
     """
 
     def __init__(
-        self, config: ApiServerConfig, kv: Client, clock: Clock | None = None, *, kinds: Catalog = catalog
+        self, config: ApiServerConfig, kv: Client, clock: Clock | None = None, *, kinds: Catalog | None = None
     ) -> None:
+        kinds = kinds or catalog_of(config.features.version)
         kinds = kinds.with_custom_resources(METRICS) if config.has_own_nodes else kinds
         self._config = config
         self._kv = kv

@@ -52,10 +52,11 @@ class StoredIndex:
         self._listing: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
-        """Starts the watch caches and fills the index. Propagates store errors."""
+        """Starts the watch caches of the served resources, and fills the index. Propagates store errors."""
         for group, plural in self._resources:
-            cache = await self._registry.cache(self._registry.catalog.builtin(group, "v1", plural))
-            self._caches.append(_IndexedCache(plural, cache))
+            resource = self._registry.catalog.find(group, "v1", plural)
+            if resource is not None:
+                self._caches.append(_IndexedCache(plural, await self._registry.cache(resource)))
         self.refresh()
 
     async def stop(self) -> None:

@@ -133,9 +133,10 @@ class ConfigurationWatches:
         self._watches: list[ConfigurationWatch] = []
 
     def add(self, group: str, plural: str, on_change: OnChange) -> None:
-        """Adds a ConfigurationWatch. Call it before `start`."""
-        resource = self._registry.catalog.builtin(group, "v1", plural)
-        self._watches.append(ConfigurationWatch(self._registry, resource, on_change))
+        """Adds a ConfigurationWatch, unless the resource is not served. Call it before `start`."""
+        resource = self._registry.catalog.find(group, "v1", plural)
+        if resource is not None:
+            self._watches.append(ConfigurationWatch(self._registry, resource, on_change))
 
     def add_admission(self, plural: str, configure: OnChange) -> None:
         """Adds a watch of objects that determine which writes admission plugins apply to."""

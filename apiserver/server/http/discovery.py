@@ -21,8 +21,8 @@ from hashlib import sha512
 
 import orjson
 
-from apiserver.config import KUBERNETES_MINOR, KUBERNETES_VERSION
 from apiserver.errors import not_acceptable
+from apiserver.features import FeatureSet, current_features
 from apiserver.objects.kinds import (
     AGGREGATED_MEDIA_TYPE,
     Catalog,
@@ -47,27 +47,29 @@ from apiserver.server.http.responses import Response, bytes_response, encode_as,
 YEAR = timedelta(days=365)
 OPENID_PATH, KEYS_PATH = "/.well-known/openid-configuration", "/openid/v1/jwks"
 
-VERSION = {
-    "major": "1",
-    "minor": f"{KUBERNETES_MINOR}",
-    "emulationMajor": "1",
-    "emulationMinor": f"{KUBERNETES_MINOR}",
-    "minCompatibilityMajor": "1",
-    "minCompatibilityMinor": f"{KUBERNETES_MINOR - 1}",
-    "gitVersion": f"v{KUBERNETES_VERSION}+kvcluster",
-    "gitCommit": "",
-    "gitTreeState": "clean",
-    "buildDate": "1970-01-01T00:00:00Z",
-    "goVersion": "",
-    "compiler": "cpython",
-    "platform": f"{platform.system().lower()}/{platform.machine()}",
-}
+
+def _version_info(features: FeatureSet) -> Object:
+    return {
+        "major": "1",
+        "minor": f"{features.minor}",
+        "emulationMajor": "1",
+        "emulationMinor": f"{features.minor}",
+        "minCompatibilityMajor": "1",
+        "minCompatibilityMinor": f"{features.minor - 1}",
+        "gitVersion": f"v{features.release}+kvcluster",
+        "gitCommit": "",
+        "gitTreeState": "clean",
+        "buildDate": "1970-01-01T00:00:00Z",
+        "goVersion": "",
+        "compiler": "cpython",
+        "platform": f"{platform.system().lower()}/{platform.machine()}",
+    }
 
 
 def find_root(request: Request, catalog: Catalog) -> Response | None:
     """Serves / (the list of paths) and /version."""
     if request.path.rstrip("/") == "/version":
-        return json_response(VERSION)
+        return json_response(_version_info(current_features()))
     if request.path != "/":
         return None
     paths = ["/api", "/api/v1", "/apis"]

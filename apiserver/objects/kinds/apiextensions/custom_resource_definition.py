@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from copy import copy
 from dataclasses import replace
-from functools import lru_cache
+from functools import cache
 from typing import Any
 
 from apiserver.errors import Cause, Causes
@@ -28,7 +28,7 @@ from apiserver.objects.kinds.apiextensions.crd_status import (
 )
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.metadata import check_path_segment, validate_metadata, validate_metadata_update
-from apiserver.objects.kinds.schemas import find_type
+from apiserver.objects.kinds.schemas import find_type, types_of
 from apiserver.objects.kinds.strategy import replace_status
 from apiserver.objects.kinds.tables import CREATED_AT, NAME, column, table_of
 from apiserver.objects.meta import (
@@ -61,12 +61,12 @@ _NEVER_EMPTY_IN_ROOT_WITH_STATUS = _NEVER_EMPTY | {
 _COLLECTIONS = _NEVER_EMPTY_IN_INT_OR_STRING | _NEVER_EMPTY_IN_ROOT_WITH_STATUS
 
 
-@lru_cache(maxsize=1)
-def _crd_type() -> Type:
+@cache
+def _crd_type(version: str) -> Type:
     """Returns the CRD type of schemas.json, extended to decode the nested schemas that it declares as raw JSON."""
-    crd_type = copy(find_type(_TYPE_NAME))
+    crd_type = copy(types_of(version).get(_TYPE_NAME))
     crd_type.decode = _decode
-    find_type(_PROPS).keeps_empty = True  # `_decode_raw` decides
+    types_of(version).get(_PROPS).keeps_empty = True  # `_decode_raw` decides
     return crd_type
 
 

@@ -172,7 +172,7 @@ def _declare_version(
         validation_cost=rules.validation_cost,
         generation_changed=rules.generation_changed,
         field_labels=_field_labels(version.get("selectableFields") or []),
-        own_type=lambda: rules.type,
+        own_type=lambda _: rules.type,
         openapi_schema=rules.source,
         hub=HubConversion(hub, to_hub, from_hub, has_own_strategy=True, needs_no_conversion=rules.is_decoded),
         versions=versions,

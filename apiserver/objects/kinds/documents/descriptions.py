@@ -9,13 +9,14 @@ Upstream: the types_swagger_doc_generated.go files of k8s.io/api.
 from __future__ import annotations
 
 import re
-from functools import lru_cache
+from functools import cache
 from importlib.resources import files
 from typing import Any
 
 import orjson
 
-from apiserver.objects.kinds.schemas import openapi_name, table
+from apiserver.features import current_features
+from apiserver.objects.kinds.schemas import openapi_name
 
 _METADATA = {
     "": "ObjectMeta is the metadata of an object: its name, its labels, and what the server records about it.",
@@ -38,18 +39,17 @@ _METADATA = {
 """The descriptions of ObjectMeta's fields. The key "" stands for the type itself."""
 
 
-@lru_cache(maxsize=1)
-def _definitions() -> dict[str, Any]:
+@cache
+def _definitions(minor: int) -> dict[str, Any]:
     try:
         root = files("kubernetes_validate").joinpath("kubernetes-json-schema")
     except ModuleNotFoundError:
         return {}
-    wanted = int(table()["kubernetes"].split(".")[1])
     found = {}
     for directory in root.iterdir():
         named = re.fullmatch(r"v1\.(\d+)\.\d+-local", directory.name)
         if named:
-            found[abs(int(named[1]) - wanted)] = directory
+            found[abs(int(named[1]) - minor)] = directory
     if not found:
         return {}
     read: dict[str, Any] = orjson.loads(found[min(found)].joinpath("_definitions.json").read_bytes())
@@ -57,12 +57,12 @@ def _definitions() -> dict[str, Any]:
 
 
 def has_descriptions() -> bool:
-    return bool(_definitions())
+    return bool(_definitions(current_features().minor))
 
 
 def describe(definition: str, field: str = "") -> str:
     """Returns the description of a type, given its OpenAPI name, or of one of its fields; "" if there is none."""
-    found = _definitions().get(definition)
+    found = _definitions(current_features().minor).get(definition)
     if found is None:
         return _METADATA.get(field, "") if definition == openapi_name("meta.v1.ObjectMeta") else ""
     if field:

@@ -18,6 +18,7 @@ from weakref import WeakKeyDictionary, ref
 
 import orjson
 
+from apiserver.features import current_features
 from apiserver.objects.kinds.catalogs import Catalog
 from apiserver.objects.kinds.documents import descriptions
 from apiserver.objects.kinds.documents.openapi_custom import complete_list_schema, published_schema
@@ -33,7 +34,7 @@ from apiserver.objects.kinds.documents.openapi_schemas import (
     list_schema,
 )
 from apiserver.objects.kinds.resource import Resource
-from apiserver.objects.kinds.schemas import openapi_name, table, types
+from apiserver.objects.kinds.schemas import openapi_name, types
 from apiserver.objects.meta import Object, join_api_version
 
 T = TypeVar("T")
@@ -66,13 +67,13 @@ class _ResourceCache(Generic[T]):
 
     def __init__(self, compute: Callable[[tuple[Resource, ...]], T]) -> None:
         self._compute = compute
-        self._found: WeakKeyDictionary[Resource, tuple[list[ref[Resource]], T]] = WeakKeyDictionary()
+        self._found: WeakKeyDictionary[Resource, tuple[object, T]] = WeakKeyDictionary()
 
     def __call__(self, resources: tuple[Resource, ...]) -> T:
-        references = [ref(each) for each in resources]
+        inputs = current_features().version, [ref(each) for each in resources]
         found = self._found.get(resources[0])
-        if found is None or found[0] != references:
-            found = self._found[resources[0]] = references, self._compute(resources)
+        if found is None or found[0] != inputs:
+            found = self._found[resources[0]] = inputs, self._compute(resources)
         return found[1]
 
 
@@ -117,7 +118,8 @@ def _document(resources: tuple[Resource, ...]) -> OpenApiDocument:
 
 def _compute_digest(resources: tuple[Resource, ...]) -> str:
     """Returns the hash of everything that a document depends on."""
-    hashed = hashlib.sha512(orjson.dumps([_FORMAT_VERSION, table()["kubernetes"], descriptions.has_descriptions()]))
+    release = current_features().release
+    hashed = hashlib.sha512(orjson.dumps([_FORMAT_VERSION, release, descriptions.has_descriptions()]))
     for each in resources:
         inputs = [
             each.group, each.version, each.plural, each.kind, each.list_kind, each.schema_name, each.namespaced,
@@ -141,7 +143,7 @@ def build_v2(resources: Sequence[Resource]) -> Object:
 def _describe(resources: Iterable[Resource], dialect: str) -> Object:
     """Returns the fields that v2 and v3 documents have in common."""
     paths = {path: item for resource in resources for path, item in resource_paths(resource, dialect).items()}
-    return {"info": {"title": "Kubernetes", "version": f"v{table()['kubernetes']}"}, "paths": paths}
+    return {"info": {"title": "Kubernetes", "version": f"v{current_features().release}"}, "paths": paths}
 
 
 def _schemas(resources: Sequence[Resource], dialect: str) -> Object:

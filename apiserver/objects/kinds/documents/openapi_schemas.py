@@ -79,7 +79,7 @@ def add_definitions(names: Iterable[str], dialect: str, schemas: dict[str, Schem
             _, in_v2, in_v3 = _NAMED[type_.kind]
             schemas[name] = in_v2 if dialect == V2 else in_v3
             continue
-        schemas[name] = definition(type_.name, dialect)
+        schemas[name] = definition(type_, dialect)
         for field in type_.fields.values():
             if _innermost(field.type).kind == "raw":
                 raw = _raw_name(type_.name, field.name)
@@ -100,10 +100,9 @@ def _raw_name(definition_name: str, field: str) -> str:
 
 
 @cache
-def definition(name: str, dialect: str) -> Schema:
+def definition(type_: Type, dialect: str) -> Schema:
     """Returns the schema of a type, without its group, version and kind."""
-    type_ = find_type(name)
-    published = openapi_name(name)
+    published = openapi_name(type_.name)
     schema: Schema = {}
     description = describe(published)
     if description:

@@ -22,7 +22,7 @@ from apiserver.diagnosis.conditions import explain_staleness, match_condition
 from apiserver.diagnosis.dependents import EXPLAIN
 from apiserver.diagnosis.known_objects import RESOURCES, WORKLOADS, KnownObjects
 from apiserver.diagnosis.readiness import NOT_OBSERVED, Obstacle, explain_pod, find_state, name_of
-from apiserver.errors import ServerUnreachableError, StatusError
+from apiserver.errors import ServerUnreachableError, StatusError, ignoring
 from apiserver.objects.meta import split_api_version
 from apiserver.scheduler import Simulation
 
@@ -177,7 +177,10 @@ async def explain_devices(client: Client, pod: Object) -> str:
         return ""
     try:
         nodes, _ = await client.list_all("nodes")
-        others = [each for name in DEVICE_OBJECTS for each in (await client.list_all(f"resource.k8s.io/v1/{name}"))[0]]
+        others: list[Object] = []
+        for name in DEVICE_OBJECTS:
+            with ignoring("NotFound"):  # older versions of Kubernetes lack DeviceTaintRules
+                others += (await client.list_all(f"resource.k8s.io/v1/{name}"))[0]
     except (StatusError, ServerUnreachableError):
         return ""
     (placement,) = Simulation(nodes, [pod], others=others).run()

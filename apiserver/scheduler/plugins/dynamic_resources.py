@@ -23,6 +23,7 @@ from uuid import uuid4
 
 from apiserver.client import Client, EventRecorder, InformerFactory, LoopClock, Object, TimerClock, key_of
 from apiserver.errors import ServerUnreachableError, StatusError
+from apiserver.features import is_enabled
 from apiserver.objects.meta import parse_duration, parse_time
 from apiserver.objects.placement import is_owned_by_pod, is_reserved_for, pod_claims, selector_matches
 from apiserver.scheduler.claim_writer import BindingError, ClaimWriter, binding_error
@@ -53,9 +54,9 @@ class DynamicResources:
     """Allocates devices. `binding_timeout` limits how long drivers may prepare devices, such as "10m"."""
 
     name = "DynamicResources"
-    events = (
+    events: tuple[str, ...] = (
         "Node/Add", "Node/Update", f"{SLICES}/Add", f"{SLICES}/Update", f"{CLASSES}/Add", f"{CLASSES}/Update",
-        f"{RULES}/Update", f"{RULES}/Delete", f"{CLAIMS}/Update", f"{CLAIMS}/Delete",
+        f"{CLAIMS}/Update", f"{CLAIMS}/Delete",
     )  # fmt: skip
 
     def __init__(
@@ -65,6 +66,8 @@ class DynamicResources:
         devices: DeviceClaims | None = None,
         binding_timeout: str = "600s",
     ) -> None:
+        if is_enabled("DRADeviceTaintRules"):
+            self.events += (f"{RULES}/Update", f"{RULES}/Delete")
         self._binding_timeout_s = parse_duration(binding_timeout) or 0.0
         self.binding_limit_s = self._binding_timeout_s + TIMEOUT_MARGIN_S
         self._clock: TimerClock = clock or LoopClock()

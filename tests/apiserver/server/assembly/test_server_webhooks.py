@@ -119,6 +119,16 @@ async def test_a_mutating_webhook_changes_the_stored_object(world: World):
     assert (await world.call("GET", f"{CONFIGMAPS}/m"))[1]["metadata"]["labels"] == {"by": "webhook"}
 
 
+async def test_a_webhook_can_replace_false_with_zero(world: World):
+    rule = {"apiGroups": ["apps"], "apiVersions": ["v1"], "resources": ["controllerrevisions"], "operations": ["*"]}
+    await world.add(
+        "zero", lambda request: patch({"op": "add", "path": "/data/a", "value": 0}), "Mutating", rules=[rule]
+    )
+    revision = {"metadata": {"name": "r"}, "data": {"a": False}}
+    _, created = await world.call("POST", "/apis/apps/v1/namespaces/default/controllerrevisions", revision)
+    assert json.dumps(created["data"]) == '{"a": 0}'
+
+
 async def test_a_generated_name_is_set_after_mutation_and_before_validation(world: World):
     await world.add("mutate", allow, "Mutating")
     await world.add("validate", allow)

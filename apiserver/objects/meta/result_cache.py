@@ -15,6 +15,8 @@ MAX_ENTRIES = 512
 MAX_BYTES = 8192
 """The size of the largest cached value, as JSON. Larger values rarely recur."""
 MAX_FINGERPRINTS = 20_000
+MAX_CACHE_BYTES, ENTRY_BYTES = 8 * 2**20, 160
+"""The memory of a SizedCache, and what each entry takes besides its JSON."""
 
 
 class ResultCache(Generic[T]):
@@ -46,6 +48,23 @@ class ResultCache(Generic[T]):
             scope, encoded = key
             self._results[scope, trim(encoded)] = result
         return result
+
+
+class SizedCache(dict[Hashable, T]):
+    """A cache whose keys contain whole JSON values, so that no two values can be confused. It is cleared when it is full."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._size_bytes = 0
+
+    def add(self, key: Hashable, result: T, key_bytes: int) -> None:
+        """Adds a result. `key_bytes` is the length of the JSON in its key."""
+        size_bytes = key_bytes + ENTRY_BYTES
+        if self._size_bytes + size_bytes > MAX_CACHE_BYTES:
+            self.clear()
+            self._size_bytes = 0
+        self._size_bytes += size_bytes
+        self[key] = result
 
 
 def remember(results: dict[int, T], fingerprint: int, result: T, limit: int = MAX_FINGERPRINTS) -> None:

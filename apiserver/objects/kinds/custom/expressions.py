@@ -22,6 +22,7 @@ from apiserver.objects.kinds.custom.validation_rule import ValidationRule
 from apiserver.objects.meta import (
     RATCHETED,
     Object,
+    SizedCache,
     TooSlowError,
     at,
     child,
@@ -31,7 +32,6 @@ from apiserver.objects.meta import (
     invalid_without_value,
     is_tentative,
     missing,
-    remember,
     sorted_json,
 )
 from apiserver.objects.meta.cel import (
@@ -93,12 +93,12 @@ class _Run(NamedTuple):
     """The state of one validation.
 
     Attributes:
-        passed: The costs of the values that are known to be valid, by their fingerprints.
+        passed: The costs of the values that are known to be valid, by their Expressions and their JSON.
         ratchets: Whether violations in unchanged values are only warnings. It is false for defaults.
     """
 
     budget: Budget
-    passed: dict[int, int]
+    passed: SizedCache[int]
     ratchets: bool = True
 
 
@@ -124,7 +124,7 @@ class Expressions:
         self._schema = typed
         self._nested = nested
         self._is_whole = is_whole
-        self._passed: dict[int, int] = {}
+        self._passed: SizedCache[int] = SizedCache()
         self._may_read_old: bool = any("oldSelf" in (rule.get("rule") or "") for rule in schema.rules) or any(
             each._may_read_old for each in nested.values()
         )
@@ -161,7 +161,7 @@ class Expressions:
         """Evaluates the rules for a default value: first as an update that leaves it unchanged, then as a create."""
 
         def validate(old: Any) -> list[Cause]:
-            run = _Run(Budget(), {}, ratchets=False)
+            run = _Run(Budget(), SizedCache(), ratchets=False)
             return self._validate_once(value, old, path, run, (value, old, self._schema))
 
         return validate(value) or validate(None)
@@ -175,14 +175,14 @@ class Expressions:
         before = budget.left
         if value is None or before < 0:
             return []
-        fingerprint = hash((self, sorted_json((value, old) if self._may_read_old else value)))
-        cost = passed.get(fingerprint)
+        text = sorted_json((value, old) if self._may_read_old else value)
+        cost = passed.get((self, text))
         if cost is not None and cost <= before:
             budget.left -= cost
             return []
         causes = self._validate(value, old, path, run, change)
         if not causes:
-            remember(passed, fingerprint, before - budget.left)
+            passed.add((self, text), before - budget.left, len(text))
         return causes
 
     def _validate(self, value: Any, old: Any, path: str, run: _Run, change: _Change) -> list[Cause]:

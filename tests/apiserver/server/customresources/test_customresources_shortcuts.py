@@ -10,8 +10,8 @@ import pytest
 
 from apiserver.objects.kinds.custom import expressions, resources
 from apiserver.objects.kinds.custom.expressions import QUICK_COST, compile_rules
-from apiserver.objects.meta import deep_copy, encode, remember
-from apiserver.objects.meta.result_cache import MAX_FINGERPRINTS
+from apiserver.objects.meta import SizedCache, deep_copy, encode, remember
+from apiserver.objects.meta.result_cache import MAX_CACHE_BYTES, MAX_FINGERPRINTS
 from apiserver.objects.meta.structural import Schema, find_causes
 from tests.apiserver.server.customresources.conftest import MERGE, WIDGETS, Api, make_crd, version, widget
 
@@ -85,6 +85,25 @@ def test_values_that_have_passed_still_use_up_the_cost_budget():
     (cause,) = rules.validate({"texts": [costs_810_000] * 13}, None)
     assert cause.field == "texts[12]"
     assert "running out of cost budget" in cause.message
+
+
+def test_a_value_with_the_hash_of_a_valid_one_is_still_validated(monkeypatch: pytest.MonkeyPatch):
+    class Colliding(str):
+        def __hash__(self) -> int:
+            return 0
+
+    monkeypatch.setattr(expressions, "sorted_json", lambda value: Colliding(value))
+    rules = compile_rules(Schema(_object(part=_object("self.size > 0", size=INTEGER))))
+    assert rules.validate({"part": {"size": 1}}, None) == []
+    assert len(rules.validate({"part": {"size": 0}}, None)) == 1
+
+
+def test_the_memory_of_cached_values_is_limited():
+    cache: SizedCache[None] = SizedCache()
+    for key in range(10):
+        cache.add(key, None, MAX_CACHE_BYTES // 4)
+        assert key in cache
+        assert len(cache) < 4
 
 
 def test_the_cost_limit_of_one_rule_does_not_apply_to_all_rules_of_a_value():

@@ -110,6 +110,10 @@ def _compile(run: Evaluation, pattern: str, prefix: str = "") -> Any:
     return compiled
 
 
+def _contains_cost(text: str, wanted: str) -> int:
+    return ceil(len(text) * CHARACTER) * ceil(len(wanted) * CHARACTER)
+
+
 def _matches(run: Evaluation, text: str, pattern: str) -> bool:
     return bool(_compile(run, pattern).search(text))
 
@@ -143,9 +147,7 @@ def _backward_work(text: str, wanted: str, *_: int) -> float:
 
 
 FUNCTIONS = (
-    declare(
-        "<string>.contains(string) bool", str.__contains__, lambda text, wanted: traversal(text) * traversal(wanted)
-    ),
+    declare("<string>.contains(string) bool", str.__contains__, _contains_cost),
     declare("<string>.startsWith(string) bool", str.startswith, traversal),
     declare("<string>.endsWith(string) bool", str.endswith, traversal),
     declare("<string>.matches(string) bool", _matches, _pattern_cost, needs_evaluation=True),

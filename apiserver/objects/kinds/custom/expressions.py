@@ -125,6 +125,9 @@ class Expressions:
         self._nested = nested
         self._is_whole = is_whole
         self._passed: SizedCache[int] = SizedCache()
+        self._is_cached = bool(schema.rules)
+        for each in nested.values():
+            each._is_cached |= is_whole  # one lookup then skips an unchanged spec
         self._may_read_old: bool = any("oldSelf" in (rule.get("rule") or "") for rule in schema.rules) or any(
             each._may_read_old for each in nested.values()
         )
@@ -175,6 +178,8 @@ class Expressions:
         before = budget.left
         if value is None or before < 0:
             return []
+        if not self._is_cached:
+            return self._validate(value, old, path, run, change)
         text = sorted_json((value, old) if self._may_read_old else value)
         cost = passed.get((self, text))
         if cost is not None and cost <= before:

@@ -129,7 +129,7 @@ from apiserver.objects.meta.quantity import (
     quantity_format,
     sum_quantities,
 )
-from apiserver.objects.meta.result_cache import ResultCache, SizedCache, remember
+from apiserver.objects.meta.result_cache import ResultCache, SizedCache
 from apiserver.objects.meta.schema import Field, Type, Types
 from apiserver.objects.meta.selectors import (
     EVERYTHING,

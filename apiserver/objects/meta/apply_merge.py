@@ -15,7 +15,6 @@ from apiserver.errors import StatusError
 from apiserver.objects.meta.causes import MAX_PATH_CHARS
 from apiserver.objects.meta.codec import go_type
 from apiserver.objects.meta.field_set import Node, is_member, render_step
-from apiserver.objects.meta.result_cache import remember
 from apiserver.objects.meta.schema import (
     ANY_SCALAR,
     BOOLEAN,
@@ -57,17 +56,17 @@ def find_schema_errors(shape: Shape, obj: Any, *, allow_duplicates: bool = False
 def fits_shape(shape: Shape, obj: dict[str, Any]) -> bool:
     """Returns whether an object has no schema errors, apart from duplicate items and metadata.
 
-    Most fields have been checked by an earlier write, so the hashes of valid fields are cached.
+    Most fields have been checked by an earlier write, so the JSON of valid fields is cached.
     """
     for key, value in obj.items():
         if key == "metadata" or (type(value) is str and shape.field(key).usual_class is str):
             continue
         field = {key: value}
-        fingerprint = hash(orjson.dumps(field, option=orjson.OPT_SORT_KEYS))
-        if fingerprint not in shape.fitting:
+        encoded = orjson.dumps(field, option=orjson.OPT_SORT_KEYS)
+        if not shape.fitting.get(encoded):
             if not _is_plainly_valid(shape, field) and _check(shape, field, allow_duplicates=True):
                 return False
-            remember(shape.fitting, fingerprint, None)
+            shape.fitting.add(encoded, True, len(encoded))
     return True
 
 

@@ -14,9 +14,8 @@ T = TypeVar("T")
 MAX_ENTRIES = 512
 MAX_BYTES = 8192
 """The size of the largest cached value, as JSON. Larger values rarely recur."""
-MAX_FINGERPRINTS = 20_000
 MAX_CACHE_BYTES, ENTRY_BYTES = 8 * 2**20, 160
-"""The memory of a SizedCache, and what each entry takes besides its JSON."""
+"""The memory of a SizedCache, and what each entry takes besides its data."""
 
 
 class ResultCache(Generic[T]):
@@ -50,25 +49,22 @@ class ResultCache(Generic[T]):
         return result
 
 
-class SizedCache(dict[Hashable, T]):
-    """A cache whose keys contain whole JSON values, so that no two values can be confused. It is cleared when it is full."""
+class SizedCache(Generic[T]):
+    """A cache that is limited by its memory, for large keys such as the JSON of a spec. It is cleared when it is full."""
+
+    __slots__ = ("_results", "_size_bytes")
 
     def __init__(self) -> None:
-        super().__init__()
+        self._results: dict[Hashable, T] = {}
         self._size_bytes = 0
 
-    def add(self, key: Hashable, result: T, key_bytes: int) -> None:
-        """Adds a result. `key_bytes` is the length of the JSON in its key."""
-        size_bytes = key_bytes + ENTRY_BYTES
+    def get(self, key: Hashable) -> T | None:
+        return self._results.get(key)
+
+    def add(self, key: Hashable, result: T, size_bytes: int) -> None:
+        """Adds a result. `size_bytes` is the size of the data in the key and the result."""
         if self._size_bytes + size_bytes > MAX_CACHE_BYTES:
-            self.clear()
+            self._results.clear()
             self._size_bytes = 0
-        self._size_bytes += size_bytes
-        self[key] = result
-
-
-def remember(results: dict[int, T], fingerprint: int, result: T, limit: int = MAX_FINGERPRINTS) -> None:
-    """Adds a result to a table that is keyed by the hashes of JSON values. Clears the table when it is full."""
-    if len(results) >= limit:
-        results.clear()
-    results[fingerprint] = result
+        self._size_bytes += size_bytes + ENTRY_BYTES
+        self._results[trim(key) if isinstance(key, bytes) else key] = result

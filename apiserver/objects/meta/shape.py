@@ -23,6 +23,7 @@ import orjson
 
 from apiserver.objects.meta.field_set import LEAF as LEAF_NODE
 from apiserver.objects.meta.field_set import SELF, Node, item_label
+from apiserver.objects.meta.result_cache import SizedCache
 from apiserver.objects.meta.schema import BOOLEAN, INT32, INT64, RAW, STRING, Field, Type
 from apiserver.objects.meta.schema import LIST as LIST_TYPE
 from apiserver.objects.meta.schema import MAP as MAP_TYPE
@@ -49,7 +50,7 @@ class Shape:
         steps: The label and the shape of each field.
         present: The fields that are always present.
         labels: A cache of the labels of items, such as `k:{"name":"c"}`.
-        fitting: The fingerprints of the fields that `fits_shape` has accepted.
+        fitting: The JSON of the fields that `fits_shape` has accepted.
         usual_class: The Python class of most valid values, or None.
     """
 
@@ -67,7 +68,7 @@ class Shape:
         self.item: Shape | None = None
         self.keys: tuple[str, ...] = ()
         self.key_defaults: dict[str, Any] = {}
-        self.fitting: dict[int, None] = {}
+        self.fitting: SizedCache[bool] = SizedCache()
         self.labels: dict[Any, str] = {}
         self.present: dict[str, Shape] = {}
         self.steps: dict[str, tuple[str, Shape]] = {}

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, TypeVar
 
-from apiserver.objects.meta import Object, encode, is_reencoded, remember
+from apiserver.objects.meta import Object, SizedCache, encode, is_reencoded
 from apiserver.objects.meta.structural import WHOLE_OBJECT, Schema
 
 T = TypeVar("T")
@@ -25,19 +25,19 @@ class SettledFields:
     """The settled fields of one CRD version."""
 
     def __init__(self) -> None:
-        self._known: dict[int, None] = {}
+        self._known: SizedCache[bool] = SizedCache()
 
     def skip(self, step: Callable[[Object], T], obj: Object) -> T:
         """Calls `step`, which changes the object in place, with the settled fields hidden. Returns the step's result."""
-        return self._call_without(step, obj, _fingerprints(obj))
+        return self._call_without(step, obj, _encode_fields(obj))
 
     def learn(self, read: Callable[[Object], None], obj: Object) -> None:
         """Works like `skip` for `read`, which runs all decoding steps. Fields that it leaves unchanged become settled."""
-        fingerprints = _fingerprints(obj)
-        self._call_without(read, obj, fingerprints)
-        for name, before in fingerprints.items():
-            if before not in self._known and name in obj and _fingerprint(name, obj[name]) == before:
-                remember(self._known, before, None)
+        encoded = _encode_fields(obj)
+        self._call_without(read, obj, encoded)
+        for name, before in encoded.items():
+            if not self._known.get(before) and name in obj and encode({name: obj[name]}) == before:
+                self._known.add(before, True, len(before))
 
     def covers(self, obj: Object, schema: Schema) -> bool:
         """Returns true only if decoding would change nothing in a stored object, apart from its metadata.
@@ -50,14 +50,14 @@ class SettledFields:
         for name in names:
             field = {name: obj[name]}
             encoded = encode(field)
-            if hash(encoded) not in self._known:
+            if not self._known.get(encoded):
                 if not (_has_settled_fields(field, schema) and is_reencoded(encoded, field)):
                     return False
-                remember(self._known, hash(encoded), None)
+                self._known.add(encoded, True, len(encoded))
         return True
 
-    def _call_without(self, step: Callable[[Object], T], obj: Object, fingerprints: dict[str, int]) -> T:
-        settled = {name: obj[name] for name, each in fingerprints.items() if each in self._known}
+    def _call_without(self, step: Callable[[Object], T], obj: Object, encoded: dict[str, bytes]) -> T:
+        settled = {name: obj[name] for name, each in encoded.items() if self._known.get(each)}
         obj.update(dict.fromkeys(settled, _PLACEHOLDER))
         try:
             return step(obj)
@@ -65,14 +65,8 @@ class SettledFields:
             obj.update(settled)
 
 
-def _fingerprint(name: str, value: Any) -> int:
-    return hash(encode({name: value}))
-
-
-def _fingerprints(obj: Object) -> dict[str, int]:
-    return {
-        name: _fingerprint(name, value) for name, value in obj.items() if type(value) is dict and name != "metadata"
-    }
+def _encode_fields(obj: Object) -> dict[str, bytes]:
+    return {name: encode({name: value}) for name, value in obj.items() if type(value) is dict and name != "metadata"}
 
 
 def _is_settled(value: Any, schema: Schema) -> bool:

@@ -12,7 +12,7 @@ from functools import partial
 from typing import NamedTuple
 
 from apiserver.objects.kinds.custom.cel_types import type_of
-from apiserver.objects.meta import Object, remember
+from apiserver.objects.meta import Object, SizedCache
 from apiserver.objects.meta.cel import (
     DYN,
     OPTIONAL,
@@ -29,11 +29,11 @@ from apiserver.objects.meta.cel import (
 )
 from apiserver.objects.meta.structural import Schema, resolve_field_path
 
-MAX_CACHED_EXPRESSIONS = 1024
-"""The number of compiled expressions that are cached. When it is reached, the cache is cleared."""
+COMPILED_BYTES = 8192
+"""The typical memory of a compiled expression, which limits their number in the cache."""
 
 _WORD = re.compile(r"\w+", re.ASCII)
-_cache: dict[int, Compiled] = {}
+_cache: SizedCache[Compiled] = SizedCache()
 
 
 class Compiled(NamedTuple):
@@ -117,12 +117,12 @@ def _compile_cached(expression: str, errors: _Errors, *, typed: Schema, is_whole
     if not expression.strip():
         return Compiled()
     self_type = type_of(typed, is_whole=is_whole, only=set(_WORD.findall(expression))) or DYN
-    fingerprint = hash((expression, errors, is_optional, _structure(self_type)))
-    compiled = _cache.get(fingerprint)
+    key = expression, errors, is_optional, _structure(self_type)
+    compiled = _cache.get(key)
     if compiled is None:
         variables = {"self": self_type, "oldSelf": CelType(OPTIONAL, self_type) if is_optional else self_type}
         compiled = _compile(expression, variables, errors)
-        remember(_cache, fingerprint, compiled, MAX_CACHED_EXPRESSIONS)
+        _cache.add(key, compiled, COMPILED_BYTES + len(expression))
     return compiled
 
 
@@ -130,7 +130,7 @@ def _structure(type_: CelType) -> Hashable:
     """Returns all that a type consists of, including the sizes and fields that `==` on types ignores."""
     if isinstance(type_, StructType):
         return type_.name, *((name, _structure(field)) for name, field in (type_.fields or {}).items())
-    return type_.name, str(type_.size), *map(_structure, type_.parameters)  # integers have colliding hashes
+    return type_.name, type_.size, *map(_structure, type_.parameters)
 
 
 def _compile(expression: str, variables: dict[str, CelType], errors: _Errors) -> Compiled:

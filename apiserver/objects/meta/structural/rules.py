@@ -15,7 +15,7 @@ from apiserver.errors import Cause, Causes
 from apiserver.objects.meta.causes import at, child, forbidden, invalid, missing, not_supported
 from apiserver.objects.meta.codec import sorted_json
 from apiserver.objects.meta.objects import Object
-from apiserver.objects.meta.result_cache import remember
+from apiserver.objects.meta.result_cache import SizedCache
 from apiserver.objects.meta.structural.field_paths import resolve_field_path
 from apiserver.objects.meta.structural.patterns import PatternError, compile_pattern
 from apiserver.objects.meta.structural.pruning import WHOLE_OBJECT
@@ -56,8 +56,8 @@ _EMPTY_TO_BE_STRUCTURAL = {
 }
 _ALLOWED_IF_ZERO = {"additionalProperties": False, "x-kubernetes-list-map-keys": [], "x-kubernetes-validations": []}
 
-_structural: dict[int, None] = {}
-"""The fingerprints of structural schemas. A schema is checked when it is written, and again for the CRD's status."""
+_structural: SizedCache[bool] = SizedCache()
+"""The JSON of structural schemas. A schema is checked when it is written, and again for the CRD's status."""
 
 
 def check_keywords(schema: Object, path: str) -> tuple[list[Cause], set[str]]:
@@ -81,14 +81,14 @@ def find_unsupported(schema: Object) -> str:
 
 def check_structural(schema: Object, path: str) -> list[Cause]:
     """Returns the reasons why a schema is not structural, in kube-apiserver's order."""
-    fingerprint = hash(sorted_json(schema))
-    if fingerprint in _structural:
+    text = sorted_json(schema)
+    if _structural.get(text):
         return []
     # As in validateStructuralCompleteness, only the root's allOf, anyOf, oneOf and not are checked for unspecified
     # fields.
     causes = (*_invariants(schema, _ROOT, path), *_check_operators_specified(schema, schema, path, path))
     if not causes:
-        remember(_structural, fingerprint, None)
+        _structural.add(text, True, len(text))
     return sorted(causes, key=lambda cause: f"{cause.field}: {cause.message}")
 
 

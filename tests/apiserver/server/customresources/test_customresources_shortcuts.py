@@ -10,8 +10,8 @@ import pytest
 
 from apiserver.objects.kinds.custom import expressions, resources
 from apiserver.objects.kinds.custom.expressions import QUICK_COST, compile_rules
-from apiserver.objects.meta import SizedCache, deep_copy, encode, remember
-from apiserver.objects.meta.result_cache import MAX_CACHE_BYTES, MAX_FINGERPRINTS
+from apiserver.objects.meta import SizedCache, deep_copy, encode
+from apiserver.objects.meta.result_cache import MAX_CACHE_BYTES
 from apiserver.objects.meta.structural import Schema, find_causes
 from tests.apiserver.server.customresources.conftest import MERGE, WIDGETS, Api, make_crd, version, widget
 
@@ -92,18 +92,18 @@ def test_a_value_with_the_hash_of_a_valid_one_is_still_validated(monkeypatch: py
         def __hash__(self) -> int:
             return 0
 
-    monkeypatch.setattr(expressions, "sorted_json", lambda value: Colliding(value))
+    monkeypatch.setattr(expressions, "sorted_json", Colliding)
     rules = compile_rules(Schema(_object(part=_object("self.size > 0", size=INTEGER))))
     assert rules.validate({"part": {"size": 1}}, None) == []
     assert len(rules.validate({"part": {"size": 0}}, None)) == 1
 
 
 def test_the_memory_of_cached_values_is_limited():
-    cache: SizedCache[None] = SizedCache()
+    cache: SizedCache[bool] = SizedCache()
     for key in range(10):
-        cache.add(key, None, MAX_CACHE_BYTES // 4)
-        assert key in cache
-        assert len(cache) < 4
+        cache.add(key, True, MAX_CACHE_BYTES // 4)
+        assert cache.get(key)
+        assert not cache.get(key - 4)
 
 
 def test_the_cost_limit_of_one_rule_does_not_apply_to_all_rules_of_a_value():
@@ -135,13 +135,6 @@ async def test_an_object_that_needs_no_decoding_is_served_as_stored(api: Api, mo
     monkeypatch.setattr(resources, "repair_custom", lambda obj, schema: repaired.append(obj))
     assert (await api.create(WIDGETS, widget(parts=[{}])))["spec"] == {"parts": [{"size": 1}]}
     assert not repaired
-
-
-def test_the_number_of_fingerprints_is_limited():
-    results: dict[int, None] = {}
-    for fingerprint in range(MAX_FINGERPRINTS + 1):
-        remember(results, fingerprint, None)
-    assert len(results) <= MAX_FINGERPRINTS
 
 
 _KEYWORDS: list[dict[str, Any]] = [

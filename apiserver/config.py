@@ -4,6 +4,7 @@ Flags have the same names and meanings as in kube-apiserver. --tls, --insecure a
 Upstream: cmd/kube-apiserver/app/options.
 """
 
+import ipaddress
 from typing import Annotated, Literal, NamedTuple
 
 from apiserver.features import DEFAULT_VERSION, RELEASES, FeatureSet, KubernetesVersion, find_features
@@ -200,6 +201,17 @@ PORT_RANGE = Form(_parse_range, lambda ports: f"{ports[0]}-{ports[1]}")
 """The flag format of a port range: the first and the last port, such as 30000-32767."""
 
 
+def _parse_address(flag: str, value: str) -> str:
+    try:
+        return str(ipaddress.ip_address(value.strip())) if value else ""
+    except ValueError:
+        raise ConfigError(f'--{flag}: expected an IP address, not "{value}"') from None
+
+
+IP_ADDRESS = Form(_parse_address, str)
+"""The flag format of an IP address, which may be empty."""
+
+
 class ApiServerConfig(NamedTuple):
     """The configuration of an API server. Use it for settings that `LocalCluster` has no argument for.
 
@@ -243,6 +255,16 @@ class ApiServerConfig(NamedTuple):
         tuple[str, ...],
         Flag("Admission plugins to disable, separated by commas.", LIST, name="disable-admission-plugins"),
     ] = ()
+    enabled_admission: Annotated[
+        tuple[str, ...],
+        Flag(
+            "Admission plugins to enable besides the default ones, separated by commas.",
+            LIST,
+            name="enable-admission-plugins",
+        ),
+    ] = ()
+    allow_privileged: Annotated[bool, Flag("Allow privileged containers.")] = True
+    """True as in clusters of kubeadm. The flag of `serve` is false by default, as in kube-apiserver."""
     max_requests_in_flight: Annotated[
         int,
         Flag("Maximum number of reads in flight; further ones get status 429.", name="max-requests-inflight", min=1),

@@ -9,11 +9,17 @@
 
 app.py defines the commands and their flags. Each command imports its implementation lazily. An invalid flag gives exit
 code 2 and a failure gives 1, each with a one-line error message. Ctrl-C and SIGTERM stop a command with exit code 0.
+
+`serve` bypasses typer: it takes kube-apiserver's flags in Go's notation (serve_flags.py), and must start fast.
 """
+
+# ruff: noqa: PLC0415 - each command loads only its own modules, after the GC is tuned for imports
 
 from __future__ import annotations
 
 import gc
+import sys
+from collections.abc import Sequence
 
 from kvcluster.process.fast_exit import fast_exit
 
@@ -28,6 +34,27 @@ def main() -> None:
     """Runs the command line. This is the entry point of the console script."""
     gc.set_threshold(GC_THRESHOLD)
     with fast_exit():
-        from apiserver.cli.app import app  # noqa: PLC0415 - after the GC is tuned for imports
+        if sys.argv[1:2] == ["serve"]:
+            sys.exit(main_serve(sys.argv[2:]))
+        from apiserver.cli.app import app
 
         app()
+
+
+def main_serve(arguments: Sequence[str]) -> int:
+    """Runs `apiserver serve` with these flags. Returns the exit code; 2 for an invalid flag."""
+    from apiserver.cli.serve_flags import help_text, parse_flags
+    from kvcluster.errors import ConfigError
+    from kvcluster.terminal import echo
+
+    try:
+        options, ignored = parse_flags(arguments)
+    except ConfigError as error:
+        echo(f"apiserver: {error}", file=sys.stderr)
+        return 2
+    if options.shows_help or options.shows_version:
+        echo(help_text() if options.shows_help else f"Kubernetes v{options.release}")
+        return 0
+    from apiserver.cli.serving import run_serve
+
+    return run_serve(options, ignored)

@@ -10,9 +10,9 @@ from typing import Annotated, Literal
 
 import typer
 
-from apiserver.cli import images
+from apiserver.cli import images, main_serve
 from apiserver.cli.options import RuntimeOptions, SchedulerOptions, UpOptions
-from apiserver.config import KUBERNETES_VERSION, ApiServerConfig
+from apiserver.config import KUBERNETES_VERSION
 from kvcluster.cli.typer_flags import add_version_flag, reject_blank, with_flags
 
 app = typer.Typer(
@@ -254,35 +254,10 @@ def start(names: ComponentNames, kubeconfig: RunningCluster = None) -> None:
     raise typer.Exit(run_change("start", names, kubeconfig))
 
 
-@app.command()
-@with_flags
-def serve(
-    etcd_servers: Annotated[str, typer.Option(help="URLs of the etcd or kvcluster store, separated by commas.")],
-    config: ApiServerConfig,
-    port: Annotated[int, typer.Option(help="Port to listen on; 0 means any free port.")] = 6443,
-    node_metrics: Annotated[
-        bool,
-        typer.Option(
-            "--node-metrics",
-            help="Serve metrics.k8s.io for `kubectl top`, and warn of objects without effect. Needs nodes of `apiserver nodes`.",
-        ),
-    ] = False,
-    admin_kubeconfig: Annotated[
-        Path | None, typer.Option(help="File to write an administrator's kubeconfig to.")
-    ] = None,
-    control_socket: ControlSocket = None,
-    etcd_cafile: Annotated[str, typer.Option(help="CA file for verifying the store's certificate.")] = "",
-    etcd_certfile: Annotated[str, typer.Option(help="Client certificate file for the store.")] = "",
-    etcd_keyfile: Annotated[str, typer.Option(help="Private key file for --etcd-certfile.")] = "",
-    log_level: LogLevel = "warning",
-) -> None:
-    """Run only the API server, on an existing etcd or kvcluster store."""
-    from apiserver.cli.serving import run_serve
-    from kvcluster.client import TlsConfig
-
-    config = config._replace(port=port, has_own_nodes=node_metrics)
-    store_tls = TlsConfig(etcd_cafile, etcd_certfile, etcd_keyfile)
-    raise typer.Exit(run_serve(etcd_servers, store_tls, config, admin_kubeconfig, control_socket, log_level))
+@app.command(add_help_option=False, context_settings={"allow_extra_args": True, "ignore_unknown_options": True})
+def serve(context: typer.Context) -> None:
+    """Run only the API server, on an existing etcd or kvcluster store. It takes kube-apiserver's flags."""
+    raise typer.Exit(main_serve(context.args))
 
 
 scheduler_app = typer.Typer(rich_markup_mode=None)

@@ -152,15 +152,3 @@ class UpOptions(NamedTuple):
     def is_idle(self) -> bool:
         """Whether only the store and the API server run, so that the data of a snapshot does not change by itself."""
         return self.from_snapshot is not None and not self.node_count
-
-
-def with_tls(config: ApiServerConfig) -> ApiServerConfig:
-    """Turns on TLS if a setting needs credentials: kubectl and other Go clients send none over plain HTTP."""
-    access = config.access
-    needs_credentials = (
-        access.authorization_modes != ("AlwaysAllow",)
-        or access.token_auth_file
-        or access.anonymous_auth is False
-        or access.requestheader_client_ca_file
-    )
-    return config._replace(access=access._replace(tls=True)) if needs_credentials else config

@@ -3,22 +3,24 @@
 from __future__ import annotations
 
 import asyncio
+import logging
+from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
 
 import kvcluster
-from apiserver.cli.options import with_tls
 from apiserver.cli.running import run_command
+from apiserver.cli.serve_flags import ServeOptions
 from apiserver.client import Client
 from apiserver.cluster import Records, StoreControl, forward_request, write_kubeconfig
-from apiserver.config import ApiServerConfig
 from apiserver.errors import StatusError
 from apiserver.server import ApiServer
 from kvcluster.cli.running import UsageError
 from kvcluster.client import TlsConfig
-from kvcluster.configuration.settings import split_list
 from kvcluster.errors import KvClusterError
 from kvcluster.terminal import echo
+
+log = logging.getLogger(__name__)
 
 
 def _check_files(tls: TlsConfig) -> None:
@@ -29,20 +31,20 @@ def _check_files(tls: TlsConfig) -> None:
             raise UsageError(f"{flag} {file}: no such file")
 
 
-def run_serve(
-    etcd_servers: str, store_tls: TlsConfig, config: ApiServerConfig, admin_kubeconfig: Path | None,
-    control_socket: Path | None, log_level: str,
-) -> int:  # fmt: skip
-    """Runs the API server and returns the exit code. Control requests are forwarded to `control_socket`, if given."""
+def run_serve(options: ServeOptions, ignored: Mapping[str, str]) -> int:
+    """Runs the API server and returns the exit code. `ignored` has the flags without effect, each with the reason."""
+    store_tls = TlsConfig(options.etcd_cafile, options.etcd_certfile, options.etcd_keyfile)
+    control_socket, admin_kubeconfig = options.control_socket, options.admin_kubeconfig
 
     async def command() -> None:
-        endpoints = split_list(etcd_servers)
-        if not endpoints:
+        for name, reason in ignored.items():
+            log.warning("--%s is accepted and ignored: %s", name, reason)
+        if not options.etcd_servers:
             raise UsageError("--etcd-servers: name at least one URL")
         _check_files(store_tls)
-        store = await kvcluster.connect(endpoints, tls=store_tls)
+        store = await kvcluster.connect(options.etcd_servers, tls=store_tls)
         try:
-            server = ApiServer(with_tls(config), store)
+            server = ApiServer(options.config, store)
         except ValueError as cause:
             await store.close()
             raise UsageError(str(cause)) from cause
@@ -63,4 +65,4 @@ def run_serve(
             await server.stop()
             await store.close()
 
-    return run_command(command, log_level, KvClusterError, StatusError, OSError)
+    return run_command(command, options.effective_log_level, KvClusterError, StatusError, OSError)

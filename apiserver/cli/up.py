@@ -19,9 +19,10 @@ import kvcluster
 from apiserver.cli.addresses import Addresses, parse_addresses
 from apiserver.cli.clients import KNOWN_ERRORS
 from apiserver.cli.clusters import KUBECONFIG
-from apiserver.cli.options import UpOptions, with_tls
+from apiserver.cli.options import UpOptions
 from apiserver.cli.running import fail, lock_names, run_command
 from apiserver.cli.scheduling import load_scheduler_config
+from apiserver.cli.serve_flags import with_tls
 from apiserver.client import STDIN
 from apiserver.cluster import (
     STALL_S,

@@ -203,6 +203,7 @@ class SupervisedCluster:
                 f"--etcd-servers={','.join(sockets)}",
                 f"--port={self._port}",
                 f"--admin-kubeconfig={self.kubeconfig_path}",
+                "--allow-privileged",  # the default of ApiServerConfig, but not of `serve`
                 *arguments_of(self._server),
                 *(["--node-metrics"] if self._nodes or self._snapshot is None else []),
                 f"--control-socket={self._socket('control')}",

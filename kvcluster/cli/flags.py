@@ -6,25 +6,22 @@
               off
 
 A flag on the command line overrides its environment variable (ETCD_NAME for --name), which overrides the default. With
---config-file only the file is used, as in etcd. No library parser supports Go's syntax, and importing one would slow
-the start.
+--config-file only the file is used, as in etcd.
 
 Upstream: server/etcdmain/config.go.
 """
 
 from __future__ import annotations
 
-import textwrap
 from collections.abc import Mapping, Sequence
 from typing import Any
 
 from kvcluster.configuration.config import ServerConfig
+from kvcluster.configuration.go_flags import Value, format_flags, parse_bool, parse_int, read_flags
 from kvcluster.configuration.settings import settings_of
 from kvcluster.errors import ConfigError
 
-Default = str | int | bool
-
-FLAGS: dict[str, tuple[Default, str]] = {
+FLAGS: dict[str, tuple[Value, str]] = {
     **{name: (each.default_argument, each.flag.help) for name, each in settings_of(ServerConfig).items()},
     "config-file": ("", "Configuration file in etcd's YAML format. Other flags and variables are then ignored."),
     "auto-compaction-mode": ("periodic", "How --auto-compaction-retention counts: periodic (time) or revision."),
@@ -109,8 +106,6 @@ OFF = ("", "off", "false")
 
 _SWITCHES = {*_IGNORED_SWITCHES.split(), "enable-v2", "enable-lease-checkpoint", "enable-distributed-tracing"}
 
-_TRUE, _FALSE = ("1", "t", "T", "true", "TRUE", "True"), ("0", "f", "F", "false", "FALSE", "False")
-
 
 def variable_of(name: str) -> str:
     """Returns the environment variable of a flag, as in etcd: ETCD_LISTEN_CLIENT_URLS for --listen-client-urls."""
@@ -127,19 +122,12 @@ def is_experimental(name: str) -> bool:
     return name.startswith(EXPERIMENTAL)
 
 
-def parse_value(location: str, name: str, raw: str) -> Default:
+def parse_value(location: str, name: str, raw: str) -> Value:
     """Parses a flag's value. `location` prefixes the error message. Raises ConfigError."""
     default = FLAGS[name][0]
     if isinstance(default, bool):
-        if raw not in _TRUE and raw not in _FALSE:
-            raise ConfigError(f'{location}: expected true or false, not "{raw}"')
-        return raw in _TRUE
-    if isinstance(default, int):
-        try:
-            return int(raw)
-        except ValueError:
-            raise ConfigError(f'{location}: expected a number, not "{raw}"') from None
-    return raw
+        return parse_bool(location, raw)
+    return parse_int(location, raw) if isinstance(default, int) else raw
 
 
 def parse_flags(arguments: Sequence[str], environment: Mapping[str, str]) -> tuple[dict[str, Any], list[str]]:
@@ -160,22 +148,18 @@ def parse_flags(arguments: Sequence[str], environment: Mapping[str, str]) -> tup
         for full in (name, EXPERIMENTAL + name):
             if (raw := environment.get(variable_of(full))) is not None:
                 given.append((variable_of(full), full, raw))
-    remaining = iter(arguments)
-    for argument in remaining:
-        full, equals, value = _split(argument)
-        name = canonical(full)
-        if not equals:
-            is_switch = name in _SWITCHES or (name in FLAGS and isinstance(FLAGS[name][0], bool))
-            value = "true" if is_switch else next(remaining, "\0")
-            if value == "\0":
-                raise ConfigError(f"--{name} needs a value")
-        given.append((f"--{name}", full, value))
+    given += ((f"--{canonical(full)}", full, raw) for full, raw in read_flags(arguments, _split, _is_switch))
     for location, full, value in sorted(given, key=lambda flag: is_experimental(flag[1])):
         add(location, canonical(full), value)
     return values, list(dict.fromkeys(ignored))
 
 
-def _split(argument: str) -> tuple[str, str, str]:
+def _is_switch(full: str) -> bool:
+    name = canonical(full)
+    return name in _SWITCHES or (name in FLAGS and isinstance(FLAGS[name][0], bool))
+
+
+def _split(argument: str) -> tuple[str, str | None]:
     flag, equals, value = argument.partition("=")
     full = flag.removeprefix("-").removeprefix("-")
     name = canonical(full)
@@ -183,7 +167,7 @@ def _split(argument: str) -> tuple[str, str, str]:
         raise ConfigError(f'"{argument}" is not a flag; see kvcluster serve --help')
     if name not in FLAGS and name not in IGNORED and name not in REJECTED:
         raise ConfigError(f"unknown flag --{name}; see kvcluster serve --help")
-    return full, equals, value
+    return full, value if equals else None
 
 
 def help_text() -> str:
@@ -193,12 +177,6 @@ def help_text() -> str:
         "Run one member of an etcd-compatible store. It takes etcd's flags, and keeps its data in memory without --data-dir.",
         "A flag can also be set by an environment variable: --listen-client-urls by ETCD_LISTEN_CLIENT_URLS.",
         "",
+        *format_flags(FLAGS, IGNORED, REJECTED),
     ]
-    for name, (default, description) in FLAGS.items():
-        shown = str(default).lower() if isinstance(default, bool) else default
-        lines += [f"  --{name}" + (f" (default {shown})" if shown not in ("", "false") else ""), f"      {description}"]
-    lines += ["", "Accepted without effect:"]
-    ignored = " ".join(f"--{name}" for name in IGNORED)
-    lines += textwrap.wrap(ignored, 100, initial_indent="  ", subsequent_indent="  ", break_on_hyphens=False)
-    lines += ["", "Not supported:", *(f"  --{name}: {reason}" for name, reason in REJECTED.items())]
     return "\n".join(lines)

@@ -37,7 +37,9 @@ def _parameter(setting: Setting) -> inspect.Parameter:
     kind = str if form else setting.kind
     default = setting.default_argument
     parser = None
-    if get_origin(kind) is tuple:
+    if form and form.is_list:
+        kind, default, metavar = list[str], [default] if default else [], metavar or "TEXT"
+    elif get_origin(kind) is tuple:
         if get_args(kind)[0] in (Path, str):
             parser, metavar = reject_blank, metavar or ("PATH" if get_args(kind)[0] is Path else "TEXT")
         kind, default = list[get_args(kind)[0]], list(default)  # type: ignore[misc]

@@ -32,6 +32,8 @@ class Form(NamedTuple):
     """The parser, which takes a flag's name and argument. It raises ConfigError, which names the flag."""
     write: Callable[[Any], str]
     """The formatter, the inverse of `parse`."""
+    is_list: bool = False
+    """Whether the value has items that are separated by commas. The items of a repeated flag add up."""
 
 
 class Flag(NamedTuple):
@@ -71,7 +73,7 @@ class Setting(NamedTuple):
         minimum = self.flag.min
         if form is None:
             return tuple(given) if get_origin(self.kind) is tuple else given
-        value = form.parse(name, given)
+        value = form.parse(name, ",".join(given) if isinstance(given, list) else given)
         if minimum is not None and value < minimum:
             raise ConfigError(f"--{name}: {given} is less than {form.write(minimum)}")
         return int(value) if self.kind is int else value
@@ -142,8 +144,8 @@ def split_list(argument: str) -> tuple[str, ...]:
     return tuple(item.strip() for item in argument.split(",") if item.strip())
 
 
-_DURATION_COMPONENT = re.compile(r"(\d+(?:\.\d+)?)(ns|us|ms|s|m|h)")
-_UNITS_S = {"ns": 1e-9, "us": 1e-6, "ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0}
+_DURATION_COMPONENT = re.compile(r"(\d+\.?\d*|\.\d+)(ns|us|µs|ms|s|m|h)")
+_UNITS_S = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0}
 
 
 def parse_duration(flag: str, argument: str) -> float:
@@ -164,7 +166,7 @@ def format_duration(seconds: float) -> str:
     return (f"{hours}h" if hours else "") + (f"{minutes}m" if hours or minutes else "") + f"{rest}s"
 
 
-LIST = Form(lambda _, argument: split_list(argument), ",".join)
+LIST = Form(lambda _, argument: split_list(argument), ",".join, is_list=True)
 """A comma-separated list of strings."""
 DURATION = Form(parse_duration, format_duration)
 """A duration in seconds, written like 1h30m."""

@@ -9,6 +9,7 @@ import typer
 from typer.testing import CliRunner
 
 from apiserver.cli.app import app
+from apiserver.cli.serve_flags import parse_flags
 from apiserver.config import ApiServerConfig
 from kvcluster.cli.typer_flags import with_flags
 from kvcluster.configuration.settings import Setting, arguments_of, build, settings_of
@@ -40,7 +41,7 @@ def change(setting: Setting) -> Any:
     if isinstance(setting.default, bool | None):
         return not setting.default
     if get_origin(setting.kind) is Literal:
-        return get_args(setting.kind)[-1]
+        return next(value for value in get_args(setting.kind) if value != setting.default)
     if isinstance(setting.default, int) and setting.flag.form is None:
         return setting.default + 1
     return {"event-ttl": "1h30m", "etcd-compaction-interval": "0", "service-node-port-range": "7-8"}.get(
@@ -53,6 +54,7 @@ def test_up_gives_each_setting_to_the_process_of_the_server(name: str):
     config = build(ApiServerConfig, {name: change(SETTINGS[name])})
     assert config != ApiServerConfig()
     assert read(*arguments_of(config)) == config
+    assert parse_flags(["--allow-privileged", *arguments_of(config)])[0].server == config
 
 
 @pytest.mark.parametrize(("text", "seconds"), [("0", 0.0), ("30s", 30.0), ("1m30s", 90.0)])

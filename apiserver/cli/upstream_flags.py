@@ -1,0 +1,257 @@
+"""The table of kube-apiserver's flags: what `apiserver serve` does with each of them.
+
+    HONOURED   it is a field of ServeOptions or ApiServerConfig, with the same meaning
+    ignored    it is accepted without effect, because it tunes something that this server lacks, or that clients cannot observe
+    rejected   it is an error with a reason, unless its value turns the feature off
+
+A flag is never ignored if the server would then accept a request that kube-apiserver rejects, or be less secure.
+
+Upstream: cmd/kube-apiserver/app/options, as of 1.34, with the deprecated flags that its --help omits.
+"""
+
+from __future__ import annotations
+
+from typing import Literal, NamedTuple
+
+ValueType = Literal["bool", "int", "float", "duration", "string"]
+
+
+class UpstreamFlag(NamedTuple):
+    """What `apiserver serve` does with a flag of kube-apiserver, and why."""
+
+    treatment: Literal["honoured", "ignored", "rejected"]
+    reason: str = ""
+    type: ValueType = "string"
+    """The type of the value. An invalid value is an error even if the flag is ignored."""
+    harmless: tuple[object, ...] = ()
+    """The values with which a rejected flag is accepted, because they ask for what this server does anyway."""
+
+
+HONOURED = UpstreamFlag("honoured")
+
+
+def _ignored(value_type: ValueType, reason: str) -> UpstreamFlag:
+    return UpstreamFlag("ignored", reason, value_type)
+
+
+def _rejected(reason: str, value_type: ValueType = "string", harmless: tuple[object, ...] = ("",)) -> UpstreamFlag:
+    return UpstreamFlag("rejected", reason, value_type, harmless)
+
+
+_AUDIT_LOG = "each audit event is written at once, whole and uncompressed"
+_AUDIT_WEBHOOK = "it applies only with --audit-webhook-config-file"
+_CACHE = "every resource has a watch cache, which sizes itself"
+_EMULATION = "it applies only with --emulated-version"
+_HTTP2 = "the server speaks only HTTP/1.1"
+_KUBELETS = "kubelets are reached at the port in the status of their Node, with fixed timeouts"
+_LEADERS = "there is no coordinated leader election"
+_LOGS = "the log is plain text on standard error"
+_METRICS = "the metrics are fixed"
+_OIDC = "it applies only with --oidc-issuer-url"
+_PEERS = "requests are not forwarded to other API servers"
+_PROFILING = "there is no Go profiler"
+_SHUTDOWN = "the server stops at once"
+_TIMEOUTS = "the timeouts are fixed"
+_TOKEN_WEBHOOK = "it applies only with --authentication-token-webhook-config-file"
+_TUNING = "it tunes an internal part of kube-apiserver"
+_WEBHOOK_MODE = "it applies only with --authorization-webhook-config-file"
+_USE_CREDENTIALS = "there is no external authentication; use client certificates or --token-auth-file"
+_USE_RBAC = "the only authorizers are those of --authorization-mode: AlwaysAllow, AlwaysDeny, Node and RBAC"
+
+UPSTREAM_FLAGS: dict[str, UpstreamFlag] = {
+    # Generic
+    "advertise-address": HONOURED,
+    "cors-allowed-origins": _rejected("there is no CORS"),
+    "emulated-version": _rejected("use --kubernetes-version"),
+    "emulation-forward-compatible": _ignored("bool", _EMULATION),
+    "external-hostname": _ignored("string", "the server builds no external URLs"),
+    "feature-gates": HONOURED,
+    "goaway-chance": _ignored("float", _HTTP2),
+    "livez-grace-period": _ignored("duration", _TIMEOUTS),
+    "max-mutating-requests-inflight": HONOURED,
+    "max-requests-inflight": HONOURED,
+    "min-request-timeout": _ignored("int", _TIMEOUTS),
+    "request-timeout": _ignored("duration", _TIMEOUTS),
+    "runtime-config-emulation-forward-compatible": _ignored("bool", _EMULATION),
+    "shutdown-delay-duration": _ignored("duration", _SHUTDOWN),
+    "shutdown-send-retry-after": _ignored("bool", _SHUTDOWN),
+    "shutdown-watch-termination-grace-period": _ignored("duration", _SHUTDOWN),
+    "storage-initialization-timeout": _ignored("duration", _TIMEOUTS),
+    "strict-transport-security-directives": _rejected("there is no HSTS header"),
+    # Etcd
+    "delete-collection-workers": _ignored("int", _TUNING),
+    "enable-garbage-collector": _rejected(
+        "a deletion always sets the finalizers of its propagation policy", "bool", (True,)
+    ),
+    "encryption-provider-config": _rejected("there is no encryption at rest"),
+    "encryption-provider-config-automatic-reload": _ignored(
+        "bool", "it applies only with --encryption-provider-config"
+    ),
+    "etcd-cafile": HONOURED,
+    "etcd-certfile": HONOURED,
+    "etcd-compaction-interval": HONOURED,
+    "etcd-count-metric-poll-period": _ignored("duration", _METRICS),
+    "etcd-db-metric-poll-interval": _ignored("duration", _METRICS),
+    "etcd-healthcheck-timeout": _ignored("duration", _TIMEOUTS),
+    "etcd-keyfile": HONOURED,
+    "etcd-prefix": HONOURED,
+    "etcd-readycheck-timeout": _ignored("duration", _TIMEOUTS),
+    "etcd-servers": HONOURED,
+    "etcd-servers-overrides": _rejected("all resources are in one store"),
+    "lease-reuse-duration-seconds": _ignored("int", _TUNING),
+    "storage-backend": _rejected("the only backend is etcd3", harmless=("", "etcd3")),
+    "storage-media-type": _ignored("string", "objects are stored as JSON"),
+    "watch-cache": _ignored("bool", _CACHE),
+    "watch-cache-sizes": _ignored("string", _CACHE),
+    # Secure serving
+    "bind-address": HONOURED,
+    "cert-dir": HONOURED,
+    "disable-http2-serving": _ignored("bool", _HTTP2),
+    "http2-max-streams-per-connection": _ignored("int", _HTTP2),
+    "permit-address-sharing": _ignored("bool", "a port can always be reused after a restart"),
+    "permit-port-sharing": _rejected("a port has one server", "bool", (False,)),
+    "secure-port": HONOURED,
+    "tls-cert-file": HONOURED,
+    "tls-cipher-suites": _rejected("the cipher suites are those of Python's ssl module"),
+    "tls-min-version": HONOURED,
+    "tls-private-key-file": HONOURED,
+    "tls-sni-cert-key": _rejected("there is one serving certificate, that of --tls-cert-file"),
+    # Auditing
+    "audit-log-batch-buffer-size": _ignored("int", _AUDIT_LOG),
+    "audit-log-batch-max-size": _ignored("int", _AUDIT_LOG),
+    "audit-log-batch-max-wait": _ignored("duration", _AUDIT_LOG),
+    "audit-log-batch-throttle-burst": _ignored("int", _AUDIT_LOG),
+    "audit-log-batch-throttle-enable": _ignored("bool", _AUDIT_LOG),
+    "audit-log-batch-throttle-qps": _ignored("float", _AUDIT_LOG),
+    "audit-log-compress": _ignored("bool", _AUDIT_LOG),
+    "audit-log-format": _rejected("the only format is json", harmless=("json",)),
+    "audit-log-maxage": HONOURED,
+    "audit-log-maxbackup": HONOURED,
+    "audit-log-maxsize": HONOURED,
+    "audit-log-mode": _ignored("string", _AUDIT_LOG),
+    "audit-log-path": HONOURED,
+    "audit-log-truncate-enabled": _ignored("bool", _AUDIT_LOG),
+    "audit-log-truncate-max-batch-size": _ignored("int", _AUDIT_LOG),
+    "audit-log-truncate-max-event-size": _ignored("int", _AUDIT_LOG),
+    "audit-log-version": _rejected("the only version is audit.k8s.io/v1", harmless=("audit.k8s.io/v1",)),
+    "audit-policy-file": HONOURED,
+    "audit-webhook-batch-buffer-size": _ignored("int", _AUDIT_WEBHOOK),
+    "audit-webhook-batch-max-size": _ignored("int", _AUDIT_WEBHOOK),
+    "audit-webhook-batch-max-wait": _ignored("duration", _AUDIT_WEBHOOK),
+    "audit-webhook-batch-throttle-burst": _ignored("int", _AUDIT_WEBHOOK),
+    "audit-webhook-batch-throttle-enable": _ignored("bool", _AUDIT_WEBHOOK),
+    "audit-webhook-batch-throttle-qps": _ignored("float", _AUDIT_WEBHOOK),
+    "audit-webhook-config-file": _rejected("audit events go only to --audit-log-path"),
+    "audit-webhook-initial-backoff": _ignored("duration", _AUDIT_WEBHOOK),
+    "audit-webhook-mode": _ignored("string", _AUDIT_WEBHOOK),
+    "audit-webhook-truncate-enabled": _ignored("bool", _AUDIT_WEBHOOK),
+    "audit-webhook-truncate-max-batch-size": _ignored("int", _AUDIT_WEBHOOK),
+    "audit-webhook-truncate-max-event-size": _ignored("int", _AUDIT_WEBHOOK),
+    "audit-webhook-version": _ignored("string", _AUDIT_WEBHOOK),
+    # Features
+    "contention-profiling": _ignored("bool", _PROFILING),
+    "debug-socket-path": _rejected(_PROFILING),
+    "enable-priority-and-fairness": _ignored("bool", "only the two limits of requests in flight apply"),
+    "profiling": _ignored("bool", _PROFILING),
+    # Authentication
+    "anonymous-auth": HONOURED,
+    "api-audiences": HONOURED,
+    "authentication-config": _rejected(_USE_CREDENTIALS),
+    "authentication-token-webhook-cache-ttl": _ignored("duration", _TOKEN_WEBHOOK),
+    "authentication-token-webhook-config-file": _rejected(_USE_CREDENTIALS),
+    "authentication-token-webhook-version": _ignored("string", _TOKEN_WEBHOOK),
+    "client-ca-file": HONOURED,
+    "enable-bootstrap-token-auth": HONOURED,
+    "oidc-ca-file": _ignored("string", _OIDC),
+    "oidc-client-id": _ignored("string", _OIDC),
+    "oidc-groups-claim": _ignored("string", _OIDC),
+    "oidc-groups-prefix": _ignored("string", _OIDC),
+    "oidc-issuer-url": _rejected(_USE_CREDENTIALS),
+    "oidc-required-claim": _ignored("string", _OIDC),
+    "oidc-signing-algs": _ignored("string", _OIDC),
+    "oidc-username-claim": _ignored("string", _OIDC),
+    "oidc-username-prefix": _ignored("string", _OIDC),
+    "requestheader-allowed-names": HONOURED,
+    "requestheader-client-ca-file": HONOURED,
+    "requestheader-extra-headers-prefix": HONOURED,
+    "requestheader-group-headers": HONOURED,
+    "requestheader-uid-headers": HONOURED,
+    "requestheader-username-headers": HONOURED,
+    "service-account-extend-token-expiration": HONOURED,
+    "service-account-issuer": HONOURED,
+    "service-account-jwks-uri": _rejected("the keys are published only at /openid/v1/jwks"),
+    "service-account-key-file": HONOURED,
+    "service-account-lookup": _ignored("bool", "the token of a deleted Secret or ServiceAccount is always rejected"),
+    "service-account-max-token-expiration": HONOURED,
+    "token-auth-file": HONOURED,
+    # Authorization
+    "authorization-config": _rejected(_USE_RBAC),
+    "authorization-mode": HONOURED,
+    "authorization-policy-file": _rejected(_USE_RBAC),
+    "authorization-webhook-cache-authorized-ttl": _ignored("duration", _WEBHOOK_MODE),
+    "authorization-webhook-cache-unauthorized-ttl": _ignored("duration", _WEBHOOK_MODE),
+    "authorization-webhook-config-file": _rejected(_USE_RBAC),
+    "authorization-webhook-version": _ignored("string", _WEBHOOK_MODE),
+    # API enablement
+    "runtime-config": HONOURED,
+    # Egress selector
+    "egress-selector-config-file": _rejected("the server connects to webhooks and kubelets directly"),
+    # Admission
+    "admission-control": _rejected("use --enable-admission-plugins and --disable-admission-plugins"),
+    "admission-control-config-file": _rejected("admission plugins have their default configuration"),
+    "default-not-ready-toleration-seconds": HONOURED,
+    "default-unreachable-toleration-seconds": HONOURED,
+    "disable-admission-plugins": HONOURED,
+    "enable-admission-plugins": HONOURED,
+    # Metrics
+    "allow-metric-labels": _ignored("string", _METRICS),
+    "allow-metric-labels-manifest": _ignored("string", _METRICS),
+    "disabled-metrics": _ignored("string", _METRICS),
+    "show-hidden-metrics-for-version": _ignored("string", _METRICS),
+    # Logs
+    "log-flush-frequency": _ignored("duration", _LOGS),
+    "log-json-info-buffer-size": _ignored("string", _LOGS),
+    "log-json-split-stream": _ignored("bool", _LOGS),
+    "log-text-info-buffer-size": _ignored("string", _LOGS),
+    "log-text-split-stream": _ignored("bool", _LOGS),
+    "logging-format": _ignored("string", _LOGS),
+    "v": HONOURED,
+    "vmodule": _ignored("string", _LOGS),
+    # Traces
+    "tracing-config-file": _rejected("there is no tracing"),
+    # Misc
+    "aggregator-reject-forwarding-redirect": _ignored("bool", "redirects of extension API servers are never forwarded"),
+    "allow-privileged": HONOURED,
+    "coordinated-leadership-lease-duration": _ignored("duration", _LEADERS),
+    "coordinated-leadership-renew-deadline": _ignored("duration", _LEADERS),
+    "coordinated-leadership-retry-period": _ignored("duration", _LEADERS),
+    "enable-aggregator-routing": _ignored("bool", "requests for a Service always go to its endpoints"),
+    "enable-logs-handler": _rejected("the logs of the host are not served", "bool", (False,)),
+    "endpoint-reconciler-type": HONOURED,
+    "event-ttl": HONOURED,
+    "kubelet-certificate-authority": HONOURED,
+    "kubelet-client-certificate": HONOURED,
+    "kubelet-client-key": HONOURED,
+    "kubelet-preferred-address-types": HONOURED,
+    "kubelet-timeout": _ignored("duration", _KUBELETS),
+    "kubernetes-service-node-port": _rejected("the Service default/kubernetes has the type ClusterIP", "int", (0,)),
+    "max-connection-bytes-per-sec": _ignored("int", _TUNING),
+    "peer-advertise-ip": _ignored("string", _PEERS),
+    "peer-advertise-port": _ignored("string", _PEERS),
+    "peer-ca-file": _ignored("string", _PEERS),
+    "proxy-client-cert-file": HONOURED,
+    "proxy-client-key-file": HONOURED,
+    "service-account-signing-endpoint": _rejected("tokens are signed only with --service-account-signing-key-file"),
+    "service-account-signing-key-file": HONOURED,
+    "service-cluster-ip-range": HONOURED,
+    "service-node-port-range": HONOURED,
+    # Global
+    "help": HONOURED,
+    "version": HONOURED,
+    # Deprecated
+    "apiserver-count": _ignored("int", _TUNING),
+    "default-watch-cache-size": _ignored("int", _CACHE),
+    "kubelet-port": _ignored("int", _KUBELETS),
+    "kubelet-read-only-port": _ignored("int", _KUBELETS),
+}
+"""Every flag, in the order and the sections of `kube-apiserver --help`."""

@@ -5,5 +5,7 @@ The names are ours. `is_enabled` accepts them like the names of gates, but --fea
 
 CHANGES: dict[str, int] = {
     "FeatureGateDependencies": 35,  # an enabled gate whose dependency is disabled is an error
+    "PortworxPluginRemoved": 36,  # the volume controllers may not get Services; dated by the end of CSIMigrationPortworx
+    "PvcProtectionWritesStatus": 36,  # its role may update the status of PVCs; dated by PersistentVolumeClaimUnusedSinceTime
 }
 """Maps each change to the first minor version that has it."""

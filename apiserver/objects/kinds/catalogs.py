@@ -46,7 +46,7 @@ GROUPS = {
     "coordination.k8s.io": 16500,
     "node.k8s.io": 16300,
     "discovery.k8s.io": 16200,
-    "resource.k8s.io": 15900,
+    "resource.k8s.io": 16200,
     "flowcontrol.apiserver.k8s.io": 16100,
     "storagemigration.k8s.io": 15800,
 }

@@ -9,10 +9,12 @@ Upstream: plugin/pkg/auth/authorizer/rbac/bootstrappolicy.
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+from apiserver.features import is_enabled
 from apiserver.objects.meta import Object
 from apiserver.server.auth.escalation import find_missing
 from apiserver.server.auth.rbac import GROUP, PolicyRule
@@ -20,6 +22,7 @@ from apiserver.server.auth.rbac import GROUP, PolicyRule
 API_VERSION = f"{GROUP}/v1"
 AUTOUPDATE = "rbac.authorization.kubernetes.io/autoupdate"
 _TABLE = Path(__file__).with_name("bootstrap_policy.json")
+_CONDITION = re.compile(r" (?P<keyword>if|unless) (?P<feature>\w+)$")
 
 _READ = ["get", "list", "watch"]
 _WRITE = ["create", "delete", "deletecollection", "patch", "update"]
@@ -46,6 +49,18 @@ def parse_rule(short_form: str) -> PolicyRule:
         rule["resourceNames"] = names[0].split(",")
     rule["verbs"] = list(_VERBS.get(verbs) or verbs.split(","))
     return rule
+
+
+def _parse_rules(short_forms: list[str]) -> list[PolicyRule]:
+    """Parses the rules of a role, without those whose condition is false in the current cluster."""
+    rules = []
+    for short_form in short_forms:
+        condition = _CONDITION.search(short_form)
+        if condition is None:
+            rules.append(parse_rule(short_form))
+        elif is_enabled(condition["feature"]) == (condition["keyword"] == "if"):
+            rules.append(parse_rule(short_form[: condition.start()]))
+    return rules
 
 
 def _object(kind: str, namespace: str, name: str, labels: dict[str, str], **rest: Any) -> Object:
@@ -83,6 +98,7 @@ def build_bootstrap_policy(*, for_node_join: bool = False) -> Iterator[Object]:
         for section, added in table["joining"].items():
             for name, value in added.items():
                 table[section][name] = {**table[section][name], **value} if isinstance(value, dict) else value
+    absent = {name for name, gate in table["gated"].items() if not is_enabled(gate)}
 
     def labels_of(name: str) -> dict[str, str]:
         to = table["aggregatedTo"].get(name)
@@ -94,16 +110,18 @@ def build_bootstrap_policy(*, for_node_join: bool = False) -> Iterator[Object]:
         yield _object("ClusterRole", "", name, labels_of(name), aggregationRule=rule, rules=None)
     controllers = {f"system:controller:{name}": rules for name, rules in table["controllers"].items()}
     for name, rules in {**table["clusterRoles"], **controllers}.items():
-        yield _object("ClusterRole", "", name, labels_of(name), rules=[parse_rule(rule) for rule in rules])
+        if name not in absent:
+            yield _object("ClusterRole", "", name, labels_of(name), rules=_parse_rules(rules))
     for namespace, roles in table["roles"].items():
         for name, rules in roles.items():
-            yield _object("Role", namespace, name, {}, rules=[parse_rule(rule) for rule in rules])
+            yield _object("Role", namespace, name, {}, rules=_parse_rules(rules))
     bindings = {
         f"system:controller:{name}": [f"system:controller:{name}", f"ServiceAccount kube-system/{name}"]
         for name in table["controllers"]
     }
     for name, entry in {**table["clusterRoleBindings"], **bindings}.items():
-        yield _binding("ClusterRoleBinding", "", name, entry)
+        if name not in absent:
+            yield _binding("ClusterRoleBinding", "", name, entry)
     for namespace, entries in table["roleBindings"].items():
         for name, entry in entries.items():
             yield _binding("RoleBinding", namespace, name, entry)
@@ -111,7 +129,7 @@ def build_bootstrap_policy(*, for_node_join: bool = False) -> Iterator[Object]:
 
 def read_default_role(name: str) -> list[PolicyRule]:
     """Returns the rules of a default ClusterRole."""
-    return [parse_rule(rule) for rule in json.loads(_TABLE.read_text(encoding="utf-8"))["clusterRoles"][name]]
+    return _parse_rules(json.loads(_TABLE.read_text(encoding="utf-8"))["clusterRoles"][name])
 
 
 def reconcile(wanted: Object, found: Object) -> Object | None:

@@ -21,19 +21,23 @@ MANAGED = "kube-aggregator.kubernetes.io/automanaged"
 ON_START, ALWAYS = "onstart", "true"
 
 _CUSTOM_PRIORITY, _CUSTOM_VERSION_PRIORITY = 1000, 100
-_VERSION_PRIORITIES = {("", "v1"): 1, ("autoscaling", "v2"): 30, ("flowcontrol.apiserver.k8s.io", "v1"): 21}
+_VERSION_PRIORITIES = {("", "v1"): 1, ("autoscaling", "v2"): 30, ("flowcontrol.apiserver.k8s.io", "v1"): 21, ("resource.k8s.io", "v1"): 21}
 _VERSION_PRIORITY = 15
 
 
-async def sync_api_services(registry: Registry, catalog: Catalog) -> None:
-    """Creates missing APIServices, and deletes those of custom resources that are no longer served."""
+async def sync_api_services(registry: Registry, catalog: Catalog, *, is_starting: bool = False) -> None:
+    """Creates missing APIServices, and deletes those of custom resources that are no longer served.
+
+    A server that `is_starting` also deletes those of built-in groups, which another version of Kubernetes has left.
+    """
+    managed = (ALWAYS, ON_START) if is_starting else (ALWAYS,)
     resource = registry.catalog.builtin(GROUP, "v1", "apiservices")
     wanted = {each["metadata"]["name"]: each for each in _desired_services(catalog)}
     known = {each.obj["metadata"]["name"]: each.obj for each in (await registry.list(resource)).items}
     missing = [service for name, service in wanted.items() if name not in known]
     await asyncio.gather(*(_create(registry, resource, service) for service in missing))
     for name, service in known.items():
-        if name not in wanted and (service["metadata"].get("labels") or {}).get(MANAGED) == ALWAYS:
+        if name not in wanted and (service["metadata"].get("labels") or {}).get(MANAGED) in managed:
             with ignoring("NotFound"):
                 await registry.delete(resource, "", name, DeleteOptions())
 

@@ -68,7 +68,7 @@ class CustomResources:
         """Starts the controller. Returns when all established CRDs are served."""
         await self._watch.start()
         await self._publish(self._crds)
-        await sync_api_services(self._registry, self._registry.catalog)
+        await sync_api_services(self._registry, self._registry.catalog, is_starting=True)
         self._task = asyncio.get_running_loop().create_task(self._run(), name="custom resources")
 
     async def stop(self) -> None:

@@ -13,6 +13,7 @@ import typer
 from apiserver.cli import images, main_serve
 from apiserver.cli.options import RuntimeOptions, SchedulerOptions, UpOptions
 from apiserver.config import KUBERNETES_VERSION
+from apiserver.features import DEFAULT_VERSION, KubernetesVersion
 from kvcluster.cli.typer_flags import add_version_flag, reject_blank, with_flags
 
 app = typer.Typer(
@@ -213,6 +214,9 @@ def try_(
         Path | None,
         typer.Option(envvar="GITHUB_STEP_SUMMARY", help="File to append the result to, in Markdown."),
     ] = None,
+    kubernetes_version: Annotated[
+        KubernetesVersion, typer.Option(help="Kubernetes version to check the manifests against.")
+    ] = DEFAULT_VERSION,
 ) -> None:
     """Validate manifests by applying them to a new cluster.
 
@@ -221,7 +225,7 @@ def try_(
     """
     from apiserver.cli.manifest_check import run_try
 
-    raise typer.Exit(run_try(manifests, nodes, devices, service, output, summary))
+    raise typer.Exit(run_try(manifests, nodes, devices, service, output, summary, kubernetes_version))
 
 
 ComponentNames = Annotated[

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import logging
 import socket
 from collections.abc import Awaitable, Callable
 from pathlib import Path
@@ -11,8 +13,12 @@ from uuid import uuid4
 from apiserver.cli.running import run_command
 from apiserver.client import Client, KubeconfigError, LeaderElector, ServerUnreachableError, load_kubeconfig
 from apiserver.errors import StatusError
+from apiserver.features import CURRENT_FEATURES, find_features, nearest_version
 from kvcluster.errors import KvClusterError
 
+log = logging.getLogger(__name__)
+
+RETRY_S = 1.0
 KNOWN_ERRORS = (KvClusterError, StatusError, ServerUnreachableError, KubeconfigError, OSError, TimeoutError)
 
 
@@ -35,6 +41,25 @@ def run_client(
             await start(client)
 
     return run_command(command, log_level, *KNOWN_ERRORS, *errors)
+
+
+async def adopt_server_version(client: Client) -> None:
+    """Makes the current task, and the tasks that it creates, behave like the API server's version of Kubernetes.
+
+    Waits for a server that is still starting. If the server rejects the request, the default version applies.
+    """
+    while True:
+        try:
+            info = await client.raw("/version")
+        except ServerUnreachableError as error:
+            log.warning("/version: %s", error)
+            await asyncio.sleep(RETRY_S)
+        except StatusError as error:
+            log.warning("/version: %s", error.message)
+            return
+        else:
+            CURRENT_FEATURES.set(find_features(nearest_version(info)))
+            return
 
 
 class LostLeadershipError(Exception):

@@ -7,10 +7,10 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from apiserver.cli.clients import LostLeadershipError, run_client, run_with_leader_election
+from apiserver.cli.clients import LostLeadershipError, adopt_server_version, run_client, run_with_leader_election
 from apiserver.client import Client, load_kubeconfig
 from apiserver.cluster import check_cloud
-from apiserver.controllers import ControllerManager
+from apiserver.controllers import ControllerManager, choose_controllers
 from apiserver.controllers.clouds import simulated_cloud
 from apiserver.server.auth import KeyFileError, SigningKeys, issue_for_secret
 from kvcluster.cli.running import UsageError
@@ -62,12 +62,14 @@ def run_controllers(
         except ValueError as cause:
             raise UsageError(f"--cloud: {cause}") from cause
         try:
-            manager = ControllerManager(
-                client, names=split_list(names), root_ca=root_ca, signing=signing, sign_account_token=sign_account_token,
-                others=cloud_controllers,
-            )  # fmt: skip
+            choose_controllers(split_list(names))
         except ValueError as cause:
             raise UsageError(f"--controllers: {cause}") from cause
+        await adopt_server_version(client)
+        manager = ControllerManager(
+            client, names=split_list(names), root_ca=root_ca, signing=signing, sign_account_token=sign_account_token,
+            others=cloud_controllers,
+        )  # fmt: skip
         await run_with_leader_election(client, "kube-controller-manager", leader_elect, manager.run)
 
     return run_client(kubeconfig, log_level, "kube-controller-manager/kvcluster", start, LostLeadershipError)

@@ -11,6 +11,7 @@ from apiserver.cli.findings import FORMATS, to_markdown
 from apiserver.cli.running import fail
 from apiserver.cluster import AsyncLocalCluster, ManifestError, check_manifests, read_manifests
 from apiserver.config import ApiServerConfig
+from apiserver.features import KubernetesVersion
 from kvcluster.cli.running import UsageError, run_command
 from kvcluster.terminal import echo, log_to_terminal
 from kvcluster.timing.virtual_clock import VirtualClock
@@ -28,6 +29,7 @@ def run_try(
     services: Sequence[str],
     output: str,
     summary: Path | None,
+    version: KubernetesVersion,
 ) -> int:
     """Runs `apiserver try`. Returns the exit code: 0, INVALID or NOT_RUN.
 
@@ -42,7 +44,7 @@ def run_try(
 
     async def command() -> int:
         async with AsyncLocalCluster(
-            nodes=nodes, devices=devices, time=clock, seed=1, server=SERVER, tune_gc=True
+            nodes=nodes, version=version, devices=devices, time=clock, seed=1, server=SERVER, tune_gc=True
         ) as cluster:
             for service in services:
                 name, _, url = service.partition("=")

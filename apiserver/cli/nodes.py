@@ -10,7 +10,7 @@ from ipaddress import ip_address
 from pathlib import Path
 from typing import Any
 
-from apiserver.cli.clients import run_client
+from apiserver.cli.clients import adopt_server_version, run_client
 from apiserver.cli.running import fail, lock_names
 from apiserver.client import Client, is_ready
 from apiserver.cluster import NodeControl, check_runtime, find_free_nodes, serve_control, wait_for
@@ -56,6 +56,7 @@ def run_nodes(
             is_simulated = check_runtime(runtime) == "simulated"
         except ValueError as cause:
             raise UsageError(str(cause)) from cause
+        await adopt_server_version(client)
         with ExitStack() as name_lock:
             first = (
                 await _choose_first_node(client, count, name_lock, are_real=not is_simulated)

@@ -6,7 +6,7 @@ import os
 import sys
 from pathlib import Path
 
-from apiserver.cli.clients import LostLeadershipError, run_client, run_with_leader_election
+from apiserver.cli.clients import LostLeadershipError, adopt_server_version, run_client, run_with_leader_election
 from apiserver.cli.options import SchedulerOptions
 from apiserver.cli.running import fail
 from apiserver.client import Client
@@ -36,7 +36,9 @@ def load_scheduler_config(options: SchedulerOptions) -> SchedulerConfig:
 
 def run_scheduler(kubeconfig: Path, options: SchedulerOptions, log_level: str, *, leader_elect: bool = False) -> int:
     async def start(client: Client) -> None:
-        scheduler = Scheduler(client, load_scheduler_config(options))
+        config = load_scheduler_config(options)
+        await adopt_server_version(client)
+        scheduler = Scheduler(client, config)
         await run_with_leader_election(client, "kube-scheduler", leader_elect, scheduler.run)
 
     return run_client(kubeconfig, log_level, "kube-scheduler/kvcluster", start, PluginError, LostLeadershipError)

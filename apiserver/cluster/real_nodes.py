@@ -13,6 +13,7 @@ import asyncio
 import logging
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
+from contextvars import copy_context
 from functools import partial
 from pathlib import Path
 
@@ -87,9 +88,11 @@ class RealNodes:
 
     async def _run(self, node_host: NodeHost, directory: Path) -> None:
         network = node_host.network
+        context = copy_context()  # has the cluster's features, unlike the task of a user who starts a node
 
         def start(name: str) -> None:
-            self._tasks[name] = group.create_task(self._run_node(name, node_host, directory / name))
+            running = self._run_node(name, node_host, directory / name)
+            self._tasks[name] = group.create_task(running, context=context.copy())
 
         self._start = start
         datagrams = network.connect_datagrams if isinstance(network, NodeNamespace) else None

@@ -17,6 +17,7 @@ from apiserver.features.feature_set import (
     current_features,
     find_features,
     is_enabled,
+    nearest_version,
     using_features,
 )
 
@@ -29,5 +30,6 @@ __all__ = [
     "current_features",
     "find_features",
     "is_enabled",
+    "nearest_version",
     "using_features",
 ]

@@ -9,6 +9,7 @@ Upstream: component-base/featuregate.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -83,6 +84,14 @@ def find_features(version: str = DEFAULT_VERSION, gates: Mapping[str, bool] = {}
     if version not in RELEASES:
         raise ConfigError(f"Kubernetes version {version!r} is not served; choose one of {', '.join(RELEASES)}")
     return _build_features(version, frozenset(gates.items()))
+
+
+def nearest_version(info: Mapping[str, object]) -> str:
+    """Returns the served version that is nearest to the one in a server's response to /version."""
+    minor = re.match(r"\d+", str(info.get("emulationMinor") or info.get("minor")))  # some providers report "34+"
+    if minor is None:
+        return DEFAULT_VERSION
+    return min(RELEASES, key=lambda version: abs(int(version.partition(".")[2]) - int(minor[0])))
 
 
 @cache

@@ -28,6 +28,7 @@ import heapq
 import selectors
 import time
 from collections.abc import Callable
+from contextvars import copy_context
 from typing import Any, Literal, Protocol
 
 TimeMode = Literal["real", "manual", "auto"]
@@ -81,10 +82,11 @@ class ClockFollower(Protocol):
 
 
 class _Timer:
-    __slots__ = ("args", "callback", "is_cancelled")
+    __slots__ = ("args", "callback", "context", "is_cancelled")
 
     def __init__(self, callback: Callable[..., object], args: tuple[Any, ...]) -> None:
         self.callback = callback
+        self.context = copy_context()
         self.args = args
         self.is_cancelled = False
 
@@ -94,8 +96,8 @@ class _Timer:
         self.callback, self.args = _do_nothing, ()
 
     def run(self) -> None:
-        """Runs the callback. The timer may have been cancelled since it became due."""
-        self.callback(*self.args)
+        """Runs the callback in the context of `call_later`, as asyncio does. The timer may be cancelled by now."""
+        self.context.run(self.callback, *self.args)
 
 
 def _do_nothing() -> None:

@@ -30,6 +30,7 @@ from apiserver.client import (
     resource_name,
 )
 from apiserver.errors import StatusError
+from apiserver.features import current_features, using_features
 from apiserver.nodes.pods import ActionFailure, Sources
 from apiserver.nodes.registration import NODES
 from apiserver.nodes.reports import RejectedError, find_rejection
@@ -94,6 +95,7 @@ class Fleet:
         if not 0 <= count <= MAX_NODES - first:
             raise ValueError(f"the number of nodes is {count}; it must be between 0 and {MAX_NODES - first}")
         self._client = client
+        self._features = current_features()  # for the calls of handles, which come from the tasks of users
         self._clock: TimerClock = clock if clock is not None else LoopClock()
         self._informers = InformerFactory(client, self._clock)
         self._pods = self._informers.informer(PODS, field_selector="spec.nodeName!=")
@@ -203,7 +205,8 @@ class Fleet:
         """
         await self.registered.wait()
         self._check_running()
-        await self._nodes.add(name, labels or {}, capacity or {})
+        with using_features(self._features):
+            await self._nodes.add(name, labels or {}, capacity or {})
         return self.node(name)
 
     def _find_pod(self, namespace: str, name: str) -> Object | None:
@@ -229,13 +232,14 @@ class Fleet:
         """Stops or continues the simulation of the pods of a node that has failed or recovered."""
         self._check_running()
         node = self._nodes.find(name)
-        for pod in self._pods_on(name):
-            if node is None:
-                self._runs.stop(pod)
-            else:
-                self._pod_changed(pod)
-                if not is_finished(pod):
-                    self._runs.restore(pod, node)
+        with using_features(self._features):
+            for pod in self._pods_on(name):
+                if node is None:
+                    self._runs.stop(pod)
+                else:
+                    self._pod_changed(pod)
+                    if not is_finished(pod):
+                        self._runs.restore(pod, node)
 
     def _pods_on(self, node: str) -> list[Object]:
         return self._pods.store.by_index(_NODE_INDEX, node)
@@ -257,9 +261,10 @@ class Fleet:
             )
 
     def _rule_changed(self, rule: PodRule) -> None:
-        for pod in self._pods.list():
-            if rule.pods.covers(pod):
-                self._pod_changed(pod)
+        with using_features(self._features):
+            for pod in self._pods.list():
+                if rule.pods.covers(pod):
+                    self._pod_changed(pod)
 
     def _pod_added(self, pod: Object) -> None:
         self._sizes.adopt(pod)

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from typing import get_args
 
 from apiserver.config import AuthorizationMode
+from apiserver.features import using_features
 from apiserver.server.auth import (
     ALWAYS_ALLOW,
     AuthorizationRequest,
@@ -81,7 +82,8 @@ def _build_rbac_authorizer(registry: Registry) -> tuple[Authorizer, StoredIndex]
 
 def _build_node_authorizer(registry: Registry) -> tuple[Authorizer, StoredIndex]:
     objects = NodeObjects()
-    authorizer = NodeAuthorizer(objects, read_default_role("system:node"))
+    with using_features(registry.features):
+        authorizer = NodeAuthorizer(objects, read_default_role("system:node"))
     stored = StoredIndex(registry, objects, OBJECTS_OF_NODES)
 
     def decide(access: AuthorizationRequest) -> Decision:

@@ -46,17 +46,16 @@ def run_client(
 async def adopt_server_version(client: Client) -> None:
     """Makes the current task, and the tasks that it creates, behave like the API server's version of Kubernetes.
 
-    Waits for a server that is still starting. If the server rejects the request, the default version applies.
+    Waits for a server that is still starting. If the client may not read the version, the default version applies.
     """
     while True:
         try:
             info = await client.raw("/version")
-        except ServerUnreachableError as error:
+        except (ServerUnreachableError, StatusError) as error:
             log.warning("/version: %s", error)
+            if isinstance(error, StatusError) and error.reason in ("Unauthorized", "Forbidden", "NotFound"):
+                return
             await asyncio.sleep(RETRY_S)
-        except StatusError as error:
-            log.warning("/version: %s", error.message)
-            return
         else:
             CURRENT_FEATURES.set(find_features(nearest_version(info)))
             return

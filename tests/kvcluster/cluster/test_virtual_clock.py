@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import weakref
+from contextvars import ContextVar
 
 from kvcluster.timing.virtual_clock import MIN_PURGE, VirtualClock
 
@@ -21,6 +22,22 @@ def test_a_timer_that_is_cancelled_when_it_is_due_does_not_run():
     with asyncio.Runner(loop_factory=clock.new_event_loop) as runner:
         runner.run(main())
     assert ran == ["third"]
+
+
+def test_a_timer_runs_in_the_context_in_which_it_was_set():
+    clock = VirtualClock("manual")
+    owner: ContextVar[str] = ContextVar("owner")
+    seen: list[str] = []
+
+    async def main() -> None:
+        owner.set("component")
+        clock.call_later(60, lambda: seen.append(owner.get()))
+        owner.set("test")
+        await clock.advance(60)
+
+    with asyncio.Runner(loop_factory=clock.new_event_loop) as runner:
+        runner.run(main())
+    assert seen == ["component"]
 
 
 def test_cancelled_timers_keep_no_memory():

@@ -13,7 +13,6 @@
     work_queue       a rate-limited queue of keys to reconcile
     leader_election  leader election with a Lease
     events           records, aggregates and rate-limits Events
-    timing           clocks with timers
 
 A controller has informers whose handlers add keys to a work queue, and workers that reconcile one key at a time.
 Upstream: client-go.
@@ -39,7 +38,6 @@ from apiserver.client.objects import controller_of, is_deleting, is_finished, is
 from apiserver.client.reflector import ListOptions, ObjectReceiver, Reflector
 from apiserver.client.resources import ResourceLike, ResourceName, path_of, resource_name
 from apiserver.client.responses import WatchEvent, WatchStream
-from apiserver.client.timing import LoopClock, TimerClock, TimerHandle
 from apiserver.client.transport import LineStream, Transport, TransportResponse
 from apiserver.client.work_queue import QueueClosedError, WorkQueue
 from apiserver.errors import ServerUnreachableError
@@ -47,6 +45,7 @@ from apiserver.objects.meta import find_condition
 from apiserver.objects.placement import MIRROR
 from kvcluster.kubeconfig import Kubeconfig, KubeconfigError, load_kubeconfig
 from kvcluster.lazy import lazy_getattr
+from kvcluster.timing.timers import LoopClock, TimerClock, TimerHandle
 
 if TYPE_CHECKING:
     from apiserver.client.http_transport import HttpTransport

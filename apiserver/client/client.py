@@ -18,10 +18,10 @@ import orjson
 from apiserver.client.models import Model, as_object, encode_model
 from apiserver.client.resources import ResourceLike, path_of
 from apiserver.client.responses import WatchStream, build_status_error, decode_body, read_retry_after_s
-from apiserver.client.timing import LoopClock, TimerClock
 from apiserver.client.transport import LineStream, Pairs, Transport
 from apiserver.errors import StatusError
 from apiserver.objects.meta import Object
+from kvcluster.timing.timers import LoopClock, TimerClock
 
 Objects = list[dict[str, Any]]
 Named = ResourceLike | str

@@ -15,9 +15,9 @@ from dataclasses import dataclass
 from typing import TypeVar
 
 from apiserver.client.client import Client, Object
-from apiserver.client.timing import LoopClock, TimerClock
 from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.objects.meta import format_micro_time, format_time
+from kvcluster.timing.timers import LoopClock, TimerClock
 
 log = logging.getLogger(__name__)
 

@@ -23,7 +23,7 @@ from apiserver.client.client import Client, Named, Object, Objects
 from apiserver.client.objects import key_of
 from apiserver.client.reflector import ListOptions, Reflector
 from apiserver.client.resources import resource_name
-from apiserver.client.timing import LoopClock, TimerClock
+from kvcluster.timing.timers import LoopClock, TimerClock
 
 log = logging.getLogger(__name__)
 

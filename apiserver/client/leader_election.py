@@ -16,9 +16,9 @@ import logging
 from collections.abc import Awaitable, Callable
 
 from apiserver.client.client import Client, Object
-from apiserver.client.timing import LoopClock, TimerClock
 from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.objects.meta import format_micro_time
+from kvcluster.timing.timers import LoopClock, TimerClock
 
 log = logging.getLogger(__name__)
 

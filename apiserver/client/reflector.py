@@ -27,9 +27,9 @@ from apiserver.client.client import INITIAL_EVENTS_END, Client, Named, Object, O
 from apiserver.client.objects import key_of
 from apiserver.client.resources import resource_name
 from apiserver.client.responses import WatchStream
-from apiserver.client.timing import TimerClock
 from apiserver.errors import ServerUnreachableError, StatusError
 from kvcluster.timing.clock import backoff_s
+from kvcluster.timing.timers import TimerClock
 
 log = logging.getLogger(__name__)
 

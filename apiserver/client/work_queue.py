@@ -18,9 +18,9 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Hashable
 from typing import Generic, TypeVar
 
-from apiserver.client.timing import TimerClock, TimerHandle
 from apiserver.errors import ServerUnreachableError, StatusError
 from kvcluster.timing.clock import backoff_s
+from kvcluster.timing.timers import TimerClock, TimerHandle
 
 Key = TypeVar("Key", bound=Hashable)
 

@@ -1,6 +1,7 @@
 """The repair loop: recreates deleted initial objects, such as the Service default/kubernetes, and repairs IPAddresses.
 
-It reads the watch caches, and sends no request to the store while nothing is wrong.
+It reads the watch caches, and sends no request to the store while nothing is wrong. While nothing changes, it has no
+timer either, so that advancing a virtual clock costs nothing.
 
 Upstream: pkg/controlplane/controller (kubernetesservice, defaultservicecidr, systemnamespaces) and
 pkg/registry/core/service/ipallocator/controller.
@@ -11,26 +12,30 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import ExitStack, asynccontextmanager
 
 from apiserver.errors import StatusError
 from apiserver.objects.meta import Object
 from apiserver.server.allocation import ServiceAllocator
+from apiserver.server.allocation.cluster_ips import GRACE_S
 from apiserver.server.assembly.bootstrap import bootstrap
 from apiserver.server.assembly.initial_objects import InitialObject
 from apiserver.server.registry import Registry, Reservation
+from apiserver.server.storage import WatchCache
 from kvcluster.client import Client
 from kvcluster.errors import KvClusterError
+from kvcluster.timing.timers import TimerClock
 
 log = logging.getLogger(__name__)
 
 REPAIR_S = 10.0
+"""The delay between a change and the repair, and the backoff after a failed repair."""
 RECREATED = ("namespaces", "servicecidrs", "endpoints", "endpointslices", "configmaps", "services")
 """The resources whose initial objects are recreated while the server runs. Others are recreated at the next start."""
 
 
 class RepairLoop:
-    """Repairs every REPAIR_S seconds, and after a client has created or updated an IPAddress.
+    """Repairs REPAIR_S seconds after a change, and at once after a client has created or updated an IPAddress.
 
     To be notified of those writes, the loop acts as the registry's Allocator for `storage_prefix`. It allocates
     nothing.
@@ -38,37 +43,77 @@ class RepairLoop:
 
     storage_prefix = "/registry/ipaddresses"
 
-    def __init__(self, registry: Registry, kv: Client, services: ServiceAllocator) -> None:
+    def __init__(self, registry: Registry, kv: Client, services: ServiceAllocator, clock: TimerClock) -> None:
         self._registry = registry
         self._kv = kv
         self._services = services
-        self._is_due = asyncio.Event()
+        self._clock = clock
+        self._wakeup = asyncio.Event()
+        self._is_address_written = False
 
     @asynccontextmanager
     async def reserve(self, obj: Object, old: Object | None, dry_run: bool) -> AsyncIterator[Reservation]:
         yield Reservation()
-        self._is_due.set()
+        self._is_address_written = True
+        self._wakeup.set()
 
     async def release(self, obj: Object, revision: int) -> None:
-        """Leaves a deleted IPAddress to the periodic repair. As in Kubernetes, its address is free until then."""
+        """Leaves a deleted IPAddress to the next repair. As in Kubernetes, its address is free until then."""
 
     async def run(self, objects: Sequence[InitialObject]) -> None:
         """Repairs until cancelled. Existing objects are not updated, because another server may have written them."""
         recreated = [initial._replace(update=None) for initial in objects if initial.plural in RECREATED]
+        watched = {("networking.k8s.io", "ipaddresses"), *((each.group, each.plural) for each in recreated)}
         while True:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(REPAIR_S):
-                    await self._is_due.wait()
-            is_changed = self._is_due.is_set()
-            self._is_due.clear()
+            self._wakeup.clear()
+            if not self._is_address_written:
+                await self._wait(REPAIR_S)
             try:
-                if is_changed or await self._services.needs_repair():  # the caches may not have the change yet
-                    await self._services.repair_addresses()
-                await bootstrap(self._registry, self._kv, [each for each in recreated if await self._is_missing(each)])
+                await self._repair_until_changed(recreated, [await self._cache(*each) for each in sorted(watched)])
             except (StatusError, KvClusterError, OSError, TimeoutError) as error:
+                self._is_address_written = False
                 log.warning("repairing the initial objects and IPAddresses: %s", error)
 
+    async def _repair_until_changed(self, objects: Sequence[InitialObject], caches: list[WatchCache]) -> None:
+        """Repairs, and returns when one of the caches has changed or a client has written an IPAddress."""
+        is_changed = False
+        self._wakeup.clear()
+
+        def on_change(_: object) -> bool:
+            nonlocal is_changed
+            is_changed = True
+            self._wakeup.set()
+            return True
+
+        with ExitStack() as subscriptions:
+            for cache in caches:
+                subscriber = cache.subscribe_to_changes()
+                subscriptions.callback(cache.unsubscribe, subscriber)
+                subscriber.attach(on_change, on_change)
+            await self._repair(objects)
+            await self._wait(GRACE_S + 1)  # an IPAddress without a Service becomes stale without a change
+            if not is_changed and not self._is_address_written:
+                await self._repair(objects)
+                await self._wakeup.wait()
+
+    async def _wait(self, timeout_s: float) -> None:
+        """Waits for a wakeup, at most `timeout_s` seconds."""
+        timer = self._clock.routine.call_later(timeout_s, self._wakeup.set)
+        try:
+            await self._wakeup.wait()
+        finally:
+            timer.cancel()
+        self._wakeup.clear()
+
+    async def _repair(self, objects: Sequence[InitialObject]) -> None:
+        is_written, self._is_address_written = self._is_address_written, False
+        if is_written or await self._services.needs_repair():  # the caches may not have the write yet
+            await self._services.repair_addresses()
+        await bootstrap(self._registry, self._kv, [each for each in objects if await self._is_missing(each)])
+
     async def _is_missing(self, initial: InitialObject) -> bool:
-        cache = await self._registry.cache(self._registry.catalog.builtin(initial.group, "v1", initial.plural))
-        metadata = initial.obj["metadata"]
+        cache, metadata = await self._cache(initial.group, initial.plural), initial.obj["metadata"]
         return cache.find(metadata.get("namespace", ""), metadata["name"]) is None
+
+    async def _cache(self, group: str, plural: str) -> WatchCache:
+        return await self._registry.cache(self._registry.catalog.builtin(group, "v1", plural))

@@ -50,7 +50,7 @@ from kvcluster.client import Client
 from kvcluster.errors import KvClusterError
 from kvcluster.process.listening import listen_tcp, serve_tcp
 from kvcluster.process.tasks import cancel_tasks
-from kvcluster.timing.clock import Clock, SystemClock
+from kvcluster.timing.timers import LoopClock, TimerClock
 
 if TYPE_CHECKING:
     from apiserver.server.audit import Auditor, AuditPolicy
@@ -75,21 +75,22 @@ class ApiServer:
     """
 
     def __init__(
-        self, config: ApiServerConfig, kv: Client, clock: Clock | None = None, *, kinds: Catalog | None = None
+        self, config: ApiServerConfig, kv: Client, clock: TimerClock | None = None, *, kinds: Catalog | None = None
     ) -> None:
         kinds = kinds or catalog_of(config.features.version)
         kinds = kinds.with_custom_resources(METRICS) if config.has_own_nodes else kinds
+        clock = clock or LoopClock()
         self._config = config
         self._kv = kv
         self._catalog = kinds
         check_access(config.access, config.host)
         self.registry = Registry(
-            kinds, kv, clock or SystemClock(), seed=config.seed, lifetime_s=config.event_ttl_s, features=config.features
+            kinds, kv, clock, seed=config.seed, lifetime_s=config.event_ttl_s, features=config.features
         )
         """The registry, which reads and writes the server's objects without HTTP."""
         ranges = ServiceRanges(config.service_networks, config.node_ports)
         self._services = ServiceAllocator(self.registry, kv, ranges)
-        self._repair = RepairLoop(self.registry, kv, self._services)
+        self._repair = RepairLoop(self.registry, kv, self._services, clock)
         self.service_addresses = ServiceAddresses(self.registry, socket_of)
         """The addresses of webhooks and aggregated API servers. Tests can set them."""
         self._access = AccessControl(config.access, self.registry)

@@ -10,14 +10,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Callable, Hashable, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 
 from apiserver.errors import StatusError
 from apiserver.objects.kinds import Resource
 from apiserver.objects.meta import Object
 from apiserver.server.registry import Allocator, Registry, Reservation
-from apiserver.server.storage import EncodedLines, Stored, WatchCache
+from apiserver.server.storage import EncodedLines, WatchCache
 from kvcluster.errors import KvClusterError
 from kvcluster.process.tasks import cancel_tasks
 
@@ -29,15 +29,6 @@ PROPAGATION_TIMEOUT_S = 1.0
 """The maximum time that a write waits to take effect."""
 
 OnChange = Callable[[list[Object]], object]
-
-
-class _NullRenderer:
-    """An event renderer that produces no output, because subscribers only need the notification."""
-
-    key: Hashable = "no lines"
-
-    def __call__(self, type: str, stored: Stored, first: bool) -> bytes:
-        return b""
 
 
 class ConfigurationWatch:
@@ -69,7 +60,7 @@ class ConfigurationWatch:
 
     async def _subscribe(self) -> None:
         cache = await self._registry.cache(self.resource)
-        subscriber = cache.subscribe(cache.revision, _NullRenderer.key, None, _NullRenderer(), is_first=False)
+        subscriber = cache.subscribe_to_changes()
         self._is_closed = False
         subscriber.attach(self._on_event, self._on_close)
         self._call_if_changed(cache)

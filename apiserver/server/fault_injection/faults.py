@@ -18,11 +18,12 @@ from typing import Unpack
 from apiserver.errors import StatusError
 from apiserver.server.fault_injection.contents import read_body
 from apiserver.server.fault_injection.rejections import build_rejection
-from apiserver.server.fault_injection.rules import FaultAction, FaultClock, FaultMatch, FaultRule, RequestRule
+from apiserver.server.fault_injection.rules import FaultAction, FaultMatch, FaultRule, RequestRule
 from apiserver.server.fault_injection.streams import CutBody
 from apiserver.server.fault_injection.watches import WatchFaults, WatchMatch
 from apiserver.server.http import Request, Response, Serve, error_response
 from apiserver.server.registry import Registry
+from kvcluster.timing.timers import TimerClock
 
 
 class ApiFaults:
@@ -34,7 +35,7 @@ class ApiFaults:
         seed: The random seed for faults with a `probability`.
     """
 
-    def __init__(self, registry: Registry, clock: FaultClock, seed: int = 0) -> None:
+    def __init__(self, registry: Registry, clock: TimerClock, seed: int = 0) -> None:
         self._registry = registry
         self._clock = clock
         self._random = Random(seed)

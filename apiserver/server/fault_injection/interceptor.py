@@ -8,9 +8,9 @@ from typing import Protocol
 
 from apiserver.server.fault_injection.faults import ApiFaults
 from apiserver.server.fault_injection.request_log import RequestLog
-from apiserver.server.fault_injection.rules import FaultClock
 from apiserver.server.http import Interceptor, Request, Response, Serve
 from apiserver.server.registry import Registry
+from kvcluster.timing.timers import TimerClock
 
 
 class InterceptableServer(Protocol):
@@ -41,7 +41,7 @@ class ApiFaultInjector:
     def __init__(
         self,
         server: InterceptableServer,
-        clock: FaultClock,
+        clock: TimerClock,
         seed: int = 0,
         on_delete: Callable[[], object] = lambda: None,
     ) -> None:

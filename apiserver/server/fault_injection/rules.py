@@ -11,24 +11,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from random import Random
-from typing import Protocol, Self, Unpack
+from typing import Self, Unpack
 
 from apiserver.errors import service_unavailable
 from apiserver.objects.kinds import Catalog
 from apiserver.server.fault_injection.contents import read_body, sent_name
 from apiserver.server.fault_injection.matching import Match, RequestMatcher
 from apiserver.server.http import Request, Response, Serve
-from kvcluster.timing.clock import Clock
-
-
-class CancellableTimer(Protocol):
-    def cancel(self) -> object: ...
-
-
-class FaultClock(Clock, Protocol):
-    """A clock with timers, such as those of apiserver.client."""
-
-    def call_later(self, delay_s: float, callback: Callable[..., object]) -> CancellableTimer: ...
+from kvcluster.timing.timers import TimerClock
 
 
 class FaultMatch(Match, total=False):
@@ -182,7 +172,7 @@ class RequestRule(FaultRule):
             if self._is_exhausted and not self._in_flight:
                 self.end()
 
-    async def hold(self, clock: FaultClock, seconds: float | None = None) -> None:
+    async def hold(self, clock: TimerClock, seconds: float | None = None) -> None:
         """Waits until the rule ends, but at most `seconds`."""
         if self.is_over:
             return

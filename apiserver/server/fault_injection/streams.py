@@ -6,9 +6,9 @@ from collections import deque
 from collections.abc import AsyncIterator, Callable
 
 from apiserver.errors import StatusError
-from apiserver.server.fault_injection.rules import CancellableTimer, FaultClock
 from apiserver.server.http import PROTOBUF, BodyStream, Request, Response, ResponseFormat, StreamSink, encode_error
 from apiserver.server.storage import EncodedLines
+from kvcluster.timing.timers import TimerClock, TimerHandle
 
 MAX_HELD_BYTES = 64 * 1024 * 1024
 """The limit on events held back for one watch. Beyond it the watch is terminated, as for a slow client."""
@@ -44,7 +44,7 @@ class DelayingSink:
     """
 
     def __init__(
-        self, sink: StreamSink, clock: FaultClock, delay_s: float | None, count: Callable[[int], None]
+        self, sink: StreamSink, clock: TimerClock, delay_s: float | None, count: Callable[[int], None]
     ) -> None:
         self._sink = sink
         self._clock = clock
@@ -52,7 +52,7 @@ class DelayingSink:
         self._count = count
         self._held: deque[EncodedLines | None] = deque()  # None stands for the end of the stream
         self._bytes = 0
-        self._timers: deque[CancellableTimer] = deque()
+        self._timers: deque[TimerHandle] = deque()
 
     def deliver(self, lines: EncodedLines) -> bool:
         if self._bytes + len(lines.data) > MAX_HELD_BYTES:

@@ -13,10 +13,11 @@ from typing import TypedDict, Unpack
 from apiserver.errors import expired
 from apiserver.server.fault_injection.contents import object_name
 from apiserver.server.fault_injection.matching import RequestMatcher
-from apiserver.server.fault_injection.rules import FaultClock, FaultRule
+from apiserver.server.fault_injection.rules import FaultRule
 from apiserver.server.fault_injection.streams import DelayingSink, WatchBody
 from apiserver.server.http import Request, Response, StreamSink
 from apiserver.server.registry import Registry
+from kvcluster.timing.timers import TimerClock
 
 
 class WatchMatch(TypedDict, total=False):
@@ -36,7 +37,7 @@ class WatchMatch(TypedDict, total=False):
 
 
 class WatchFaults:
-    def __init__(self, registry: Registry, clock: FaultClock) -> None:
+    def __init__(self, registry: Registry, clock: TimerClock) -> None:
         self._registry = registry
         self._clock = clock
         self._running: dict[WatchBody, None] = {}

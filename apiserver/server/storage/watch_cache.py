@@ -43,6 +43,7 @@ from apiserver.server.storage.stored import Stored
 from apiserver.server.storage.watches import (
     Accepts,
     CacheEvent,
+    NullRenderer,
     Render,
     SharedEvent,
     SharedRender,
@@ -415,6 +416,10 @@ class WatchCache:
         else:
             group.members[subscriber] = None
         return subscriber
+
+    def subscribe_to_changes(self) -> Subscriber:
+        """Returns a subscriber that is notified of future changes, without their content."""
+        return self.subscribe(self.revision, NullRenderer.key, None, NullRenderer(), is_first=False)
 
     def _replay(self, subscriber: Subscriber, after: int) -> None:
         group = subscriber.group

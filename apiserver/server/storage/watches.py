@@ -226,6 +226,15 @@ class Subscriber:
                 on_close(error)
 
 
+class NullRenderer:
+    """An event renderer that produces no output, for subscribers within the server that only need a notification."""
+
+    key: Hashable = "no lines"
+
+    def __call__(self, type: str, stored: Stored, first: bool) -> bytes:
+        return b""
+
+
 class WatchGroup:
     """Watches with the same selector and media type.
 
@@ -405,4 +414,6 @@ class WatchGroups:
             group.newcomers.clear()
 
     def count(self) -> int:
-        return sum(len(group.members) + len(group.newcomers) for group in self._groups.values())
+        """Returns the number of watches, without the server's own subscribers."""
+        groups = (group for group in self._groups.values() if group.render.key != NullRenderer.key)
+        return sum(len(group.members) + len(group.newcomers) for group in groups)

@@ -17,9 +17,10 @@ from apiserver.server import ApiServer
 from apiserver.server.allocation.node_ports import NodePortAllocator, PortTakenError
 from kvcluster import AsyncCluster
 from kvcluster.errors import RequestTimeoutError
-from kvcluster.timing.clock import SystemClock
+from kvcluster.timing.timers import LoopClock
 from tests.apiserver.servers import running
 from tests.builders import service
+from tests.clocks import ManualTimerClock
 from tests.waiting import WAIT_S
 
 Object = dict[str, Any]
@@ -29,7 +30,7 @@ SERVICE_KEY = b"/registry/services/specs/default/s"
 IDLE = b'apiserver_current_inflight_requests{request_kind="mutating"} 0.0'
 
 
-class OneHourLater(SystemClock):
+class OneHourLater(LoopClock):
     """A clock that is past the grace period after which addresses without a Service are released."""
 
     def now_s(self) -> float:
@@ -231,15 +232,48 @@ async def test_ip_addresses_are_repaired_while_the_server_runs(servers):
                 break
 
 
-async def test_the_service_of_the_api_server_is_recreated(monkeypatch):
-    monkeypatch.setattr("apiserver.server.assembly.repair.REPAIR_S", 0.01)
-    async with AsyncCluster(members=1) as store, running(ApiServer(ApiServerConfig(), store.client())) as server:
-        client = Client(server.in_process_transport())
-        for resource in ("services", "endpoints", "discovery.k8s.io/v1/endpointslices"):
-            await client.delete(resource, "kubernetes", "default")
-            async with asyncio.timeout(WAIT_S), await client.watch(resource, "default") as events:
-                assert (await anext(aiter(events))).type == "ADDED"
-        assert await addresses(client) == {"10.96.0.1": "kubernetes"}
+async def run_next_timer(clock: ManualTimerClock) -> None:
+    """Waits until the repair loop has a timer, and advances the clock to it."""
+    async with asyncio.timeout(WAIT_S):
+        while (due_s := clock.next_due_s()) is None:  # noqa: ASYNC110 - the clock has no notification
+            await asyncio.sleep(0)
+    clock.advance(due_s)
+
+
+@pytest.fixture
+async def repaired(clock: ManualTimerClock) -> AsyncIterator[Client]:
+    """A client of a server whose repair loop follows `clock`."""
+    async with AsyncCluster(members=1) as store, running(ApiServer(ApiServerConfig(), store.client(), clock)) as server:
+        yield Client(server.in_process_transport())
+
+
+@pytest.mark.parametrize("resource", ["services", "endpoints", "discovery.k8s.io/v1/endpointslices"])
+async def test_the_service_of_the_api_server_is_recreated(repaired: Client, clock: ManualTimerClock, resource):
+    await run_next_timer(clock)  # the first repair
+    await run_next_timer(clock)  # the end of the grace period of IPAddresses
+    await repaired.list("services")
+    assert clock.next_due_s() is None, "an idle server has no timer"
+    await repaired.delete(resource, "kubernetes", "default")
+    deleted_s = clock.monotonic_s()
+    await run_next_timer(clock)
+    async with asyncio.timeout(WAIT_S), await repaired.watch(resource, "default") as events:
+        assert (await anext(aiter(events))).type == "ADDED"
+    assert clock.monotonic_s() - deleted_s == 10
+    assert await addresses(repaired) == {"10.96.0.1": "kubernetes"}
+
+
+async def test_an_address_without_a_service_is_deleted_after_a_minute(repaired: Client, clock: ManualTimerClock):
+    labels = {"ipaddress.kubernetes.io/managed-by": "ipallocator.k8s.io", "ipaddress.kubernetes.io/ip-family": "IPv4"}
+    reference = {"resource": "services", "namespace": "default", "name": "never"}
+    await repaired.create(
+        IP_ADDRESSES, {"metadata": {"name": "10.96.0.7", "labels": labels}, "spec": {"parentRef": reference}}
+    )
+    created_s = clock.monotonic_s()
+    async with asyncio.timeout(WAIT_S):
+        while "10.96.0.7" in await addresses(repaired):
+            clock.advance(1)
+            await asyncio.sleep(0)
+    assert clock.monotonic_s() - created_s > 60
 
 
 async def test_headless_services_have_no_address(servers):

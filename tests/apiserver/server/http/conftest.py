@@ -15,7 +15,7 @@ from apiserver.config import ApiServerConfig
 from apiserver.server import ApiServer
 from apiserver.server.http import HttpServer
 from kvcluster import AsyncCluster
-from kvcluster.timing.clock import Clock
+from kvcluster.timing.timers import TimerClock
 from tests.apiserver.servers import running
 from tests.apiserver.sharing import assert_unchanged
 from tests.waiting import WAIT_S
@@ -100,7 +100,7 @@ class Watch:
 @asynccontextmanager
 async def serve(
     config: ApiServerConfig = ApiServerConfig(),
-    clock: Clock | None = None,
+    clock: TimerClock | None = None,
     connect: Callable[[Any], Any] = lambda kv: kv,
 ) -> AsyncIterator[Http]:
     """Runs a server. `connect` may wrap the store client that the server uses."""

@@ -1,4 +1,4 @@
-"""The injectable clock with timers that clients and controllers use.
+"""The injectable clock with timers that the API server, clients and controllers use.
 
 Every wait (backoff, delayed work, heartbeats) goes through a `TimerClock`. A running cluster passes a `LoopClock`. A
 test passes a virtual clock, so that an hour of heartbeats takes no time. Neither is thread-safe.

@@ -159,7 +159,7 @@ def join_lines(revision: int, events: list[Any]) -> EncodedLines:
 Deliver = Callable[[EncodedLines], bool]
 """A callback that sends lines to a client. It returns False if the buffer is full, which terminates the watch."""
 
-OnClose = Callable[[StatusError | None], None]
+OnClose = Callable[[StatusError | None], object]
 """A callback that runs once, when the watch terminates. The error is None for a slow client or a server shutdown."""
 
 

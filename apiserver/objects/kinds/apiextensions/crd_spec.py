@@ -103,11 +103,15 @@ def _validate_group(group: str) -> list[Cause]:
     return [] if "." in group else [invalid(path, group, "should be a domain with at least one dot")]
 
 
+def _validate_label(name: str, path: str) -> Causes:
+    if errors := check_dns1035_label(name):
+        yield invalid(path, name, ",".join(errors))
+
+
 def validate_names(names: Object, path: str) -> Causes:
     for field in ("plural", "singular"):
-        errors = check_dns1035_label(names.get(field, "")) if names.get(field) else []
-        if errors:
-            yield invalid(child(path, field), names[field], ",".join(errors))
+        if names.get(field):
+            yield from _validate_label(names[field], child(path, field))
     for field in ("kind", "listKind"):
         errors = check_dns1035_label(names[field].lower()) if names.get(field) else []
         if errors:
@@ -115,9 +119,7 @@ def validate_names(names: Object, path: str) -> Causes:
             yield invalid(child(path, field), names[field], why)
     for field in ("shortNames", "categories"):
         for index, name in enumerate(names.get(field) or ()):
-            errors = check_dns1035_label(name)
-            if errors:
-                yield invalid(at(child(path, field), index), name, ",".join(errors))
+            yield from _validate_label(name, at(child(path, field), index))
     if names.get("kind") and names.get("kind") == names.get("listKind"):
         yield invalid(child(path, "listKind"), names["listKind"], "kind and listKind may not be the same")
 
@@ -142,9 +144,7 @@ def _validate_versions(versions: list[Object]) -> Causes:
             yield missing(f"{at(path, index)}.schema.openAPIV3Schema")
     for index, version in enumerate(versions):
         where = at(path, index)
-        errors = check_dns1035_label(version.get("name", ""))
-        if errors:
-            yield invalid(child(where, "name"), version.get("name", ""), ",".join(errors))
+        yield from _validate_label(version.get("name", ""), child(where, "name"))
         yield from _validate_deprecation(version, where)
         own = {field: value for field, value in version.items() if field not in shared}
         yield from _validate_version(own, where, "schema", has_status="status" in version.get("subresources", ()))
@@ -153,8 +153,8 @@ def _validate_versions(versions: list[Object]) -> Causes:
         yield invalid(path, shown, "must contain unique version names")
     if sum(1 for version in versions if version.get("storage")) != 1:
         yield invalid(path, shown, "must have exactly one version marked as storage version")
-    if versions and versions[0].get("name") and (errors := check_dns1035_label(versions[0]["name"])):
-        yield invalid("spec.version", versions[0]["name"], ",".join(errors))
+    if versions and versions[0].get("name"):
+        yield from _validate_label(versions[0]["name"], "spec.version")
     if shared:
         has_status = any("status" in version.get("subresources", ()) for version in versions)
         yield from _validate_version(shared, "spec", "validation", has_status=has_status)

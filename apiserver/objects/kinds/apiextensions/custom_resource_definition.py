@@ -266,8 +266,8 @@ def _canonicalize(crd: Object) -> None:
     from apiserver.objects.kinds.apiextensions.crd_schema import canonicalize_defaults
 
     shorten_floats(crd)  # in defaults, enums and examples
-    for version in crd["spec"]["versions"]:
-        canonicalize_defaults((version.get("schema") or {}).get("openAPIV3Schema") or {})
+    for schema in _schemas(crd):
+        canonicalize_defaults(schema)
 
 
 _declared = declare(

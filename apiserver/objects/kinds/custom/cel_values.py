@@ -288,9 +288,8 @@ class _MapList(_List):
         key_of = self._key if self.is_merged else self._raw_key
         mine, keys = {key_of(item): item for item in self}, list(map(key_of, other))
         pairs = zip(keys, other, strict=True)
-        return all(key in mine and equal_items(mine[key], item, run) for key, item in pairs) and len(set(keys)) == len(
-            mine
-        )
+        has_all = all(key in mine and equal_items(mine[key], item, run) for key, item in pairs)
+        return has_all and len(set(keys)) == len(mine)
 
     def concatenate(self, other: list[Any]) -> list[Any]:
         merged = _MapList(self.keys, self, is_merged=True)

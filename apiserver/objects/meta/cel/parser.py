@@ -17,7 +17,7 @@ from apiserver.objects.meta.cel import nodes
 from apiserver.objects.meta.cel.errors import CompileError
 from apiserver.objects.meta.cel.nodes import Expr
 from apiserver.objects.meta.cel.types import KEYWORDS
-from apiserver.objects.meta.cel.values import Uint
+from apiserver.objects.meta.cel.values import Uint, integer_bounds
 
 Key = TypeVar("Key")
 
@@ -87,7 +87,12 @@ def parse(source: str, *, binds: bool = False) -> Expr:
     try:
         return _Parser(source, binds).parse()
     except RecursionError:
-        raise CompileError(f"expression recursion limit exceeded: {MAX_DEPTH}", source, 0) from None
+        raise too_deep(source) from None
+
+
+def too_deep(source: str) -> CompileError:
+    """Returns the error for an expression that exceeds the recursion limit."""
+    return CompileError(f"expression recursion limit exceeded: {MAX_DEPTH}", source, 0)
 
 
 def _scan(source: str) -> list[Token]:
@@ -360,7 +365,7 @@ class _Parser:
             return float(text)
         is_unsigned = text[-1] in "uU"
         value = int(text.rstrip("uU"), 16 if is_hex else 10) if len(text) <= MAX_DIGITS else 2**64
-        low, high = (0, 2**64) if is_unsigned else (-(2**63), 2**63)
+        low, high = integer_bounds(Uint if is_unsigned else int)
         if not low <= value < high:
             raise CompileError(
                 f"invalid {'uint' if is_unsigned else 'int'} literal", self._source, token.at - len(sign)

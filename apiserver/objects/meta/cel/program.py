@@ -10,12 +10,12 @@ from typing import Any
 
 from apiserver.objects.meta.cel.checker import Checker, Structs
 from apiserver.objects.meta.cel.constants import fold_constants
-from apiserver.objects.meta.cel.errors import CompileError, CostError, EvaluationError, InstantiationError, join_errors
+from apiserver.objects.meta.cel.errors import CostError, EvaluationError, InstantiationError, join_errors
 from apiserver.objects.meta.cel.evaluator import generate_function
 from apiserver.objects.meta.cel.functions import functions
 from apiserver.objects.meta.cel.literals import check_literals
 from apiserver.objects.meta.cel.nodes import Expr
-from apiserver.objects.meta.cel.parser import BIND, MAX_DEPTH, parse
+from apiserver.objects.meta.cel.parser import BIND, parse, too_deep
 from apiserver.objects.meta.cel.types import CelType
 from apiserver.objects.meta.cel.values import Evaluation
 from apiserver.objects.meta.structural.patterns import PatternError
@@ -110,14 +110,10 @@ def check_types(source: str, variables: Mapping[str, CelType], structs: Structs 
     try:
         problems = Checker(functions(), variables, structs).run(node) or check_literals(node)
     except RecursionError:
-        raise _too_deep(source) from None
+        raise too_deep(source) from None
     if problems:
         raise join_errors(problems, source)
     return node
-
-
-def _too_deep(source: str) -> CompileError:
-    return CompileError(f"expression recursion limit exceeded: {MAX_DEPTH}", source, 0)
 
 
 def compile_expression(source: str, variables: Mapping[str, CelType], structs: Structs = _no_structs) -> Program:
@@ -132,4 +128,4 @@ def build_program(source: str, node: Expr, variables: Mapping[str, CelType]) -> 
     except (EvaluationError, PatternError) as error:
         raise InstantiationError(str(error)) from None
     except RecursionError:
-        raise _too_deep(source) from None
+        raise too_deep(source) from None

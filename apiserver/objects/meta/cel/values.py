@@ -122,6 +122,11 @@ CHARACTER = 0.1
 """The cost of reading one character. Most other operations cost 1."""
 
 
+def integer_bounds(kind: type) -> tuple[int, int]:
+    """Returns the lowest value of `int` or `Uint`, and the first value that is too high."""
+    return (0, 2**64) if kind is Uint else (-(2**63), 2**63)
+
+
 def class_type(kind: type) -> CelType:
     """Returns the CEL type of the values of a Python class."""
     found: CelType | None = _TYPES.get(kind) or getattr(kind, "cel_type", None)

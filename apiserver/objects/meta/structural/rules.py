@@ -126,13 +126,13 @@ class _Place(NamedTuple):
 
 
 def _check_node(schema: Object, path: str, place: _Place) -> list[Cause]:
-    causes = [*_check_keywords(schema, path, place)]
+    causes = [*_keyword_causes(schema, path, place)]
     if causes:
         place.invalid_paths.add(path)
     return causes
 
 
-def _check_keywords(schema: Object, path: str, place: _Place) -> Causes:
+def _keyword_causes(schema: Object, path: str, place: _Place) -> Causes:
     kind = schema.get("type") or ""
     yield from _check_supported(schema, kind, path, place)
     below, additional = place._replace(is_root=False) if place.is_root else place, schema.get("additionalProperties")

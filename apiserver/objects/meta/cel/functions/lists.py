@@ -21,6 +21,7 @@ from apiserver.objects.meta.cel.values import (
     Uint,
     check_valid,
     contains,
+    integer_bounds,
     is_equal,
     no_overload,
 )
@@ -92,7 +93,7 @@ def _sum(empty: type) -> Callable[[Evaluation, list[Any]], Any]:
     def add(run: Evaluation, values: list[Any]) -> Any:
         _check_items(run, values, _SUMMABLE.values())
         kind = values[0].__class__ if values else empty
-        low, high = (0, 2**64) if kind is Uint else (-(2**63), 2**63)
+        low, high = integer_bounds(kind)
         if any(value.__class__ is not kind for value in values):
             raise no_overload()
         total = 0

@@ -113,3 +113,15 @@ def test_estimates_equal_those_of_kubernetes(schema: Any, rule: str, factor: flo
     rule = rule.replace("PATTERN", PATTERN)
     (found, *_) = errors(array(struct(ports=with_rule(schema, rule)), 30_000))
     assert f"by factor of {'more than 100' if factor is None else factor}x" in found
+
+
+def test_a_rule_is_checked_again_if_a_field_that_it_names_differs():
+    def problems(field: dict) -> str:
+        rules = [{"rule": "self.host.matches('^a+$')"}]
+        items = {"type": "object", "properties": {"host": field}, "x-kubernetes-validations": rules}
+        schema = {"type": "object", "properties": {"items": {"type": "array", "maxItems": 1000, "items": items}}}
+        return " ".join(cause.message for cause in check_expressions(Schema(schema), "schema"))
+
+    assert problems({"type": "string", "maxLength": 10}) == ""
+    assert "exceeds budget" in problems({"type": "string"})
+    assert "found no matching overload" in problems({"type": "integer"})

@@ -193,6 +193,8 @@ class Resource:
     # All versions in the CRD by apiVersion, including those that are not served.
     versions: Mapping[str, Resource] = field(default_factory=dict, repr=False)
     prune: Callable[[Object], None] = strategy.no_defaults  # removes what the schema of a custom resource does not have
+    # Returns true only for a custom resource that fits `shape`. Validation reuses its work.
+    conforms: Callable[[Object], bool] = lambda _: False
     hub: HubConversion | None = None  # set only for a view
 
     @property

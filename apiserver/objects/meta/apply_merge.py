@@ -13,7 +13,7 @@ import orjson
 
 from apiserver.errors import StatusError
 from apiserver.objects.meta.causes import MAX_PATH_CHARS
-from apiserver.objects.meta.codec import go_type
+from apiserver.objects.meta.codec import encode_sorted, go_type
 from apiserver.objects.meta.field_set import Node, is_member, render_step
 from apiserver.objects.meta.schema import (
     ANY_SCALAR,
@@ -62,7 +62,7 @@ def fits_shape(shape: Shape, obj: dict[str, Any]) -> bool:
         if key == "metadata" or (type(value) is str and shape.field(key).usual_class is str):
             continue
         field = {key: value}
-        encoded = orjson.dumps(field, option=orjson.OPT_SORT_KEYS)
+        encoded = encode_sorted(field)
         if not shape.fitting.get(encoded):
             if not _is_plainly_valid(shape, field) and _check(shape, field, allow_duplicates=True):
                 return False

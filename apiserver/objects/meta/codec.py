@@ -53,6 +53,11 @@ def encode(obj: Any) -> bytes:
     return orjson.dumps(obj)
 
 
+def encode_sorted(obj: Any) -> bytes:
+    """Works like `encode`, but sorts the keys."""
+    return orjson.dumps(obj, option=orjson.OPT_SORT_KEYS)
+
+
 def trim(encoded: bytes) -> bytes:
     """Copies bytes from orjson for long-term storage. The original occupies at least 4 KB, however short it is."""
     return bytes(memoryview(encoded))
@@ -120,13 +125,14 @@ def shorten_floats(obj: dict[str, Any]) -> None:
     _shorten_floats(obj, orjson.dumps(obj))
 
 
-def _may_have_whole_floats(encoded: bytes) -> bool:
+def may_have_whole_floats(encoded: bytes) -> bool:
+    """Returns false only if `go_float` would change no number in JSON from `encode`."""
     shapes = encoded.translate(_NUMBER_SHAPES, b"+")
     return b".0," in shapes or b"0e00," in shapes or b"0000000000000000000," in shapes
 
 
 def _shorten_floats(obj: Any, encoded: bytes) -> None:
-    if not _may_have_whole_floats(encoded):
+    if not may_have_whole_floats(encoded):
         return
     stack: list[Any] = [obj]
     while stack:
@@ -186,11 +192,6 @@ def reencode(value: Any) -> Any:
     value = orjson.loads(encoded)
     _shorten_floats(value, encoded)
     return value
-
-
-def is_reencoded(encoded: bytes, value: Any) -> bool:
-    """Returns true only if `reencode` would not change a map or list. `encoded` is the result of `encode` for it."""
-    return encoded == orjson.dumps(value, option=orjson.OPT_SORT_KEYS) and not _may_have_whole_floats(encoded)
 
 
 _GO_TYPES = {

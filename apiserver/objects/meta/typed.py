@@ -176,8 +176,7 @@ def decode_changed(obj: dict[str, Any], type_: Type, known: dict[str, Any]) -> l
     converted.
     """
     if type_.decode is not None:
-        obj.update(deep_copy(obj))
-        return decode_typed(obj, type_)
+        return _decode_changed_custom(obj, type_, known)
     levels: list[_Level] = []
     unknown = decode_typed(_changes(obj, known, _LEVELS, levels), type_)
     for whole, changed, names, nested in levels:
@@ -189,6 +188,15 @@ def decode_changed(obj: dict[str, Any], type_: Type, known: dict[str, Any]) -> l
         for name in nested:
             if name not in changed and not whole[name]:
                 del whole[name]  # empty now, and not required
+    return unknown
+
+
+def _decode_changed_custom(obj: dict[str, Any], type_: Type, known: dict[str, Any]) -> list[str]:
+    """Decodes a copy of each field of a custom resource, except for unchanged metadata, which holds managedFields."""
+    kept = {"metadata": known["metadata"]} if obj.get("metadata") is known["metadata"] else {}
+    obj.update(deep_copy(obj | {name: {} for name in kept}))
+    unknown = decode_typed(obj, type_)
+    obj.update(kept)
     return unknown
 
 

@@ -43,6 +43,7 @@ from apiserver.server.registry import (
     Registry,
     Write,
     apply_object,
+    as_served,
     check_names,
     clear_revision,
     delete_warnings,
@@ -59,8 +60,10 @@ Handlers = Mapping[str, Mapping[str, Handler]]
 def find_object(registry: Registry, request: Request, target: RequestTarget) -> Response | None:
     """Serves a GET without parameters from the watch cache. Returns None if the asynchronous `get` is needed."""
     responder = Responder(registry, request, target.resource, READ_FORMS)
-    stored = registry.find_newest(target.resource, target.namespace, target.name)
-    return None if stored is None or responder.format.media == YAML else responder.object(stored)
+    if responder.format.media == YAML or target.resource.conversion is not None:
+        return None
+    stored = registry.find_newest(target.resource.stored, target.namespace, target.name)
+    return None if stored is None else responder.object(as_served(target.resource, stored))
 
 
 def _type_changed(resource: Resource, name: str, obj: Object) -> StatusError:

@@ -54,7 +54,7 @@ async def apply_object(
     shape = resource.shape
 
     def change(live: Object) -> Object:
-        if resource.is_custom:
+        if resource.is_custom and not resource.conforms(live):
             check_live(shape, live)
         obj, entries = apply_configuration(shape, live, config, writer, force=force)
         obj = deep_copy(obj)

@@ -21,6 +21,7 @@ from weakref import WeakValueDictionary
 from apiserver.errors import Cause, StatusError, internal_error
 from apiserver.objects.kinds.catalogs import version_order
 from apiserver.objects.kinds.custom.columns import custom_table
+from apiserver.objects.kinds.custom.conforming import ConformingFields
 from apiserver.objects.kinds.custom.decoding import (
     canonicalize_custom,
     decode_custom,
@@ -35,6 +36,7 @@ from apiserver.objects.kinds.metadata import validate_metadata, validate_metadat
 from apiserver.objects.kinds.resource import ALL_VERBS, HubConversion, Resource, ScalePaths, Subresource, field_reader
 from apiserver.objects.kinds.strategy import keep_status, restore
 from apiserver.objects.meta import (
+    LARGE_BYTES,
     Object,
     Type,
     check_dns1123_subdomain,
@@ -160,6 +162,7 @@ def _declare_version(
         scale=rules.scale,
         status_reset_fields={"f:spec": {}, "f:metadata": {}},
         prune=rules.prune,
+        conforms=rules.conforms,
         defaults=rules.defaults,
         prepare_create=rules.prepare_create,
         prepare_update=rules.prepare_update,
@@ -232,6 +235,10 @@ class VersionRules:
 
         return compile_rules(self.schema)
 
+    @cached_property
+    def _conforming(self) -> ConformingFields:
+        return ConformingFields(self.schema)
+
     def prune(self, obj: Object) -> None:
         repair_custom(obj, self.schema)
 
@@ -254,8 +261,15 @@ class VersionRules:
         return (
             obj.get("apiVersion") == self._api_version
             and has_canonical_metadata(obj)
-            and self._settled.covers(obj, self.schema)
+            and not self.schema.embedded
+            and all(name in obj for name in self.schema.default_names)
+            and self._settled.covers(obj, self._conforming)
         )
+
+    def conforms(self, obj: Object) -> bool:
+        """Implements `Resource.conforms`. It runs on the event loop, so it does not screen large objects."""
+        has_type = type(obj.get("apiVersion")) is str and type(obj.get("kind")) is str
+        return has_type and self._conforming.covers(obj, LARGE_BYTES / self._weight)
 
     def prepare_create(self, obj: Object) -> None:
         if self._has_status:
@@ -291,22 +305,29 @@ class VersionRules:
     def validate(self, obj: Object, old: Object | None = None) -> list[Cause]:
         """Validates a custom resource. On an update, most invalid values that are unchanged pass (ratcheting)."""
         causes = self._validate_metadata(obj, old)
-        causes += find_causes(obj, self.schema) if old is None else find_causes_of_change(obj, old, self.schema)
+        is_valid = not self.schema.embedded and self._conforming.is_valid(obj)
+        if not is_valid:
+            causes += find_causes(obj, self.schema) if old is None else find_causes_of_change(obj, old, self.schema)
         if self.scale is not None:
             causes += _validate_replicas(obj, self.scale.spec_replicas) + _validate_scale_status(obj, self.scale)
         causes += validate_embedded(obj, self.schema)
-        return self._validate_rules(obj, old, causes + self._new_duplicates(obj, old))
+        if not is_valid:
+            causes += self._new_duplicates(obj, old)
+        return self._validate_rules(obj, old, causes)
 
     def validate_status(self, obj: Object, old: Object) -> list[Cause]:
         """Validates a write to /status. The status is validated on its own, so paths in messages are relative to it."""
         causes = self._validate_metadata(obj, old)
         schema = self.schema.properties.get("status")
-        if schema is not None and "status" in obj:
+        status = {"status": obj.get("status")}
+        is_valid = self._conforming.covers(status)
+        if not is_valid and schema is not None and "status" in obj:
             causes += find_causes_of_change(obj["status"], old.get("status"), schema, "status")
         if self.scale is not None:
             causes += _validate_scale_status(obj, self.scale)
-        # The other fields are those of the old object, so any duplicates in them are not new.
-        return self._validate_rules(obj, old, causes + self._new_duplicates({"status": obj.get("status")}, old))
+        if not is_valid:  # the other fields are those of the old object, so any duplicates in them are not new
+            causes += self._new_duplicates(status, old)
+        return self._validate_rules(obj, old, causes)
 
     def _validate_metadata(self, obj: Object, old: Object | None) -> list[Cause]:
         causes = validate_metadata(obj["metadata"], check_dns1123_subdomain, self._namespaced)

@@ -10,10 +10,11 @@ Upstream: none.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import TypeVar
 
-from apiserver.objects.meta import Object, SizedCache, encode, is_reencoded
-from apiserver.objects.meta.structural import WHOLE_OBJECT, Schema
+from apiserver.objects.kinds.custom.conforming import ConformingFields
+from apiserver.objects.meta import Object, SizedCache, encode, may_have_whole_floats
+from apiserver.objects.meta.structural import WHOLE_OBJECT
 
 T = TypeVar("T")
 
@@ -39,22 +40,19 @@ class SettledFields:
             if not self._known.get(before) and name in obj and encode({name: obj[name]}) == before:
                 self._known.add(before, True, len(before))
 
-    def covers(self, obj: Object, schema: Schema) -> bool:
-        """Returns true only if decoding would change nothing in a stored object, apart from its metadata.
+    def covers(self, obj: Object, conforming: ConformingFields) -> bool:
+        """Returns whether the fields of an object are sorted, and all but its metadata are settled.
 
-        Unlike `learn`, it does not run the steps, so it needs no copy. The fields that it accepts become settled.
+        Unlike `learn`, it does not run the steps, so it needs no copy. Canonical fields that conform become settled.
         """
         names = [name for name in obj if name not in WHOLE_OBJECT]
-        if schema.embedded or names != sorted(names) or any(name not in obj for name in schema.default_names):
-            return False
         for name in names:
-            field = {name: obj[name]}
-            encoded = encode(field)
+            encoded = encode({name: obj[name]})
             if not self._known.get(encoded):
-                if not (_has_settled_fields(field, schema) and is_reencoded(encoded, field)):
+                if not conforming.is_known(encoded) or may_have_whole_floats(encoded):
                     return False
                 self._known.add(encoded, True, len(encoded))
-        return True
+        return names == sorted(names)
 
     def _call_without(self, step: Callable[[Object], T], obj: Object, encoded: dict[str, bytes]) -> T:
         settled = {name: obj[name] for name, each in encoded.items() if self._known.get(each)}
@@ -67,31 +65,3 @@ class SettledFields:
 
 def _encode_fields(obj: Object) -> dict[str, bytes]:
     return {name: encode({name: value}) for name, value in obj.items() if type(value) is dict and name != "metadata"}
-
-
-def _is_settled(value: Any, schema: Schema) -> bool:
-    """Returns true only if pruning and defaulting would not change a value. Embedded objects never pass."""
-    if type(value) is dict:
-        for name in schema.default_names:
-            if name not in value:
-                return False
-        return not schema.embedded and _has_settled_fields(value, schema)
-    if type(value) is list:
-        if schema.items is None:
-            return schema.preserve
-        for item in value:
-            if type(item) is not str and not _is_settled(item, schema.items):
-                return False
-    return value is not None or schema.nullable
-
-
-def _has_settled_fields(value: Object, schema: Schema) -> bool:
-    properties, additional = schema.properties, schema.additional
-    for name, inner in value.items():
-        field = properties.get(name, additional)
-        if field is None:
-            if schema.has_additional or not schema.preserve:
-                return False
-        elif type(inner) is not str and not _is_settled(inner, field):
-            return False
-    return True

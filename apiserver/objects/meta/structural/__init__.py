@@ -28,5 +28,6 @@ from apiserver.objects.meta.structural.patterns import PatternError, compile_pat
 from apiserver.objects.meta.structural.pruning import WHOLE_OBJECT, prune
 from apiserver.objects.meta.structural.rules import check_keywords, check_structural, describe, find_unsupported, walk
 from apiserver.objects.meta.structural.schema import Schema, pattern_size
+from apiserver.objects.meta.structural.screening import Screen
 from apiserver.objects.meta.structural.types import build_type
-from apiserver.objects.meta.structural.values import find_causes, find_causes_of_change
+from apiserver.objects.meta.structural.values import build_strict_screen, find_causes, find_causes_of_change

@@ -24,25 +24,29 @@ from apiserver.objects.meta.structural.schema import Schema
 def set_defaults(value: Any, schema: Schema) -> None:
     """Sets the schema's defaults in the value, in place."""
     if type(value) is dict:
-        for key, field in schema.defaulted.items():
-            inner = value.get(key)
-            if inner is None:
-                if not field.has_default or (field.nullable and key in value):
-                    continue
-                inner = value[key] = field.default if type(field.default) is str else deep_copy(field.default)
-            if field.holds_defaults:
-                set_defaults(inner, field)
+        for key in schema.default_names:
+            if value.get(key) is None:
+                field = schema.properties[key]
+                if not (field.nullable and key in value):
+                    value[key] = _copy_default(field)
+        if schema.default_holders:
+            for key in schema.default_holders.intersection(value):
+                set_defaults(value[key], schema.properties[key])
         if schema.additional is not None:
             _default_elements(value, value.keys() - schema.properties.keys(), schema.additional)
     elif type(value) is list and schema.items is not None:
         _default_elements(value, range(len(value)), schema.items)
 
 
+def _copy_default(schema: Schema) -> Any:
+    return schema.default if type(schema.default) is str else deep_copy(schema.default)
+
+
 def _default_elements(values: Any, keys: Iterable[str | int], schema: Schema) -> None:
     """Sets the defaults of the values of a map, or of the items of a list."""
     for key in keys:
         if values[key] is None and schema.has_default and not schema.nullable:
-            values[key] = deep_copy(schema.default)
+            values[key] = _copy_default(schema)
         if schema.holds_defaults:
             set_defaults(values[key], schema)
 

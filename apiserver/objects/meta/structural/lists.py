@@ -6,6 +6,7 @@ Upstream: apiextensions-apiserver/pkg/apiserver/schema/listtype.
 from __future__ import annotations
 
 from collections.abc import Hashable
+from operator import itemgetter
 from typing import Any
 
 from apiserver.errors import Cause, Causes
@@ -18,46 +19,30 @@ _NO_KEY = object()
 
 def find_duplicates(value: Any, schema: Schema, path: str = "") -> list[Cause]:
     """Returns one cause for each duplicate item, with the path of its second occurrence."""
-    return _find_duplicates(value, schema, path) if _has_errors(value, schema) else []
-
-
-def _has_errors(value: Any, schema: Schema) -> bool:
-    """Returns whether `_find_duplicates` would find anything. It is faster, because it builds no paths."""
-    if type(value) is dict:
-        for key, inner in value.items():
-            found = schema.properties.get(key, schema.additional)
-            if found is not None and found.holds_unique and _has_errors(inner, found):
-                return True
-    elif type(value) is list:
-        if schema.list_type in (SET, MAP) and any(_check_list(value, schema, "")):
-            return True
-        if schema.items is not None and schema.items.holds_unique:
-            for item in value:
-                if _has_errors(item, schema.items):
-                    return True
-    return False
-
-
-def _check_list(items: list[Any], schema: Schema, path: str) -> Causes:
-    if schema.list_type == SET:
-        return _duplicates(items, items, path)
-    return _duplicate_keys(items, schema.list_keys, path) if schema.list_type == MAP else ()
-
-
-def _find_duplicates(value: Any, schema: Schema, path: str) -> list[Cause]:
     causes: list[Cause] = []
     if type(value) is dict:
         for key, inner in value.items():
             found = schema.properties.get(key, schema.additional)
             if found is not None and found.holds_unique:
-                where = child(path, key) if key in schema.properties else at(path, key)
-                causes += _find_duplicates(inner, found, where)
+                causes += find_duplicates(inner, found, child(path, key) if key in schema.properties else at(path, key))
     elif type(value) is list:
-        causes += _check_list(value, schema, path)
+        if schema.list_type == SET:
+            causes += _duplicates(value, value, path)
+        elif schema.list_type == MAP:
+            causes += _duplicate_keys(value, schema.list_keys, path)
         if schema.items is not None and schema.items.holds_unique:
             for index, item in enumerate(value):
-                causes += _find_duplicates(item, schema.items, at(path, index))
+                causes += find_duplicates(item, schema.items, at(path, index))
     return causes
+
+
+def has_distinct_items(items: list[Any], schema: Schema) -> bool:
+    """Returns true only if a set has different scalars, or a list of type `map` has objects with different, complete keys."""
+    try:
+        identities = set(items if schema.list_type == SET else map(itemgetter(*schema.list_keys), items))
+    except (KeyError, TypeError):
+        return False
+    return len(identities) == len(items) and None not in identities
 
 
 def _duplicate_keys(items: list[Any], keys: tuple[str, ...], path: str) -> Causes:

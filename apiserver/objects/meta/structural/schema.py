@@ -37,13 +37,13 @@ class Schema:
         holds_unique: Whether it has a list of type `set` or `map` at any depth.
         holds_rules: Whether it has x-kubernetes-validations at any depth.
         holds_defaults: Whether a field or an item has a default, at any depth.
-        defaulted: The properties that have a default, or contain a default at any depth.
+        default_holders: The names of the properties that contain a default at any depth.
         default_names: The names of the properties that have a default.
         screen: The fast validity check from screening.py. None until it is built.
     """
 
     __slots__ = (
-        "additional", "all_of", "allows_additional", "any_of", "checked_format", "default", "default_names", "defaulted",
+        "additional", "all_of", "allows_additional", "any_of", "checked_format", "default", "default_holders", "default_names",
         "embedded", "enum", "exclusive_maximum", "exclusive_minimum", "format", "has_additional", "has_default",
         "has_operators", "holds_defaults", "holds_embedded", "holds_rules", "holds_unique", "int_or_string", "items",
         "list_keys", "list_type", "map_type", "matches_format", "max_items", "max_length", "max_properties", "maximum",
@@ -115,15 +115,15 @@ class Schema:
         self.holds_unique: bool = self.list_type in (SET, MAP)
         self.holds_defaults: bool = False
         self.holds_rules: bool = bool(self.rules) or any(each.holds_rules for each in self.all_of)
-        self.defaulted: dict[str, Schema] = {}
+        self.default_holders: set[str] = set()
         self.default_names: list[str] = []
         for each in self.children:
             self.holds_rules |= each.holds_rules
             self.holds_unique |= each.holds_unique
             self.holds_defaults |= each.has_default or each.holds_defaults
         for name, each in self.properties.items():
-            if each.has_default or each.holds_defaults:
-                self.defaulted[name] = each
+            if each.holds_defaults:
+                self.default_holders.add(name)
             if each.has_default:
                 self.default_names.append(name)
 

@@ -31,7 +31,7 @@ from apiserver.objects.meta.structural.correlation import is_unchanged, old_item
 from apiserver.objects.meta.structural.numbers import MAX_INT64, check_number, is_whole, to_int64
 from apiserver.objects.meta.structural.patterns import has_match
 from apiserver.objects.meta.structural.schema import Schema
-from apiserver.objects.meta.structural.screening import build_screen
+from apiserver.objects.meta.structural.screening import Screen, ScreenBuilder
 
 NIL_PATH = "<nil>"
 _ABSENT = object()
@@ -54,9 +54,14 @@ def find_causes_of_change(value: Any, old: Any, schema: Schema, prefix: str = ""
     return _with_prefix(causes, prefix)
 
 
+def build_strict_screen(schema: Schema) -> Screen:
+    """Returns a predicate that accepts only values that conform to the schema, as screening.py defines it."""
+    return ScreenBuilder(_is_valid, is_strict=True).build(schema)
+
+
 def _passes_screen(value: Any, schema: Schema) -> bool:
     if schema.screen is None:
-        schema.screen = build_screen(schema, _is_valid)
+        schema.screen = ScreenBuilder(_is_valid).build(schema)
     return schema.screen(value)
 
 

@@ -10,9 +10,9 @@ import pytest
 
 from apiserver.objects.kinds.custom import expressions, resources
 from apiserver.objects.kinds.custom.expressions import QUICK_COST, compile_rules
-from apiserver.objects.meta import SizedCache, deep_copy, encode
+from apiserver.objects.meta import SizedCache, deep_copy, encode, fits_shape, reencode
 from apiserver.objects.meta.result_cache import MAX_CACHE_BYTES
-from apiserver.objects.meta.structural import Schema, find_causes
+from apiserver.objects.meta.structural import Schema, find_causes, find_duplicates
 from tests.apiserver.server.customresources.conftest import MERGE, WIDGETS, Api, make_crd, version, widget
 
 INTEGER = {"type": "integer"}
@@ -190,10 +190,14 @@ _STORED_VALUES = [
 ]  # fmt: skip
 
 
+def _declare(spec: Any) -> Any:
+    crd = _crd(spec)
+    return resources.declare_custom({**crd, "status": {"acceptedNames": crd["spec"]["names"]}})
+
+
 @pytest.mark.parametrize("keywords", _DECODING_KEYWORDS)
 def test_objects_that_skip_decoding_would_not_be_changed_by_it(keywords: dict[str, Any]):
-    crd = _crd(keywords)
-    crd["status"] = {"acceptedNames": crd["spec"]["names"]}
+    spec = {"type": "array" if "items" in keywords else "object", **keywords}
     contents: list[dict[str, Any]] = [
         *({"spec": value} for value in _STORED_VALUES),
         {},
@@ -203,9 +207,33 @@ def test_objects_that_skip_decoding_would_not_be_changed_by_it(keywords: dict[st
     ]
     skipped = 0
     for content in contents:
-        (screened,), (unscreened,) = resources.declare_custom(crd), resources.declare_custom(crd)
+        (screened,), (unscreened,) = _declare(spec), _declare(spec)
         obj = {"apiVersion": screened.api_version, "kind": screened.kind, "metadata": {}, **content}
+        screened.conforms(obj)
         if screened.hub.needs_no_conversion(obj):
             skipped += 1
             assert encode(unscreened.from_hub(deep_copy(obj))) == encode(obj)
     assert 0 < skipped < len(contents)
+
+
+_LIST_KEYWORDS: list[dict[str, Any]] = [
+    {"x-kubernetes-list-type": "set", "items": {**_PRESERVE, "nullable": True}},
+    {"x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["a"], "items": _object(a=INTEGER, b=INTEGER)},
+]
+
+
+@pytest.mark.parametrize("type_", ["", "string", "integer", "number", "boolean", "array", "object"])
+def test_no_step_would_reject_or_change_a_field_that_conforms(type_: str):
+    values = [*_STORED_VALUES, [1, 1], [{"a": 1}, {"a": 2}], [{"a": 1}, {"a": 1, "b": 1}]]
+    conforming = 0
+    for keywords in _KEYWORDS + _DECODING_KEYWORDS + _LIST_KEYWORDS:
+        (resource,) = _declare({"type": type_, **keywords})
+        schema = Schema(resource.openapi_schema)
+        for value in values:
+            obj = {"apiVersion": resource.api_version, "kind": resource.kind, "metadata": {}, "spec": value}
+            if resource.conforms(obj):
+                conforming += 1
+                assert not find_causes(obj, schema) + find_duplicates(obj, schema), (keywords, value)
+                assert fits_shape(resource.shape, obj), (keywords, value)
+                assert resource.from_hub(deep_copy(obj)) == reencode(obj), (keywords, value)
+    assert conforming

@@ -5,6 +5,7 @@
     kill, pause, start                      inject faults into components, and recover them
     try                                     validate manifests against a new cluster
     serve, scheduler, controllers, nodes    run a single component
+    envtest                                 write replacements for the binaries of envtest
     image, kubeconfig                       manage container images; issue a kubeconfig for a user
 
 app.py defines the commands and their flags. Each command imports its implementation lazily. An invalid flag gives exit

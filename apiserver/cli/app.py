@@ -12,9 +12,11 @@ import typer
 
 from apiserver.cli import images, main_serve
 from apiserver.cli.options import RuntimeOptions, SchedulerOptions, UpOptions
+from apiserver.cli.serve_flags import ComponentOptions
 from apiserver.config import KUBERNETES_VERSION
 from apiserver.features import DEFAULT_VERSION, KubernetesVersion
 from kvcluster.cli.typer_flags import add_version_flag, reject_blank, with_flags
+from kvcluster.configuration.settings import arguments_of
 
 app = typer.Typer(
     no_args_is_help=True,
@@ -262,6 +264,29 @@ def start(names: ComponentNames, kubeconfig: RunningCluster = None) -> None:
 def serve(context: typer.Context) -> None:
     """Run only the API server, on an existing etcd or kvcluster store. It takes kube-apiserver's flags."""
     raise typer.Exit(main_serve(context.args))
+
+
+@app.command(context_settings={"allow_extra_args": True, "ignore_unknown_options": True})
+@with_flags
+def envtest(
+    context: typer.Context,
+    components: ComponentOptions,
+    kubernetes_version: Annotated[
+        KubernetesVersion, typer.Option(help="Kubernetes version whose API and behaviour are served.")
+    ] = DEFAULT_VERSION,
+    bin_dir: Annotated[
+        Path | None,
+        typer.Option(help="Directory to create the new one in. Default: $XDG_CACHE_HOME/kvcluster/envtest."),
+    ] = None,
+) -> None:
+    """Write etcd, kube-apiserver and kubectl for envtest, and print their directory.
+
+    Use it as in: export KUBEBUILDER_ASSETS=$(apiserver envtest). All other flags of `apiserver serve` can be given too.
+    """
+    from apiserver.cli.envtest.assets import run_envtest
+
+    flags = [f"--kubernetes-version={kubernetes_version}", *arguments_of(components), *context.args]
+    raise typer.Exit(run_envtest(flags, bin_dir))
 
 
 scheduler_app = typer.Typer(rich_markup_mode=None)

@@ -8,8 +8,9 @@ from typing import Annotated, NamedTuple
 
 import typer
 
+from apiserver.cli.serve_flags import CONTROLLERS
 from apiserver.config import ApiServerConfig, Cloud, Runtime
-from kvcluster.configuration.settings import LIST, Flag
+from kvcluster.configuration.settings import Flag
 
 RUNTIMES = (
     "How pods run: simulated (they only have a status), process (as binaries that are installed on the host), or cri (as "
@@ -102,7 +103,10 @@ class UpOptions(NamedTuple):
     scheduler: SchedulerOptions = SchedulerOptions()
     controllers: Annotated[
         tuple[str, ...],
-        Flag('Controllers to run, separated by commas: "*" is all of them, "-NAME" disables one, "" is none.', LIST),
+        Flag(
+            'Controllers to run, separated by commas: "*" is all of them, "-NAME" disables one, "" is none.',
+            CONTROLLERS,
+        ),
     ] = ("*",)
     cloud: Annotated[
         Cloud,

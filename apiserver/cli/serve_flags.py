@@ -16,13 +16,50 @@ from apiserver.cli.upstream_flags import UPSTREAM_FLAGS, ValueType
 from apiserver.config import IP_ADDRESS, ApiServerConfig
 from apiserver.features import RELEASES
 from kvcluster.configuration.go_flags import format_flags, parse_bool, parse_int, read_flags
-from kvcluster.configuration.settings import LIST, Flag, Setting, build, parse_duration, settings_of
+from kvcluster.configuration.settings import LIST, Flag, Form, Setting, build, parse_duration, settings_of, split_list
 from kvcluster.errors import ConfigError
 
 INFO_VERBOSITY, DEBUG_VERBOSITY = 2, 5
 """The lowest values of --v that mean --log-level info and debug."""
 
 _SHORTHANDS = {"h": "help", "v": "v"}
+
+
+def _parse_controllers(_: str, argument: str) -> tuple[str, ...]:
+    """Parses a list of controllers, in which "all" stands for "*", and names may lack the suffix -controller."""
+    return tuple(
+        "*" if name in ("*", "all") else name.removesuffix("-controller") + "-controller"
+        for name in split_list(argument)
+    )
+
+
+CONTROLLERS = Form(_parse_controllers, ",".join, is_list=True)
+"""The flag format of --controllers."""
+
+
+class ComponentOptions(NamedTuple):
+    """What `apiserver serve` runs in the API server's process. By default there is nothing, as in kube-apiserver."""
+
+    controllers: Annotated[
+        tuple[str, ...],
+        Flag(
+            'Controllers to run, separated by commas, such as garbage-collector,namespace; or "all", less any "-NAME".',
+            CONTROLLERS,
+        ),
+    ] = ()
+    nodes: Annotated[int, Flag("Number of simulated nodes; with them, the scheduler runs too.", min=0, max=5000)] = 0
+    test_api: Annotated[
+        bool, Flag("Serve the test API for faults and virtual time. Its URL is in the file test-api-url in --cert-dir.")
+    ] = False
+    time: Annotated[
+        Literal["real", "manual", "auto"],
+        Flag("Clock mode: real, manual (only the test API advances it), or auto (waits are skipped)."),
+    ] = "real"
+
+    @property
+    def has_virtual_clock(self) -> bool:
+        """Whether the clock can differ from the wall clock."""
+        return self.test_api or self.time != "real"
 
 
 class ServeOptions(NamedTuple):
@@ -49,6 +86,11 @@ class ServeOptions(NamedTuple):
         Path | None,
         Flag("Unix socket over which `apiserver up --processes` forwards `apiserver kill`, `pause` and `start`."),
     ] = None
+    components: ComponentOptions = ComponentOptions()
+    for_envtest: Annotated[
+        bool,
+        Flag("Hold the store in this process if --etcd-servers is the etcd of `apiserver envtest`.", name="envtest"),
+    ] = False
     log_level: Annotated[str, Flag("Least severe messages to log: debug, info, warning or error. Default: by --v.")] = (
         ""
     )

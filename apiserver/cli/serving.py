@@ -1,68 +1,126 @@
 """`apiserver serve`: runs the API server on its own. Upstream: cmd/kube-apiserver."""
 
+# ruff: noqa: PLC0415 - envtest starts this command for each Go package, so it loads only what its flags ask for
+
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Mapping
-from functools import partial
+from collections.abc import AsyncIterator, Mapping
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from functools import cache, partial
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import kvcluster
 from apiserver.cli.running import run_command
-from apiserver.cli.serve_flags import ServeOptions
-from apiserver.client import Client
-from apiserver.cluster import Records, StoreControl, forward_request, write_kubeconfig
+from apiserver.cli.serve_flags import ComponentOptions, ServeOptions
 from apiserver.errors import StatusError
 from apiserver.server import ApiServer
+from apiserver.server.http import Extension
 from kvcluster.cli.running import UsageError
+from kvcluster.client import Client as KvClient
 from kvcluster.client import TlsConfig
 from kvcluster.errors import KvClusterError
 from kvcluster.terminal import echo
+from kvcluster.timing.virtual_clock import Time, VirtualClock
+
+if TYPE_CHECKING:
+    from kvcluster import AsyncCluster
 
 log = logging.getLogger(__name__)
 
 
-def _check_files(tls: TlsConfig) -> None:
-    """Raises UsageError if a TLS file is missing, which would otherwise go unnoticed with an http:// URL."""
-    flags = ("--etcd-cafile", "--etcd-certfile", "--etcd-keyfile")
-    for flag, file in zip(flags, (tls.ca_file, tls.cert_file, tls.key_file), strict=True):
-        if file and not Path(file).is_file():
-            raise UsageError(f"{flag} {file}: no such file")
-
-
 def run_serve(options: ServeOptions, ignored: Mapping[str, str]) -> int:
     """Runs the API server and returns the exit code. `ignored` has the flags without effect, each with the reason."""
-    store_tls = TlsConfig(options.etcd_cafile, options.etcd_certfile, options.etcd_keyfile)
-    control_socket, admin_kubeconfig = options.control_socket, options.admin_kubeconfig
+    components = options.components
+    clock = VirtualClock(components.time) if components.has_virtual_clock else None
 
     async def command() -> None:
         for name, reason in ignored.items():
             log.warning("--%s is accepted and ignored: %s", name, reason)
-        if not options.etcd_servers:
-            raise UsageError("--etcd-servers: name at least one URL")
-        _check_files(store_tls)
-        store = await kvcluster.connect(options.etcd_servers, tls=store_tls)
-        try:
-            server = ApiServer(options.config, store)
-        except ValueError as cause:
-            await store.close()
-            raise UsageError(str(cause)) from cause
-        control = partial(forward_request, control_socket) if control_socket else StoreControl(store, store_tls).handle
-        server.control = Records(server.registry, store, lambda: Client(server.in_process_transport())).with_fallback(
-            control
-        )
-        try:
-            await server.start()
-            if admin_kubeconfig is not None:
-                try:
-                    write_kubeconfig(admin_kubeconfig, server.url, server.credentials, holds=True)
-                except ValueError as cause:
-                    raise UsageError(f"--admin-kubeconfig: {cause}") from cause
+        _check_options(options)
+        async with AsyncExitStack() as stack:
+            store = await _host_store(options, clock or "real", stack) if options.for_envtest else None
+            kv = store.client() if store else await kvcluster.connect(options.etcd_servers, tls=_store_tls(options))
+            stack.push_async_callback(kv.close)
+            try:
+                server = await stack.enter_async_context(_serving(options, kv, store, clock or "real"))
+            except ValueError as cause:
+                raise UsageError(str(cause)) from cause
+            if options.admin_kubeconfig is not None:
+                _write_admin_kubeconfig(options.admin_kubeconfig, server)
             echo(f"serving on {server.url}", flush=True)
             await asyncio.Event().wait()
-        finally:
-            await server.stop()
-            await store.close()
 
-    return run_command(command, options.effective_log_level, KvClusterError, StatusError, OSError)
+    return run_command(
+        command, options.effective_log_level, KvClusterError, StatusError, OSError,
+        new_event_loop=None if clock is None else clock.new_event_loop,
+    )  # fmt: skip
+
+
+def _store_tls(options: ServeOptions) -> TlsConfig:
+    return TlsConfig(options.etcd_cafile, options.etcd_certfile, options.etcd_keyfile)
+
+
+def _check_options(options: ServeOptions) -> None:
+    """Raises UsageError if an option is missing, or a TLS file, which would go unnoticed with an http:// URL."""
+    if not options.etcd_servers:
+        raise UsageError("--etcd-servers: name at least one URL")
+    for flag, file in zip(("--etcd-cafile", "--etcd-certfile", "--etcd-keyfile"), _store_tls(options), strict=False):
+        if file and not Path(file).is_file():
+            raise UsageError(f"{flag} {file}: no such file")
+    if options.components.test_api and not options.server.access.cert_dir:
+        raise UsageError("--test-api needs --cert-dir, where it writes its URL")
+
+
+async def _host_store(options: ServeOptions, time: Time, stack: AsyncExitStack) -> AsyncCluster | None:
+    """Starts the store in this process if --etcd-servers names a placeholder. `stack` stops it."""
+    from apiserver.cli.envtest.placeholder import exit_with_envtest
+    from apiserver.cli.envtest.store import HostedStore, claim_data_dir
+
+    exit_with_envtest(options.server.access.cert_dir)
+    data_dir = await claim_data_dir(options.etcd_servers)
+    return None if data_dir is None else await stack.enter_async_context(HostedStore(data_dir, time))
+
+
+def _serving(
+    options: ServeOptions, kv: KvClient, store: AsyncCluster | None, time: Time
+) -> AbstractAsyncContextManager[ApiServer]:
+    """Returns a context in which the API server runs. Raises ValueError for an invalid setting."""
+    if options.components == ComponentOptions():
+        return _serving_alone(options, kv)
+    from apiserver.cli.serving_cluster import ServedCluster
+
+    return ServedCluster(options, kv, store, time).serving(has_test_api=options.components.test_api)
+
+
+@asynccontextmanager
+async def _serving_alone(options: ServeOptions, kv: KvClient) -> AsyncIterator[ApiServer]:
+    server = ApiServer(options.config, kv)
+    find_control = cache(partial(_build_control, options, server, kv))
+    server.control = lambda request, serve: find_control()(request, serve)
+    try:
+        await server.start()
+        yield server
+    finally:
+        await server.stop()
+
+
+def _build_control(options: ServeOptions, server: ApiServer, kv: KvClient) -> Extension:
+    """Builds the handler of the control API, for `apiserver history`, `top` and `kill`."""
+    from apiserver.client import Client
+    from apiserver.cluster import Records, StoreControl, forward_request
+
+    socket = options.control_socket
+    control = partial(forward_request, socket) if socket else StoreControl(kv, _store_tls(options)).handle
+    return Records(server.registry, kv, lambda: Client(server.in_process_transport())).with_fallback(control)
+
+
+def _write_admin_kubeconfig(path: Path, server: ApiServer) -> None:
+    from apiserver.cluster import write_kubeconfig
+
+    try:
+        write_kubeconfig(path, server.url, server.credentials, holds=True)
+    except ValueError as cause:
+        raise UsageError(f"--admin-kubeconfig: {cause}") from cause

@@ -30,7 +30,7 @@ from apiserver.client.client import (
 from apiserver.client.discovery import Discovery, ServedResource, discover
 from apiserver.client.events import EventRecorder, reference_to
 from apiserver.client.informer import Indexer, Informer, InformerFactory
-from apiserver.client.kustomize import find_included_directories, is_kustomization
+from apiserver.client.kustomize import find_included_directories, find_kubectl, is_kustomization
 from apiserver.client.leader_election import LeaderElector
 from apiserver.client.manifests import MANIFEST_SUFFIXES, STDIN, ManifestError, Manifests, load_manifests, read_manifest
 from apiserver.client.models import Model, is_model

@@ -25,9 +25,14 @@ def is_kustomization(directory: Path) -> bool:
     return any((directory / name).is_file() for name in NAMES)
 
 
+def find_kubectl() -> str | None:
+    """Returns the path of kubectl, which is on the PATH or in the Python environment; None if there is none."""
+    return shutil.which("kubectl") or shutil.which("kubectl", path=str(Path(sys.executable).parent))
+
+
 def build_kustomization(directory: Path) -> bytes:
     """Returns the manifests that `kubectl kustomize` prints. Raises KustomizeError."""
-    kubectl = shutil.which("kubectl") or shutil.which("kubectl", path=str(Path(sys.executable).parent))
+    kubectl = find_kubectl()
     if kubectl is None:
         raise KustomizeError(
             "the directory has a kustomization, and needs kubectl: https://kubernetes.io/docs/tasks/tools/"

@@ -333,7 +333,7 @@ class AsyncLocalCluster:
                 port=self._port,
                 access=self._access,
                 seed=self._seed,
-                has_own_nodes=self._nodes > 0 or self._snapshot is None,  # `apiserver nodes` may add nodes later
+                has_own_nodes=self._has_own_nodes(),
             )
             self._server = ApiServer(config, self._kv, self._clock)
             self._records = Records(self._server.registry, self._kv, self.client)
@@ -346,6 +346,9 @@ class AsyncLocalCluster:
         except BaseException:
             await self.stop()
             raise
+
+    def _has_own_nodes(self) -> bool:
+        return self._nodes > 0 or self._snapshot is None  # `apiserver nodes` may add nodes later
 
     async def _handle_control(self, request: Request, _: Serve) -> Response:
         """Handles a request to the control API (control.py)."""

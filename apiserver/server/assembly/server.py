@@ -117,6 +117,9 @@ class ApiServer:
         self._aggregator: ApiAggregator | None = None
         self.control: Extension | None = None
         """The handler for requests below /kvcluster/, which inspect and control this server's cluster."""
+        self.may_be_healthy = asyncio.Event()
+        """The event that health checks wait for. A command clears it while it starts more than the server."""
+        self.may_be_healthy.set()
         self._pipeline: Pipeline | None = None
         self._interceptor: Interceptor | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -290,6 +293,7 @@ class ApiServer:
                 log.warning("the serving certificate was not reloaded: %s", error)
 
     async def _check_store(self) -> StoreHealth:
+        await self.may_be_healthy.wait()
         try:
             async with asyncio.timeout(STORE_CHECK_S):
                 await self._kv.get(b"/registry/health")

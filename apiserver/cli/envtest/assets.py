@@ -1,0 +1,99 @@
+"""`apiserver envtest`: writes the directory for KUBEBUILDER_ASSETS, and prints its path.
+
+The directory is named after its contents, so calls with other options, or from other environments, never change it. Calls
+with the same options write the same bytes, atomically.
+
+The scripts answer --help themselves, because envtest calls each binary with it before every start. They then replace
+themselves with Python, so that envtest's SIGTERM reaches the server.
+
+Upstream: controller-runtime's tools/setup-envtest.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import shlex
+import sys
+import tempfile
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+from apiserver.cli import serve_flags
+from apiserver.cli.running import fail
+from apiserver.client import find_kubectl
+from kvcluster.cli import flags as etcd_flags
+from kvcluster.errors import ConfigError
+from kvcluster.terminal import echo
+
+HASH_DIGITS = 12
+
+SERVER_SCRIPT = """\
+#!/bin/sh
+# Written by `apiserver envtest`.
+if [ "$1" = --help ]; then
+    printf '%s\\n' {help}
+    exit
+fi
+# Without cached bytecode, each start would take several times as long.
+unset PYTHONDONTWRITEBYTECODE
+exec {command} "$@"
+"""
+
+
+def run_envtest(flags: Sequence[str], parent: Path | None) -> int:
+    """Writes the scripts below `parent` and returns the exit code. `flags` are those of `apiserver serve`."""
+    if os.name != "posix":
+        return fail("envtest: the binaries are shell scripts, which need Linux or macOS; on Windows, use WSL", 1)
+    try:
+        options, _ = serve_flags.parse_flags(flags)
+        if options.components.controllers:
+            from apiserver.controllers import choose_controllers  # noqa: PLC0415 - it loads all controllers
+
+            choose_controllers(options.components.controllers)
+    except (ConfigError, ValueError) as error:  # envtest would hide the server's error message
+        return fail(str(error), 2)
+    scripts = _build_scripts(flags)
+    digest = hashlib.sha256(os.fsencode("\0".join(scripts.values()))).hexdigest()[:HASH_DIGITS]
+    directory = (parent or _default_parent()).absolute() / f"{options.server.version}-{digest}"
+    try:
+        _write_scripts(directory, scripts)
+    except OSError as error:
+        return fail(f"cannot write to {directory}: {error.strerror}; choose another directory with --bin-dir", 1)
+    echo(str(directory))
+    return 0
+
+
+def _default_parent() -> Path:
+    return Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "kvcluster", "envtest")
+
+
+def _build_scripts(flags: Sequence[str]) -> dict[str, str]:
+    """Returns the text of each script by its name."""
+    scripts = {
+        "etcd": _build_server_script(etcd_flags.help_text(), "apiserver.cli.envtest.placeholder"),
+        "kube-apiserver": _build_server_script(serve_flags.help_text(), "apiserver", "serve", "--envtest", *flags),
+    }
+    if kubectl := find_kubectl():
+        scripts["kubectl"] = f'#!/bin/sh\nexec {shlex.quote(os.path.abspath(kubectl))} "$@"\n'
+    return scripts
+
+
+def _build_server_script(help_text: str, module: str, *arguments: str) -> str:
+    # -P keeps the directory of the Go package out of sys.path.
+    command = shlex.join([sys.executable, "-P", "-m", module, *arguments])
+    return SERVER_SCRIPT.format(help=shlex.quote(help_text), command=command)
+
+
+def _write_scripts(directory: Path, scripts: Mapping[str, str]) -> None:
+    """Writes the scripts that are missing or damaged. Raises OSError."""
+    directory.mkdir(parents=True, exist_ok=True)
+    for name, text in scripts.items():
+        path, content = directory / name, os.fsencode(text)
+        if os.access(path, os.X_OK) and path.read_bytes() == content:
+            continue
+        with tempfile.TemporaryDirectory(prefix=".", dir=directory.parent) as scratch:
+            draft = Path(scratch, name)
+            draft.write_bytes(content)
+            draft.chmod(0o755)
+            draft.replace(path)

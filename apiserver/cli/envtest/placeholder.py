@@ -1,0 +1,125 @@
+"""The `etcd` of `apiserver envtest`: it listens on etcd's port, while the API server's process holds the store.
+
+    GET /health          the response names the data directory, in which the API server then opens the store (store.py)
+    anything else        is forwarded to the Unix socket of that store, so that etcd's clients work too
+
+The process replaces itself with `kvcluster serve` if a placeholder is not enough: if it has other flags than envtest's
+defaults, if its directory holds the data of a real member, or if a client other than our API server comes first.
+
+It imports little, not even asyncio, because it starts for each Go package.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+import socket
+import sys
+import threading
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import NoReturn
+
+from kvcluster.process.child import exit_with_parent
+
+DATA_DIR_HEADER = b"X-Kvcluster-Data-Dir"
+"""The response header with the path of the data directory, in hexadecimal."""
+SOCKET_FILE, SNAPSHOT_FILE = "store.sock", "store.snapshot"
+"""The files in the data directory: the socket of the running store, and the state of the stopped one."""
+ENVTEST_DIR_PREFIX = "k8s_test_framework_"
+"""The prefix of envtest's temporary directories."""
+DEFAULT_FLAGS = {
+    "--advertise-client-urls",
+    "--data-dir",
+    "--listen-client-urls",
+    "--listen-peer-urls",
+    "--unsafe-no-fsync",
+}
+MAX_DATA_DIR_BYTES = 90
+"""The maximum length of the data directory's path. The path of a Unix socket may have only 103 bytes on macOS."""
+CHUNK_BYTES = 65536
+
+
+def exit_with_envtest(directory: str) -> None:
+    """Makes this process exit with its parent if `directory` is a temporary one of envtest.
+
+    envtest cannot stop its binaries when `go test` times out or is killed. Servers that were started by hand stay.
+    """
+    if os.path.basename(directory).startswith(ENVTEST_DIR_PREFIX):
+        exit_with_parent()
+
+
+def main(arguments: Sequence[str]) -> None:
+    """Listens until a signal ends the process."""
+    flags = dict(argument.partition("=")[::2] for argument in arguments)
+    url = re.fullmatch(r"http://(127\.0\.0\.1|localhost):(\d+)", flags.get("--listen-client-urls", ""))
+    data_dir = flags.get("--data-dir") and os.path.realpath(flags["--data-dir"])
+    if url is None or not data_dir or not flags.keys() <= DEFAULT_FLAGS or not _can_hold_store(data_dir):
+        _become_member(arguments)
+    exit_with_envtest(data_dir)
+    signal.signal(signal.SIGINT, signal.SIG_DFL)
+    try:
+        os.makedirs(data_dir, mode=0o700, exist_ok=True)
+        listener = socket.create_server(("127.0.0.1", int(url[2])))
+    except (OSError, OverflowError) as error:
+        sys.exit(f"etcd: {error}")
+    while True:
+        client, _ = listener.accept()
+        threading.Thread(target=_serve, args=(client, data_dir, arguments), daemon=True).start()
+
+
+def _can_hold_store(data_dir: str) -> bool:
+    has_member = os.path.isdir(data_dir) and not set(os.listdir(data_dir)) <= {SOCKET_FILE, SNAPSHOT_FILE}
+    return not has_member and len(os.fsencode(data_dir)) <= MAX_DATA_DIR_BYTES
+
+
+def _become_member(arguments: Sequence[str]) -> NoReturn:
+    os.execv(sys.executable, [sys.executable, "-P", "-m", "kvcluster", "serve", *arguments])
+
+
+def _serve(client: socket.socket, data_dir: str, arguments: Sequence[str]) -> None:
+    with client, suppress(OSError):
+        request = client.recv(CHUNK_BYTES)
+        if request.startswith(b"GET /health"):
+            client.sendall(_build_health_response(data_dir))
+        elif request and not os.listdir(data_dir):
+            _become_member(arguments)  # this closes the connection, and gRPC clients connect again
+        elif request:
+            _forward(client, request, data_dir)
+
+
+def _build_health_response(data_dir: str) -> bytes:
+    body = b'{"health":"true","reason":""}'
+    lines = [
+        b"HTTP/1.1 200 OK",
+        b"Connection: close",
+        b"Content-Type: application/json",
+        b"Content-Length: %d" % len(body),
+        b"%s: %s" % (DATA_DIR_HEADER, os.fsencode(data_dir).hex().encode()),
+    ]
+    return b"\r\n".join([*lines, b"", body])
+
+
+def _forward(client: socket.socket, first_bytes: bytes, data_dir: str) -> None:
+    """Connects a client to the store until one of them closes. Raises OSError if the API server is not running."""
+    client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    with socket.socket(socket.AF_UNIX) as store:
+        store.connect(os.path.join(data_dir, SOCKET_FILE))
+        store.sendall(first_bytes)
+        responses = threading.Thread(target=_copy, args=(store, client), daemon=True)
+        responses.start()
+        _copy(client, store)
+        responses.join()
+
+
+def _copy(source: socket.socket, target: socket.socket) -> None:
+    with suppress(OSError):
+        while chunk := source.recv(CHUNK_BYTES):
+            target.sendall(chunk)
+    with suppress(OSError):
+        target.shutdown(socket.SHUT_WR)
+
+
+if __name__ == "__main__":
+    main(sys.argv[1:])

@@ -14,6 +14,7 @@ import re
 from typing import NamedTuple
 
 from apiserver.errors import Cause, invalid
+from apiserver.features import current_features
 from apiserver.objects.meta import Object, find_field
 from apiserver.objects.meta import invalid as invalid_value
 from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, reject
@@ -47,8 +48,9 @@ class Standard(NamedTuple):
         return ", ".join(found.reason for found in violations(self.level, self._read(pod)))
 
     def _read(self, pod: Object) -> Pod:
+        """Returns the pod with the version of the standards, which is at most the version of the cluster."""
         version = LATEST if self.version == "latest" else int(self.version.removeprefix("v1."))
-        return Pod(pod.get("metadata") or {}, pod.get("spec") or {}, version)
+        return Pod(pod.get("metadata") or {}, pod.get("spec") or {}, min(version, current_features().minor))
 
 
 def _standard(namespace: Object, mode: str) -> Standard:

@@ -13,6 +13,7 @@ import pytest
 
 from apiserver.client import Client, Object
 from apiserver.config import ApiServerConfig
+from apiserver.errors import StatusError
 from apiserver.features import KubernetesVersion, find_features, nearest_version, using_features
 from apiserver.objects.kinds import catalog_of
 from apiserver.objects.protobuf import decode_message, encode_message
@@ -120,6 +121,24 @@ def test_protobuf_skips_the_fields_of_other_versions(writer: str, reader: str, s
         encoded = encode_message("core.v1.PodSpec", spec)
     with using_features(find_features(reader)):
         assert decode_message("core.v1.PodSpec", encoded) == (spec if is_kept else {})
+
+
+async def test_the_latest_pod_security_standard_is_that_of_the_version():
+    """Since 1.35, the baseline standard allows an unmasked /proc in a user namespace."""
+    namespace = {"metadata": {"name": "team", "labels": {"pod-security.kubernetes.io/enforce": "baseline"}}}
+    container = builders.container(securityContext={"procMount": "Unmasked"})
+    pod = builders.pod(namespace="team", hostUsers=False, containers=[container])
+
+    async def create_pod(version: KubernetesVersion) -> None:
+        async with serving(version) as server:
+            client = connect(server)
+            await client.create("namespaces", namespace)
+            await client.create("serviceaccounts", {"metadata": {"name": "default", "namespace": "team"}})
+            await client.create("pods", pod)
+
+    await create_pod("1.35")
+    with pytest.raises(StatusError, match='violates PodSecurity "baseline:latest": procMount'):
+        await create_pod("1.34")
 
 
 async def test_an_older_server_deletes_the_api_services_of_groups_that_it_lacks():

@@ -8,7 +8,7 @@ import ipaddress
 from typing import Annotated, Literal, NamedTuple
 
 from apiserver.features import DEFAULT_VERSION, RELEASES, FeatureSet, KubernetesVersion, find_features
-from kvcluster.configuration.settings import DURATION, LIST, Flag, Form, repr_non_defaults
+from kvcluster.configuration.settings import DURATION, LIST, Flag, FlagCodec, repr_non_defaults
 from kvcluster.errors import ConfigError
 
 KUBERNETES_VERSION = RELEASES[DEFAULT_VERSION]
@@ -197,7 +197,7 @@ def _parse_range(flag: str, value: str) -> tuple[int, int]:
     return int(first), int(last)
 
 
-PORT_RANGE = Form(_parse_range, lambda ports: f"{ports[0]}-{ports[1]}")
+PORT_RANGE = FlagCodec(_parse_range, lambda ports: f"{ports[0]}-{ports[1]}")
 """The flag format of a port range: the first and the last port, such as 30000-32767."""
 
 
@@ -208,7 +208,7 @@ def _parse_address(flag: str, value: str) -> str:
         raise ConfigError(f'--{flag}: expected an IP address, not "{value}"') from None
 
 
-IP_ADDRESS = Form(_parse_address, str)
+IP_ADDRESS = FlagCodec(_parse_address, str)
 """The flag format of an IP address, which may be empty."""
 
 

@@ -33,11 +33,11 @@ def reject_blank(argument: str) -> str:
 
 def _parameter(setting: Setting) -> inspect.Parameter:
     """Builds the parameter that typer turns into the setting's flag."""
-    help_text, form, name, minimum, maximum, metavar, alias = setting.flag
-    kind = str if form else setting.kind
+    help_text, codec, name, minimum, maximum, metavar, alias = setting.flag
+    kind = str if codec else setting.kind
     default = setting.default_argument
     parser = None
-    if form and form.is_list:
+    if codec and codec.is_list:
         kind, default, metavar = list[str], [default] if default else [], metavar or "TEXT"
     elif get_origin(kind) is tuple:
         if get_args(kind)[0] in (Path, str):
@@ -47,7 +47,7 @@ def _parameter(setting: Setting) -> inspect.Parameter:
     both = f"--{name}/--no-{name}" if kind in (bool, bool | None) and not is_switch else f"--{name}"
     spellings = [both, f"--{alias}"] if alias else [both]
     option = typer.Option(
-        *spellings, help=help_text, metavar=metavar, min=None if form else minimum, max=maximum, parser=parser
+        *spellings, help=help_text, metavar=metavar, min=None if codec else minimum, max=maximum, parser=parser
     )
     return inspect.Parameter(
         _name_of(name), inspect.Parameter.KEYWORD_ONLY, default=default, annotation=Annotated[kind, option]

@@ -25,7 +25,7 @@ from kvcluster.errors import ConfigError
 T = TypeVar("T")
 
 
-class Form(NamedTuple):
+class FlagCodec(NamedTuple):
     """The parser and the formatter of a flag's value."""
 
     parse: Callable[[str, str], Any]
@@ -40,8 +40,8 @@ class Flag(NamedTuple):
     """Declares a flag for the field that it annotates. The flag has the field's type and default."""
 
     help: str
-    form: Form | None = None
-    """The parser and formatter; None for a string, number or boolean. A tuple field without a Form is a repeatable
+    codec: FlagCodec | None = None
+    """The parser and formatter; None for a string, number or boolean. A tuple field without a FlagCodec is a repeatable
     flag.
     """
     name: str = ""
@@ -64,26 +64,28 @@ class Setting(NamedTuple):
     @property
     def default_argument(self) -> Any:
         """The default as a parser would return it: a string if the flag has a custom parser."""
-        return self.default if self.flag.form is None else self.flag.form.write(self.default)
+        return self.default if self.flag.codec is None else self.flag.codec.write(self.default)
 
     def parse(self, given: Any) -> Any:
         """Converts what the argument parser has returned to the field's value. Raises ConfigError."""
         name = self.flag.name
-        form = self.flag.form
+        codec = self.flag.codec
         minimum = self.flag.min
-        if form is None:
+        if codec is None:
             return tuple(given) if get_origin(self.kind) is tuple else given
-        value = form.parse(name, ",".join(given) if isinstance(given, list) else given)
+        value = codec.parse(name, ",".join(given) if isinstance(given, list) else given)
         if minimum is not None and value < minimum:
-            raise ConfigError(f"--{name}: {given} is less than {form.write(minimum)}")
+            raise ConfigError(f"--{name}: {given} is less than {codec.write(minimum)}")
         return int(value) if self.kind is int else value
 
     def arguments(self, value: Any) -> list[str]:
         """Returns the command-line arguments that set this flag to a value."""
-        name, form = self.flag.name, self.flag.form
+        name, codec = self.flag.name, self.flag.codec
         if isinstance(value, bool):
             return [f"--{name}" if value else f"--no-{name}"]
-        values = value if form is None and isinstance(value, tuple) else [value if form is None else form.write(value)]
+        values = (
+            value if codec is None and isinstance(value, tuple) else [value if codec is None else codec.write(value)]
+        )
         return [f"--{name}={each}" for each in values]
 
 
@@ -166,7 +168,7 @@ def format_duration(seconds: float) -> str:
     return (f"{hours}h" if hours else "") + (f"{minutes}m" if hours or minutes else "") + f"{rest}s"
 
 
-LIST = Form(lambda _, argument: split_list(argument), ",".join, is_list=True)
+LIST = FlagCodec(lambda _, argument: split_list(argument), ",".join, is_list=True)
 """A comma-separated list of strings."""
-DURATION = Form(parse_duration, format_duration)
+DURATION = FlagCodec(parse_duration, format_duration)
 """A duration in seconds, written like 1h30m."""

@@ -66,7 +66,7 @@ class Record(Protocol):
 AnyRecord = TypeVar("AnyRecord", bound=Record)
 
 
-class Packer(Generic[AnyRecord]):
+class GroupCompressor(Generic[AnyRecord]):
     """Compresses the values of records, which should be similar.
 
     Args:

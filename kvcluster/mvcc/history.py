@@ -20,7 +20,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from kvcluster.encoding.packed import Packer
+from kvcluster.encoding.packed import GroupCompressor
 from kvcluster.mvcc.records import DELETE, PUT, Event, KeyValue
 
 BLOCK: Final = 1024
@@ -48,7 +48,9 @@ class EventHistory:
         self._size = BLOCK
         self._newest: list[Item] = []
         self._blocks: list[list[Item]] = [self._newest]
-        self._replaced = Packer[KeyValue]()  # compresses versions that are not the newest of their keys any more
+        self._replaced = GroupCompressor[
+            KeyValue
+        ]()  # compresses versions that are not the newest of their keys any more
         self._start = first  # the revision at the front of the first block, even if it has been dropped
 
     def append(self, batch: Batch) -> None:

@@ -10,8 +10,8 @@ from kvcluster.encoding.packed import (
     MAX_BYTES,
     MIN_BYTES,
     SKIPPED_VALUES,
+    GroupCompressor,
     Packed,
-    Packer,
     _decompress_cached,
 )
 from kvcluster.mvcc import Store
@@ -32,41 +32,41 @@ class _Record:
         self.packed = packed
 
 
-def _add(packer: Packer[_Record], values: list[bytes]) -> list[Packed | None]:
+def _add(compressor: GroupCompressor[_Record], values: list[bytes]) -> list[Packed | None]:
     records = [_Record(value) for value in values]
     for record in records:
-        packer.add(record)
+        compressor.add(record)
     return [record.packed for record in records]
 
 
 def test_similar_values_are_compressed_together():
     values = [b"%d" % number + bytes(range(256)) * 4 for number in range(GROUP)]
-    packed = [each for each in _add(Packer[_Record](), values) if each is not None]
+    packed = [each for each in _add(GroupCompressor[_Record](), values) if each is not None]
     assert [each.unpack() for each in packed] == values and list(map(len, packed)) == list(map(len, values))
 
 
 def test_a_small_value_keeps_only_few_large_ones_in_memory():
     """A read then decompresses only a small group; a full one would take ten times as long."""
-    packed = _add(Packer[_Record](), [*[bytes(MAX_BYTES)] * (GROUP - 1), bytes(MIN_BYTES)])
+    packed = _add(GroupCompressor[_Record](), [*[bytes(MAX_BYTES)] * (GROUP - 1), bytes(MIN_BYTES)])
     large = [each for each in packed if each is not None]
     assert large and max(each._end for each in large) <= GROUP_BYTES
 
 
 def test_values_that_cannot_be_compressed_are_left_alone_and_cost_little():
     """After an incompressible group, the next values are skipped."""
-    packer, random = Packer[_Record](), Random(1)
-    assert not any(_add(packer, [random.randbytes(1000) for _ in range(GROUP)]))
-    assert not any(_add(packer, [bytes(1000)] * SKIPPED_VALUES)) and all(_add(packer, [bytes(1000)] * GROUP))
+    compressor, random = GroupCompressor[_Record](), Random(1)
+    assert not any(_add(compressor, [random.randbytes(1000) for _ in range(GROUP)]))
+    assert not any(_add(compressor, [bytes(1000)] * SKIPPED_VALUES)) and all(_add(compressor, [bytes(1000)] * GROUP))
 
 
 def test_the_newest_values_stay_plain_and_no_value_is_compressed_twice():
-    packer = Packer[_Record](plain_bytes=GROUP * 1000)
-    packed = _add(packer, [bytes(1000)] * (3 * GROUP))
+    compressor = GroupCompressor[_Record](plain_bytes=GROUP * 1000)
+    packed = _add(compressor, [bytes(1000)] * (3 * GROUP))
     assert all(packed[: 2 * GROUP]) and not any(packed[2 * GROUP :])
     again = _Record(bytes(1000))
     again.packed = packed[0]
     for _ in range(3 * GROUP):
-        packer.add(again)
+        compressor.add(again)
     assert again.packed is packed[0]
 
 

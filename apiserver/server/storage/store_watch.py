@@ -26,7 +26,7 @@ from apiserver.errors import service_unavailable
 from apiserver.server.storage.object_store import read_with_retries
 from apiserver.server.storage.stored import Stored
 from kvcluster.client import Client, Event, Watcher, prefix_end
-from kvcluster.encoding.packed import Packed, Packer
+from kvcluster.encoding.packed import GroupCompressor, Packed
 from kvcluster.errors import CompactedError, KvClusterError
 from kvcluster.process.tasks import cancel_tasks
 
@@ -72,9 +72,9 @@ class StoreWatch:
         self.generation = 0
         share_packed = getattr(kv, "share_packed", None)  # only an in-process store has this method
         share = None if share_packed is None else partial(_share, share_packed)
-        self.current = Packer(PLAIN_BYTES, share)
+        self.current = GroupCompressor(PLAIN_BYTES, share)
         """Receives every version of an object, and compresses it when it is old."""
-        self.replaced = Packer(0, share)
+        self.replaced = GroupCompressor(0, share)
         """Receives replaced versions, and compresses them immediately."""
         self._receivers: dict[bytes, Receiver] = {}
         self._opened = asyncio.Event()

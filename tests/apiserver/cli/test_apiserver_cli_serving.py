@@ -42,7 +42,7 @@ def change(setting: Setting) -> Any:
         return not setting.default
     if get_origin(setting.kind) is Literal:
         return next(value for value in get_args(setting.kind) if value != setting.default)
-    if isinstance(setting.default, int) and setting.flag.form is None:
+    if isinstance(setting.default, int) and setting.flag.codec is None:
         return setting.default + 1
     return {"event-ttl": "1h30m", "etcd-compaction-interval": "0", "service-node-port-range": "7-8"}.get(
         setting.flag.name, "a=b" if isinstance(setting.default_argument, str) else ["a=b", "-c d"]

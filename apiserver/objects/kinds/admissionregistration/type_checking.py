@@ -93,7 +93,7 @@ def _type_of(kind: str, schema: Type | Object) -> CelType:
     name = f"{kind}0"  # Kubernetes appends a random number
     if isinstance(schema, Type):
         return _convert(schema, name) or DYN
-    found = type_of(Schema(schema), name, is_whole=True)
+    found = type_of(Schema(schema), name, is_resource=True)
     if not isinstance(found, StructType):
         return DYN
     metadata = _convert(find_type("meta.v1.ObjectMeta"), f"{name}.metadata") or DYN

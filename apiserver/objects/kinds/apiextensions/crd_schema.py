@@ -133,4 +133,4 @@ def _validate_value(value: Any, schema: Schema, path: str) -> list[Cause]:
         return causes
     from apiserver.objects.kinds.custom.expressions import compile_rules  # noqa: PLC0415 - CEL is slow to load
 
-    return compile_rules(schema, is_whole=False).validate_default(value, path)
+    return compile_rules(schema, is_resource=False).validate_default(value, path)

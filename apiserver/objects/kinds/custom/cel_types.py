@@ -29,14 +29,14 @@ _TIMES = {"duration": ("duration", 3, 32), "date": ("timestamp", 12, 12), "date-
 
 
 def type_of(
-    schema: Schema, name: str = SELF_TYPE, *, is_whole: bool = False, only: Container[str] | None = None
+    schema: Schema, name: str = SELF_TYPE, *, is_resource: bool = False, only: Container[str] | None = None
 ) -> CelType | None:
     """Returns the CEL type of a schema's values, or None if they have none (SchemaDeclType).
 
     Args:
         schema: The schema. Whether it is nullable makes no difference.
         name: The name for an object type. Objects in it are named by their paths, so they all have different types.
-        is_whole: Whether the schema is a resource root, which has apiVersion, kind and metadata.
+        is_resource: Whether the schema is a resource root, which has apiVersion, kind and metadata.
         only: The names of the fields that objects have at any depth, or None for all fields.
     """
     if not has_type(schema):
@@ -56,7 +56,7 @@ def type_of(
         size = _max_count(schema.max_properties, min_json_bytes(schema.additional) + 6)
         return CelType(MAP, parse_type("string"), values, size=size)
     fields = {}
-    for key, inner in typed_properties(schema, is_whole=is_whole).items():
+    for key, inner in typed_properties(schema, is_resource=is_resource).items():
         escaped = escape(key)
         if escaped is None or not (only is None or escaped in only or key in only):  # a keyword has both names
             continue
@@ -76,14 +76,14 @@ def has_type(schema: Schema) -> bool:
     return bool(schema.type)
 
 
-def typed_properties(schema: Schema, *, is_whole: bool = False) -> dict[str, Schema]:
+def typed_properties(schema: Schema, *, is_resource: bool = False) -> dict[str, Schema]:
     """Returns the properties from which an object's CEL type is made (WithTypeAndObjectMeta).
 
     A resource that does not declare all of apiVersion, kind, metadata.name and metadata.generateName gets standard schemas for
     all of them.
     """
     properties = schema.properties
-    if not is_whole and not schema.embedded:
+    if not is_resource and not schema.embedded:
         return properties
     metadata = properties["metadata"].properties if "metadata" in properties else {}
     declared = (
@@ -125,7 +125,7 @@ def _max_count(declared: int | None, element_bytes: int) -> int:
     return _MAX_CONTENT // element_bytes if declared is None else max(int(declared), 0)
 
 
-def min_json_bytes(schema: Schema, *, is_whole: bool = False) -> int:
+def min_json_bytes(schema: Schema, *, is_resource: bool = False) -> int:
     """Returns the minimum size of a value as JSON, in bytes."""
     if schema.int_or_string:
         return 1
@@ -137,6 +137,6 @@ def min_json_bytes(schema: Schema, *, is_whole: bool = False) -> int:
         return 2
     return 2 + sum(
         len(key.encode(errors="replace")) + 4 + min_json_bytes(inner)
-        for key, inner in typed_properties(schema, is_whole=is_whole).items()
+        for key, inner in typed_properties(schema, is_resource=is_resource).items()
         if key in schema.required and not inner.has_default and has_type(inner)
     )

@@ -39,7 +39,7 @@ _UNESCAPES = {escaped: plain for plain, escaped in _ESCAPES}
 _ABSENT = object()
 _STRING = {"type": "string"}
 _METADATA = {"type": "object", "properties": {"name": _STRING, "generateName": _STRING}}
-_WHOLE = Schema({"properties": {"apiVersion": _STRING, "kind": _STRING, "metadata": _METADATA}})
+_RESOURCE = Schema({"properties": {"apiVersion": _STRING, "kind": _STRING, "metadata": _METADATA}})
 """The properties that rules can read in every resource. Upstream: WithTypeAndObjectMeta."""
 _JSON_TYPES = {str: "string", int: "integer", float: "number", bool: "boolean", list: "array", dict: "object"}
 _GO_TYPES = {
@@ -77,8 +77,8 @@ def _unescape(name: str) -> str | None:
         return None
 
 
-def to_cel(value: Any, schema: Schema, *, is_whole: bool = False) -> Any:
-    """Converts a value to CEL. `is_whole` is true for a resource root, which has apiVersion, kind and metadata.
+def to_cel(value: Any, schema: Schema, *, is_resource: bool = False) -> Any:
+    """Converts a value to CEL. `is_resource` is true for a resource root, which has apiVersion, kind and metadata.
 
     Raises EvaluationError if the value does not match the schema. Upstream: UnstructuredToVal.
     """
@@ -86,7 +86,7 @@ def to_cel(value: Any, schema: Schema, *, is_whole: bool = False) -> Any:
     if kind is str and type_ == "string":
         return _parse(value, schema.format) if schema.format in _FORMATS else value
     if kind is dict and type_ == "object":
-        return _Fields(value, schema, is_whole or schema.embedded)
+        return _Fields(value, schema, is_resource or schema.embedded)
     if kind is list and type_ == "array" and schema.items is not None:
         return _convert_list(value, schema, schema.items)
     if value is None and not schema.nullable:
@@ -148,9 +148,9 @@ class _Fields(LazyObject):
 
     __slots__ = ("_additional", "_properties")
 
-    def __init__(self, raw: Object, schema: Schema, is_whole: bool) -> None:
+    def __init__(self, raw: Object, schema: Schema, is_resource: bool) -> None:
         self.raw = raw
-        self._properties = {**schema.properties, **_WHOLE.properties} if is_whole else schema.properties
+        self._properties = {**schema.properties, **_RESOURCE.properties} if is_resource else schema.properties
         self._additional = None if self._properties else schema.additional
 
     def __missing__(self, name: Any) -> Any:

@@ -49,7 +49,7 @@ def decode_custom(obj: Object, schema: Schema) -> list[str]:
     else:
         _decode_metadata(obj, "", unknown)
     pruned: list[str] = []
-    prune(obj, schema, pruned, is_whole=True)
+    prune(obj, schema, pruned, is_resource=True)
     drop_nulls(obj, schema)
     in_embedded: list[str] = []
     if causes := decode_embedded(obj, schema, in_embedded):
@@ -74,7 +74,7 @@ def decode_embedded(value: Any, schema: Schema, unknown: list[str], path: str = 
 
 def repair_custom(obj: Object, schema: Schema) -> None:
     """Prunes a stored object like `decode_custom`, but drops malformed embedded metadata instead of rejecting it."""
-    prune(obj, schema, [], is_whole=True)
+    prune(obj, schema, [], is_resource=True)
     drop_nulls(obj, schema)
     for _, inner in embedded(obj, schema):
         for key in ("apiVersion", "kind"):

@@ -61,17 +61,17 @@ QUICK_COST = 10_000
 class _Variables(dict[str, Any]):
     """The variables `self` and `oldSelf`, which are converted when they are first read."""
 
-    __slots__ = ("_is_optional", "_is_whole", "_old", "schema", "value")
+    __slots__ = ("_is_optional", "_is_resource", "_old", "schema", "value")
 
-    def __init__(self, value: Any, old: Any, schema: Schema, is_whole: bool, *, is_optional: bool = False) -> None:
+    def __init__(self, value: Any, old: Any, schema: Schema, is_resource: bool, *, is_optional: bool = False) -> None:
         self.value = value
         self.schema = schema
         self._old = old
-        self._is_whole = is_whole
+        self._is_resource = is_resource
         self._is_optional = is_optional
 
     def with_optional_old(self) -> _Variables:
-        return _Variables(self.value, self._old, self.schema, self._is_whole, is_optional=True)
+        return _Variables(self.value, self._old, self.schema, self._is_resource, is_optional=True)
 
     def __missing__(self, name: str) -> Any:
         raw, is_optional = (self.value, False) if name == "self" else (self._old, self._is_optional)
@@ -80,7 +80,7 @@ class _Variables(dict[str, Any]):
                 return NONE
             raise KeyError(name)
         try:
-            value = to_cel(raw, self.schema, is_whole=self._is_whole)
+            value = to_cel(raw, self.schema, is_resource=self._is_resource)
         except EvaluationError as error:
             if not is_optional:
                 raise
@@ -116,18 +116,18 @@ class Expressions:
         schema: The schema with the rules.
         typed: The schema that gives `self` its type.
         nested: The rules of nested schemas by property; "{}" for every value of a map, "[]" for every item of a list.
-        is_whole: Whether the schema is a resource root.
+        is_resource: Whether the schema is a resource root.
     """
 
-    def __init__(self, schema: Schema, typed: Schema, nested: dict[str, Expressions], *, is_whole: bool) -> None:
+    def __init__(self, schema: Schema, typed: Schema, nested: dict[str, Expressions], *, is_resource: bool) -> None:
         self._declared = schema
         self._schema = typed
         self._nested = nested
-        self._is_whole = is_whole
+        self._is_resource = is_resource
         self._passed: SizedCache[int] = SizedCache()
         self._is_cached = bool(schema.rules)
         for each in nested.values():
-            each._is_cached |= is_whole  # one lookup then skips an unchanged spec
+            each._is_cached |= is_resource  # one lookup then skips an unchanged spec
         self._may_read_old: bool = any("oldSelf" in (rule.get("rule") or "") for rule in schema.rules) or any(
             each._may_read_old for each in nested.values()
         )
@@ -135,7 +135,9 @@ class Expressions:
     @cached_property
     def _rules(self) -> list[ValidationRule]:
         declared = self._declared
-        return [ValidationRule(source, declared, self._schema, is_whole=self._is_whole) for source in declared.rules]
+        return [
+            ValidationRule(source, declared, self._schema, is_resource=self._is_resource) for source in declared.rules
+        ]
 
     @cached_property
     def _uses_old(self) -> bool:
@@ -213,7 +215,7 @@ class Expressions:
         # Only defaults are checked before the CRD is known to be valid.
         if not run.ratchets and not has_type(self._schema):
             return [invalid(path, self._schema.type, _NO_TYPE)]
-        data = _Variables(value, old if self._uses_old else None, self._schema, self._is_whole)
+        data = _Variables(value, old if self._uses_old else None, self._schema, self._is_resource)
         if self._programs and all_true(self._programs[old is not None], data, run.budget):
             return []
         causes = []
@@ -228,7 +230,7 @@ class Expressions:
         return causes
 
 
-def compile_rules(schema: Schema, *, is_whole: bool = True, typed: Schema | None = None) -> Expressions:
+def compile_rules(schema: Schema, *, is_resource: bool = True, typed: Schema | None = None) -> Expressions:
     """Compiles the rules of a schema. A rule that fails to compile rejects every value.
 
     As in Kubernetes, rules below a property without a CEL type are ignored. So are rules below metadata, except those
@@ -236,20 +238,20 @@ def compile_rules(schema: Schema, *, is_whole: bool = True, typed: Schema | None
 
     Args:
         schema: The schema with the rules.
-        is_whole: Whether the schema is a resource root.
+        is_resource: Whether the schema is a resource root.
         typed: The schema that gives `self` its type, if it differs from `schema`; see `typed_properties`.
     """
     typed = typed or schema
-    visible = typed_properties(typed, is_whole=is_whole)
+    visible = typed_properties(typed, is_resource=is_resource)
     nested = {
-        name: compile_rules(inner, is_whole=False, typed=visible[name])
+        name: compile_rules(inner, is_resource=False, typed=visible[name])
         for name, inner in schema.properties.items()
         if inner.holds_rules and name in visible and has_type(visible[name])
     }
     for name, inner in (("{}", schema.additional), ("[]", schema.items)):
         if inner is not None and inner.holds_rules:
-            nested[name] = compile_rules(inner, is_whole=False)
-    return Expressions(schema, typed, nested, is_whole=is_whole)
+            nested[name] = compile_rules(inner, is_resource=False)
+    return Expressions(schema, typed, nested, is_resource=is_resource)
 
 
 def _evaluate_rule(rule: ValidationRule, data: _Variables, path: str, run: _Run, change: _Change) -> Cause | None:

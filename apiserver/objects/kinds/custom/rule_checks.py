@@ -56,7 +56,7 @@ class _Location(NamedTuple):
         is_below_rule: Whether an enclosing schema has rules.
         cardinality: The maximum number of values at this location; None if only the request size limits it.
         uncorrelatable: The path of the outermost list whose items cannot be matched with their old values, or "".
-        is_whole: Whether the location is the root of the resource.
+        is_resource: Whether the location is the root of the resource.
     """
 
     path: str
@@ -64,13 +64,13 @@ class _Location(NamedTuple):
     is_below_rule: bool = False
     cardinality: int | None = 1
     uncorrelatable: str = ""
-    is_whole: bool = False
+    is_resource: bool = False
 
 
 def check_expressions(schema: Schema, path: str, skipped: Container[str] = ()) -> list[Cause]:
     """Checks the rules of the schema at `path`, except those of the schemas at the `skipped` paths."""
     costs: _Costs = []
-    causes = list(_check(schema, _Location(path, schema, is_whole=True), costs, skipped))
+    causes = list(_check(schema, _Location(path, schema, is_resource=True), costs, skipped))
     total = sum(cost for cost, _ in costs)
     if total > MAX_SCHEMA_COST:
         why = "contributed to estimated rule cost total exceeding cost limit for entire OpenAPIv3 schema"
@@ -95,7 +95,7 @@ def _check(schema: Schema, location: _Location, costs: _Costs, skipped: Containe
     if location.cardinality is None:
         location = location._replace(cardinality=MAX_REQUEST_BYTES // (min_json_bytes(typed) + 1))
     for index, source in enumerate(schema.rules):
-        rule = ValidationRule(source, schema, typed, is_whole=location.is_whole)
+        rule = ValidationRule(source, schema, typed, is_resource=location.is_resource)
         yield from _check_rule(source, rule, location._replace(path=at(path, index)), costs)
 
 
@@ -107,7 +107,7 @@ def _nested(schema: Schema, location: _Location) -> Iterator[tuple[Schema, _Loca
         count = schema.max_items if schema.type == "array" else schema.max_properties
         cardinality = None if cardinality is None or count is None else cardinality * max(int(count), 0)
     is_untyped = is_below_rule and (typed is None or not has_type(typed))
-    inherited = typed_properties(typed, is_whole=location.is_whole) if typed and is_below_rule else {}
+    inherited = typed_properties(typed, is_resource=location.is_resource) if typed and is_below_rule else {}
 
     def below(where: str, inner: Schema, uncorrelatable: str = location.uncorrelatable) -> _Location:
         return _Location(where, None if is_untyped else inner, is_below_rule, cardinality, uncorrelatable)

@@ -87,8 +87,8 @@ class ValidationRule:
         "uses_old",
     )
 
-    def __init__(self, source: Object, schema: Schema, typed: Schema, *, is_whole: bool) -> None:
-        """Compiles a rule of `schema`. `typed` gives `self` its type, and `is_whole` is whether it is a resource root."""
+    def __init__(self, source: Object, schema: Schema, typed: Schema, *, is_resource: bool) -> None:
+        """Compiles a rule of `schema`. `typed` gives `self` its type, and `is_resource` is whether it is a resource root."""
         self.expression: str = (source.get("rule") or "").strip()
         self.message: str = (source.get("message") or "").strip()
         self.reason: str = source.get("reason") or "FieldValueInvalid"
@@ -96,7 +96,7 @@ class ValidationRule:
         self.field_path = ""
         with suppress(ValueError):  # reported when the CRD is validated
             self.field_path = resolve_field_path(source.get("fieldPath") or "", schema).shown
-        compile_cached = partial(_compile_cached, typed=typed, is_whole=is_whole, is_optional=self.is_optional)
+        compile_cached = partial(_compile_cached, typed=typed, is_resource=is_resource, is_optional=self.is_optional)
         self.condition = compile_cached(source.get("rule") or "", _RULE_ERRORS)
         self.uses_old = self.condition.uses_old
         message = "" if self.condition.error else source.get("messageExpression") or ""
@@ -108,7 +108,9 @@ class ValidationRule:
         return self.message or self.expression
 
 
-def _compile_cached(expression: str, errors: _Errors, *, typed: Schema, is_whole: bool, is_optional: bool) -> Compiled:
+def _compile_cached(
+    expression: str, errors: _Errors, *, typed: Schema, is_resource: bool, is_optional: bool
+) -> Compiled:
     """Compiles an expression, or returns the cached result.
 
     A rule is needed to validate the CRD, its defaults and its objects, and CRDs repeat rules in similar schemas. The result
@@ -116,7 +118,7 @@ def _compile_cached(expression: str, errors: _Errors, *, typed: Schema, is_whole
     """
     if not expression.strip():
         return Compiled()
-    self_type = type_of(typed, is_whole=is_whole, only=set(_WORD.findall(expression))) or DYN
+    self_type = type_of(typed, is_resource=is_resource, only=set(_WORD.findall(expression))) or DYN
     key = expression, errors, is_optional, _structure(self_type)
     compiled = _cache.get(key)
     if compiled is None:

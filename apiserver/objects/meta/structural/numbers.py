@@ -23,7 +23,7 @@ def to_int64(value: float) -> int:
     return int(value) if MIN_INT64 <= value <= MAX_INT64 else MIN_INT64
 
 
-def is_whole(value: float) -> bool:
+def is_integral(value: float) -> bool:
     """Returns whether a float64 counts as an integer. As in IsFloat64AJSONInteger, a tiny fraction is tolerated."""
     if not abs(value) <= _MAX_EXACT:
         return False
@@ -56,4 +56,4 @@ def check_number(value: int | float, schema: Schema, path: str) -> Causes:
 def _is_multiple(value: int | float, factor: int | float) -> bool:
     if isinstance(value, int):
         return value % factor == 0
-    return is_whole(1 / factor * value if factor < 1 else value / factor)
+    return is_integral(1 / factor * value if factor < 1 else value / factor)

@@ -19,15 +19,15 @@ WHOLE_OBJECT = ("apiVersion", "kind", "metadata")
 _CONTAINERS = frozenset((dict, list))
 
 
-def prune(value: Any, schema: Schema, unknown: list[str], *, is_whole: bool = False, path: str = "") -> None:
+def prune(value: Any, schema: Schema, unknown: list[str], *, is_resource: bool = False, path: str = "") -> None:
     """Removes unknown fields, in place, and appends the paths of the first 100 to `unknown`.
 
-    `is_whole` means that the value is a resource, with apiVersion, kind and metadata.
+    `is_resource` means that the value is a resource, with apiVersion, kind and metadata.
     """
     if type(value) is dict:
-        content = {key: value[key] for key in value if key not in WHOLE_OBJECT} if is_whole else value
+        content = {key: value[key] for key in value if key not in WHOLE_OBJECT} if is_resource else value
         if not _is_declared(content, schema):
-            _prune_map(value, schema, unknown, path, False, is_whole)
+            _prune_map(value, schema, unknown, path, False, is_resource)
     elif type(value) is list:
         _prune_list(value, schema, unknown, path, False)
 
@@ -67,14 +67,14 @@ def _prune_list(value: list[Any], schema: Schema, unknown: list[str], path: str,
 
 
 def _prune_map(
-    value: dict[str, Any], schema: Schema, unknown: list[str], path: str, preserve: bool, is_whole: bool = False
+    value: dict[str, Any], schema: Schema, unknown: list[str], path: str, preserve: bool, is_resource: bool = False
 ) -> None:
     properties, additional = schema.properties, schema.additional
-    is_whole = is_whole or schema.embedded
+    is_resource = is_resource or schema.embedded
     prefix = f"{path[:MAX_PATH_CHARS]}." if path else ""
     dropped = []
     for key, inner in value.items():
-        if is_whole and key in WHOLE_OBJECT:
+        if is_resource and key in WHOLE_OBJECT:
             continue
         found = properties.get(key, additional)
         if found is not None:

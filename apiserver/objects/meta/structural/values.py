@@ -28,7 +28,7 @@ from apiserver.objects.meta.causes import (
 )
 from apiserver.objects.meta.codec import reencode
 from apiserver.objects.meta.structural.correlation import is_unchanged, old_items, same
-from apiserver.objects.meta.structural.numbers import MAX_INT64, check_number, is_whole, to_int64
+from apiserver.objects.meta.structural.numbers import MAX_INT64, check_number, is_integral, to_int64
 from apiserver.objects.meta.structural.patterns import has_match
 from apiserver.objects.meta.structural.schema import Schema
 from apiserver.objects.meta.structural.screening import Screen, ScreenBuilder
@@ -130,7 +130,7 @@ def _check_other_type(value: Any, kind: str, schema: Schema, path: str, causes: 
     types, format_ = schema.types, schema.checked_format
     if not types and not format_:
         return 0
-    if (kind == "integer" and "number" in types) or (kind == "number" and "integer" in types and is_whole(value)):
+    if (kind == "integer" and "number" in types) or (kind == "number" and "integer" in types and is_integral(value)):
         return 2
     if format_ and kind in ("string", "array"):
         if "integer" not in types and "number" not in types:

@@ -171,7 +171,7 @@ def test_pruning_reports_unknown_fields():
         "spec": {"bogus": {}, "pairs": [{"name": "a", "odd": 1}], "free": {"kept": {"x": 1}, "in": {"name": "", "odd": 2}}},
     }  # fmt: skip
     unknown: list[str] = []
-    prune(obj, SCHEMA, unknown, is_whole=True)
+    prune(obj, SCHEMA, unknown, is_resource=True)
     assert sorted(unknown) == ["extra", "spec.bogus", "spec.free.in.odd", "spec.pairs[0].odd"]
     assert obj == {
         "apiVersion": "v1", "kind": "X", "metadata": {"stays": 1},

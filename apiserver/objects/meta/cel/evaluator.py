@@ -2,7 +2,7 @@
 
 Each node becomes statements that charge its cost and assign its value to a variable. For example, `!has(self.a)` becomes:
 
-    def v0(run, data):
+    def evaluate(run, data):
         try: v1 = data[c0]
         except KeyError: raise no_variable(c0) from None
         v2 = has_field(run, v1, c1)
@@ -20,7 +20,7 @@ Upstream: cel-go's package interpreter.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager, nullcontext
 from typing import Any
 
@@ -31,15 +31,20 @@ from apiserver.objects.meta.cel.errors import CostError
 from apiserver.objects.meta.cel.nodes import INDEXING, NOT_CONSTANT, Expr
 from apiserver.objects.meta.cel.source import SourceWriter
 from apiserver.objects.meta.cel.types import StructType
-from apiserver.objects.meta.cel.values import KEY_TYPES, Evaluation, to_key
+from apiserver.objects.meta.cel.values import KEY_TYPES, to_key
 from apiserver.objects.meta.structural.patterns import compile_pattern
 
 LIST_COST = 10
 MAP_COST = 30
 STRUCT_COST = 40
 
-MAX_INDENTATION, MAX_NESTED_NODES = 12, 40
-"""A node that is nested deeper gets a function of its own, because Python limits nested blocks (to 20) and recursion."""
+MAX_INDENTATION, MAX_NESTED_NODES, MAX_LINES = 12, 40, 500
+"""Beyond these limits, a node gets a function of its own.
+
+Python limits nested blocks (to 20) and recursion, and compiling a very long function takes quadratic time.
+"""
+MAX_TERMS = 32
+"""More terms of `||` or `&&` are grouped, so that the groups can get functions of their own."""
 
 _GLOBALS = {**vars(runtime), "CostError": CostError, "to_key": to_key}
 """The names that generated code can use."""
@@ -52,44 +57,61 @@ _INLINE: dict[str, tuple[tuple[type, ...], str, type]] = {
 """Frequent overloads that cost 1 and cannot fail: the classes of the operands, the code, and the class of the result."""
 
 
-def generate_function(node: Expr, variables: Collection[str]) -> Callable[[Evaluation, dict[str, Any]], Any]:
-    """Returns the function for a tree whose constants are folded. `variables` are the keys of its second argument."""
-    return _Generator(variables).generate(node)
+class Function:
+    """The Python function of a node. It is generated at its first call, because most rules of a large CRD never run.
+
+    Args:
+        node: A checked tree whose constants are folded.
+        variables: The names of the variables in `data`.
+        scope: The names of the variables of the enclosing macros.
+        cost: What the start of a path costs; see `_Generator._path`.
+
+    Attributes:
+        call: The function. It takes the Evaluation, `data`, and a value for each name in `scope`.
+    """
+
+    __slots__ = ("call",)
+
+    def __init__(self, node: Expr, variables: Collection[str], scope: Sequence[str] = (), cost: int = 1) -> None:
+        def generate_and_call(*arguments: Any) -> Any:
+            self.call = _Generator(variables, scope).generate(node, cost)
+            return self.call(*arguments)
+
+        self.call: Callable[..., Any] = generate_and_call
 
 
 class _Generator:
-    """Generates the code of one expression. Each method for a node returns the Python name of the node's value."""
+    """Generates the code of one Function. Each method for a node returns the Python name of the node's value."""
 
-    def __init__(self, variables: Collection[str]) -> None:
+    def __init__(self, variables: Collection[str], scope: Sequence[str]) -> None:
         self._variables = variables
         self._code = SourceWriter()
-        self._scope: dict[str, str] = {}
+        self._scope = {name: self._code.new_name() for name in scope}
         """The Python name of each variable of the enclosing macros."""
         self._classes: dict[str, type] = {}
         """The classes of the values that need no check at runtime. The checker's types are not certain: data can be null."""
-        self._pending: list[tuple[str, Expr, int, dict[str, str]]] = []
-        """The functions that are still to be written: signature, node, cost of a path's start, and scope."""
         self._depth = 0
 
-    def generate(self, root: Expr) -> Callable[..., Any]:
-        code = self._code
-        name = code.new_name()
-        self._pending.append((f"{name}(run, data)", root, 1, {}))
-        while self._pending:
-            signature, node, cost, self._scope = self._pending.pop()
-            with code.block(f"def {signature}"):
-                code.write(f"return {self._value(node, cost)}")
-        return code.compile(name, _GLOBALS)
+    def generate(self, node: Expr, cost: int) -> Callable[..., Any]:
+        with self._code.block(f"def evaluate({self._arguments})"):
+            self._code.write(f"return {self._value(node, cost)}")
+        return self._code.compile("evaluate", _GLOBALS)
+
+    def _function(self, node: Expr, cost: int = 1) -> Function:
+        """Returns a separate function for a node. The current line can call it with `_arguments`."""
+        return Function(node, self._variables, tuple(self._scope), cost)
+
+    @property
+    def _arguments(self) -> str:
+        return ", ".join(["run", "data", *self._scope.values()])
 
     def _value(self, node: Expr, cost: int = 1) -> str:
         """Calls the method for the class of the node, such as `_select`. For `cost`, see `_path`."""
         code = self._code
         if node.constant is not NOT_CONSTANT:
             return self._typed(code.constant(node.constant), type(node.constant))
-        if code.indentation > MAX_INDENTATION or self._depth > MAX_NESTED_NODES:
-            signature = f"{code.new_name()}({', '.join(['run', 'data', *self._scope.values()])})"
-            self._pending.append((signature, node, cost, self._scope))
-            return code.assign(signature)
+        if code.indentation > MAX_INDENTATION or self._depth > MAX_NESTED_NODES or len(code.lines) > MAX_LINES:
+            return code.assign(f"{code.constant(self._function(node, cost))}.call({self._arguments})")
         self._depth += 1
         method = getattr(self, node.visitor)
         result: str = method(node, cost) if _is_path(node) else method(node)
@@ -231,9 +253,12 @@ class _Generator:
 
     def _logic(self, node: nodes.Logic) -> str:
         """Writes `||` or `&&`. The first error of a term is raised only if no other term decides the result."""
-        code = self._code
+        code, terms = self._code, node.terms
+        while len(terms) > MAX_TERMS:
+            starts = range(0, len(terms), MAX_TERMS)
+            terms = [nodes.Logic(node.at, node.is_or, terms[start : start + MAX_TERMS]) for start in starts]
         result, error = code.assign(f"{not node.is_or}"), code.assign("None")
-        for index, term in enumerate(node.terms):
+        for index, term in enumerate(terms):
             with code.block(f"if {result} is not {node.is_or}") if index else nullcontext():
                 self._term(term, result, error)
         code.write(f"if {error} and {result} is not {node.is_or}: raise {error}")
@@ -248,29 +273,34 @@ class _Generator:
     # ---- lists, maps and objects ----
 
     def _items(self, node: nodes.Items) -> str:
+        """Writes a list literal. Literals can be very long, so the code is a loop over a function for each element."""
+        code = self._code
+        items = code.constant([(self._function(item), is_optional) for item, is_optional in node.items])
         self._charge(LIST_COST)
-        result = self._code.assign("[]")
-        for item, is_optional in node.items:
-            self._code.write(f"append_item({result}, {self._value(item)}, {is_optional})")
+        result = code.assign("[]")
+        with code.block(f"for item, is_optional in {items}"):
+            code.write(f"append_item({result}, item.call({self._arguments}), is_optional)")
         return result
 
     def _entries(self, node: nodes.Entries) -> str:
-        code = self._code
+        entries = [
+            (self._function(key), self._function(value), is_optional) for key, value, is_optional in node.entries
+        ]
         self._charge(MAP_COST)
-        result = code.assign("{}")
-        for key, value, is_optional in node.entries:
-            checked = code.assign(f"to_key({self._value(key)})")
-            code.write(f"set_entry({result}, {checked}, {self._value(value)}, {is_optional})")
-        return result
+        return self._dict(entries, f"to_key(key.call({self._arguments}))")
 
     def _struct(self, node: nodes.Struct) -> str:
         assert isinstance(node.type, StructType)
-        code = self._code
+        fields = [(name, self._function(value), is_optional) for name, value, is_optional in node.fields]
         self._charge(STRUCT_COST)
-        fields = code.assign("{}")
-        for name, value, is_optional in node.fields:
-            code.write(f"set_entry({fields}, {code.constant(name)}, {self._value(value)}, {is_optional})")
-        return code.assign(f"{code.constant(node.type.build)}({fields})")
+        return self._code.assign(f"{self._code.constant(node.type.build)}({self._dict(fields, 'key')})")
+
+    def _dict(self, entries: Sequence[tuple[Any, Function, bool]], key_code: str) -> str:
+        code = self._code
+        result = code.assign("{}")
+        with code.block(f"for key, value, is_optional in {code.constant(entries)}"):
+            code.write(f"set_entry({result}, {key_code}, value.call({self._arguments}), is_optional)")
+        return result
 
     # ---- macros ----
 

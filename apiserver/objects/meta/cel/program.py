@@ -5,13 +5,13 @@ Upstream: cel-go's cel.Program.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 from apiserver.objects.meta.cel.checker import Checker, Structs
 from apiserver.objects.meta.cel.constants import fold_constants
 from apiserver.objects.meta.cel.errors import CostError, EvaluationError, InstantiationError, join_errors
-from apiserver.objects.meta.cel.evaluator import generate_function
+from apiserver.objects.meta.cel.evaluator import Function
 from apiserver.objects.meta.cel.functions import functions
 from apiserver.objects.meta.cel.literals import check_literals
 from apiserver.objects.meta.cel.nodes import Expr
@@ -43,24 +43,16 @@ class Budget:
 
 
 class Program:
-    """A compiled expression. `type` is its result type.
-
-    Its code is generated when it is first evaluated, because most rules of a large CRD never are.
-    """
+    """A compiled expression. `type` is its result type."""
 
     __slots__ = ("_function", "source", "type")
 
     def __init__(self, source: str, node: Expr, variables: Mapping[str, CelType]) -> None:
         names = frozenset(variables)
         fold_constants(node, names)
-
-        def generate_and_run(run: Evaluation, data: dict[str, Any]) -> Any:
-            self._function = generate_function(node, names)
-            return self._function(run, data)
-
         self.source = source
         self.type = node.type
-        self._function: Callable[[Evaluation, dict[str, Any]], Any] = generate_and_run
+        self._function = Function(node, names)
 
     def evaluate(self, data: dict[str, Any], budget: Budget) -> Any:
         """Evaluates the program with the variables in `data`. Raises EvaluationError, or CostError above a cost limit."""
@@ -69,7 +61,7 @@ class Program:
         allowed, work = min(MAX_CALL_COST, budget.left), budget.work_left
         run = Evaluation(allowed, work)
         try:
-            return self._function(run, data)
+            return self._function.call(run, data)
         except RecursionError:
             raise EvaluationError("expression recursion limit exceeded") from None
         finally:
@@ -89,7 +81,7 @@ def all_true(programs: Iterable[Program], data: dict[str, Any], budget: Budget) 
     run = Evaluation(allowed, budget.work_left)
     try:
         for program in programs:
-            if program._function(run, data) is not True or run.left < 0:
+            if program._function.call(run, data) is not True or run.left < 0:
                 return False
             if run.patterns:
                 run.patterns.clear()

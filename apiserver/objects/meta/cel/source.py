@@ -1,4 +1,4 @@
-"""Writes Python functions as source code, and compiles them.
+"""Writes a Python function as source code, and compiles it.
 
 The source consists only of the caller's templates and of generated names. Every value, such as a string or a field name
 from a user's expression, is passed to the compiled code as an object (see `constant`), so it is never parsed as Python.
@@ -20,20 +20,21 @@ MAX_CACHED_SOURCES, MAX_CACHED_CHARS = 512, 20_000
 
 
 class SourceWriter:
-    """Collects the lines of functions that share constants.
+    """Collects the lines and constants of a function.
 
     Attributes:
+        lines: The source so far.
         indentation: The number of open blocks, including the function.
     """
 
     def __init__(self) -> None:
-        self._lines: list[str] = []
+        self.lines: list[str] = []
         self._constants: dict[str, Any] = {}
         self._numbers = count()
         self.indentation = 0
 
     def new_name(self) -> str:
-        """Returns an unused name for a variable or function."""
+        """Returns an unused name for a variable."""
         return f"v{next(self._numbers)}"
 
     def constant(self, value: Any) -> str:
@@ -43,7 +44,7 @@ class SourceWriter:
         return name
 
     def write(self, *lines: str) -> None:
-        self._lines += [" " * (self.indentation + 1) + line for line in lines]
+        self.lines += [" " * (self.indentation + 1) + line for line in lines]
 
     def assign(self, expression: str) -> str:
         """Assigns an expression to a new variable, and returns the variable's name."""
@@ -61,7 +62,7 @@ class SourceWriter:
 
     def compile(self, name: str, namespace: dict[str, Any]) -> Callable[..., Any]:
         """Returns the function of this name. `namespace` has its global variables, and can be shared."""
-        source = "\n".join([f"def bind({', '.join(self._constants)}):", *self._lines, f" return {name}"])
+        source = "\n".join([f"def bind({', '.join(self._constants)}):", *self.lines, f" return {name}"])
         defined: dict[str, Any] = {}
         exec(_compile_cached(source) if len(source) <= MAX_CACHED_CHARS else _compile(source), namespace, defined)
         function: Callable[..., Any] = defined["bind"](*self._constants.values())

@@ -270,6 +270,13 @@ def test_expressions_can_nest_deeper_than_python_blocks(before: str, after: str)
     assert evaluate(f"[3].exists(outer, {before * 30}outer == spec.replicas{after * 30})") is True
 
 
+def test_long_chains_keep_their_first_error_and_their_last_term():
+    terms = ["spec.replicas == x"] * 100 + ["spec.first", *["false"] * 1000, "spec.second"]
+    assert evaluate(f"[0].all(x, {' || '.join(terms)} || x == 0)") is True
+    with pytest.raises(EvaluationError, match="no such key: first"):
+        evaluate(f"[0].all(x, {' || '.join(terms)})")
+
+
 def test_the_text_of_an_expression_is_never_python():
     assert evaluate(r"""spec.image + '"); raise {c0}\n'""") == SPEC["image"] + '"); raise {c0}\n'
     assert evaluate("[1].map(run, [2].map(data, run + data + c0.None))", c0={"None": 4}) == [[7]]

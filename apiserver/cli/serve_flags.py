@@ -161,7 +161,7 @@ def parse_flags(arguments: Sequence[str]) -> tuple[ServeOptions, dict[str, str]]
         elif _is_repeatable(setting):
             values.setdefault(name, []).append(raw)
         else:
-            values[name] = raw if setting.flag.form else _parse_value(setting, raw)
+            values[name] = raw if setting.flag.codec else _parse_value(setting, raw)
     ignored = {}
     for name, value in unsupported.items():
         treatment, reason, _, harmless = UPSTREAM_FLAGS[name]
@@ -196,8 +196,8 @@ def _is_switch(name: str) -> bool:
 
 
 def _is_repeatable(setting: Setting) -> bool:
-    form = setting.flag.form
-    return get_origin(setting.kind) is tuple if form is None else form.is_list
+    codec = setting.flag.codec
+    return get_origin(setting.kind) is tuple if codec is None else codec.is_list
 
 
 def _parse_typed(name: str, value_type: ValueType, raw: str) -> object:
@@ -215,7 +215,7 @@ def _parse_typed(name: str, value_type: ValueType, raw: str) -> object:
 
 
 def _parse_value(setting: Setting, raw: str) -> object:
-    """Parses the value of a flag without a Form, by the type of its field. Raises ConfigError."""
+    """Parses the value of a flag without a FlagCodec, by the type of its field. Raises ConfigError."""
     kind, flag = setting.kind, setting.flag
     location = f"--{flag.name}"
     if kind in (bool, bool | None):

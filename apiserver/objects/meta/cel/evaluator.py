@@ -71,13 +71,14 @@ class Function:
     """
 
     __slots__ = ("call",)
+    call: Callable[..., Any]
 
     def __init__(self, node: Expr, variables: Collection[str], scope: Sequence[str] = (), cost: int = 1) -> None:
         def generate_and_call(*arguments: Any) -> Any:
             self.call = _Generator(variables, scope).generate(node, cost)
             return self.call(*arguments)
 
-        self.call: Callable[..., Any] = generate_and_call
+        self.call = generate_and_call
 
 
 class _Generator:

@@ -16,7 +16,16 @@ from apiserver.cli.upstream_flags import UPSTREAM_FLAGS, ValueType
 from apiserver.config import IP_ADDRESS, ApiServerConfig
 from apiserver.features import RELEASES
 from kvcluster.configuration.go_flags import format_flags, parse_bool, parse_int, read_flags
-from kvcluster.configuration.settings import LIST, Flag, Form, Setting, build, parse_duration, settings_of, split_list
+from kvcluster.configuration.settings import (
+    LIST,
+    Flag,
+    FlagCodec,
+    Setting,
+    build,
+    parse_duration,
+    settings_of,
+    split_list,
+)
 from kvcluster.errors import ConfigError
 
 INFO_VERBOSITY, DEBUG_VERBOSITY = 2, 5
@@ -33,7 +42,7 @@ def _parse_controllers(_: str, argument: str) -> tuple[str, ...]:
     )
 
 
-CONTROLLERS = Form(_parse_controllers, ",".join, is_list=True)
+CONTROLLERS = FlagCodec(_parse_controllers, ",".join, is_list=True)
 """The flag format of --controllers."""
 
 

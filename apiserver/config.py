@@ -5,10 +5,11 @@ Upstream: cmd/kube-apiserver/app/options.
 """
 
 import ipaddress
+from collections.abc import Mapping
 from typing import Annotated, Literal, NamedTuple
 
-from apiserver.features import DEFAULT_VERSION, RELEASES, FeatureSet, KubernetesVersion, find_features
-from kvcluster.configuration.settings import DURATION, LIST, Flag, FlagCodec, repr_non_defaults
+from apiserver.features import DEFAULT_VERSION, RELEASES, FeatureSet, KubernetesVersion, find_features, parse_gates
+from kvcluster.configuration.settings import DURATION, LIST, Flag, FlagCodec, repr_non_defaults, split_list
 from kvcluster.errors import ConfigError
 
 KUBERNETES_VERSION = RELEASES[DEFAULT_VERSION]
@@ -228,6 +229,13 @@ class ApiServerConfig(NamedTuple):
     version: Annotated[
         KubernetesVersion, Flag("Kubernetes version whose API and behaviour are served.", name="kubernetes-version")
     ] = DEFAULT_VERSION
+    feature_gates: Annotated[
+        tuple[str, ...], Flag("Feature gates to set, separated by commas, such as HPAScaleToZero=true.", LIST)
+    ] = ()
+    runtime_config: Annotated[
+        tuple[str, ...],
+        Flag("API versions and resources to enable or disable, separated by commas, such as batch/v1=false.", LIST),
+    ] = ()
     compaction_interval_s: Annotated[
         float,
         Flag(
@@ -297,5 +305,26 @@ class ApiServerConfig(NamedTuple):
 
     @property
     def features(self) -> FeatureSet:
-        """The features of the version. Raises ConfigError if the version is not served."""
-        return find_features(self.version)
+        """The features of the version and its gates. Raises ConfigError if one of them is invalid."""
+        return find_features(self.version, parse_gates(self.feature_gates))
+
+
+Switches = Mapping[str, bool] | str
+"""Names with boolean values: a mapping, or a string as for a flag, such as "First=true,Second=false"."""
+
+
+def add_features(
+    server: ApiServerConfig, version: KubernetesVersion | None, feature_gates: Switches, runtime_config: Switches
+) -> ApiServerConfig:
+    """Returns the configuration with these arguments of a cluster, which win over its own values."""
+    return server._replace(
+        version=version or server.version,
+        feature_gates=(*server.feature_gates, *_split_switches(feature_gates)),
+        runtime_config=(*server.runtime_config, *_split_switches(runtime_config)),
+    )
+
+
+def _split_switches(switches: Switches) -> tuple[str, ...]:
+    if isinstance(switches, str):
+        return split_list(switches)
+    return tuple(f"{name}={str(value).lower()}" for name, value in switches.items())

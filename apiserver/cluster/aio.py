@@ -32,7 +32,7 @@ from apiserver.cluster.runtimes import (
 )
 from apiserver.cluster.store_access import StoreAccess
 from apiserver.cluster.waiting import wait_nodes
-from apiserver.config import AccessConfig, ApiServerConfig, AuthorizationMode, Cloud, Runtime
+from apiserver.config import AccessConfig, ApiServerConfig, AuthorizationMode, Cloud, Runtime, Switches, add_features
 from apiserver.controllers import Controller
 from apiserver.diagnosis.history import History
 from apiserver.features import KubernetesVersion
@@ -103,6 +103,8 @@ class AsyncLocalCluster:
         *,
         nodes: int = 1,
         version: KubernetesVersion | None = None,
+        feature_gates: Switches = "",
+        runtime_config: Switches = "",
         time: Time = "real",
         seed: int | None = None,
         devices: Devices = (),
@@ -130,6 +132,8 @@ class AsyncLocalCluster:
             nodes: The number of nodes, which are named node-0, node-1, and so on.
             version: The Kubernetes version to serve, from "1.34" to "1.37", which is the default. A shorthand for
                 `server`.
+            feature_gates: The feature gates to set, such as {"HPAScaleToZero": True} (docs/versions.md).
+            runtime_config: The API versions and resources to disable, such as {"batch/v1/cronjobs": False}.
             time: The clock mode. "real" follows the wall clock, "manual" moves only with `advance`, and "auto" skips
                 waiting times. `AsyncLocalCluster` accepts only "real" or the `VirtualClock` of its event loop.
             seed: A random seed that gives the same UIDs, names, addresses and placements in every run. None means
@@ -176,7 +180,7 @@ class AsyncLocalCluster:
             modes = cast(tuple[AuthorizationMode, ...], split_list(authorization))  # the API server validates them
             access = access._replace(authorization_modes=modes)
         self._access = access_control_for(access, runtime)
-        self._server_config = server if version is None else server._replace(version=version)
+        self._server_config = add_features(server, version, feature_gates, runtime_config)
         self._nodes = nodes
         if devices and runtime != "simulated":
             raise ValueError(

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from apiserver.client import Object, Objects, find_condition
 from apiserver.controllers.rollout import desired, resolve_limits
+from apiserver.features import is_enabled
 from apiserver.objects.meta import format_time, parse_time, set_condition
 
 NO_DEADLINE = 2147483647
@@ -42,7 +43,8 @@ def count(deployment: Object, new: Object | None, old: Objects, now_s: float) ->
         "unavailableReplicas": max(sum(map(desired, everything)) - available, 0),
     }
     status.update((name, count) for name, count in counts.items() if count)
-    status["terminatingReplicas"] = _sum(everything, "terminatingReplicas")
+    if is_enabled("DeploymentReplicaSetTerminatingReplicas"):
+        status["terminatingReplicas"] = _sum(everything, "terminatingReplicas")
     old_status = deployment.get("status") or {}
     if old_status.get("collisionCount"):
         status["collisionCount"] = old_status["collisionCount"]

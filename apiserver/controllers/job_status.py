@@ -15,6 +15,7 @@ from apiserver.client import Object, find_condition
 from apiserver.controllers.job_plan import JobState, is_indexed, is_suspended
 from apiserver.controllers.job_policies import match_success
 from apiserver.controllers.pods import restarts
+from apiserver.features import is_enabled
 from apiserver.objects.meta import format_time, parse_time, set_condition
 
 Event = tuple[str, str, str]
@@ -105,7 +106,8 @@ def sync_suspended_condition(job: Object, now_s: float) -> tuple[str, str] | Non
     if is_suspended(job):
         if not _set_condition(job, "Suspended", "True", "JobSuspended", "Job suspended", now_s):
             return None
-        status.pop("startTime", None)
+        if is_enabled("MutableSchedulingDirectivesForSuspendedJobs"):
+            status.pop("startTime", None)
         return "Suspended", "Job suspended"
     if find_true(job, "Suspended") is None:
         return None

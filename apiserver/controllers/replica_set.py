@@ -25,6 +25,7 @@ from apiserver.controllers.pods import (
 )
 from apiserver.controllers.replicas import Replica, Replicas, version_of
 from apiserver.errors import StatusError
+from apiserver.features import is_enabled
 from apiserver.objects.meta import format_time
 
 PROGRESS_S = 1.0
@@ -96,7 +97,7 @@ class ReplicaSetController(PodOwnerController):
             except StatusError as error:
                 failure = error
         status = self._build_status(owner, counted, failure, now_s)
-        if self.counts_terminating:
+        if self.counts_terminating and is_enabled("DeploymentReplicaSetTerminatingReplicas"):
             status["terminatingReplicas"] = sum(replica.is_terminating for replica in replicas)
         if batch_period_s(len(active)) and not owner["spec"].get("minReadySeconds"):
             self._missing[key] = len(active) - status.get("availableReplicas", 0)

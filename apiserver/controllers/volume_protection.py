@@ -22,6 +22,7 @@ from apiserver.client import (
 )
 from apiserver.controllers.controller import ControllerContext, ObjectController, patch_status, set_finalizer
 from apiserver.controllers.pods import node_name_of
+from apiserver.features import is_enabled
 from apiserver.objects.meta import find_field, format_time
 from apiserver.objects.placement import pvc_name_of
 
@@ -80,7 +81,11 @@ class PvcProtectionController(ObjectController):
     def _find_change(self, claim: Object) -> Object | None:
         """Returns the PVC's new condition Unused, or None if it has not changed."""
         status = claim.get("status") or {}
-        if is_deleting(claim) or status.get("phase") != "Bound":
+        if (
+            is_deleting(claim)
+            or status.get("phase") != "Bound"
+            or not is_enabled("PersistentVolumeClaimUnusedSinceTime")
+        ):
             return None
         pods = pods_with(key_of(claim), self._pods)
         new = _UNUSED if all(map(is_finished, pods)) else _USED

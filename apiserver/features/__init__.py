@@ -18,12 +18,16 @@ from apiserver.features.feature_set import (
     find_features,
     is_enabled,
     nearest_version,
+    parse_bool,
+    parse_gates,
     using_features,
 )
+from apiserver.features.gates import GATES
 
 __all__ = [
     "CURRENT_FEATURES",
     "DEFAULT_VERSION",
+    "GATES",
     "RELEASES",
     "FeatureSet",
     "KubernetesVersion",
@@ -31,5 +35,7 @@ __all__ = [
     "find_features",
     "is_enabled",
     "nearest_version",
+    "parse_bool",
+    "parse_gates",
     "using_features",
 ]

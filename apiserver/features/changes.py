@@ -7,5 +7,6 @@ CHANGES: dict[str, int] = {
     "FeatureGateDependencies": 35,  # an enabled gate whose dependency is disabled is an error
     "PortworxPluginRemoved": 36,  # the volume controllers may not get Services; dated by the end of CSIMigrationPortworx
     "PvcProtectionWritesStatus": 36,  # its role may update the status of PVCs; dated by PersistentVolumeClaimUnusedSinceTime
+    "PodLevelResizeErrorNamesGate": 35,  # the error for a resize of a pod with pod-level resources
 }
 """Maps each change to the first minor version that has it."""

@@ -10,7 +10,7 @@ Upstream: component-base/featuregate.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import cache
@@ -54,6 +54,15 @@ class FeatureSet:
         self._override(overrides)
         self._check_dependencies()
 
+    def find_unsupported(self) -> list[str]:
+        """Returns the gates, as "Name=value", whose value differs from the default but has no full effect here."""
+        changed = [name for name, state in self.states.items() if self.enabled[name] != ("+" in state)]
+        return [
+            f"{name}={str(self.enabled[name]).lower()}"
+            for name in changed
+            if not (GATES[name].can_be_enabled if self.enabled[name] else GATES[name].can_be_disabled)
+        ]
+
     def _override(self, overrides: Mapping[str, bool]) -> None:
         """Applies the values of --feature-gates. A gate's own value wins over AllAlpha and AllBeta."""
         for group, stage in _GROUPS.items():
@@ -92,6 +101,29 @@ def nearest_version(info: Mapping[str, object]) -> str:
     if minor is None:
         return DEFAULT_VERSION
     return min(RELEASES, key=lambda version: abs(int(version.partition(".")[2]) - int(minor[0])))
+
+
+def parse_gates(settings: Iterable[str]) -> dict[str, bool]:
+    """Parses the values of --feature-gates, such as "WatchList=true" or "kube:WatchList=true". Raises ConfigError."""
+    gates = {}
+    for setting in settings:
+        key, has_value, value = (part.strip() for part in setting.partition("="))
+        component, _, name = key.rpartition(":")
+        if component not in ("", "kube"):
+            raise ConfigError(f"component not registered: {component}")
+        if not has_value:
+            raise ConfigError(f"missing bool value for {name}")
+        gates[name] = parse_bool(name, value)
+    return gates
+
+
+def parse_bool(name: str, value: str) -> bool:
+    """Parses the value of a setting as Go's strconv.ParseBool does. Raises ConfigError."""
+    if value in ("1", "t", "T", "true", "TRUE", "True"):
+        return True
+    if value in ("0", "f", "F", "false", "FALSE", "False"):
+        return False
+    raise ConfigError(f"invalid value of {name}={value}: expected true or false")
 
 
 @cache

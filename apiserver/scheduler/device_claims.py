@@ -209,6 +209,8 @@ class DeviceClaims:
     def _map_resources(self) -> None:
         self.revision += 1
         self.resources = {}
+        if not is_enabled("DRAExtendedResource"):
+            return
         for device_class in sorted(self._informers[CLASSES].list(), key=_rank):
             name = device_class["metadata"]["name"]
             self.resources[CLASS_RESOURCES + name] = name

@@ -18,6 +18,7 @@ from apiserver.controllers.autoscaling.proposals import FailedMetric, MetricProp
 from apiserver.controllers.autoscaling.replicas import MetricError, ScaledWorkload, Tolerance
 from apiserver.controllers.controller import Controller, ControllerContext
 from apiserver.errors import StatusError
+from apiserver.features import is_enabled
 from apiserver.objects.meta import LabelSelector, format_time, milli_value, parse_label_selector, set_condition
 
 AUTOSCALERS = "autoscaling/v2/horizontalpodautoscalers"
@@ -101,7 +102,8 @@ class HorizontalPodAutoscalerController(Controller):
         current, now_s = scale["spec"].get("replicas", 0), self._clock.now_s()
         history = self._histories.setdefault(key, ScalingHistory([(now_s, current)], []))
         status["currentReplicas"] = current
-        status["observedGeneration"] = autoscaler["metadata"].get("generation", 0)
+        if is_enabled("HPAGeneration"):
+            status["observedGeneration"] = autoscaler["metadata"].get("generation", 0)
         wanted = await self._desired_replicas(key, autoscaler, scale, status)
         status["currentMetrics"] = wanted.metrics
         status["desiredReplicas"] = wanted.replicas
@@ -122,7 +124,7 @@ class HorizontalPodAutoscalerController(Controller):
         self._recorder.event(autoscaler, "Normal", "SuccessfulRescale", change)
         if not wanted.replicas and _can_scale_to_zero(spec):
             self._set_condition(status, ZERO, "True", ZERO, "the HPA controller scaled the workload to zero")
-        else:
+        elif is_enabled("HPAScaleToZero"):
             self._set_condition(
                 status, ZERO, "False", "NotScaledToZero", "the HPA controller did not scale the workload to zero"
             )

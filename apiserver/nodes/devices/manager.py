@@ -16,6 +16,7 @@ from typing import NamedTuple, TypeVar
 
 from apiserver.client import Client, Object, ServerUnreachableError, TimerClock
 from apiserver.errors import StatusError
+from apiserver.features import is_enabled
 from apiserver.nodes.devices.cdi import CdiError, find_edits
 from apiserver.nodes.devices.claims import Claims
 from apiserver.nodes.devices.drivers import Drivers
@@ -170,7 +171,8 @@ class DeviceManager:
     def with_health(self, pod: Object, containers: list[Object]) -> list[Object]:
         """Returns the pod's containerStatuses with the current health of their devices."""
         uid = pod["metadata"]["uid"]
-        if not pod["spec"].get("resourceClaims") and not self.plugins.has_devices(uid):
+        has_devices = pod["spec"].get("resourceClaims") or self.plugins.has_devices(uid)
+        if not has_devices or not is_enabled("ResourceHealthStatus"):
             return containers
         specs = {each["name"]: each for each in pod["spec"]["containers"]}
         found = []

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from apiserver.client import Object
+from apiserver.features import is_enabled
 from apiserver.nodes.pods.container_tracker import KILLED, POD, ContainerTracker
 from apiserver.nodes.pods.state_machine import PodStateMachine
 from apiserver.nodes.reports import build_pod_conditions, keep_times, restart_conditions, total_resources
@@ -74,7 +75,8 @@ def build_status(machine: PodStateMachine, host: HostInfo, now_s: float) -> Obje
         trackers = machine.of_role(*roles)
         if trackers:
             status[field] = [_container_status(machine, tracker, host.runtime) for tracker in trackers]
-    status |= total_resources(machine.size.allocated_pod["spec"])
+    if is_enabled("InPlacePodLevelResourcesVerticalScaling"):
+        status |= total_resources(machine.size.allocated_pod["spec"])
     keep_times(status, pod.get("status") or {})
     return status
 

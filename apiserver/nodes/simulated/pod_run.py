@@ -28,6 +28,7 @@ from apiserver.client import (
     TimerHandle,
 )
 from apiserver.errors import StatusError
+from apiserver.features import is_enabled
 from apiserver.nodes.pods import (
     IMAGE,
     PROBE_ERROR,
@@ -487,7 +488,7 @@ class PodRun:
         if self.state_machine.has_final_status:
             return written
         status = build_status(self.state_machine, HostInfo(self._node.address, RUNTIME), self._context.clock.now_s())
-        if self._devices and "containerStatuses" in status:
+        if self._devices and "containerStatuses" in status and is_enabled("ResourceHealthStatus"):
             found = [
                 {**each, "allocatedResourcesStatus": self._devices[each["name"]]}
                 if self._devices.get(each["name"])

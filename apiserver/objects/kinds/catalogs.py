@@ -9,7 +9,7 @@ Upstream: apimachinery/pkg/api/meta/restmapper.go.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from typing import Any
 
 from apiserver.objects.kinds.resource import Resource
@@ -57,11 +57,15 @@ If several groups have the same short name, kubectl uses the first.
 
 
 class Catalog:
-    """An immutable set of resources. Raises ValueError if two resources have the same name."""
+    """An immutable set of resources. Raises ValueError if two resources have the same name.
 
-    __slots__ = ("_by_group_version", "_by_kind", "_by_plural", "_groups", "_resources", "documents")
+    `disabled` has the built-in resources that are not served. The server can still read and write them itself.
+    """
 
-    def __init__(self, resources: Iterable[Resource]) -> None:
+    __slots__ = ("_by_group_version", "_by_kind", "_by_plural", "_groups", "_resources", "disabled", "documents")
+
+    def __init__(self, resources: Iterable[Resource], disabled: Iterable[Resource] = ()) -> None:
+        self.disabled = {(r.group, r.version, r.plural): r for r in disabled}
         self._resources = tuple(resources)
         self._by_plural = {(r.group, r.version, r.plural): r for r in self._resources}
         self._by_kind = {(r.group, r.version, r.kind): r for r in self._resources}
@@ -86,14 +90,19 @@ class Catalog:
                 by_kind.setdefault((resource.group, resource.version, resource.kind), resource)
         found = {(each.group, each.version, each.plural): each for each in reversed(by_kind.values())}
         custom = sorted(found.values(), key=lambda each: (each.group, version_order(each.version), each.plural))
-        return Catalog((*self._resources, *custom))
+        return Catalog((*self._resources, *custom), self.disabled.values())
+
+    def without(self, resources: Collection[Resource]) -> Catalog:
+        """Returns a catalog in which these resources are disabled."""
+        served = (each for each in self._resources if each not in resources)
+        return Catalog(served, (*self.disabled.values(), *resources))
 
     def find(self, group: str, version: str, plural: str) -> Resource | None:
         return self._by_plural.get((group, version, plural))
 
     def builtin(self, group: str, version: str, plural: str) -> Resource:
-        """Looks up a built-in resource, which every server serves."""
-        return self._by_plural[group, version, plural]
+        """Looks up a built-in resource, even if it is disabled."""
+        return self._by_plural.get((group, version, plural)) or self.disabled[group, version, plural]
 
     def find_kind(self, group: str, version: str, kind: str) -> Resource | None:
         return self._by_kind.get((group, version, kind))

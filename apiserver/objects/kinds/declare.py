@@ -17,7 +17,7 @@ from typing import Any
 
 from apiserver.errors import Causes
 from apiserver.features import DEFAULT_VERSION
-from apiserver.objects.kinds.features import disabled_fields, drop_on_create, drop_on_update
+from apiserver.objects.kinds.features import drop_on_create, drop_on_update, has_gated_fields
 from apiserver.objects.kinds.metadata import CheckName, Validator, update_validator
 from apiserver.objects.kinds.resource import Resource, Subresource
 from apiserver.objects.kinds.strategy import drop_status, keep_status, no_causes, no_update_causes, replace_status
@@ -109,15 +109,21 @@ def declare(
         "validate": Validator(validate, check_name, namespaced, any_finalizer or group in _ANY_FINALIZER),
         "validate_update": update_validator(validate_update),
     }
-    unused = disabled_fields(discovery["kind"])
-    if unused:
-        overrides["prepare_create"] = drop_on_create(overrides.get("prepare_create", drop_status), unused)
-        overrides["prepare_update"] = drop_on_update(overrides.get("prepare_update", keep_status), unused)
-        prepare_status = overrides.get("prepare_status_update", replace_status)
-        overrides["prepare_status_update"] = drop_on_update(prepare_status, unused)
+    overrides |= _with_dropped_fields(discovery["kind"], overrides)
     if "hub" in overrides:
         stored: Resource = overrides["hub"].resource
         to_hub = overrides["hub"].to_hub
         fields["columns"], fields["row"] = stored.columns, lambda obj, now: stored.row(to_hub(deep_copy(obj)), now)
         fields["storage_prefix"], fields["lifetime_s"] = stored.storage_prefix, stored.lifetime_s
     return Resource(group=group, version=version, plural=plural, **{**fields, **overrides})
+
+
+def _with_dropped_fields(kind: str, overrides: dict[str, Any]) -> dict[str, Any]:
+    """Returns the kind's prepare hooks, extended to drop the fields of disabled feature gates."""
+    if not has_gated_fields(kind):
+        return {}
+    return {
+        "prepare_create": drop_on_create(overrides.get("prepare_create", drop_status), kind),
+        "prepare_update": drop_on_update(overrides.get("prepare_update", keep_status), kind),
+        "prepare_status_update": drop_on_update(overrides.get("prepare_status_update", replace_status), kind),
+    }

@@ -1,106 +1,160 @@
-"""Drops the fields of feature gates that are disabled by default, so that nothing can depend on them.
+"""Drops the fields of disabled feature gates, so that nothing can depend on them. features/gates.py lists the fields.
 
-As in Kubernetes, an update keeps such a field if the stored object already uses it.
+As in Kubernetes, an update keeps the fields of a gate if the stored object already uses one of them.
 
 Upstream: the dropDisabledFields functions of the REST strategies, and pkg/api/pod/util.go.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from typing import Any
+from collections.abc import Callable, Iterator
+from functools import cache
+from typing import Any, NamedTuple
 
+from apiserver.features import GATES, FeatureSet, current_features
 from apiserver.objects.meta import Object
 
-_POD_FIELDS = (
-    "schedulingGroup",
-    "initContainers.*.lifecycle.stopSignal",
-    "containers.*.lifecycle.stopSignal",
-)  # fmt: skip
-_POD_SPECS = {
-    "Pod": "spec", "PodTemplate": "template.spec", "CronJob": "spec.jobTemplate.spec.template.spec",
-    **dict.fromkeys(
-        ("DaemonSet", "Deployment", "Job", "ReplicaSet", "ReplicationController", "StatefulSet"), "spec.template.spec"
-    ),
-}  # fmt: skip
-_DEVICE_CLAIM = (
-    "devices.requests.*.exactly.derivedAttributes",
-    "devices.requests.*.firstAvailable.*.derivedAttributes",
-)
-_DISABLED: Mapping[str, tuple[str, ...]] = {
-    "CSIDriver": ("spec.preventPodSchedulingIfMissing",),
-    "EndpointSlice": ("endpoints.*.deprecatedTopology",),  # replaced by nodeName and zone
-    "Lease": ("spec.strategy", "spec.preferredHolder"),
-    "Node": ("spec.configSource", "status.config"),
-    "ResourceClaim": (
-        *(f"spec.{field}" for field in _DEVICE_CLAIM),
-        "status.allocation.devices.results.*.skipNodeOperations",
-    ),
-    "ResourceClaimTemplate": tuple(f"spec.spec.{field}" for field in _DEVICE_CLAIM),
-    "ResourceSlice": (
-        "spec.partitionTypeAttribute",
-        "spec.skipNodeOperations",
-        "spec.devices.*.nodeAllocatableResources",
-        "spec.devices.*.consumesCounters.*.compatibilityGroups",
-        *(f"spec.devices.*.attributes.*.{kind}" for kind in ("bools", "ints", "strings", "versions")),
-    ),
+_TYPES = {
+    "JobSpec": "Job.spec CronJob.spec.jobTemplate.spec",
+    "PodSpec": "Pod.spec PodTemplate.template.spec JobSpec.template.spec DaemonSet.spec.template.spec "
+    "Deployment.spec.template.spec ReplicaSet.spec.template.spec ReplicationController.spec.template.spec "
+    "StatefulSet.spec.template.spec",
+    "Container": "PodSpec.initContainers.* PodSpec.containers.* PodSpec.ephemeralContainers.*",
+    "Handler": "Container.livenessProbe Container.readinessProbe Container.startupProbe "
+    "Container.lifecycle.postStart Container.lifecycle.preStop",
+    "Volume": "PodSpec.volumes.*",
+    "Projection": "Volume.projected.sources.*",
+    "ContainerStatus": "Pod.status.initContainerStatuses.* Pod.status.containerStatuses.* "
+    "Pod.status.ephemeralContainerStatuses.*",
+    "Device": "ResourceSlice.spec.devices.*",
+    "DeviceClaim": "ResourceClaim.spec.devices ResourceClaimTemplate.spec.spec.devices",
+    "DeviceRequest": "DeviceClaim.requests.*.exactly DeviceClaim.requests.*.firstAvailable.*",
+    "DeviceResult": "ResourceClaim.status.allocation.devices.results.*",
 }
-"""Maps each kind to the paths of its disabled fields. "*" stands for all items of a list or map."""
+"""Maps the types with which the path of a gated field can start to the paths at which they occur."""
+_REMOVED = "EndpointSlice.endpoints.*.deprecatedTopology Node.spec.configSource Node.status.config"
+"""The fields of removed features, which are dropped in every version."""
+
+_ROOTS = frozenset(
+    path.partition(".")[0]
+    for paths in (_REMOVED, *_TYPES.values(), *(gate.fields for gate in GATES.values()))
+    for path in paths.split()
+)
+
+_Tree = dict[str, Any]
+"""Maps the name of a field, or "*", to a subtree. A disabled field is mapped to the name of its gate instead."""
 
 
-def disabled_fields(kind: str) -> tuple[tuple[str, ...], ...]:
-    """Returns the paths of the kind's fields whose feature gates are disabled."""
-    pod = _POD_SPECS.get(kind)
-    paths = (*_DISABLED.get(kind, ()), *((f"{pod}.{field}" for field in _POD_FIELDS) if pod else ()))
-    return tuple(tuple(path.split(".")) for path in paths)
+class _Use(NamedTuple):
+    """A disabled field that is set in `holder`. `ancestors` are the lists and maps around `holder`, innermost first."""
+
+    gate: str
+    field: str
+    holder: Object
+    ancestors: tuple[Any, ...]
 
 
-def drop_on_create(
-    prepare: Callable[[Object], None], disabled: tuple[tuple[str, ...], ...]
-) -> Callable[[Object], None]:
+def has_gated_fields(kind: str) -> bool:
+    """Returns whether some version or gate drops a field of the kind."""
+    return kind in _ROOTS
+
+
+def drop_on_create(prepare: Callable[[Object], None], kind: str) -> Callable[[Object], None]:
     """Returns a prepare_create hook that also drops the disabled fields."""
 
     def hook(obj: Object) -> None:
-        for path in disabled:
-            _drop(obj, path)
+        for use in _find_uses(obj, _build_tree(current_features(), kind)):
+            _drop(use)
         prepare(obj)
 
     return hook
 
 
-def drop_on_update(
-    prepare: Callable[[Object, Object], None], disabled: tuple[tuple[str, ...], ...]
-) -> Callable[[Object, Object], None]:
-    """Returns a prepare_update hook that also drops the disabled fields, unless the old object has them."""
+def drop_on_update(prepare: Callable[[Object, Object], None], kind: str) -> Callable[[Object, Object], None]:
+    """Returns a prepare_update hook that also drops the disabled fields, unless the old object uses their gate."""
 
     def hook(obj: Object, old: Object) -> None:
-        for path in disabled:
-            if obj.get(path[0]) is not old.get(path[0]) and _has(obj, path) and not _has(old, path):
-                _drop(obj, path)
+        tree = _build_tree(current_features(), kind)
+        changed = dict(tree)
+        for field in tree:
+            if obj.get(field) is old.get(field):
+                del changed[field]
+        if uses := _find_uses(obj, changed):
+            kept = {use.gate for use in _find_uses(old, tree)}
+            for use in uses:
+                if use.gate not in kept:
+                    _drop(use)
         prepare(obj, old)
 
     return hook
 
 
-def _drop(obj: Object, path: tuple[str, ...]) -> None:
-    """Removes the field at `path`. A `lifecycle` that becomes empty is removed too."""
-    for holder in _parent_objects(obj, path):
-        if holder.pop(path[-1], None) is not None and not holder and path[-2] == "lifecycle":
-            _drop(obj, path[:-1])
+@cache
+def _build_tree(features: FeatureSet, kind: str) -> _Tree:
+    """Returns the kind's disabled fields as one tree, so that one pass over an object finds all of them."""
+    disabled = {name: gate.fields for name, gate in GATES.items() if gate.fields and not features.enabled[name]}
+    disabled |= {path: path for path in _REMOVED.split()}
+    tree: _Tree = {}
+    paths = [(path.split("."), gate) for gate, fields in disabled.items() for path in _expand(fields, kind)]
+    for (*parents, field), gate in sorted(paths, reverse=True):  # a disabled field replaces its own subtree
+        node = tree
+        for step in parents:
+            node = node.setdefault(step, {})
+        node[field] = gate
+    return tree
 
 
-def _has(obj: Object, path: tuple[str, ...]) -> bool:
-    return any(path[-1] in holder for holder in _parent_objects(obj, path))
+def _expand(paths: str, kind: str) -> Iterator[str]:
+    """Yields each place in an object of the kind where one of the paths occurs."""
+    for path in paths.split():
+        start, _, rest = path.partition(".")
+        if start == kind:
+            yield rest
+        elif start in _TYPES:
+            yield from (f"{prefix}.{rest}" for prefix in _expand(_TYPES[start], kind))
 
 
-def _parent_objects(obj: Object, path: tuple[str, ...]) -> list[Object]:
-    """Returns the objects that may contain the last field of the path."""
-    found: list[Any] = [obj]
-    for step in path[:-1]:
-        if step == "*":
-            found = [each for items in found for each in (items.values() if isinstance(items, dict) else items) if each]
-        else:
-            found = [holder[step] for holder in found if holder.get(step)]
-        if not found:
-            break
-    return found
+def _find_uses(obj: Object, tree: _Tree) -> list[_Use]:
+    """Returns the fields of the tree that the object has. This is a hot path, so it does not recurse."""
+    uses = []
+    pending: list[tuple[Any, _Tree, tuple[Any, ...]]] = [(obj, tree, ())]
+    for value, node, ancestors in pending:
+        for field, subtree in node.items():
+            if field == "*":
+                for item in value.values() if type(value) is dict else value:
+                    if type(item) is dict:
+                        pending.append((item, subtree, (value, *ancestors)))  # noqa: PERF401 - a generator costs calls
+            elif field not in value:
+                continue
+            elif type(subtree) is str:
+                uses.append(_Use(subtree, field, value, ancestors))
+            elif value[field]:
+                pending.append((value[field], subtree, (value, *ancestors)))
+    return uses and [use for use in uses if not _is_sidecar_policy(use)]
+
+
+def _is_sidecar_policy(use: _Use) -> bool:
+    """Returns whether the field makes an init container a sidecar, which needs no gate."""
+    if use.field != "restartPolicy":
+        return False
+    containers, spec, *_ = use.ancestors
+    return containers is spec.get("initContainers") and use.holder["restartPolicy"] == "Always"
+
+
+def _drop(use: _Use) -> None:
+    """Removes the field, and what has no meaning without it."""
+    del use.holder[use.field]
+    if use.gate == "ContainerStopSignals" and not use.holder:
+        del use.ancestors[0]["lifecycle"]
+    elif use.gate == "ImageVolume":
+        spec, name = use.ancestors[1], use.holder.get("name")
+        _remove_named(spec, "volumes", name)
+        for field in ("initContainers", "containers", "ephemeralContainers"):
+            for container in spec.get(field) or ():
+                _remove_named(container, "volumeMounts", name)
+
+
+def _remove_named(holder: Object, field: str, name: str | None) -> None:
+    """Removes the items with this name from a list, and the list if it becomes empty."""
+    if kept := [item for item in holder.pop(field, None) or () if item.get("name") != name]:
+        holder[field] = kept

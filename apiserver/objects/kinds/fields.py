@@ -13,25 +13,30 @@ from collections.abc import Callable, Hashable, Iterable
 from typing import Any
 
 from apiserver.errors import Cause, Causes
+from apiserver.features import is_enabled
 from apiserver.objects.meta import (
+    INVALID_CIDR,
     INVALID_IP,
     Object,
+    check_dns1035_label,
     check_dns1123_label,
     check_dns1123_subdomain,
     check_label_value,
     check_port_name,
     check_qualified_name,
     cidr_error,
+    cidr_warnings,
     duplicate,
     equal_json,
     find_field,
     forbidden,
     invalid,
     ip_error,
+    ip_warnings,
     missing,
     not_supported,
-    parse_cidr,
-    parse_ip,
+    parse_legacy_cidr,
+    parse_legacy_ip,
     parse_quantity,
     too_long,
 )
@@ -204,11 +209,11 @@ def ip(value: str, path: str, *, special: bool = True, is_canonical: bool = Fals
     `special` allows loopback, link-local and unspecified addresses. `is_canonical` is passed to `ip_error`.
     """
     problem = ip_error(value, is_canonical=is_canonical)
-    if problem:
+    if problem and (is_canonical or _is_reported(problem)):
         return [invalid(path, value, problem)]
     if special:
         return []
-    address, causes = parse_ip(value), []
+    address, causes = parse_legacy_ip(value), []
     if address.is_unspecified:
         causes.append(invalid(path, value, f"may not be unspecified ({value})"))
     if address.is_loopback:
@@ -218,6 +223,11 @@ def ip(value: str, path: str, *, special: bool = True, is_canonical: bool = Fals
     if address.is_multicast and address in _LINK_LOCAL_MULTICAST[address.version]:
         causes.append(invalid(path, value, "may not be in the link-local multicast range (224.0.0.0/24, ff02::/10)"))
     return causes
+
+
+def check_service_name(name: str) -> list[str]:
+    """Returns the errors of the name of a Service."""
+    return check_dns1123_label(name) if is_enabled("RelaxedServiceNameValidation") else check_dns1035_label(name)
 
 
 def no_ip(host: str, path: str) -> list[Cause]:
@@ -233,13 +243,26 @@ _LINK_LOCAL_MULTICAST: dict[int, Any] = {
 
 def cidr(value: str, path: str) -> list[Cause]:
     problem = cidr_error(value)
-    return [invalid(path, value, problem)] if problem else []
+    return [invalid(path, value, problem)] if problem and _is_reported(problem) else []
+
+
+def _is_reported(problem: str) -> bool:
+    """Returns whether the error of an IP address or CIDR applies. Without strict validation, only syntax errors do."""
+    return problem in (INVALID_IP, INVALID_CIDR) or is_enabled("StrictIPCIDRValidation")
+
+
+def warnings_for_ip(value: str, path: str) -> list[str]:
+    return [f"{path}: {warning}" for warning in ip_warnings(value)]
+
+
+def warnings_for_cidr(value: str, path: str) -> list[str]:
+    return [f"{path}: {warning}" for warning in cidr_warnings(value)]
 
 
 def find_network(value: str) -> ipaddress.IPv4Network | ipaddress.IPv6Network | None:
     """Returns the network of a CIDR, or None if it is invalid."""
     try:
-        return parse_cidr(value).network
+        return parse_legacy_cidr(value).network
     except ValueError:
         return None
 

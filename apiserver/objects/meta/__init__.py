@@ -16,7 +16,19 @@ Only `add_zero_values`, `decode_typed`, `decode_changed` and `set_field` change 
 
 from __future__ import annotations
 
-from apiserver.objects.meta.addresses import INVALID_IP, STRICT_ERRORS, cidr_error, ip_error, parse_cidr, parse_ip
+from apiserver.objects.meta.addresses import (
+    INVALID_CIDR,
+    INVALID_IP,
+    STRICT_ERRORS,
+    cidr_error,
+    cidr_warnings,
+    ip_error,
+    ip_warnings,
+    parse_cidr,
+    parse_ip,
+    parse_legacy_cidr,
+    parse_legacy_ip,
+)
 from apiserver.objects.meta.apply_merge import check_typed, fits_shape
 from apiserver.objects.meta.causes import (
     RATCHETED,

@@ -3,7 +3,7 @@
     parse_ip("10.9.8.7")    parse_cidr("10.9.8.7/24")      raise ValueError, even for "fe80::1%eth0" and "10.9.8.0/255.255.255.0"
     ip_error("010.9.8.7") → "must not have leading 0s"   the error of a field value; "" if it is valid
 
-Upstream: apimachinery pkg/util/validation/ip.go, with the feature gate StrictIPCIDRValidation, which is on since 1.36.
+Upstream: apimachinery pkg/util/validation/ip.go.
 """
 
 from __future__ import annotations
@@ -23,7 +23,12 @@ STRICT_ERRORS = (
     "must not have an IPv4-mapped IPv6 address",
     "must not have bits set beyond the prefix length",
 )
-"""Errors that older Kubernetes versions do not report. An update may keep such a value."""
+"""Errors that older fields report only with the feature gate StrictIPCIDRValidation. An update may keep such a value."""
+
+_INVALID_IN_FUTURE = "will be considered invalid in a future Kubernetes release"
+_NOT_CANONICAL = "should be in RFC 5952 canonical format"
+_MAPPED_PREFIX = 96
+"""The length of the prefix ::ffff:0:0/96 of IPv4-mapped addresses."""
 
 _ZEROS = re.compile(r"(?<![0-9A-Fa-f])0+(?=[0-9A-Fa-f])")
 _DECIMAL = re.compile("[0-9]*")
@@ -72,6 +77,46 @@ def cidr_error(text: str, *, is_canonical: bool = False) -> str:
 def without_zeros(text: str) -> str:
     """Strips leading zeros from an address or CIDR. Kubernetes ignores them where validation is not strict."""
     return _ZEROS.sub("", text)
+
+
+def parse_legacy_ip(text: str) -> IPv4Address | IPv6Address:
+    """Parses an address that may have leading zeros or be IPv4-mapped, and returns what it means. Raises ValueError."""
+    found = parse_ip(without_zeros(text))
+    return found.ipv4_mapped or found if isinstance(found, IPv6Address) else found
+
+
+def parse_legacy_cidr(text: str) -> IPv4Interface | IPv6Interface:
+    """Parses a CIDR as `parse_legacy_ip` parses an address. Raises ValueError."""
+    found = parse_cidr(without_zeros(text))
+    if isinstance(found, IPv6Interface) and found.ipv4_mapped and found.network.prefixlen >= _MAPPED_PREFIX:
+        return IPv4Interface((found.ipv4_mapped, found.network.prefixlen - _MAPPED_PREFIX))
+    return found
+
+
+def ip_warnings(text: str) -> list[str]:
+    """Returns the warnings for an address that is accepted, but is not in its standard form."""
+    error = ip_error(text)
+    if error in STRICT_ERRORS:
+        return [f'non-standard IP address "{text}" {_INVALID_IN_FUTURE}: use "{parse_legacy_ip(text)}"']
+    if not error and str(parse_ip(text)) != text:
+        return [f'IPv6 address "{text}" {_NOT_CANONICAL} ("{parse_ip(text)}")']
+    return []
+
+
+def cidr_warnings(text: str) -> list[str]:
+    """Returns the warnings for a CIDR that is accepted, but is ambiguous or not in its standard form."""
+    error = cidr_error(text)
+    if error == INVALID_CIDR:
+        return []
+    found, warnings = parse_legacy_cidr(text), []
+    if found.ip != found.network.network_address:
+        meanings = f'"{found.network}" or "{found.ip}/{found.max_prefixlen}"'
+        warnings.append(f'CIDR value "{text}" is ambiguous in this context (should be {meanings}?)')
+    if error in STRICT_ERRORS[2:4]:
+        warnings.append(f'non-standard CIDR value "{text}" {_INVALID_IN_FUTURE}: use "{found.network}"')
+    if not warnings and str(found) != text:
+        warnings.append(f'IPv6 CIDR value "{text}" {_NOT_CANONICAL} ("{found}")')
+    return warnings
 
 
 def _has_zeros(text: str, parse: Callable[[str], object]) -> bool:

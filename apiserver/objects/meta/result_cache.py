@@ -7,6 +7,7 @@ from typing import Any, Generic, TypeVar
 
 import orjson
 
+from apiserver.features import current_features
 from apiserver.objects.meta.codec import trim
 
 T = TypeVar("T")
@@ -19,7 +20,7 @@ MAX_CACHE_BYTES, ENTRY_BYTES = 8 * 2**20, 160
 
 
 class ResultCache(Generic[T]):
-    """A bounded cache of results, keyed by JSON value. It is cleared when it is full."""
+    """A bounded cache of results, keyed by JSON value and the current features. It is cleared when it is full."""
 
     __slots__ = ("_results",)
 
@@ -35,7 +36,7 @@ class ResultCache(Generic[T]):
             encoded = orjson.dumps(value)
         except TypeError:  # a number or depth that orjson does not support
             return None
-        return (scope, encoded) if len(encoded) <= MAX_BYTES else None
+        return ((scope, current_features()), encoded) if len(encoded) <= MAX_BYTES else None
 
     def find(self, key: tuple[Hashable, bytes] | None) -> T | None:
         return None if key is None else self._results.get(key)

@@ -21,7 +21,7 @@ from __future__ import annotations
 from apiserver.objects.placement.devices import MAX_SELECTOR_COST, device_selector, device_taints, rule_selects
 from apiserver.objects.placement.host_ports import PORT_CONFLICT, have_conflict, host_ports
 from apiserver.objects.placement.node_features import (
-    DECLARED_FEATURES,
+    declare_features,
     features_to_resize,
     features_to_run,
     missing_features,

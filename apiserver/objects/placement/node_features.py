@@ -7,13 +7,18 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from apiserver.features import is_enabled
 from apiserver.objects.meta import Object
 
 RESIZE_POD_LEVEL = "InPlacePodLevelResourcesVerticalScaling"
 RESIZE_INIT_CONTAINERS = "InPlacePodVerticalScalingInitContainers"
 RESTART_ALL_CONTAINERS = "RestartAllContainersOnContainerExits"
-DECLARED_FEATURES = (RESIZE_POD_LEVEL, RESIZE_INIT_CONTAINERS, RESTART_ALL_CONTAINERS)
-"""The features that this project's nodes declare."""
+
+
+def declare_features() -> Object:
+    """Returns the node status field with the features of this project's nodes, or {} if they declare none."""
+    declared = [name for name in (RESIZE_POD_LEVEL, RESIZE_INIT_CONTAINERS, RESTART_ALL_CONTAINERS) if is_enabled(name)]
+    return {"declaredFeatures": declared} if declared and is_enabled("NodeDeclaredFeatures") else {}
 
 
 def features_to_run(spec: Object) -> list[str]:

@@ -18,6 +18,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
+from apiserver.features import is_enabled
 from apiserver.objects.meta import (
     Object,
     find_field,
@@ -156,6 +157,9 @@ def _device_usage(claim: Object, devices: DeviceObjects, now_s: float) -> Object
             number = _ALL_DEVICES if option.get("allocationMode") == "All" else option.get("count", 1)
             most[option["deviceClassName"]] = max(most.get(option["deviceClassName"], 0), number)
         by_class.update(most)
+    used = {f"{class_name}{_DEVICES}": str(number) for class_name, number in by_class.items()}
+    if not is_enabled("DRAExtendedResource"):
+        return used
     counted = _usage_of_owner(claim, devices, now_s)
     names = {each["metadata"]["name"]: each["spec"].get("extendedResourceName") for each in devices.classes}
     extended: Counter[str] = Counter()
@@ -164,7 +168,6 @@ def _device_usage(claim: Object, devices: DeviceObjects, now_s: float) -> Object
         if names.get(class_name):
             extended[f"requests.{names[class_name]}"] += number
     left = {name: number - int_value(counted.get(name, "0")) for name, number in extended.items()}
-    used = {f"{class_name}{_DEVICES}": str(number) for class_name, number in by_class.items()}
     return used | {name: str(number) for name, number in left.items() if number > 0}
 
 

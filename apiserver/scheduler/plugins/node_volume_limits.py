@@ -1,5 +1,7 @@
 """NodeVolumeLimits: filters out nodes that have reached a CSI driver's attach limit, as reported in the CSINode.
 
+It also filters out nodes without a driver whose CSIDriver sets preventPodSchedulingIfMissing.
+
 Upstream: pkg/scheduler/framework/plugins/nodevolumelimits.
 """
 
@@ -12,14 +14,14 @@ from apiserver.client import Indexer, InformerFactory
 from apiserver.scheduler.framework import SKIP, SUCCESS, CycleState, Status, unschedulable
 from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.pod_info import PodInfo
-from apiserver.scheduler.storage import CLAIM_EVENTS, CSI_NODES, Storage
+from apiserver.scheduler.storage import CLAIM_EVENTS, CSI_NODES, DRIVERS, Storage
 
 MAX_VOLUME_COUNT_EXCEEDED = unschedulable("node(s) exceed max volume count")
 
 
 class NodeVolumeLimits:
     name = "NodeVolumeLimits"
-    events = ("Node/Add", "Pod/Delete", f"{CSI_NODES}/Add", f"{CSI_NODES}/Update", *CLAIM_EVENTS)
+    events = ("Node/Add", "Pod/Delete", f"{CSI_NODES}/Add", f"{CSI_NODES}/Update", f"{DRIVERS}/Update", *CLAIM_EVENTS)
 
     def __init__(self) -> None:
         self._storage: Storage | None = None
@@ -41,8 +43,13 @@ class NodeVolumeLimits:
             elif storage_class is not None:
                 yield storage_class["provisioner"], f"{pod.key.namespace}/{claim['metadata']['name']}"
 
+    def _is_required(self, driver: str) -> bool:
+        assert self._storage is not None
+        found = self._storage.drivers.find(driver)
+        return found is not None and bool(found["spec"].get("preventPodSchedulingIfMissing"))
+
     def pre_filter(self, state: CycleState, pod: PodInfo, nodes: Collection[NodeInfo]) -> Status:
-        if not pod.claims or self._storage is None or not len(self._nodes):
+        if not pod.claims or self._storage is None or not (len(self._nodes) or len(self._storage.drivers)):
             return SKIP
         state[self.name] = dict.fromkeys(self._volumes_of(pod))
         return SUCCESS if state[self.name] else SKIP
@@ -52,6 +59,9 @@ class NodeVolumeLimits:
         drivers = (csi_node["spec"].get("drivers") or ()) if csi_node is not None else ()
         limits = {driver["name"]: (driver.get("allocatable") or {}).get("count") for driver in drivers}
         wanted = state[self.name]
+        for driver, _ in wanted:
+            if driver not in limits and self._is_required(driver):
+                return unschedulable(f"{driver} CSI driver is not installed on the node")
         if all(limits.get(driver) is None for driver, _ in wanted):
             return SUCCESS
         attached = {volume: None for other in node.pods.values() if other.claims for volume in self._volumes_of(other)}

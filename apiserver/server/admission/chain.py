@@ -16,6 +16,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple, Protocol
 
 from apiserver.errors import Cause, StatusError, forbidden
+from apiserver.features import is_enabled
 from apiserver.objects.kinds import Resource
 from apiserver.objects.meta import Object
 from apiserver.server.admission.options import DeleteOptions, WriteOptions
@@ -129,6 +130,7 @@ class PluginStep(NamedTuple):
             subresources.
         applies_to: A predicate on (operation, resource, subresource) that replaces `resources`.
         only_if_exists: A resource, such as "limitranges". The step is skipped while no such objects exist.
+        gate: The feature gate without which the step is skipped, if any.
     """
 
     step: Step
@@ -136,9 +138,10 @@ class PluginStep(NamedTuple):
     resources: tuple[str, ...] = ()
     applies_to: Callable[[str, Resource, str], bool] | None = None
     only_if_exists: str = ""
+    gate: str = ""
 
     def is_for(self, operation: str, resource: Resource, subresource: str) -> bool:
-        if operation not in self.operations:
+        if operation not in self.operations or (self.gate and not is_enabled(self.gate)):
             return False
         if self.applies_to is not None:
             return self.applies_to(operation, resource, subresource)

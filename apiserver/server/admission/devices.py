@@ -87,7 +87,9 @@ def build_plugin(decide: Callable[[AuthorizationRequest], Decision]) -> Plugin:
         validate=(
             PluginStep(_check_requests, (CREATE,), (CLAIMS, TEMPLATES)),
             PluginStep(_check_results, (UPDATE,), (f"{CLAIMS}/status",)),
-            PluginStep(check_status, (UPDATE,), (f"{CLAIMS}/status",)),
+            PluginStep(
+                check_status, (UPDATE,), (f"{CLAIMS}/status",), gate="DRAResourceClaimGranularStatusAuthorization"
+            ),
         ),
     )
 

@@ -65,6 +65,7 @@ async def _check_allocatable(attributes: Attributes) -> None:
 
 
 NODE_FEATURES = Plugin(
-    "NodeDeclaredFeatureValidator", validate=(PluginStep(_check_features, (UPDATE,), ("pods/resize",)),)
+    "NodeDeclaredFeatureValidator",
+    validate=(PluginStep(_check_features, (UPDATE,), ("pods/resize",), gate="NodeDeclaredFeatures"),),
 )
 POD_RESIZE = Plugin("PodResizeValidator", validate=(PluginStep(_check_allocatable, (UPDATE,), ("pods/resize",)),))

@@ -286,5 +286,8 @@ async def _copy_topology(attributes: Attributes) -> None:
 
 POD_TOPOLOGY = Plugin(
     "PodTopologyLabels",
-    (PluginStep(_copy_topology, (CREATE,), PODS), PluginStep(_copy_topology, (UPDATE,), ("pods/binding",))),
+    (
+        PluginStep(_copy_topology, (CREATE,), PODS, gate="PodTopologyLabelsAdmission"),
+        PluginStep(_copy_topology, (UPDATE,), ("pods/binding",), gate="PodTopologyLabelsAdmission"),
+    ),
 )

@@ -8,15 +8,23 @@ Upstream: pkg/registry/core/service/ipallocator.
 
 from __future__ import annotations
 
-import ipaddress
 import zlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import chain, islice
 from typing import NamedTuple
 
 from apiserver.errors import internal_error
+from apiserver.features import is_enabled
 from apiserver.objects.kinds import Resource
-from apiserver.objects.meta import Object, find_condition, format_time, ip_error, parse_ip, parse_time
+from apiserver.objects.meta import (
+    INVALID_IP,
+    Object,
+    find_condition,
+    format_time,
+    ip_error,
+    parse_legacy_ip,
+    parse_time,
+)
 from apiserver.objects.placement import (
     IP_ALLOCATOR,
     IP_MANAGED_BY,
@@ -57,7 +65,10 @@ class AddressTakenError(Exception):
 
 def ip_version(ip: str) -> int:
     """Returns 4 or 6, or 0 for a string that is not a valid IP address."""
-    return 0 if ip_error(ip) else parse_ip(ip).version
+    error = ip_error(ip)
+    if error == INVALID_IP or (error and is_enabled("StrictIPCIDRValidation")):
+        return 0
+    return parse_legacy_ip(ip).version
 
 
 class ClusterIpAllocator:
@@ -88,7 +99,7 @@ class ClusterIpAllocator:
 
         As in upstream's allocateService, a dry run does not notice that the address is in use.
         """
-        address = ipaddress.ip_address(ip)
+        address = parse_legacy_ip(ip)
         networks = await self._networks(address.version)
         if not is_assignable(address, networks):
             if dry_run and networks:
@@ -137,7 +148,7 @@ class ClusterIpAllocator:
     async def release(self, ip: str, revision: int = 0) -> None:
         """Deletes the IPAddress object, unless it has finalizers or was written after a nonzero `revision`."""
         store = self._store()
-        stored = await store.find("", ip)
+        stored = await store.find("", str(parse_legacy_ip(ip)) if ip_version(ip) else ip)
         if stored is None or (revision and stored.revision > revision):
             return
         if not stored.obj["metadata"].get("finalizers"):

@@ -28,7 +28,7 @@ from apiserver.objects.kinds.core.service_update import (
     has_node_ports,
     needs_health_port,
 )
-from apiserver.objects.meta import Object, parse_ip
+from apiserver.objects.meta import Object, parse_legacy_ip
 from apiserver.objects.meta import invalid as invalid_value
 from apiserver.objects.placement import HEADLESS, Network
 from apiserver.server.allocation.cluster_ips import (
@@ -297,7 +297,9 @@ def _addresses(spec: Object) -> list[str]:
 
 def _cluster_ips_by_service(services: Iterable[Object]) -> ClusterIpsByService:
     return {
-        service_key(service): [str(parse_ip(ip)) for ip in _addresses(service.get("spec") or {}) if ip_version(ip)]
+        service_key(service): [
+            str(parse_legacy_ip(ip)) for ip in _addresses(service.get("spec") or {}) if ip_version(ip)
+        ]
         for service in services
     }
 

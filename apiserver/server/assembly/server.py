@@ -21,6 +21,7 @@ from apiserver.config import ApiServerConfig
 from apiserver.errors import service_unavailable
 from apiserver.features import using_features
 from apiserver.objects.kinds import METRICS, Catalog, catalog_of
+from apiserver.objects.kinds.runtime_config import disable_resources, find_unserved, parse_runtime_config
 from apiserver.objects.meta import format_time
 from apiserver.server.admission import IGNORED_OBJECTS, NODE_RESTRICTION, PLUGINS, remove_plugins
 from apiserver.server.aggregation import ApiAggregator
@@ -77,7 +78,7 @@ class ApiServer:
     def __init__(
         self, config: ApiServerConfig, kv: Client, clock: TimerClock | None = None, *, kinds: Catalog | None = None
     ) -> None:
-        kinds = kinds or catalog_of(config.features.version)
+        kinds = kinds or _build_catalog(config)
         kinds = kinds.with_custom_resources(METRICS) if config.has_own_nodes else kinds
         clock = clock or LoopClock()
         self._config = config
@@ -348,3 +349,14 @@ def _bind(host: str, port: int) -> socket.socket:
         return listen_tcp(host, port)
     except OSError as error:
         raise OSError(error.errno, f"cannot listen on {host}:{port}: {error.strerror}") from error
+
+
+def _build_catalog(config: ApiServerConfig) -> Catalog:
+    """Returns the built-in resources to serve, and warns about settings that have no effect. Raises ConfigError."""
+    features = config.features
+    catalog = catalog_of(features.version)
+    runtime_config = parse_runtime_config(config.runtime_config, catalog)
+    unsupported = [*features.find_unsupported(), *find_unserved(runtime_config)]
+    if unsupported:
+        log.warning("these feature gates and APIs are not implemented: %s", ", ".join(unsupported))
+    return disable_resources(catalog, runtime_config, features)

@@ -29,6 +29,7 @@ from typing import NamedTuple
 from urllib.parse import unquote
 
 from apiserver.errors import StatusError, bad_request
+from apiserver.features import is_enabled
 from apiserver.objects.meta import check_dns1123_label, check_dns1123_subdomain
 from apiserver.server.auth.authorization import AuthorizationRequest, Decision, rejection
 from apiserver.server.auth.node_authorizer import NODE_GROUP, NODE_PREFIX
@@ -80,7 +81,7 @@ def impersonate(access: AuthorizationRequest, headers: Mapping[str, str], decide
     if wanted is None:
         return Impersonation(access.user)
     denials = []
-    for mode in _modes(access.user, wanted):
+    for mode in _modes(access.user, wanted) if is_enabled("ConstrainedImpersonation") else (_UNCONSTRAINED,):
         verb = f"impersonate:{mode}" if mode else "impersonate"
         try:
             if mode:

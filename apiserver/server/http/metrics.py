@@ -21,6 +21,9 @@ from apiserver.server.registry import Registry
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
+_STAGES = {"A": "ALPHA", "B": "BETA", "G": "", "D": "DEPRECATED"}
+"""Maps the stages of feature gates to their labels."""
+
 
 class ServerCollector(Collector):
     """The metrics of one server."""
@@ -46,6 +49,16 @@ class ServerCollector(Collector):
         yield now
         yield dropped
         yield from self._cache_metrics()
+        yield self._feature_metric()
+
+    def _feature_metric(self) -> Metric:
+        gates = GaugeMetricFamily(
+            "kubernetes_feature_enabled", "Whether each feature gate is enabled.", labels=("name", "stage")
+        )
+        features = self._registry.features
+        for name, state in features.states.items():
+            gates.add_metric((name, _STAGES[state[0]]), features.enabled[name])
+        return gates
 
     def _request_metrics(self) -> Iterator[Metric]:
         totals = CounterMetricFamily(

@@ -60,7 +60,8 @@ class ServedResources:
         """Replaces the catalog. Returns the watch caches of removed resources, which the caller has to stop."""
         self.catalog = catalog
         self._versions: dict[Resource, Sequence[Resource]] = {}
-        stored = {each.stored.storage_prefix: each.stored for each in catalog.resources() if not each.is_virtual}
+        known = (*catalog.resources(), *catalog.disabled.values())
+        stored = {each.stored.storage_prefix: each.stored for each in known if not each.is_virtual}
         for prefix, resource in stored.items():
             if prefix not in self._stores:
                 self._stores[prefix] = ObjectStore(self._kv, prefix, self._to_json, self.writers.record)

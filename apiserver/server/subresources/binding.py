@@ -6,6 +6,7 @@ Upstream: pkg/registry/core/pod/storage (BindingREST) and pkg/apis/core/validati
 from __future__ import annotations
 
 from apiserver.errors import bad_request, conflict, invalid
+from apiserver.features import is_enabled
 from apiserver.objects.meta import Object, check_dns1123_subdomain, format_time, missing, not_supported
 from apiserver.objects.meta import invalid as invalid_value
 from apiserver.server.http import Handlers, Request, RequestTarget, Response, read_object_of, write_options
@@ -54,9 +55,11 @@ async def post_binding(registry: Registry, request: Request, target: RequestTarg
                 "", "Pod", name, [invalid_value("spec.nodeName", node["name"], message) for message in errors]
             )
         for field in ("annotations", "labels"):
-            if sent.get(field):
+            if sent.get(field) and (field == "annotations" or is_enabled("PodTopologyLabelsAdmission")):
                 metadata[field] = {**(metadata.get(field) or {}), **sent[field]}
-        status = {field: value for field, value in (pod.get("status") or {}).items() if field != "nominatedNodeName"}
+        status = dict(pod.get("status") or {})
+        if "nominatedNodeName" in status and is_enabled("ClearingNominatedNodeNameAfterBinding"):
+            del status["nominatedNodeName"]
         bound = {**pod, "metadata": metadata, "spec": {**spec, "nodeName": node["name"]}, "status": status}
         set_condition_true(bound, "PodScheduled", format_time(registry.clock.now_s()))
         return bound

@@ -16,6 +16,7 @@ from functools import partial
 from urllib.parse import quote, urlencode
 
 from apiserver.errors import bad_request, internal_error
+from apiserver.features import is_enabled
 from apiserver.objects.meta import Object
 from apiserver.server.auth import is_superuser
 from apiserver.server.http import Handlers, Request, RequestTarget, Response, Tunnel, authorize, parse_bool
@@ -36,7 +37,7 @@ _FORWARDED_HEADERS = (
 
 
 async def open_stream(kubelets: Kubelets, registry: Registry, request: Request, target: RequestTarget) -> Response:
-    if not is_superuser(request.user):
+    if not is_superuser(request.user) and is_enabled("AuthorizePodWebsocketUpgradeCreatePermission"):
         authorize(request, "create")  # a GET is authorized as "get", but read-only users must not exec
     pod = (await registry.get(target.resource, target.namespace, target.name)).obj
     await admit_connection(registry, request, target, _describe(request, target))

@@ -6,6 +6,7 @@ Upstream: pkg/apis/apps/v1/defaults.go, pkg/apis/apps/validation, pkg/registry/a
 from __future__ import annotations
 
 from apiserver.errors import Cause, Causes
+from apiserver.features import is_enabled
 from apiserver.objects.kinds.core.persistent_volume_claim import (
     default_claim,
     validate_claim_spec,
@@ -48,7 +49,8 @@ def _default(stateful_set: Object) -> None:
         update = spec["updateStrategy"] = {"type": ROLLING_UPDATE, "rollingUpdate": update.get("rollingUpdate", {})}
     if update["type"] == ROLLING_UPDATE and "rollingUpdate" in update:
         update["rollingUpdate"].setdefault("partition", 0)
-        update["rollingUpdate"].setdefault("maxUnavailable", 1)
+        if is_enabled("MaxUnavailableStatefulSet"):
+            update["rollingUpdate"].setdefault("maxUnavailable", 1)
     if spec.get("ordinals") is not None:
         spec["ordinals"].setdefault("start", 0)
     spec.setdefault("revisionHistoryLimit", 10)

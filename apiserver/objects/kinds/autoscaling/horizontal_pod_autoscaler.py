@@ -8,11 +8,12 @@ from __future__ import annotations
 from typing import Any
 
 from apiserver.errors import Cause, Causes
+from apiserver.features import is_enabled
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import POSITIVE, each, needs
 from apiserver.objects.kinds.metadata import check_path_segment
 from apiserver.objects.kinds.selectors import label_selector
-from apiserver.objects.kinds.strategy import initial_status
+from apiserver.objects.kinds.strategy import spec_changed
 from apiserver.objects.kinds.tables import (
     AGE,
     NAME,
@@ -73,11 +74,18 @@ def _default_rules(rules: Object, *policies: tuple[str, int, int]) -> None:
         ]
 
 
+def _prepare_create(hpa: Object) -> None:
+    hpa["status"] = {"desiredReplicas": 0, "currentMetrics": None}
+    if not is_enabled("HPAGeneration"):
+        hpa["metadata"].pop("generation", None)
+
+
 def _validate(hpa: Object) -> Causes:
     spec = hpa.get("spec") or {}
     min_replicas, max_replicas = spec.get("minReplicas"), spec.get("maxReplicas", 0)
-    if min_replicas is not None and min_replicas < 0:
-        yield invalid("spec.minReplicas", min_replicas, "must be greater than or equal to 0")
+    lowest = 0 if is_enabled("HPAScaleToZero") else 1
+    if min_replicas is not None and min_replicas < lowest:
+        yield invalid("spec.minReplicas", min_replicas, f"must be greater than or equal to {lowest}")
     if max_replicas == 0:
         yield missing("spec.maxReplicas", "must be set and greater than 0")
     elif max_replicas < 0:
@@ -239,7 +247,8 @@ RESOURCE = declare(
         AGE,
     ),
     defaults=_default,
-    prepare_create=initial_status({"desiredReplicas": 0, "currentMetrics": None}),
+    prepare_create=_prepare_create,
+    generation_changed=lambda hpa, old: is_enabled("HPAGeneration") and spec_changed(hpa, old),
     validate=_validate,
     validate_status=status_counts("currentReplicas", "desiredReplicas"),
 )

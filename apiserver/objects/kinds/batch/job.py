@@ -9,6 +9,7 @@ Upstream: pkg/apis/batch/v1/defaults.go, pkg/apis/batch/validation, pkg/registry
 from __future__ import annotations
 
 from apiserver.errors import Cause, Causes
+from apiserver.features import is_enabled
 from apiserver.objects.kinds.batch.job_spec import INDEXED, default_job_spec, validate_job_spec, warnings_for_job_spec
 from apiserver.objects.kinds.batch.job_status import validate_job_status
 from apiserver.objects.kinds.declare import declare
@@ -119,12 +120,7 @@ def _validate_update(job: Object, old: Object) -> Causes:
     spec, before = job["spec"], old["spec"]
     yield from _validate_completions(spec, before)
     yield from unchanged(spec.get("selector"), "spec.selector", before.get("selector"))
-    template, old_template = nested(spec, "template"), nested(before, "template")
-    if _is_suspended_without_pods(old):
-        if _immutable_fields(nested(template, "spec")) != _immutable_fields(nested(old_template, "spec")):
-            yield invalid("spec.template.spec", template.get("spec"), "field is immutable")
-    elif template != old_template:
-        yield invalid("spec.template", spec.get("template"), "field is immutable")
+    yield from _validate_template_update(nested(spec, "template"), old)
     for field in ("completionMode", "podFailurePolicy", "backoffLimitPerIndex", "managedBy", "successPolicy"):
         yield from unchanged(spec.get(field), f"spec.{field}", before.get(field))
 
@@ -141,23 +137,32 @@ def _validate_completions(spec: Object, before: Object) -> list[Cause]:
     return []
 
 
-def _is_suspended_without_pods(job: Object) -> bool:
-    """Returns whether the Job is suspended and has no pods. Its scheduling directives are then mutable.
+def _validate_template_update(template: Object, old: Object) -> list[Cause]:
+    """Validates a change of the pod template. Queueing systems change parts of it while a Job is suspended."""
+    before, status = nested(old["spec"], "template"), old.get("status") or {}
+    if template == before:
+        return []
+    is_suspended, is_new = bool(old["spec"].get("suspend")), status.get("startTime") is None
+    is_stopped = is_suspended and (is_new or is_condition_true(old, "Suspended")) and not status.get("active")
+    may_move = is_stopped if is_enabled("MutableSchedulingDirectivesForSuspendedJobs") else is_suspended and is_new
+    may_resize = is_stopped and is_enabled("MutablePodResourcesForSuspendedJobs")
+    if _immutable_fields(template, may_move, may_resize) == _immutable_fields(before, may_move, may_resize):
+        return []
+    if may_resize:
+        return [invalid("spec.template.spec", template.get("spec"), "field is immutable")]
+    return [invalid("spec.template", template, "field is immutable")]
 
-    Queueing systems rely on this.
-    """
-    status = job.get("status") or {}
-    is_stopped = status.get("startTime") is None or is_condition_true(job, "Suspended")
-    return bool(job["spec"].get("suspend")) and is_stopped and not status.get("active")
 
-
-def _immutable_fields(spec: Object) -> Object:
-    """Returns the immutable pod fields of a suspended Job: all but scheduling directives and container resources."""
-    fixed = {name: value for name, value in spec.items() if name not in _SCHEDULING_DIRECTIVES}
-    fixed["affinity"] = {name: value for name, value in nested(spec, "affinity").items() if name != "nodeAffinity"}
-    for field in ("containers", "initContainers"):
-        fixed[field] = [{**container, "resources": None} for container in spec.get(field) or ()]
-    return fixed
+def _immutable_fields(template: Object, may_move: bool, may_resize: bool) -> Object:
+    """Returns a template without scheduling directives and metadata (`may_move`), or container resources."""
+    spec = dict(nested(template, "spec"))
+    if may_resize:
+        for field in ("containers", "initContainers"):
+            spec[field] = [{**container, "resources": None} for container in spec.get(field) or ()]
+    if not may_move:
+        return {**template, "spec": spec}
+    spec["affinity"] = {name: value for name, value in nested(spec, "affinity").items() if name != "nodeAffinity"}
+    return {"spec": {name: value for name, value in spec.items() if name not in _SCHEDULING_DIRECTIVES}}
 
 
 def _duration(job: Object, now: float) -> str:

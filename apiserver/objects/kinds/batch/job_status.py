@@ -13,7 +13,15 @@ from collections.abc import Iterator
 from apiserver.errors import Cause
 from apiserver.objects.kinds.batch.job_spec import INDEXED, parse_indexes
 from apiserver.objects.kinds.fields import as_go_struct, none_negative
-from apiserver.objects.meta import Object, duplicate, invalid, invalid_without_value, is_condition_true, missing
+from apiserver.objects.meta import (
+    Object,
+    duplicate,
+    find_condition,
+    invalid,
+    invalid_without_value,
+    is_condition_true,
+    missing,
+)
 
 _CONDITIONS = "status.conditions"
 _TYPES = "Complete", "Failed", "FailureTarget", "SuccessCriteriaMet"
@@ -35,12 +43,15 @@ class _StatusUpdate:
     Attributes:
         conditions: The types of the true conditions, plus "finished" if Complete or Failed is true.
         old_conditions: The same for the old status.
+        is_resumed: Whether the condition Suspended changes from true to false.
     """
 
     def __init__(self, job: Object, old: Object) -> None:
         self.spec = job["spec"]
         self.status, self.before = job.get("status") or {}, old.get("status") or {}
         self.conditions, self.old_conditions = _conditions(job), _conditions(old)
+        suspended = find_condition(job, "Suspended") or {}
+        self.is_resumed = is_condition_true(old, "Suspended") and suspended.get("status") == "False"
         fields = {
             name for name, value in _FIELDS.items() if self.status.get(name, value) != self.before.get(name, value)
         }
@@ -192,7 +203,7 @@ def _validate_changes(update: _StatusUpdate) -> Iterator[Cause]:
     completion_time = status.get("completionTime")
     if completion_time and before.get("completionTime") and completion_time != before["completionTime"]:
         yield invalid("status.completionTime", completion_time, "field is immutable")
-    if before.get("startTime") and update.changes("startTime") and not spec.get("suspend"):
+    if before.get("startTime") and update.changes("startTime") and not spec.get("suspend") and not update.is_resumed:
         yield missing("status.startTime", "startTime cannot be removed for unsuspended job")
     if "SuccessCriteriaMet" in removed:
         yield invalid_without_value(_CONDITIONS, "cannot disable the SuccessCriteriaMet=True condition")

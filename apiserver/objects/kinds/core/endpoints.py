@@ -8,7 +8,16 @@ from __future__ import annotations
 from apiserver.errors import Causes
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.discovery.endpoint_slice import is_api_server_endpoints
-from apiserver.objects.kinds.fields import choice, dns_label, dns_subdomain, ip, label_name, optional, port_number
+from apiserver.objects.kinds.fields import (
+    choice,
+    dns_label,
+    dns_subdomain,
+    ip,
+    label_name,
+    optional,
+    port_number,
+    warnings_for_ip,
+)
 from apiserver.objects.kinds.pod_template.containers import PROTOCOLS
 from apiserver.objects.kinds.strategy import set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of, truncated_list
@@ -52,6 +61,18 @@ def _validate(endpoints: Object) -> Causes:
                 yield from label_name(entry["appProtocol"], f"{path}.appProtocol")
 
 
+def _warn(endpoints: Object, old: Object | None) -> list[str]:
+    if (endpoints["metadata"].get("labels") or {}).get("endpoints.kubernetes.io/managed-by") == "endpoint-controller":
+        return []  # it writes standard addresses
+    return [
+        warning
+        for index, subset in enumerate(endpoints.get("subsets") or ())
+        for field in ("addresses", "notReadyAddresses")
+        for position, address in enumerate(subset.get(field) or ())
+        for warning in warnings_for_ip(address["ip"], f"subsets[{index}].{field}[{position}].ip")
+    ]
+
+
 def _addresses(endpoints: Object) -> str:
     found: list[str] = []
     for subset in endpoints.get("subsets") or ():
@@ -72,4 +93,5 @@ RESOURCE = declare(
     create_on_update=True,
     defaults=_default,
     validate=_validate,
+    warn=_warn,
 )

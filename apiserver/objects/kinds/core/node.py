@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.fields import choice, cidr, find_network, label_name, label_value
+from apiserver.objects.kinds.fields import choice, cidr, find_network, label_name, label_value, warnings_for_cidr
 from apiserver.objects.kinds.pod_template.placement import TAINT_EFFECTS
 from apiserver.objects.kinds.resource import field_reader
 from apiserver.objects.kinds.resource_lists import any_name, resource_list, round_quantities
@@ -108,6 +108,8 @@ def _warn(node: Object, old: Object | None) -> list[str]:
         found.append("spec.configSource: the feature is no longer supported")
     if spec.get("externalID"):
         found.append("spec.externalID: this field is deprecated, and is unused by Kubernetes")
+    for index, value in enumerate(spec.get("podCIDRs") or ()):
+        found += warnings_for_cidr(value, f"spec.podCIDRs[{index}]")
     return found
 
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 from typing import Any
 
 from apiserver.errors import Cause
+from apiserver.features import is_enabled
 from apiserver.objects.kinds.core.pod_row import TABLE
 from apiserver.objects.kinds.core.pod_status import complete_status, validate_status
 from apiserver.objects.kinds.core.pod_subresources import SUBRESOURCE_STRATEGIES
@@ -42,12 +43,15 @@ def _default(pod: Object) -> None:
             if spec.get("hostNetwork"):
                 for port in container.get("ports") or ():
                     port["hostPort"] = port.get("hostPort") or port.get("containerPort", 0)
+    if "resources" in spec and not is_enabled("PodLevelResourcesFixDefaulting"):  # otherwise this follows admission
+        default_pod_resources(spec)
     default_pod_spec(spec)
 
 
 def _prepare_create(pod: Object) -> None:
     spec, metadata = pod["spec"], pod["metadata"]
-    default_pod_resources(spec)
+    if "resources" in spec and is_enabled("PodLevelResourcesFixDefaulting"):
+        default_pod_resources(spec)
     status = pod["status"] = {"phase": "Pending", "qosClass": qos_class(spec)}
     if "affinity" in spec or "topologySpreadConstraints" in spec:
         _expand_match_label_keys(spec, metadata.get("labels") or {})
@@ -86,7 +90,7 @@ def _add_expressions(term: Object, field: str, operator: str, labels: Object) ->
 def _prepare_update(pod: Object, old: Object) -> None:
     """Preserves spec.resources for old clients that omit the field."""
     keep_status(pod, old)
-    if pod["spec"].get("resources") is None:
+    if pod["spec"].get("resources") is None and is_enabled("PodLevelResourcesFixDefaulting"):
         restore(pod["spec"], old["spec"], "resources")
 
 

@@ -6,6 +6,7 @@ Upstream: pkg/apis/core/validation (ValidatePodStatusUpdate), pkg/apis/core/v1/c
 from __future__ import annotations
 
 from apiserver.errors import Cause, Causes
+from apiserver.features import is_enabled
 from apiserver.objects.kinds.fields import (
     ID_RANGE,
     MAX_INT32,
@@ -89,7 +90,7 @@ def validate_status(pod: Object, old: Object) -> list[Cause]:
     nominated = status.get("nominatedNodeName")
     if nominated and nominated != before.get("nominatedNodeName"):
         causes += dns_subdomain(nominated, "status.nominatedNodeName")
-        if pod["spec"].get("nodeName"):
+        if pod["spec"].get("nodeName") and is_enabled("ClearingNominatedNodeNameAfterBinding"):
             why = "may not be set on pods that are already bound to a node"
             causes.append(forbidden("status.nominatedNodeName", why))
     if status.get("observedGeneration", 0) < 0:

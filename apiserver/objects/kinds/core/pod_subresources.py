@@ -11,6 +11,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 
 from apiserver.errors import Cause
+from apiserver.features import is_enabled
+from apiserver.objects.kinds.features import drop_on_update
 from apiserver.objects.kinds.metadata import validate_metadata_update
 from apiserver.objects.kinds.pod_template.resources import default_pod_resources
 from apiserver.objects.kinds.resource import SubresourceStrategy
@@ -70,11 +72,17 @@ _CONTAINER_LISTS = ("containers", "initContainers")
 _RESIZED = ("resources", "resizePolicy")
 _QUANTITY_FIELDS = ("requests", "limits")
 _ONLY_CPU_AND_MEMORY = "only cpu and memory resources"
+_POD_LEVEL_FIXED = forbidden("[]", "pods with pod-level resources cannot be resized")
+_POD_LEVEL_DISABLED = forbidden(
+    "[]",
+    "resize of pods with pod-level resources is forbidden when InPlacePodLevelResourcesVerticalScalingEnabled feature "
+    "gate is disabled",
+)
 
 
 def _take_resources(spec: Object, new: Object) -> None:
-    if new.get("resources") is not None:  # otherwise preserved, for old clients that omit the field
-        spec["resources"] = new["resources"]
+    if new.get("resources") is not None and is_enabled("InPlacePodLevelResourcesVerticalScaling"):
+        spec["resources"] = new["resources"]  # otherwise preserved, for old clients that omit the field
     default_pod_resources(spec)
     for field in _CONTAINER_LISTS:
         for container, wanted in zip(spec.get(field) or (), new.get(field) or (), strict=True):
@@ -115,6 +123,8 @@ def _validate_resize(pod: Object, old: Object) -> list[Cause]:
     if running and running[0].get("resources") is None:
         causes.append(forbidden("spec", "Pod running on node without support for resize"))
     if spec.get("resources") or before.get("resources"):
+        if not is_enabled("InPlacePodLevelResourcesVerticalScaling"):
+            return [*causes, _POD_LEVEL_DISABLED] if is_enabled("PodLevelResizeErrorNamesGate") else [_POD_LEVEL_FIXED]
         causes += _resized_pod(spec.get("resources"), before.get("resources"))
     misplaced = list(_validate_container_order(spec, before))
     return causes + (
@@ -131,8 +141,13 @@ def _resized_pod(new: Object | None, old: Object | None) -> Iterator[Cause]:
 
 
 def _resized_containers(spec: Object, before: Object, field: str) -> Iterator[Cause]:
+    may_resize_init = is_enabled("InPlacePodVerticalScalingInitContainers")
     for index, (container, old) in enumerate(zip(spec.get(field) or (), before.get(field) or (), strict=True)):
         path = f"spec.{field}[{index}]"
+        if field == "initContainers" and old.get("restartPolicy") != "Always" and not may_resize_init:
+            if container != old:
+                yield forbidden("spec", "resources for non-sidecar init containers are immutable")
+            continue
         resources, previous = container.get("resources") or {}, old.get("resources") or {}
         yield from _validate_none_removed(resources, previous, f"{path}.resources", "resource")
         has_other_policy = (container.get("resizePolicy") or []) != (old.get("resizePolicy") or [])
@@ -140,8 +155,10 @@ def _resized_containers(spec: Object, before: Object, field: str) -> Iterator[Ca
         if _non_resizable(resources) != _non_resizable(previous) or previous.get("claims") or has_other_policy:
             if field == "containers":
                 yield forbidden("spec", f"{_ONLY_CPU_AND_MEMORY} are mutable")
-            else:
+            elif may_resize_init:
                 yield forbidden(path, f"{_ONLY_CPU_AND_MEMORY} for init or sidecar containers are mutable")
+            else:
+                yield forbidden("spec", f"{_ONLY_CPU_AND_MEMORY} for sidecar containers are mutable")
 
 
 def _validate_none_removed(new: Object, old: Object, path: str, what: str) -> Iterator[Cause]:
@@ -168,7 +185,7 @@ _RESIZED_FIELDS: Object = {"*": {f"f:{field}": {} for field in _RESIZED}}
 
 SUBRESOURCE_STRATEGIES = {
     "ephemeralcontainers": SubresourceStrategy(
-        _prepare_with(_take_ephemeral_containers),
+        drop_on_update(_prepare_with(_take_ephemeral_containers), "Pod"),
         _validate_ephemeral_containers,
         {"f:spec": {"f:ephemeralContainers": {}}},
     ),

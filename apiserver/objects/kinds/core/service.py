@@ -21,7 +21,20 @@ from apiserver.objects.kinds.core.service_update import (
 )
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import enum
-from apiserver.objects.kinds.fields import choice, cidr, dns_label, ip, label_name, needs, port, port_number, unique
+from apiserver.objects.kinds.fields import (
+    check_service_name,
+    choice,
+    cidr,
+    dns_label,
+    ip,
+    label_name,
+    needs,
+    port,
+    port_number,
+    unique,
+    warnings_for_cidr,
+    warnings_for_ip,
+)
 from apiserver.objects.kinds.load_balancers import (
     load_balancer_addresses,
     load_balancer_entries,
@@ -34,14 +47,13 @@ from apiserver.objects.kinds.strategy import replace_status_with, set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, column, format_labels, nested, table_of, wide
 from apiserver.objects.meta import (
     Object,
-    check_dns1123_label,
     check_dns1123_subdomain,
     duplicate,
     forbidden,
     invalid,
     missing,
     not_supported,
-    parse_ip,
+    parse_legacy_ip,
 )
 from apiserver.objects.placement import HEADLESS, is_headless
 
@@ -197,7 +209,7 @@ def _addresses(spec: Object) -> Causes:
             continue
         errors = ip(address, f"{path}[{index}]")
         yield from errors
-        versions.append(0 if errors else parse_ip(address).version)
+        versions.append(0 if errors else parse_legacy_ip(address).version)
     if len(addresses) > 2:
         yield invalid(path, addresses, "may only hold up to 2 values")
     if versions in ([4, 4], [6, 6]):
@@ -257,11 +269,19 @@ def _warn(service: Object, old: Object | None) -> list[str]:
             "annotation service.kubernetes.io/topology-aware-hints is deprecated, please use "
             "service.kubernetes.io/topology-mode instead"
         )
+    for index, address in enumerate(spec.get("clusterIPs") or ()):
+        found += warnings_for_ip(address, f"spec.clusterIPs[{index}]")
     if spec.get("clusterIPs") == [HEADLESS]:
         ignored = [field for field in ("loadBalancerIP", "externalIPs") if spec.get(field)]
         if spec.get("sessionAffinity", "None") != "None":
             ignored.append("SessionAffinity")
         found += [f"spec.{field} is ignored for headless services" for field in ignored]
+    for index, address in enumerate(spec.get("externalIPs") or ()):
+        found += warnings_for_ip(address, f"spec.externalIPs[{index}]")
+    if spec.get("loadBalancerIP"):
+        found += warnings_for_ip(spec["loadBalancerIP"], "spec.loadBalancerIP")
+    for index, source in enumerate(spec.get("loadBalancerSourceRanges") or ()):
+        found += warnings_for_cidr(source, f"spec.loadBalancerSourceRanges[{index}]")
     return found
 
 
@@ -302,7 +322,7 @@ RESOURCE = declare(
     create_on_update=True,
     returns_deleted=True,
     field_labels={"spec.clusterIP": field_reader("spec", "clusterIP"), "spec.type": field_reader("spec", "type")},
-    check_name=check_dns1123_label,
+    check_name=check_service_name,
     defaults=_default,
     prepare_create=_prepare_create,
     prepare_status_update=replace_status_with({"loadBalancer": {}}),

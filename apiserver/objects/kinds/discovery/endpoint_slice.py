@@ -6,6 +6,7 @@ Upstream: pkg/apis/discovery/v1/defaults.go, pkg/apis/discovery/validation, pkg/
 from __future__ import annotations
 
 from apiserver.errors import Cause, Causes
+from apiserver.features import is_enabled
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import (
@@ -19,11 +20,12 @@ from apiserver.objects.kinds.fields import (
     optional,
     too_many,
     unique,
+    warnings_for_ip,
 )
 from apiserver.objects.kinds.pod_template.containers import PROTOCOLS
 from apiserver.objects.kinds.strategy import spec_changed
 from apiserver.objects.kinds.tables import AGE, NAME, UNSET, column, table_of, truncated_list
-from apiserver.objects.meta import Object, check_dns1123_label, invalid, missing
+from apiserver.objects.meta import Object, check_dns1123_label, invalid, missing, parse_legacy_ip
 
 _ADDRESS_TYPES = enum("v1.AddressType")
 _MAX_ENDPOINTS, _MAX_ADDRESSES, _MAX_PORTS, _MAX_HINTS = 1000, 100, 20000, 8
@@ -84,9 +86,9 @@ def _validate_endpoint(endpoint: Object, path: str, address_type: str, is_api_se
         if address_type == "FQDN":
             yield from dns_subdomain(address, where)
             continue
-        errors = ip(address, where, special=is_api_server, is_canonical=True)
-        if not errors and address_type in ("IPv4", "IPv6") and ("IPv6" if ":" in address else "IPv4") != address_type:
-            errors = [invalid(where, address, f"must be an {address_type} address")]
+        errors = ip(address, where, special=is_api_server, is_canonical=address_type != "IPv4")
+        if not errors and address_type in ("IPv4", "IPv6") and f"IPv{parse_legacy_ip(address).version}" != address_type:
+            errors = [invalid(f"{path}.addresses", address, f"must be an {address_type} address")]
         yield from errors
     if endpoint.get("nodeName") is not None:
         yield from dns_subdomain(endpoint["nodeName"], f"{path}.nodeName")
@@ -102,6 +104,17 @@ def _validate_endpoint(endpoint: Object, path: str, address_type: str, is_api_se
             name = hint.get("name", "")
             yield from unique(name, f"{where}[{index}].name", names)
             yield from check(name, f"{where}[{index}].name")
+
+
+def _warn(endpoint_slice: Object, old: Object | None) -> list[str]:
+    if is_enabled("StrictIPCIDRValidation") or endpoint_slice["addressType"] != "IPv4":
+        return []
+    return [
+        warning
+        for index, endpoint in enumerate(endpoint_slice.get("endpoints") or ())
+        for position, address in enumerate(endpoint["addresses"])
+        for warning in warnings_for_ip(address, f"endpoints[{index}].addresses[{position}]")
+    ]
 
 
 def _format_ports(ports: list[Object]) -> str:
@@ -125,5 +138,6 @@ RESOURCE = declare(
     defaults=_default,
     generation_changed=_generation_changed,
     validate=_validate,
+    warn=_warn,
     validate_update=immutable_fields("addressType"),
 )

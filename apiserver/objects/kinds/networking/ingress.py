@@ -10,7 +10,17 @@ import re
 from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import enum
-from apiserver.objects.kinds.fields import check_all, dns_subdomain, each, needs, no_ip, optional, port, port_number
+from apiserver.objects.kinds.fields import (
+    check_all,
+    check_service_name,
+    dns_subdomain,
+    each,
+    needs,
+    no_ip,
+    optional,
+    port,
+    port_number,
+)
 from apiserver.objects.kinds.load_balancers import (
     load_balancer_addresses,
     load_balancer_entries,
@@ -18,7 +28,7 @@ from apiserver.objects.kinds.load_balancers import (
 )
 from apiserver.objects.kinds.strategy import default_fields, initial_status
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, SHOWN, column, table_of
-from apiserver.objects.meta import Object, check_dns1123_label, check_dns1123_subdomain, invalid, missing, not_supported
+from apiserver.objects.meta import Object, check_dns1123_subdomain, invalid, missing, not_supported
 
 _CLASS = "kubernetes.io/ingress.class"
 """The deprecated annotation that spec.ingressClassName replaces."""
@@ -104,7 +114,7 @@ def _validate_backend(backend: Object, path: str) -> list[Cause]:
         return _validate_reference(resource, f"{path}.resource")
     if service is None:
         return [invalid(path, "", "resource or service backend is required")]
-    causes = needs(service.get("name", ""), f"{path}.service.name", check_dns1123_label)
+    causes = needs(service.get("name", ""), f"{path}.service.name", check_service_name)
     entry = service.get("port") or {}
     name, number = entry.get("name", ""), entry.get("number", 0)
     if name and number:

@@ -8,7 +8,15 @@ from __future__ import annotations
 from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import enum
-from apiserver.objects.kinds.fields import choice, cidr, each, find_network, port, port_number
+from apiserver.objects.kinds.fields import (
+    choice,
+    cidr,
+    each,
+    find_network,
+    port,
+    port_number,
+    warnings_for_cidr,
+)
 from apiserver.objects.kinds.selectors import label_selector
 from apiserver.objects.kinds.strategy import set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, column, format_selector, table_of
@@ -91,10 +99,23 @@ def _validate_block(block: Object, path: str) -> list[Cause]:
     return causes
 
 
+def _warn(policy: Object, old: Object | None) -> list[str]:
+    found = []
+    for direction, peers in (("ingress", "from"), ("egress", "to")):
+        for index, rule in enumerate(policy["spec"].get(direction) or ()):
+            for position, peer in enumerate(rule.get(peers) or ()):
+                path, block = f"spec.{direction}[{index}].{peers}[{position}].ipBlock", peer.get("ipBlock") or {}
+                found += warnings_for_cidr(block.get("cidr", ""), f"{path}.cidr")
+                for number, excluded in enumerate(block.get("except") or ()):
+                    found += warnings_for_cidr(excluded, f"{path}.except[{number}]")
+    return found
+
+
 RESOURCE = declare(
     "networking.k8s.io/v1 networkpolicies",
     table=table_of(NAME, column("Pod-Selector", "spec.podSelector", None, show=format_selector), AGE),
     tracks_generation=True,
     defaults=_default,
     validate=_validate,
+    warn=_warn,
 )

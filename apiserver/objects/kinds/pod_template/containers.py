@@ -13,6 +13,7 @@ from functools import lru_cache
 from typing import Any, NamedTuple
 
 from apiserver.errors import Cause, Causes
+from apiserver.features import is_enabled
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import (
     PORT_RANGE,
@@ -129,7 +130,7 @@ def validate_containers(spec: Object, path: str, pod: PodContext) -> Causes:
         where = f"{path}.containers[{index}]"
         yield from _validate_common_fields(container, where, pod)
         yield from _unique_name(container, where, names)
-        yield from _restart(container, where)
+        yield from _restart(container, where, is_init=False)
         yield from _probes_and_hooks(container, where, pod.grace_s)
     yield from _host_ports(given, f"{path}.containers")
     for index, container in enumerate(spec.get("initContainers") or ()):
@@ -137,7 +138,7 @@ def validate_containers(spec: Object, path: str, pod: PodContext) -> Causes:
         yield from _validate_common_fields(container, where, pod)
         yield from _unique_name(container, where, names)
         yield from _host_ports((container,), f"{path}.initContainers")
-        yield from _restart(container, where)
+        yield from _restart(container, where, is_init=True)
         if container.get("restartPolicy") == "Always":
             yield from _probes_and_hooks(container, where, pod.grace_s)
             continue
@@ -150,6 +151,7 @@ def validate_containers(spec: Object, path: str, pod: PodContext) -> Causes:
             invalid(f"{where}.resizePolicy[{position}].restartPolicy", RESTART_CONTAINER, _SIDECARS_ONLY)
             for position, policy in enumerate(container.get("resizePolicy") or ())
             if policy.get("restartPolicy") == RESTART_CONTAINER
+            and is_enabled("InPlacePodVerticalScalingInitContainers")
         )
     if spec.get("ephemeralContainers"):
         yield from _ephemeral(spec["ephemeralContainers"], f"{path}.ephemeralContainers", pod, names)
@@ -234,9 +236,17 @@ def _probes_and_hooks(container: Object, path: str, grace_s: int) -> Causes:
             yield from validate_probe(container[kind], f"{path}.{kind}", kind, grace_s)
 
 
-def _restart(container: Object, path: str) -> Causes:
+def _restart(container: Object, path: str, *, is_init: bool) -> Causes:
     """Validates restartPolicy and restartPolicyRules of a container."""
     policy, rules = container.get("restartPolicy"), container.get("restartPolicyRules") or ()
+    if policy is None and not rules:
+        return
+    may_restart_all = is_enabled("RestartAllContainersOnContainerExits")
+    if is_init and policy == "Always" and rules and not may_restart_all:
+        why = "restartPolicyRules are not allowed for init containers with restart policy Always"
+        yield forbidden(f"{path}.restartPolicyRules", why)
+        return
+    actions = ("Restart", "RestartAllContainers") if may_restart_all else ("Restart",)
     if policy is not None and policy not in _RESTART_POLICIES:
         yield not_supported(f"{path}.restartPolicy", policy, _RESTART_POLICIES)
     if rules and policy is None:
@@ -245,9 +255,7 @@ def _restart(container: Object, path: str) -> Causes:
         yield too_many(f"{path}.restartPolicyRules", len(rules), 20)
     for index, rule in enumerate(rules):
         where = f"{path}.restartPolicyRules[{index}]"
-        yield from choice(
-            rule.get("action") or "", f"{where}.action", ("Restart", "RestartAllContainers"), nullable=True
-        )
+        yield from choice(rule.get("action") or "", f"{where}.action", actions, nullable=True)
         codes = rule.get("exitCodes")
         if codes is None:
             yield missing(f"{where}.exitCodes", "must be specified")

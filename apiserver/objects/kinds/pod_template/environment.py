@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 
 from apiserver.errors import Cause, Causes
+from apiserver.features import is_enabled
 from apiserver.objects.kinds.fields import check_all, needs
 from apiserver.objects.meta import (
     Object,
@@ -57,8 +58,8 @@ def _source(variable: Object, source: Object, path: str) -> Causes:
             yield from check_all(reference.get("name", ""), f"{where}.name", check_dns1123_subdomain)
             yield from needs(reference.get("key"), f"{where}.key", check_config_key)
     if not given:
-        why = "must specify one of: `fieldRef`, `resourceFieldRef`, `configMapKeyRef`, `secretKeyRef` or `fileKeyRef`"
-        yield invalid(path, "", why)
+        *others, last = (f"`{kind}`" for kind in _SOURCES if kind != "fileKeyRef" or is_enabled("EnvFiles"))
+        yield invalid(path, "", f"must specify one of: {', '.join(others)} or {last}")
     elif variable.get("value"):
         yield invalid(path, "", "may not be specified when `value` is not empty")
     elif len(given) > 1:

@@ -14,6 +14,7 @@ from collections.abc import Callable
 from decimal import Decimal
 
 from apiserver.errors import Cause
+from apiserver.features import is_enabled
 from apiserver.objects.kinds.fields import dns_label
 from apiserver.objects.kinds.resource_lists import container_resource_name, resource_list, resource_name
 from apiserver.objects.meta import (
@@ -41,6 +42,9 @@ def default_pod_resources(spec: Object) -> None:
     for name, amount in limited.items():
         if name.startswith(HUGE_PAGES) and name not in requests:  # huge pages are never overcommitted
             limits.setdefault(name, _format(name, amount))
+    is_fixed = is_enabled("PodLevelResourcesFixDefaulting")
+    if not limits and not is_fixed:
+        return
     for name, amount in requested.items():
         if name in POD_RESOURCES:
             requests.setdefault(name, _format(name, amount))
@@ -50,7 +54,8 @@ def default_pod_resources(spec: Object) -> None:
     containers = (*(spec.get("initContainers") or ()), *(spec.get("containers") or ()))
     for name, request in requests.items():
         if (
-            _is_pod_level(name)
+            is_fixed
+            and _is_pod_level(name)
             and name not in limits
             and all(name in resource_list_of(each, "limits") for each in containers)
         ):

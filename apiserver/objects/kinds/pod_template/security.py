@@ -9,6 +9,7 @@ import re
 from collections.abc import Mapping
 
 from apiserver.errors import Cause, Causes
+from apiserver.features import is_enabled
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import ID_RANGE, MAX_INT32, as_go_struct, choice, descending_path
 from apiserver.objects.kinds.pod_template.windows import validate_windows_options
@@ -102,7 +103,7 @@ def validate_pod_context(context: Object, spec: Object, path: str) -> Causes:
     yield from _validate_common_fields(context, path)
     for field, choices in (
         ("supplementalGroupsPolicy", enum("v1.SupplementalGroupsPolicy")),
-        ("seLinuxChangePolicy", ("Recursive",)),  # MountOption is behind a disabled feature gate
+        ("seLinuxChangePolicy", ("MountOption", "Recursive") if is_enabled("SELinuxMount") else ("Recursive",)),
     ):
         yield from choice(context.get(field), f"{path}.{field}", choices, nullable=True)
 

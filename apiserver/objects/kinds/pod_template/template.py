@@ -23,6 +23,7 @@ from apiserver.objects.kinds.fields import (
     ip,
     label_name,
     unique,
+    warnings_for_ip,
 )
 from apiserver.objects.kinds.metadata import validate_annotations, validate_labels
 from apiserver.objects.kinds.pod_template.annotations import validate_pod_annotations
@@ -361,6 +362,10 @@ def _warnings_for_spec(spec: Object, annotations: Object, path: str) -> list[str
     if spec.get("terminationGracePeriodSeconds", 0) < 0:
         message = "must be >= 0; negative values are invalid and will be treated as 1"
         found.append(f"{inner}.terminationGracePeriodSeconds: {message}")
+    for index, server in enumerate((spec.get("dnsConfig") or {}).get("nameservers") or ()):
+        found += warnings_for_ip(server, f"{inner}.dnsConfig.nameservers[{index}]")
+    for index, alias in enumerate(spec.get("hostAliases") or ()):
+        found += warnings_for_ip(alias.get("ip", ""), f"{inner}.hostAliases[{index}].ip")
     return found + warnings_for_pods(spec["affinity"], f"{inner}.affinity") if "affinity" in spec else found
 
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from apiserver.errors import Cause
+from apiserver.features import is_enabled
 from apiserver.objects.kinds.core.persistent_volume_claim import default_claim_spec, warnings_for_claim_spec
 from apiserver.objects.kinds.pod_template.containers import pull_policy
 from apiserver.objects.kinds.pod_template.environment import default_field_ref
@@ -38,7 +39,7 @@ def default_volume(volume: Object) -> None:
         if kind in volume:
             volume[kind].setdefault("defaultMode", _FILE_MODE)
     default_volume_source(volume)
-    if "image" in volume:
+    if "image" in volume and is_enabled("ImageVolume"):
         set_missing(volume["image"], "pullPolicy", pull_policy(volume["image"].get("reference", "")))
     for item in (volume.get("downwardAPI") or {}).get("items") or ():
         default_field_ref(item)
@@ -111,6 +112,8 @@ def warnings_for_volumes(volumes: list[Object], path: str) -> list[str]:
         for kind, message in _DEPRECATED_SOURCES.items():
             if kind in volume:
                 found.append(f"{where}.{'storageOS' if kind == 'storageos' else kind}: {message}")
+        if "projected" in volume and not all(volume["projected"].get("sources") or ()):
+            found.append(f'volume "{volume.get("name", "")}" (Projected) has no sources provided')
         claim = (volume.get("ephemeral") or {}).get("volumeClaimTemplate")
         if claim:
             found += warnings_for_claim_spec(claim.get("spec") or {}, f"{where}.ephemeral.volumeClaimTemplate.spec")

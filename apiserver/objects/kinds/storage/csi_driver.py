@@ -6,6 +6,7 @@ Upstream: pkg/apis/storage/v1/defaults.go, pkg/apis/storage/validation.
 from __future__ import annotations
 
 from apiserver.errors import Causes
+from apiserver.features import is_enabled
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import choice, immutable_fields, unique
 from apiserver.objects.kinds.strategy import default_fields
@@ -13,6 +14,23 @@ from apiserver.objects.kinds.tables import AGE, NAME, NONE, UNSET, column, joine
 from apiserver.objects.meta import Object, check_dns1123_subdomain, invalid, missing, not_supported
 
 _MODES = ("Persistent", "Ephemeral")
+_default_fields = default_fields(
+    {
+        "spec.attachRequired": True,
+        "spec.podInfoOnMount": False,
+        "spec.storageCapacity": False,
+        "spec.fsGroupPolicy": "ReadWriteOnceWithFSType",
+        "spec.requiresRepublish": False,
+        "spec.seLinuxMount": False,
+        "spec.volumeLifecycleModes": ["Persistent"],
+    }
+)
+
+
+def _default(driver: Object) -> None:
+    _default_fields(driver)
+    if is_enabled("VolumeLimitScaling"):
+        driver["spec"].setdefault("preventPodSchedulingIfMissing", False)
 
 
 def _validate(driver: Object) -> Causes:
@@ -40,6 +58,8 @@ def _validate(driver: Object) -> Causes:
 
 def _warn(driver: Object, old: Object | None) -> list[str]:
     spec = driver.get("spec") or {}
+    if not is_enabled("CSIServiceAccountTokenSecrets"):
+        return []
     if not spec.get("tokenRequests") or spec.get("serviceAccountTokenInSecrets") is not None:
         return []
     message = "if supported by this CSI driver, set to true to prevent possible logging of tokens in volume attributes"
@@ -65,17 +85,7 @@ RESOURCE = declare(
     check_name=lambda name: check_dns1123_subdomain(name.lower()),
     unconditional_update=False,
     returns_deleted=True,
-    defaults=default_fields(
-        {
-            "spec.attachRequired": True,
-            "spec.podInfoOnMount": False,
-            "spec.storageCapacity": False,
-            "spec.fsGroupPolicy": "ReadWriteOnceWithFSType",
-            "spec.requiresRepublish": False,
-            "spec.seLinuxMount": False,
-            "spec.volumeLifecycleModes": ["Persistent"],
-        }
-    ),
+    defaults=_default,
     validate=_validate,
     warn=_warn,
     validate_update=immutable_fields(

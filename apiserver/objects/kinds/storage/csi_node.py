@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections import Counter
 
 from apiserver.errors import Cause, Causes
+from apiserver.features import is_enabled
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import csi_driver, label_name, not_negative, unique
 from apiserver.objects.kinds.strategy import empty_status
@@ -42,12 +43,13 @@ def _validate(node: Object) -> list[Cause]:
 
 
 def _validate_update(node: Object, old: Object) -> Causes:
-    """Rejects changes of a registered driver, except for `allocatable`."""
+    """Rejects changes of a registered driver, except for `allocatable` if its feature gate is enabled."""
+    ignored = {"allocatable": None} if is_enabled("MutableCSINodeAllocatableCount") else {}
     before = {driver.get("name"): driver for driver in (old.get("spec") or {}).get("drivers") or ()}
-    for index, driver in enumerate((node.get("spec") or {}).get("drivers") or ()):
+    for driver in (node.get("spec") or {}).get("drivers") or ():
         previous = before.get(driver.get("name"))
-        if previous is not None and {**driver, "allocatable": 0} != {**previous, "allocatable": 0}:
-            yield invalid(f"spec.drivers[{index}]", driver, "field is immutable")
+        if previous is not None and driver | ignored != previous | ignored:
+            yield invalid("spec.drivers", driver, "field is immutable")
 
 
 RESOURCE = declare(

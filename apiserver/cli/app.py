@@ -31,6 +31,9 @@ add_version_flag(app, lambda: f"Kubernetes {KUBERNETES_VERSION}")
 
 
 Kubeconfig = Annotated[Path, typer.Option("--kubeconfig", help="Kubeconfig file of the API server to connect to.")]
+FeatureGates = Annotated[
+    str, typer.Option(help="Feature gates to set, separated by commas. Use the same ones as for the API server.")
+]
 LeaderElect = Annotated[
     bool, typer.Option("--leader-elect", help="Elect a leader, so that only one of several instances works at a time.")
 ]
@@ -303,6 +306,7 @@ def scheduler(
     ] = None,
     options: SchedulerOptions = SchedulerOptions(),
     leader_elect: LeaderElect = False,
+    feature_gates: FeatureGates = "",
     log_level: LogLevel = "warning",
 ) -> None:
     """Run only the scheduler, for an existing API server; or `simulate` it."""
@@ -312,7 +316,9 @@ def scheduler(
         raise typer.BadParameter("Missing option '--kubeconfig'.")
     from apiserver.cli.scheduling import run_scheduler
 
-    raise typer.Exit(run_scheduler(kubeconfig, options, log_level, leader_elect=leader_elect))
+    raise typer.Exit(
+        run_scheduler(kubeconfig, options, log_level, leader_elect=leader_elect, feature_gates=feature_gates)
+    )
 
 
 @scheduler_app.command()
@@ -370,13 +376,18 @@ def controllers(
         typer.Option(help="Key for signing service account tokens in Secrets. Default: no tokens are issued."),
     ] = None,
     leader_elect: LeaderElect = False,
+    feature_gates: FeatureGates = "",
     log_level: LogLevel = "warning",
 ) -> None:
     """Run only the controllers, for an existing API server."""
     from apiserver.cli.controllers import SigningFiles, run_controllers
 
     files = SigningFiles(cluster_signing_cert_file, cluster_signing_key_file, service_account_private_key_file)
-    raise typer.Exit(run_controllers(kubeconfig, only, cloud, files, log_level, leader_elect=leader_elect))
+    raise typer.Exit(
+        run_controllers(
+            kubeconfig, only, cloud, files, log_level, leader_elect=leader_elect, feature_gates=feature_gates
+        )
+    )
 
 
 @app.command()
@@ -404,12 +415,26 @@ def nodes(
     ] = None,
     devices: Devices = [],  # noqa: B006
     control_socket: ControlSocket = None,
+    feature_gates: FeatureGates = "",
     log_level: LogLevel = "warning",
 ) -> None:
     """Run only nodes, for an existing API server."""
     from apiserver.cli.nodes import run_nodes
 
-    raise typer.Exit(run_nodes(kubeconfig, count, first, runtime.name, host, rules, devices, control_socket, log_level))
+    raise typer.Exit(
+        run_nodes(
+            kubeconfig,
+            count,
+            first,
+            runtime.name,
+            host,
+            rules,
+            devices,
+            control_socket,
+            log_level,
+            feature_gates=feature_gates,
+        )
+    )
 
 
 @app.command(name="kubeconfig")

@@ -13,7 +13,8 @@ from uuid import uuid4
 from apiserver.cli.running import run_command
 from apiserver.client import Client, KubeconfigError, LeaderElector, ServerUnreachableError, load_kubeconfig
 from apiserver.errors import StatusError
-from apiserver.features import CURRENT_FEATURES, find_features, nearest_version
+from apiserver.features import CURRENT_FEATURES, DEFAULT_VERSION, find_features, nearest_version, parse_gates
+from kvcluster.configuration.settings import split_list
 from kvcluster.errors import KvClusterError
 
 log = logging.getLogger(__name__)
@@ -43,22 +44,27 @@ def run_client(
     return run_command(command, log_level, *KNOWN_ERRORS, *errors)
 
 
-async def adopt_server_version(client: Client) -> None:
+async def adopt_server_version(client: Client, feature_gates: str) -> None:
     """Makes the current task, and the tasks that it creates, behave like the API server's version of Kubernetes.
 
     Waits for a server that is still starting. If the client may not read the version, the default version applies.
+    `feature_gates` is the value of --feature-gates. Raises ConfigError if it is invalid.
     """
+    gates = parse_gates(split_list(feature_gates))
+    CURRENT_FEATURES.set(find_features(await _find_version(client), gates))
+
+
+async def _find_version(client: Client) -> str:
     while True:
         try:
             info = await client.raw("/version")
         except (ServerUnreachableError, StatusError) as error:
             log.warning("/version: %s", error)
             if isinstance(error, StatusError) and error.reason in ("Unauthorized", "Forbidden", "NotFound"):
-                return
+                return DEFAULT_VERSION
             await asyncio.sleep(RETRY_S)
         else:
-            CURRENT_FEATURES.set(find_features(nearest_version(info)))
-            return
+            return nearest_version(info)
 
 
 class LostLeadershipError(Exception):

@@ -50,7 +50,14 @@ def _read_account_key(file: Path | None) -> Callable[[Any, str], str] | None:
 
 
 def run_controllers(
-    kubeconfig: Path, names: str, cloud: str, files: SigningFiles, log_level: str, *, leader_elect: bool = False
+    kubeconfig: Path,
+    names: str,
+    cloud: str,
+    files: SigningFiles,
+    log_level: str,
+    *,
+    leader_elect: bool = False,
+    feature_gates: str = "",
 ) -> int:
     """Runs the controllers and returns the exit code. `cloud` is "simulated" or "none"."""
 
@@ -65,7 +72,7 @@ def run_controllers(
             choose_controllers(split_list(names))
         except ValueError as cause:
             raise UsageError(f"--controllers: {cause}") from cause
-        await adopt_server_version(client)
+        await adopt_server_version(client, feature_gates)
         manager = ControllerManager(
             client, names=split_list(names), root_ca=root_ca, signing=signing, sign_account_token=sign_account_token,
             others=cloud_controllers,

@@ -36,6 +36,8 @@ _NO_METRICS = (
 def run_nodes(
     kubeconfig: Path, count: int, number: int | None, runtime: str, host: str | None, rules: Path | None,
     devices: Sequence[str], control_socket: Path | None, log_level: str,
+    *,
+    feature_gates: str = "",
 ) -> int:  # fmt: skip
     """Runs the nodes and returns the exit code.
 
@@ -56,7 +58,7 @@ def run_nodes(
             is_simulated = check_runtime(runtime) == "simulated"
         except ValueError as cause:
             raise UsageError(str(cause)) from cause
-        await adopt_server_version(client)
+        await adopt_server_version(client, feature_gates)
         with ExitStack() as name_lock:
             first = (
                 await _choose_first_node(client, count, name_lock, are_real=not is_simulated)

@@ -34,10 +34,12 @@ def load_scheduler_config(options: SchedulerOptions) -> SchedulerConfig:
         raise UsageError(str(cause)) from cause
 
 
-def run_scheduler(kubeconfig: Path, options: SchedulerOptions, log_level: str, *, leader_elect: bool = False) -> int:
+def run_scheduler(
+    kubeconfig: Path, options: SchedulerOptions, log_level: str, *, leader_elect: bool = False, feature_gates: str = ""
+) -> int:
     async def start(client: Client) -> None:
         config = load_scheduler_config(options)
-        await adopt_server_version(client)
+        await adopt_server_version(client, feature_gates)
         scheduler = Scheduler(client, config)
         await run_with_leader_election(client, "kube-scheduler", leader_elect, scheduler.run)
 

@@ -267,6 +267,8 @@ class SupervisedCluster:
     def _supervise(self, name: str, *arguments: str) -> None:
         """Keeps `apiserver NAME` running."""
 
+        if self._server.feature_gates:
+            arguments += (f"--feature-gates={','.join(self._server.feature_gates)}",)
         should_run = self._should_run[name] = asyncio.Event()
         should_run.set()
 

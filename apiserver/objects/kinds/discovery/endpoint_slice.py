@@ -107,7 +107,7 @@ def _validate_endpoint(endpoint: Object, path: str, address_type: str, is_api_se
 
 
 def _warn(endpoint_slice: Object, old: Object | None) -> list[str]:
-    if is_enabled("StrictIPCIDRValidation") or endpoint_slice["addressType"] != "IPv4":
+    if is_enabled("StrictIPCIDRValidation") or endpoint_slice.get("addressType") != "IPv4":
         return []
     return [
         warning

@@ -102,7 +102,7 @@ def _validate_block(block: Object, path: str) -> list[Cause]:
 def _warn(policy: Object, old: Object | None) -> list[str]:
     found = []
     for direction, peers in (("ingress", "from"), ("egress", "to")):
-        for index, rule in enumerate(policy["spec"].get(direction) or ()):
+        for index, rule in enumerate((policy.get("spec") or {}).get(direction) or ()):
             for position, peer in enumerate(rule.get(peers) or ()):
                 path, block = f"spec.{direction}[{index}].{peers}[{position}].ipBlock", peer.get("ipBlock") or {}
                 found += warnings_for_cidr(block.get("cidr", ""), f"{path}.cidr")

@@ -30,6 +30,7 @@ NOW = 1_700_000_000.0
 GOLDEN_DEFAULTS = json.loads((Path(__file__).parent / "testdata" / "golden_defaults.json").read_text())["interactions"]
 """The responses of kube-apiserver 1.36 to minimal objects, adjusted for later changes."""
 SINCE_1_36: dict[str, tuple[str, Any]] = {
+    "create CSIDriver": ("spec.preventPodSchedulingIfMissing", False),  # 1.37: on by default
     "create CSINode": ("status", {}),  # 1.37: a new field; Go always writes a struct without omitzero
     "create StatefulSet": ("spec.updateStrategy.rollingUpdate.maxUnavailable", 1),  # 1.37: on by default
 }

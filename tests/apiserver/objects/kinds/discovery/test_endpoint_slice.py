@@ -8,7 +8,7 @@ test_validation = validation("""
 EndpointSlice
 addressType = "IPv6"
 endpoints = [{"addresses": ["10.0.0.1"]}]
-> endpoints[0].addresses[0]: Invalid value: "10.0.0.1": must be an IPv6 address
+> endpoints[0].addresses: Invalid value: "10.0.0.1": must be an IPv6 address
 
 EndpointSlice
 addressType = "IPv6"

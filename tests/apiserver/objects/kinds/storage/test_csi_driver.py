@@ -31,10 +31,10 @@ test_rows = rows(
 
 
 def test_a_new_field_needs_one_line_each_for_its_default_rule_and_column():
-    """Adds a field that Kubernetes does not serve by default to the module."""
-    field, source = "preventPodSchedulingIfMissing", Path(csi_driver.__file__).read_text()
+    """Adds an invented field to the module."""
+    field, source = "preventScheduling", Path(csi_driver.__file__).read_text()
     for place, line in (
-        ('            "spec.seLinuxMount": False,\n', f'            "spec.{field}": False,\n'),
+        ('        "spec.seLinuxMount": False,\n', f'        "spec.{field}": False,\n'),
         ("    requests, in_secrets = ", f'    yield from [] if "{field}" in spec else [missing("spec.{field}")]\n'),
         ('        column("Modes"', f'        column("Prevent", "spec.{field}", type="boolean"),\n'),
     ):

@@ -165,7 +165,7 @@ class _Fields(LazyObject):
         value = self[name] = to_cel(value, self._properties[key])
         return value
 
-    def __contains__(self, name: object) -> bool:
+    def __contains__(self, name: Any) -> bool:
         try:
             self[name]
         except KeyError:

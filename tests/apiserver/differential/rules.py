@@ -135,7 +135,7 @@ _PARSED = {
 _FORMAT_TYPES = {"date-time": "timestamp", "date": "timestamp", "duration": "duration", "byte": "bytes"}
 _RESERVED = ("namespace", "if")
 _ESCAPES = {"__": "__underscores__", ".": "__dot__", "-": "__dash__", "/": "__slash__"}
-_TRANSITION_PROBE = "oldSelf == oldSelf && false"
+_TRANSITION_PROBE = "false && oldSelf == oldSelf"
 _PLACEHOLDER = re.compile(r"\$([A-Z]s?|[a-z]+)")
 _MISTAKES: dict[str, list[object]] = {
     "rule": ["", " ", "self ==", "1", "self.unknown", "oldSelf == self", "[1, 'a'] == []", "'a'.matches('(')"],

@@ -229,6 +229,13 @@ def equal_items(left: Any, right: Any, run: Evaluation) -> bool:
     return equal(left, right, run)
 
 
+def equal_within_type(value: Any, other: Any, run: Evaluation) -> bool:
+    """Implements `equals` for the types of Kubernetes' libraries. Raises EvaluationError if the types differ."""
+    if type(value) is not type(other):
+        raise no_overload()
+    return bool(value == other)
+
+
 def _may_equal(left: Any, right: Any, run: Evaluation) -> bool:
     """Compares items of lists and maps. An error counts as equal. Upstream: baseList.Equal and baseMap.Equal."""
     try:

@@ -14,7 +14,7 @@ from typing import Any
 from apiserver.objects.meta.addresses import parse_address
 from apiserver.objects.meta.cel.functions.declaring import declare, double_traversal, parsing, succeeds, traversal
 from apiserver.objects.meta.cel.types import CelType
-from apiserver.objects.meta.cel.values import CHARACTER, no_overload
+from apiserver.objects.meta.cel.values import CHARACTER, equal_within_type, no_overload
 from apiserver.objects.meta.codec import go_quote
 
 _PREFIX_LENGTH = re.compile("0|[1-9][0-9]{0,17}")
@@ -27,6 +27,7 @@ class Ip:
 
     address: IPv4Address | IPv6Address
     cel_type = CelType("net.IP")
+    equals = equal_within_type
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,6 +37,7 @@ class Cidr:
     address: IPv4Address | IPv6Address
     length: int
     cel_type = CelType("net.CIDR")
+    equals = equal_within_type
 
     @property
     def network(self) -> IPv4Network | IPv6Network:

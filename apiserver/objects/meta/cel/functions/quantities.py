@@ -13,7 +13,7 @@ from typing import Any
 
 from apiserver.objects.meta.cel.functions.declaring import declare, parsing, search, succeeds, traversal
 from apiserver.objects.meta.cel.types import CelType
-from apiserver.objects.meta.cel.values import NONE, Evaluation, Optional, no_overload
+from apiserver.objects.meta.cel.values import NONE, Evaluation, Optional, equal_within_type, no_overload
 from apiserver.objects.meta.codec import go_quote
 from apiserver.objects.meta.names import (
     check_dns1035_label,
@@ -195,6 +195,7 @@ class Format:
     check: Callable[[str], list[str]]
     pattern_size: int
     cel_type = CelType("kubernetes.NamedFormat")
+    equals = equal_within_type
 
 
 def _by_schema(name: str, problem: str) -> Callable[[str], list[str]]:

@@ -7,11 +7,13 @@ from __future__ import annotations
 
 from apiserver.objects.meta.cel.functions.declaring import declare, parsing, succeeds, traversal
 from apiserver.objects.meta.cel.types import CelType
+from apiserver.objects.meta.cel.values import equal_within_type
 from apiserver.objects.meta.urls import Url, parse_query, parse_request_uri, parse_url, split_host
 
 
 class CelUrl(Url):
     cel_type = CelType("kubernetes.URL")
+    equals = equal_within_type
 
 
 def _url(text: str) -> CelUrl:

@@ -8,5 +8,6 @@ CHANGES: dict[str, int] = {
     "PortworxPluginRemoved": 36,  # the volume controllers may not get Services; dated by the end of CSIMigrationPortworx
     "PvcProtectionWritesStatus": 36,  # its role may update the status of PVCs; dated by PersistentVolumeClaimUnusedSinceTime
     "PodLevelResizeErrorNamesGate": 35,  # the error for a resize of a pod with pod-level resources
+    "CSINodeStatus": 37,  # a CSINode has a status
 }
 """Maps each change to the first minor version that has it."""

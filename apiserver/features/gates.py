@@ -119,7 +119,8 @@ GATES: dict[str, Gate] = {
     ),
     "DRANodeAllocatableResources": Gate(
         ".- .- A- A-",
-        fields="Device.nodeAllocatableResources Pod.status.nodeAllocatableResourceClaimStatuses",
+        fields="Device.nodeAllocatableResources Device.nodeAllocatableResourceMappings "
+        "Pod.status.nodeAllocatableResourceClaimStatuses",
     ),
     "DRAOptionalNodeOperations": Gate(
         ".- .- .- A-",
@@ -145,7 +146,7 @@ GATES: dict[str, Gate] = {
     "EmptyDirVolumeMode": Gate(".- .- .- A-", fields="Volume.emptyDir.mode"),
     "EnvFiles": Gate("A- B+ B+ B+", fields="Container.env.*.valueFrom.fileKeyRef"),
     "EvictionRequestAPI": Gate(".- .- .- A-", fields="PodSpec.evictionResponders"),
-    "GenericWorkload": Gate(".- A- A- B-", fields="PodSpec.schedulingGroup"),
+    "GenericWorkload": Gate(".- A- A- B-", fields="PodSpec.schedulingGroup PodSpec.workloadRef"),
     "GRPCContainerProbeTLS": Gate(".- .- .- A-", fields="Handler.grpc.mode"),
     "H2CContainerProbe": Gate(".- .- .- A-", fields="Handler.httpGet.protocol"),
     "HostnameOverride": Gate("A- B+ B+ G+!", fields="PodSpec.hostnameOverride"),

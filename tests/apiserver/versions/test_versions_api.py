@@ -123,6 +123,15 @@ def test_protobuf_skips_the_fields_of_other_versions(writer: str, reader: str, s
         assert decode_message("core.v1.PodSpec", encoded) == (spec if is_kept else {})
 
 
+async def test_stored_objects_have_no_fields_of_disabled_features_or_newer_versions():
+    async with serving("1.35") as server:
+        client = connect(server)
+        pod = await client.create("pods", builders.pod(workloadRef={"name": "w", "podGroup": "g"}))
+        csi_node = await client.create("storage.k8s.io/v1/csinodes", {"metadata": {"name": "n"}, "spec": {}})
+    assert "workloadRef" not in pod["spec"]
+    assert "status" not in csi_node
+
+
 async def test_the_latest_pod_security_standard_is_that_of_the_version():
     """Since 1.35, the baseline standard allows an unmasked /proc in a user namespace."""
     namespace = {"metadata": {"name": "team", "labels": {"pod-security.kubernetes.io/enforce": "baseline"}}}

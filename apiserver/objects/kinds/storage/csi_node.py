@@ -23,6 +23,11 @@ def _default(node: Object) -> None:
         spec["drivers"] = None
 
 
+def _prepare_create(node: Object) -> None:
+    if is_enabled("CSINodeStatus"):
+        empty_status(node)
+
+
 def _validate(node: Object) -> list[Cause]:
     causes: list[Cause] = []
     names: set[str] = set()
@@ -58,7 +63,7 @@ RESOURCE = declare(
     unconditional_update=False,
     returns_deleted=True,
     defaults=_default,
-    prepare_create=empty_status,
+    prepare_create=_prepare_create,
     validate=_validate,
     validate_update=_validate_update,
 )

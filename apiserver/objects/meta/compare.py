@@ -24,7 +24,9 @@ def compare(shape: Shape, old: dict[str, Any], new: dict[str, Any]) -> tuple[Nod
     for key, value in new.items():
         if key in old:
             before = old[key]
-            if before is not value and not equal_json(before, value):
+            if before is value:
+                continue
+            if before != value or (type(value) is not str and not equal_json(before, value)):  # True == 1 in Python
                 label, inner = steps.get(key) or shape.find_step(key)
                 _compare_values(label, inner, before, value, changed, removed)
         else:
@@ -80,7 +82,7 @@ def _compare_lists(shape: Shape, old: list[Any], new: list[Any]) -> tuple[Node, 
         known = before.get(label)
         if known is None:
             changed[label] = _item_fields(shape, values)
-        elif not equal_json(known, values):
+        elif known != values or not equal_json(known, values):
             if len(known) == len(values) == 1:
                 _compare_values(label, item, known[0], values[0], changed, removed)
             elif len(known) > 1 and len(values) > 1:

@@ -57,6 +57,8 @@ def union(left: Node, right: Node) -> Node:
     joined = left
     for label, node in right.items():
         known = left.get(label)
+        if known is node:
+            continue
         both = node if known is None else _union_nodes(known, node)
         if both is not known:
             if joined is left:
@@ -66,7 +68,7 @@ def union(left: Node, right: Node) -> Node:
 
 
 def _union_nodes(left: Node, right: Node) -> Node:
-    if left is right or not (left or right):
+    if not (left or right):
         return left
     if not left:
         return right if SELF in right else {SELF: LEAF, **right}

@@ -14,7 +14,7 @@ TEST_STAMP := $(VENV)/.installed-test
 # Python keeps its bytecode, whatever the shell says: tests start hundreds of Python processes.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help up demo test fast test-fast slow lint proto kinds bench bench-crds bench-growth bench-scale bench-tests sim torture conformance compatibility pictures docs fuzz differential decisions dist clean
+.PHONY: help up demo test fast test-fast slow lint proto kinds bench bench-crds bench-envtest bench-growth bench-scale bench-tests sim torture conformance compatibility pictures docs fuzz differential decisions dist clean
 
 help:  ## Show the targets
 	@awk -F':.*## ' '/^[a-z-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -91,6 +91,10 @@ bench: $(TEST_STAMP)  ## Measure ours against etcd 3.5.1 in paired runs
 bench-crds: $(TEST_STAMP)  ## Measure custom resources against kube-apiserver in paired runs (PAIRS=5)
 	@$(BIN)/python tools/binaries kube-apiserver kubectl
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks.custom_resources $(PAIRS)
+
+bench-envtest: $(TEST_STAMP)  ## Measure the start and stop of `apiserver envtest` against the real binaries in paired runs (PAIRS=5)
+	@$(BIN)/python tools/binaries kube-apiserver
+	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks.envtest $(PAIRS)
 
 bench-growth: $(TEST_STAMP)  ## Measure how costs grow with keys and watchers, and draw docs/growth.png
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks.growth

@@ -114,7 +114,7 @@ def kubernetes(*api_flags: str, only_api: bool = False) -> Iterator[ControlPlane
         try:
             for name in ["kube-apiserver"] if only_api else flags:
                 with (directory / f"{name}.log").open("wb") as log:
-                    command = [_find(name), *flags[name].split()]
+                    command = [find_binary(name), *flags[name].split()]
                     processes.append(subprocess.Popen(command, stdout=log, stderr=log, cwd=directory))
             # Pods need the default ServiceAccount, which a controller creates.
             _wait_for("--raw=/readyz" if only_api else "serviceaccount/default", directory, processes)
@@ -124,7 +124,7 @@ def kubernetes(*api_flags: str, only_api: bool = False) -> Iterator[ControlPlane
             stop(processes)
 
 
-def _find(binary: str) -> str:
+def find_binary(binary: str) -> str:
     path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ.get('PATH', '')}"
     found = shutil.which(binary, path=path)
     if found is None:
@@ -152,7 +152,7 @@ def _write_files(directory: Path, url: str) -> None:
 
 def _wait_for(what: str, directory: Path, processes: list[subprocess.Popen[bytes]]) -> None:
     """Waits until `kubectl get` succeeds with the argument `what`."""
-    command = [_find("kubectl"), f"--kubeconfig={directory / 'kubeconfig'}", "get", what]
+    command = [find_binary("kubectl"), f"--kubeconfig={directory / 'kubeconfig'}", "get", what]
     deadline = time.monotonic() + 3 * START_TIMEOUT_S
     while subprocess.run(command, capture_output=True).returncode:
         if time.monotonic() > deadline or any(process.poll() is not None for process in processes):

@@ -36,6 +36,7 @@ def main() -> None:
     gc.set_threshold(GC_THRESHOLD)
     with fast_exit():
         if sys.argv[1:2] == ["serve"]:
+            gc.disable()  # until the server has started; what it loads stays in memory
             sys.exit(main_serve(sys.argv[2:]))
         from apiserver.cli.app import app
 

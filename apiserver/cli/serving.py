@@ -5,7 +5,9 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import logging
+import os
 from collections.abc import AsyncIterator, Mapping
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from functools import cache, partial
@@ -33,6 +35,7 @@ log = logging.getLogger(__name__)
 
 def run_serve(options: ServeOptions, ignored: Mapping[str, str]) -> int:
     """Runs the API server and returns the exit code. `ignored` has the flags without effect, each with the reason."""
+    _import_aiohttp()
     components = options.components
     clock = VirtualClock(components.time) if components.has_virtual_clock else None
 
@@ -50,6 +53,8 @@ def run_serve(options: ServeOptions, ignored: Mapping[str, str]) -> int:
                 raise UsageError(str(cause)) from cause
             if options.admin_kubeconfig is not None:
                 _write_admin_kubeconfig(options.admin_kubeconfig, server)
+            gc.freeze()
+            gc.enable()  # cli/__init__.py disabled GC for the start
             echo(f"serving on {server.url}", flush=True)
             await asyncio.Event().wait()
 
@@ -57,6 +62,21 @@ def run_serve(options: ServeOptions, ignored: Mapping[str, str]) -> int:
         command, options.effective_log_level, KvClusterError, StatusError, OSError,
         new_event_loop=None if clock is None else clock.new_event_loop,
     )  # fmt: skip
+
+
+def _import_aiohttp() -> None:
+    """Imports aiohttp while OpenSSL finds no system CAs, which would take a tenth of the start to parse, twice.
+
+    aiohttp loads them into its default TLS contexts. The server never uses those, but builds its own when it needs them.
+    """
+    ca_file = os.environ.get("SSL_CERT_FILE")
+    os.environ["SSL_CERT_FILE"] = os.devnull
+    import aiohttp  # noqa: F401 - loaded early
+
+    if ca_file is None:
+        del os.environ["SSL_CERT_FILE"]
+    else:
+        os.environ["SSL_CERT_FILE"] = ca_file
 
 
 def _store_tls(options: ServeOptions) -> TlsConfig:

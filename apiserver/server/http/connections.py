@@ -163,6 +163,8 @@ class HttpConnection(web.RequestHandler):
         self._cancel()
 
     async def shutdown(self, timeout: float | None = None) -> None:
+        if self.exchange is None:
+            self.force_close()  # aiohttp would wait for the next request until the timeout
         await super().shutdown(timeout)
         self._cancel()
 

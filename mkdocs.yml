@@ -59,6 +59,7 @@ nav:
       - webhooks.md
       - policies.md
       - test-api.md
+      - envtest.md
       - try.md
       - cluster.md
       - watching.md

@@ -37,7 +37,7 @@ class Environment:
         self._binaries = binaries
         self._store_port, self._peer_port, self._port = ports
         self.store_url, self.url = f"http://{HOST}:{self._store_port}", f"https://{HOST}:{self._port}"
-        self.cert_dir, self.data_dir = directory / "certs", directory / "data"
+        self.cert_dir, self.data_dir = directory / "k8s_test_framework_1", directory / "k8s_test_framework_2"
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
         self.cert_dir.mkdir()
         self.data_dir.mkdir()

@@ -3,7 +3,7 @@
 The directory is named after its contents, so calls with other options, or from other environments, never change it. Calls
 with the same options write the same bytes, atomically.
 
-The scripts answer --help themselves, because envtest calls each binary with it before every start. They then replace
+The scripts print the help text themselves, because envtest asks each binary for it before every start. Otherwise they replace
 themselves with Python, so that envtest's SIGTERM reaches the server.
 
 Upstream: controller-runtime's tools/setup-envtest.
@@ -24,6 +24,7 @@ from apiserver.cli.running import fail
 from apiserver.client import find_kubectl
 from kvcluster.cli import flags as etcd_flags
 from kvcluster.errors import ConfigError
+from kvcluster.process.user_files import read_file
 from kvcluster.terminal import echo
 
 HASH_DIGITS = 12
@@ -37,6 +38,7 @@ if [ "$1" = --help ]; then
 fi
 # Without cached bytecode, each start would take several times as long.
 unset PYTHONDONTWRITEBYTECODE
+export PYTHONPATH={python_path}
 exec {command} "$@"
 """
 
@@ -82,7 +84,10 @@ def _build_scripts(flags: Sequence[str]) -> dict[str, str]:
 def _build_server_script(help_text: str, module: str, *arguments: str) -> str:
     # -P keeps the directory of the Go package out of sys.path.
     command = shlex.join([sys.executable, "-P", "-m", module, *arguments])
-    return SERVER_SCRIPT.format(help=shlex.quote(help_text), command=command)
+    python_path = [os.path.abspath(entry) for entry in os.environ.get("PYTHONPATH", "").split(":") if entry]
+    return SERVER_SCRIPT.format(
+        help=shlex.quote(help_text), python_path=shlex.quote(":".join(python_path)), command=command
+    )
 
 
 def _write_scripts(directory: Path, scripts: Mapping[str, str]) -> None:
@@ -90,7 +95,7 @@ def _write_scripts(directory: Path, scripts: Mapping[str, str]) -> None:
     directory.mkdir(parents=True, exist_ok=True)
     for name, text in scripts.items():
         path, content = directory / name, os.fsencode(text)
-        if os.access(path, os.X_OK) and path.read_bytes() == content:
+        if os.access(path, os.X_OK) and read_file(path) == content:
             continue
         with tempfile.TemporaryDirectory(prefix=".", dir=directory.parent) as scratch:
             draft = Path(scratch, name)

@@ -39,6 +39,8 @@ DEFAULT_FLAGS = {
 MAX_DATA_DIR_BYTES = 90
 """The maximum length of the data directory's path. The path of a Unix socket may have only 103 bytes on macOS."""
 CHUNK_BYTES = 65536
+MEMBER_COMMAND = "serve"
+"""The first argument of a process that has replaced a placeholder. It must still exit with envtest."""
 
 
 def exit_with_envtest(directory: str) -> None:
@@ -54,14 +56,18 @@ def main(arguments: Sequence[str]) -> None:
     """Listens until a signal ends the process."""
     flags = dict(argument.partition("=")[::2] for argument in arguments)
     url = re.fullmatch(r"http://(127\.0\.0\.1|localhost):(\d+)", flags.get("--listen-client-urls", ""))
-    data_dir = flags.get("--data-dir") and os.path.realpath(flags["--data-dir"])
+    data_dir = os.path.realpath(flags["--data-dir"]) if flags.get("--data-dir") else ""
+    exit_with_envtest(data_dir)
+    if MEMBER_COMMAND in arguments[:1]:
+        from kvcluster.cli import main as run_kvcluster  # noqa: PLC0415 - a placeholder starts faster without it
+
+        run_kvcluster()
     if url is None or not data_dir or not flags.keys() <= DEFAULT_FLAGS or not _can_hold_store(data_dir):
         _become_member(arguments)
-    exit_with_envtest(data_dir)
     signal.signal(signal.SIGINT, signal.SIG_DFL)
     try:
         os.makedirs(data_dir, mode=0o700, exist_ok=True)
-        listener = socket.create_server(("127.0.0.1", int(url[2])))
+        listener = socket.create_server(("127.0.0.1", int(url[2])), backlog=socket.SOMAXCONN)
     except (OSError, OverflowError) as error:
         sys.exit(f"etcd: {error}")
     while True:
@@ -70,12 +76,14 @@ def main(arguments: Sequence[str]) -> None:
 
 
 def _can_hold_store(data_dir: str) -> bool:
-    has_member = os.path.isdir(data_dir) and not set(os.listdir(data_dir)) <= {SOCKET_FILE, SNAPSHOT_FILE}
+    names = os.listdir(data_dir) if os.path.isdir(data_dir) else []
+    has_member = any(name not in (SOCKET_FILE, SNAPSHOT_FILE) and not name.startswith(".") for name in names)
     return not has_member and len(os.fsencode(data_dir)) <= MAX_DATA_DIR_BYTES
 
 
 def _become_member(arguments: Sequence[str]) -> NoReturn:
-    os.execv(sys.executable, [sys.executable, "-P", "-m", "kvcluster", "serve", *arguments])
+    """Runs `kvcluster serve` in place of this process. `exec` closes the port, and ends the other threads."""
+    os.execv(sys.executable, [sys.executable, "-P", "-m", __spec__.name, MEMBER_COMMAND, *arguments])
 
 
 def _serve(client: socket.socket, data_dir: str, arguments: Sequence[str]) -> None:

@@ -16,6 +16,7 @@ from urllib.parse import urlsplit
 from apiserver.cli.envtest.placeholder import DATA_DIR_HEADER, SNAPSHOT_FILE, SOCKET_FILE
 from kvcluster import AsyncCluster
 from kvcluster.process.private_dir import open_private_file, try_lock
+from kvcluster.process.user_files import read_file
 from kvcluster.raft import chunks_of
 from kvcluster.timing.virtual_clock import Time
 
@@ -62,7 +63,7 @@ class HostedStore(AsyncCluster):
         await super().start()
         saved = self._data_dir / SNAPSHOT_FILE
         if saved.exists():
-            await self.snapshots.restore((await self.snapshots.create())._replace(data=saved.read_bytes()))
+            await self.snapshots.restore((await self.snapshots.create())._replace(data=read_file(saved)))
         await self.listen(path=str(self._data_dir / SOCKET_FILE))
         self._is_serving = True
 

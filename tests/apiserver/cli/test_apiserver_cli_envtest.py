@@ -1,0 +1,251 @@
+"""`apiserver envtest` writes binaries that work when they are started as envtest starts them."""
+
+from __future__ import annotations
+
+import base64
+import json
+import os
+import select
+import ssl
+import subprocess
+import sys
+import tempfile
+import threading
+import urllib.request
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+from typing import Any
+
+import pytest
+from typer.testing import CliRunner
+
+import kvcluster
+from apiserver.cli.app import app
+from apiserver.cli.envtest.assets import run_envtest
+from benchmarks.envtest_binaries import Environment
+from kvcluster.security.pki import issue_serving, make_ca
+from kvcluster.security.trust import load_certificate
+from tests.apiserver.cli.processes import ROOT
+from tests.ports import free_ports
+from tests.waiting import WAIT_S
+
+pytestmark = pytest.mark.skipif(os.name != "posix", reason="the binaries are shell scripts")
+
+each_etcd = pytest.mark.parametrize("etcd_flags", [(), ("--log-level=warn",)], ids=["placeholder", "member"])
+
+CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
+
+
+@pytest.fixture
+def directory() -> Iterator[Path]:
+    """A temporary directory whose path is short enough for the store's Unix socket, which `tmp_path` is not."""
+    with tempfile.TemporaryDirectory() as path:
+        yield Path(path)
+
+
+def write_assets(directory: Path, *options: str) -> Path:
+    run = CliRunner().invoke(app, ["envtest", f"--bin-dir={directory}", *options])
+    assert run.exit_code == 0, run.output
+    return Path(run.stdout.strip())
+
+
+def new_environment(directory: Path, *options: str) -> Environment:
+    assets = write_assets(directory / "it's a cache", *options)
+    return Environment({name: str(assets / name) for name in ("etcd", "kube-apiserver")}, directory, free_ports(3))
+
+
+def call(environment: Environment, method: str, path: str, body: object = None) -> tuple[int, Any]:
+    with closing(environment.connect()) as connection:
+        connection.request(method, path, body and json.dumps(body), {"Content-Type": "application/json"})
+        response = connection.getresponse()
+        return response.status, json.load(response)
+
+
+def wait_for_event(environment: Environment, collection: str, query: str, event_type: str) -> None:
+    with closing(environment.connect()) as connection:
+        connection.request("GET", f"{collection}?watch=true&{query}")
+        assert any(json.loads(line)["type"] == event_type for line in connection.getresponse())
+
+
+class RejectEverything(BaseHTTPRequestHandler):
+    def do_POST(self) -> None:
+        review = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        response = {"uid": review.pop("request")["uid"], "allowed": False, "status": {"message": "not today"}}
+        self.send_response(200)
+        self.send_header("Content-Type", "application/json")
+        self.end_headers()
+        self.wfile.write(json.dumps({**review, "response": response}).encode())
+
+
+@contextmanager
+def serve_webhook() -> Iterator[dict[str, str]]:
+    """Serves a webhook over HTTPS, and yields its clientConfig."""
+    authority = make_ca()
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    load_certificate(tls, b"".join(issue_serving(authority, ["127.0.0.1"])))
+    with HTTPServer(("127.0.0.1", 0), RejectEverything) as server:
+        server.socket = tls.wrap_socket(server.socket, server_side=True)
+        threading.Thread(target=server.handle_request, daemon=True).start()
+        yield {
+            "url": f"https://127.0.0.1:{server.server_port}/validate",
+            "caBundle": base64.b64encode(authority.certificate).decode(),
+        }
+
+
+def test_the_binaries_start_with_envtests_flags_and_call_a_webhook(directory: Path):
+    with new_environment(directory, "--kubernetes-version=1.34") as environment, serve_webhook() as client_config:
+        environment.start_etcd()
+        environment.start_api_server()
+        assert call(environment, "GET", "/version")[1]["minor"] == "34"
+        assert call(environment, "GET", "/api/v1/nodes")[1]["items"] == []
+        with closing(environment.connect(is_admin=False)) as anonymous:
+            anonymous.request("GET", CONFIG_MAPS)
+            assert anonymous.getresponse().status == 403
+
+        webhook = {
+            "name": "deny.example.com",
+            "clientConfig": client_config,
+            "rules": [
+                {"operations": ["CREATE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["configmaps"]}
+            ],
+            "sideEffects": "None",
+            "admissionReviewVersions": ["v1"],
+        }
+        configurations = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations"
+        assert (
+            call(environment, "POST", configurations, {"metadata": {"name": "deny"}, "webhooks": [webhook]})[0] == 201
+        )
+        _, status = call(environment, "POST", CONFIG_MAPS, {"metadata": {"name": "a"}})
+        assert status["message"] == 'admission webhook "deny.example.com" denied the request: not today'
+
+        assert environment.stop("kube-apiserver") == 0
+        secrets = [*environment.cert_dir.glob("*.key"), *environment.data_dir.iterdir()]
+        assert [path.name for path in secrets if path.stat().st_mode & 0o077] == []
+
+
+@pytest.mark.slow
+@each_etcd
+async def test_objects_survive_restarts_and_etcd_clients_see_them(directory: Path, etcd_flags: tuple[str, ...]):
+    with new_environment(directory) as environment:
+        environment.start_etcd(*etcd_flags)
+        environment.start_api_server()
+        _, created = call(environment, "POST", CONFIG_MAPS, {"metadata": {"name": "a"}})
+        environment.stop("kube-apiserver")
+        environment.start_api_server()
+        assert call(environment, "GET", f"{CONFIG_MAPS}/a") == (200, created)
+        environment.stop("kube-apiserver")
+        environment.stop("etcd")
+        environment.start_etcd(*etcd_flags)
+        environment.start_api_server()
+        async with await kvcluster.connect([environment.store_url]) as store:
+            await store.delete(b"/registry/configmaps/default/a")
+        assert call(environment, "GET", f"{CONFIG_MAPS}/a")[0] == 404
+
+
+@pytest.mark.slow
+async def test_etcd_works_without_an_api_server(directory: Path):
+    with new_environment(directory) as environment:
+        environment.start_etcd()
+        async with await kvcluster.connect([environment.store_url]) as store:
+            assert (await store.get(b"a")).kv is None
+            environment.start_api_server()
+            assert (await store.get(b"/registry/namespaces/default")).kv is not None
+
+
+@pytest.mark.slow
+def test_controllers_of_the_command_and_of_the_suite_add_up(directory: Path):
+    with new_environment(directory, "--controllers=garbage-collector") as environment:
+        environment.start_etcd()
+        environment.start_api_server("--controllers=namespace")
+        owner = {"apiVersion": "v1", "kind": "ConfigMap", "name": "gone", "uid": "1"}
+        _, orphan = call(environment, "POST", CONFIG_MAPS, {"metadata": {"name": "a", "ownerReferences": [owner]}})
+        since = f"resourceVersion={orphan['metadata']['resourceVersion']}"
+        wait_for_event(environment, CONFIG_MAPS, since, "DELETED")
+        call(environment, "POST", "/api/v1/namespaces", {"metadata": {"name": "a"}})
+        call(environment, "DELETE", "/api/v1/namespaces/a")
+        wait_for_event(environment, "/api/v1/namespaces", since, "DELETED")
+        assert "metrics.k8s.io" not in [group["name"] for group in call(environment, "GET", "/apis")[1]["groups"]]
+
+
+@pytest.mark.slow
+def test_pods_run_on_nodes_and_the_test_api_injects_faults(directory: Path):
+    with new_environment(directory, "--controllers=all", "--nodes=3", "--test-api", "--time=manual") as environment:
+        environment.start_etcd()
+        environment.start_api_server()
+        url_file = environment.cert_dir / "test-api-url"
+        assert url_file.stat().st_mode & 0o077 == 0
+
+        def call_test_api(method: str, **arguments: object) -> None:
+            url, body = f"{url_file.read_text()}/{method}", json.dumps(arguments).encode()
+            urllib.request.urlopen(urllib.request.Request(url, body, {"Content-Type": "application/json"})).close()
+
+        call_test_api("apply", manifests=str(ROOT / "examples" / "web.yaml"))
+        call_test_api("wait", reference="deployment/web", until="Available")
+        call_test_api("fail", verb="create", resource="configmaps", status=503, times=1)
+        assert call(environment, "POST", CONFIG_MAPS, {"metadata": {"name": "a"}})[0] == 503
+        call_test_api("advance", hours=1)
+        call_test_api("reset")
+        assert call(environment, "GET", "/apis/apps/v1/namespaces/default/deployments/web")[0] == 404
+        assert environment.stop("kube-apiserver") == 0
+        assert not url_file.exists()
+
+
+SUITE = """
+import pathlib, sys
+from benchmarks.envtest_binaries import Environment
+from tests.ports import free_ports
+
+assets, directory, *etcd_flags = sys.argv[1:]
+binaries = {name: f"{assets}/{name}" for name in ("etcd", "kube-apiserver")}
+environment = Environment(binaries, pathlib.Path(directory), free_ports(3))
+environment.start_etcd(*etcd_flags)
+environment.start_api_server()
+print(*(process.pid for process in environment.processes.values()), flush=True)
+input()
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(sys.platform != "linux", reason="it waits with pidfd_open")
+@each_etcd
+def test_the_binaries_exit_when_the_suite_is_killed(directory: Path, etcd_flags: tuple[str, ...]):
+    command = [sys.executable, "-c", SUITE, write_assets(directory / "cache"), directory, *etcd_flags]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, cwd=ROOT) as suite:
+        etcd, api_server = (os.pidfd_open(int(pid)) for pid in suite.stdout.readline().split())
+        suite.kill()
+    for process in (etcd, api_server):
+        assert select.select([process], [], [], WAIT_S)[0]
+        os.close(process)
+
+
+def test_each_set_of_options_has_its_own_directory(tmp_path: Path):
+    options = [(), ("--nodes=1",), ("--kubernetes-version=1.35",), ("--event-ttl=2h",)]
+    directories = [write_assets(tmp_path, *each) for each in options]
+    assert len(set(directories)) == len(options)
+    assert write_assets(tmp_path) == directories[0]
+
+
+def test_parallel_calls_write_one_directory_and_repair_it(tmp_path: Path):
+    with ThreadPoolExecutor(4) as pool:
+        assert set(pool.map(lambda _: run_envtest([], tmp_path), range(4))) == {0}
+    (assets,) = tmp_path.iterdir()
+    (assets / "etcd").write_text("")
+    run_envtest([], tmp_path)
+    assert b"--unsafe-no-fsync" in subprocess.check_output([assets / "etcd", "--help"], env={})
+
+
+@pytest.mark.parametrize(
+    ("option", "message"),
+    [
+        ("--controllers=garbage", "'garbage-controller' is not a controller"),
+        ("--kubernetes-version=1.20", "1.34"),
+        ("--colour", "unknown flag: --colour"),
+    ],
+)
+def test_an_invalid_option_is_reported_at_once(tmp_path: Path, option: str, message: str):
+    run = CliRunner().invoke(app, ["envtest", f"--bin-dir={tmp_path}", option])
+    assert (run.exit_code, run.stdout, list(tmp_path.iterdir())) == (2, "", [])
+    assert message in run.stderr

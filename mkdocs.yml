@@ -55,6 +55,7 @@ nav:
   - Tutorials: [testing.md, store.md, bench.md, teaching.md]
   - How-to guides:
       - faults.md
+      - versions.md
       - custom-resources.md
       - webhooks.md
       - policies.md

@@ -71,6 +71,11 @@ GATES: dict[str, Gate] = {
     ),
     "ContainerStopSignals": Gate("A- A- A- A-", fields="Container.lifecycle.stopSignal"),
     "CoordinatedLeaderElection": Gate("B- B- B- B-", fields="Lease.spec.strategy Lease.spec.preferredHolder"),
+    "CRDObservedGenerationTracking": Gate(
+        ".- B- B+ B+",
+        fields="CustomResourceDefinition.status.observedGeneration "
+        "CustomResourceDefinition.status.conditions.*.observedGeneration",
+    ),
     "CSIServiceAccountTokenSecrets": Gate(
         ".- B+ G+! G+!",
         fields="CSIDriver.spec.serviceAccountTokenInSecrets",
@@ -146,6 +151,9 @@ GATES: dict[str, Gate] = {
     "EmptyDirVolumeMode": Gate(".- .- .- A-", fields="Volume.emptyDir.mode"),
     "EnvFiles": Gate("A- B+ B+ B+", fields="Container.env.*.valueFrom.fileKeyRef"),
     "EvictionRequestAPI": Gate(".- .- .- A-", fields="PodSpec.evictionResponders"),
+    "ExcludeAdmissionWebhookVirtualResources": Gate(
+        ".- .- .- B+", rules="Admission webhooks are not called for TokenReviews and access reviews."
+    ),
     "GenericWorkload": Gate(".- A- A- B-", fields="PodSpec.schedulingGroup PodSpec.workloadRef"),
     "GRPCContainerProbeTLS": Gate(".- .- .- A-", fields="Handler.grpc.mode"),
     "H2CContainerProbe": Gate(".- .- .- A-", fields="Handler.httpGet.protocol"),
@@ -290,7 +298,6 @@ GATES: dict[str, Gate] = {
     "CPUManagerPolicyAlphaOptions": Gate("A- A- A- A-"),
     "CPUManagerPolicyBetaOptions": Gate("B+ B+ B+ B+"),
     "CPUManagerPolicyOptions": Gate("G+! G+! G+! G+!"),
-    "CRDObservedGenerationTracking": Gate(".- B- B+ B+"),
     "CRDValidationRatcheting": Gate("G+! G+! G+! G+!"),
     "CRIListStreaming": Gate(".- .- A- A-"),
     "CronJobsScheduledAnnotation": Gate("G+! .+ .+ .+"),
@@ -313,7 +320,6 @@ GATES: dict[str, Gate] = {
     "DynamicResourceAllocation": Gate("G+ G+! G+! G+!"),
     "EtcdRangeStream": Gate(".- .- .- B+"),
     "EventedPLEG": Gate("A- A- A- A-"),
-    "ExcludeAdmissionWebhookVirtualResources": Gate(".- .- .- B+"),
     "ExecProbeTimeout": Gate("G+ G+! G+! G+!"),
     "ExtendWebSocketsToKubelet": Gate(".- .- B+ B+", requires="NodeDeclaredFeatures"),
     "ExternalServiceAccountTokenSigner": Gate("B+ B+ G+! G+!"),

@@ -120,6 +120,9 @@ async def mutate(steps: Sequence[Step], attributes: Attributes) -> None:
             await (step if reinvoke is None else reinvoke.step)(attributes)
 
 
+_REVIEW_GROUPS = ("authentication.k8s.io", "authorization.k8s.io")
+
+
 class PluginStep(NamedTuple):
     """A step of a plugin, and the requests that it handles.
 
@@ -131,6 +134,7 @@ class PluginStep(NamedTuple):
         applies_to: A predicate on (operation, resource, subresource) that replaces `resources`.
         only_if_exists: A resource, such as "limitranges". The step is skipped while no such objects exist.
         gate: The feature gate without which the step is skipped, if any.
+        sees_reviews: Whether the step also handles TokenReviews and access reviews, which are not stored.
     """
 
     step: Step
@@ -139,9 +143,12 @@ class PluginStep(NamedTuple):
     applies_to: Callable[[str, Resource, str], bool] | None = None
     only_if_exists: str = ""
     gate: str = ""
+    sees_reviews: bool = False
 
     def is_for(self, operation: str, resource: Resource, subresource: str) -> bool:
         if operation not in self.operations or (self.gate and not is_enabled(self.gate)):
+            return False
+        if resource.group in _REVIEW_GROUPS and not self.sees_reviews:
             return False
         if self.applies_to is not None:
             return self.applies_to(operation, resource, subresource)

@@ -183,10 +183,11 @@ def build_webhook_plugins(mutating: Webhooks, validating: Webhooks) -> tuple[Plu
     operations = (CREATE, UPDATE, DELETE, CONNECT)
     return (
         Plugin(
-            "MutatingAdmissionWebhook", mutate=(PluginStep(mutating.mutate, operations, applies_to=mutating.may_apply),)
+            "MutatingAdmissionWebhook",
+            mutate=(PluginStep(mutating.mutate, operations, applies_to=mutating.may_apply, sees_reviews=True),),
         ),
         Plugin(
             "ValidatingAdmissionWebhook",
-            validate=(PluginStep(validating.validate, operations, applies_to=validating.may_apply),),
+            validate=(PluginStep(validating.validate, operations, applies_to=validating.may_apply, sees_reviews=True),),
         ),
     )

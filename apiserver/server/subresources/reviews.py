@@ -19,6 +19,7 @@ from collections.abc import Callable
 from typing import Any
 
 from apiserver.errors import Cause, bad_request, invalid
+from apiserver.features import is_enabled
 from apiserver.objects.meta import Object, child, format_time
 from apiserver.objects.meta import invalid as invalid_field
 from apiserver.server.auth import AuthorizationRequest, User
@@ -38,9 +39,12 @@ from apiserver.server.storage import Stored, encode_value
 _ATTRIBUTES, _PATHS = "resourceAttributes", "nonResourceAttributes"
 
 
-async def _read(request: Request, target: RequestTarget) -> Object:
+async def _read(registry: Registry, request: Request, target: RequestTarget) -> Object:
     options = write_options(request, "CreateOptions")
-    return await read_object(request, target.resource, options.field_validation)
+    review = await read_object(request, target.resource, options.field_validation)
+    if not is_enabled("ExcludeAdmissionWebhookVirtualResources"):
+        await registry.admit("CREATE", target.resource, target.namespace, "", "", review, options.write)
+    return review
 
 
 def _respond(registry: Registry, request: Request, target: RequestTarget, obj: Object) -> Response:
@@ -53,7 +57,7 @@ def _respond(registry: Registry, request: Request, target: RequestTarget, obj: O
 
 async def review_self(registry: Registry, request: Request, target: RequestTarget) -> Response:
     """Serves a SelfSubjectReview (`kubectl auth whoami`)."""
-    await _read(request, target)
+    await _read(registry, request, target)
     obj: Object = {
         "kind": target.resource.kind,
         "apiVersion": target.resource.api_version,
@@ -65,7 +69,7 @@ async def review_self(registry: Registry, request: Request, target: RequestTarge
 
 async def review_token(registry: Registry, request: Request, target: RequestTarget) -> Response:
     """Serves a TokenReview."""
-    review = await _read(request, target)
+    review = await _read(registry, request, target)
     spec = review.get("spec") or {}
     if not spec.get("token"):
         raise bad_request("token is required for TokenReview in authentication")
@@ -141,7 +145,7 @@ async def _review(
     check: Callable[[Object], list[Cause]],
     get_user: Callable[[Object], User],
 ) -> Response:
-    obj = await _read(request, target)
+    obj = await _read(registry, request, target)
     spec: Object = obj.setdefault("spec", {})
     causes = _check_metadata(obj, namespaced=target.resource.namespaced) + check(spec)
     if causes:
@@ -183,7 +187,7 @@ async def review_local_access(registry: Registry, request: Request, target: Requ
 
 async def review_rules(registry: Registry, request: Request, target: RequestTarget) -> Response:
     """Serves a SelfSubjectRulesReview (`kubectl auth can-i --list`)."""
-    review = await _read(request, target)
+    review = await _read(registry, request, target)
     namespace = (review.get("spec") or {}).get("namespace") or ""
     if not namespace:
         raise bad_request("no namespace on request")

@@ -84,6 +84,14 @@ def decide(incoming: PodInfo, *objects: Object, **existing: PodInfo) -> Schedule
     return SchedulingCycle(profile, cache, lambda count: 0).decide(incoming)
 
 
+REQUIRED_DRIVER = {
+    "apiVersion": "storage.k8s.io/v1",
+    "kind": "CSIDriver",
+    "metadata": {"name": storage_class()["provisioner"]},
+    "spec": {"preventPodSchedulingIfMissing": True},
+}
+
+
 @pytest.mark.parametrize(
     ("objects", "message"),
     [
@@ -109,9 +117,14 @@ def decide(incoming: PodInfo, *objects: Object, **existing: PodInfo) -> Schedule
             f"2 node(s) didn't find available persistent volumes to bind. {NOT_HELPFUL}",
         ),
         ([disk_pvc(), storage_class(), csi_node("n", 0), csi_node("m", 0)], f"2 node(s) exceed max volume count. {NO_VICTIMS}"),
+        (
+            [disk_pvc(), storage_class(), REQUIRED_DRIVER],
+            f"2 {storage_class()['provisioner']} CSI driver is not installed on the node. {NO_VICTIMS}",
+        ),
     ],
     ids=[
         "missing", "unbound", "immediate", "deleted", "lost", "volume gone", "affinity", "zone", "no volume", "limit",
+        "no driver",
     ],
 )  # fmt: skip
 def test_messages_name_the_problem_of_the_volume(objects: list[Object], message: str):

@@ -209,7 +209,7 @@ def _validate_common_fields(container: Object, path: str, pod: PodContext) -> Ca
     if get("ports"):
         yield from _ports(get("ports"), f"{path}.ports")
     if get("env"):
-        yield from validate_environment(get("env"), f"{path}.env")
+        yield from validate_environment(get("env"), f"{path}.env", pod.volumes)
     if get("envFrom"):
         yield from validate_environment_from(get("envFrom"), f"{path}.envFrom")
     if get("volumeMounts"):

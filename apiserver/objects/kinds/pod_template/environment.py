@@ -6,19 +6,22 @@ Upstream: pkg/apis/core/v1/defaults.go, pkg/apis/core/validation, pkg/api/pod/wa
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 
 from apiserver.errors import Cause, Causes
 from apiserver.features import is_enabled
-from apiserver.objects.kinds.fields import check_all, needs
+from apiserver.objects.kinds.fields import check_all, needs, no_backsteps
 from apiserver.objects.meta import (
     Object,
     canonical_quantity,
     check_config_key,
+    check_dns1123_label,
     check_dns1123_subdomain,
     check_env_name,
     check_qualified_name,
     invalid,
     missing,
+    not_found_value,
     not_supported,
 )
 
@@ -34,17 +37,28 @@ def default_environment(variables: list[Object]) -> None:
             source["fileKeyRef"].setdefault("optional", False)
 
 
-def validate_environment(variables: list[Object], path: str) -> Causes:
-    """Validates `env`."""
+def validate_environment(variables: list[Object], path: str, volumes: Mapping[str, Object]) -> Causes:
+    """Validates `env`. `volumes` has the volumes of the pod by name."""
     for index, variable in enumerate(variables):
         name, source = variable.get("name", ""), variable.get("valueFrom")
         if not name or check_env_name(name):
             yield from needs(name, f"{path}[{index}].name", check_env_name)
         if source is not None:
-            yield from _source(variable, source, f"{path}[{index}].valueFrom")
+            yield from _source(variable, source, f"{path}[{index}].valueFrom", volumes)
 
 
-def _source(variable: Object, source: Object, path: str) -> Causes:
+def _file_key_ref(reference: Object, path: str, volumes: Mapping[str, Object]) -> Causes:
+    name = reference.get("volumeName", "")
+    yield from needs(reference.get("key"), f"{path}.key", check_env_name)
+    yield from needs(name, f"{path}.volumeName", check_dns1123_label)
+    yield from no_backsteps(reference["path"], f"{path}.path") if reference.get("path") else [missing(f"{path}.path")]
+    if name not in volumes:
+        yield not_found_value(f"{path}.volumeName", name)
+    elif "emptyDir" not in volumes[name]:
+        yield invalid(f"{path}.volumeName", name, "referenced volume must be of type emptyDir")
+
+
+def _source(variable: Object, source: Object, path: str, volumes: Mapping[str, Object]) -> Causes:
     given = [kind for kind in _SOURCES if source.get(kind) is not None]
     for kind in given:
         where, reference = f"{path}.{kind}", source[kind]
@@ -53,7 +67,7 @@ def _source(variable: Object, source: Object, path: str) -> Causes:
         elif kind == "resourceFieldRef":
             yield from resource_ref(reference, where)
         elif kind == "fileKeyRef":
-            yield from (missing(f"{where}.{name}") for name in ("volumeName", "path", "key") if not reference.get(name))
+            yield from _file_key_ref(reference, where, volumes)
         else:
             yield from check_all(reference.get("name", ""), f"{where}.name", check_dns1123_subdomain)
             yield from needs(reference.get("key"), f"{where}.key", check_config_key)

@@ -40,6 +40,8 @@ cases:
   - {create: deployment, body: {spec: {template: {spec: {containers: [{<<: *main, restartPolicy: Never, restartPolicyRules: [{<<: *rule, action: RestartAllContainers}]}]}}}}}
   env-file:
   - {create: pod, body: {spec: {volumes: [{name: v, emptyDir: {}}], containers: [{<<: *main, env: [{name: A, valueFrom: {fileKeyRef: {volumeName: v, path: p, key: k}}}]}]}}, show: [spec.containers.0.env]}
+  env-file-invalid:
+  - {create: pod, body: {spec: {volumes: [{name: v, configMap: {name: m}}], containers: [{<<: *main, env: [{name: A, valueFrom: {fileKeyRef: {volumeName: v, path: ../p, key: a=b}}}, {name: B, valueFrom: {fileKeyRef: {}}}]}]}}}
   env-without-source:
   - {create: pod, body: {spec: {containers: [{<<: *main, env: [{name: A, valueFrom: {}}]}]}}}
   hostname-override:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from apiserver.errors import StatusError
+from apiserver.features import find_features, using_features
 from apiserver.server.auth import AuthorizationRequest, Decision, User, impersonate
 
 ADMIN = User("admin", groups=("system:masters",))
@@ -139,6 +140,11 @@ def test_only_constrained_impersonation_puts_a_node_in_its_group():
     node = {"impersonate-user": "system:node:n1"}
     assert act_as(node).groups == ("system:nodes", "system:authenticated")
     assert act_as(node, granting("impersonate users system:node:n1")).groups == ("system:authenticated",)
+
+
+def test_without_its_gate_constrained_impersonation_is_not_tried():
+    with using_features(find_features("1.35")):
+        assert act_as({"impersonate-user": "system:node:n1"}).groups == ("system:authenticated",)
 
 
 @pytest.mark.parametrize("header", ["impersonate-group", "impersonate-uid", "impersonate-extra-scopes"])

@@ -1,0 +1,102 @@
+"""--feature-gates and --runtime-config: their errors, their warning, and the resources that they disable."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import apiserver
+from apiserver import AsyncLocalCluster
+from apiserver.features import GATES, RELEASES, find_features, parse_gates
+from apiserver.features.changes import CHANGES
+from kvcluster.errors import ConfigError
+from tests.apiserver.server.parity.api import Api
+
+
+@asynccontextmanager
+async def api_with(**settings: Any) -> AsyncIterator[Api]:
+    async with AsyncLocalCluster(nodes=0, scheduler=None, controllers=None, **settings) as cluster:
+        yield Api(cluster.client().transport)
+
+
+def test_each_gate_has_a_state_for_each_version_and_known_dependencies():
+    for name, gate in GATES.items():
+        assert re.fullmatch(rf"([ABGD.][+-]!? ){{{len(RELEASES)}}}", f"{gate.states} "), name
+        assert set(gate.requires.split()) <= GATES.keys(), name
+
+
+def test_the_code_asks_for_each_gate_with_rules_and_for_no_gate_without_an_effect():
+    sources = (path.read_text() for path in Path(apiserver.__file__).parent.rglob("*.py"))
+    asked = {name for source in sources for name in re.findall(r'(?:\bis_enabled\(|gate=)"(\w+)"', source)}
+    assert {name for name, gate in GATES.items() if gate.rules} <= asked
+    assert asked <= {name for name, gate in GATES.items() if gate.can_be_disabled} | CHANGES.keys()
+
+
+@pytest.mark.parametrize(
+    ("version", "setting", "message"),
+    [
+        ("1.37", "Unknown=true", "unrecognized feature gate: Unknown"),
+        ("1.34", "HPAGeneration=true", "unrecognized feature gate: HPAGeneration"),
+        ("1.37", "SidecarContainers=true", "unrecognized feature gate: SidecarContainers"),
+        ("1.37", "FeatureGateDependencies=false", "unrecognized feature gate: FeatureGateDependencies"),
+        ("1.36", "ImageVolume=false", "cannot set feature gate ImageVolume to false, feature is locked to true"),
+        ("1.35", "DRADeviceTaintRules=true", r"DRADeviceTaintRules is enabled, but .* disabled: \[DRADeviceTaints\]"),
+        ("1.37", "WatchList", "missing bool value for WatchList"),
+        ("1.37", "WatchList=yes", "invalid value of WatchList=yes"),
+        ("1.37", "wardle:WatchList=true", "component not registered: wardle"),
+    ],
+)
+def test_an_invalid_gate_is_an_error(version: Any, setting: str, message: str):
+    with pytest.raises(ConfigError, match=message):
+        AsyncLocalCluster(version=version, feature_gates=setting)
+
+
+def test_a_gate_wins_over_the_value_for_its_stage():
+    enabled = find_features("1.34", parse_gates(["kube:EnvFiles=0", "AllAlpha=True"])).enabled
+    assert (enabled["EnvFiles"], enabled["HPAScaleToZero"], enabled["ImageVolume"]) == (False, True, False)
+
+
+@pytest.mark.parametrize(
+    ("setting", "message"),
+    [
+        ("example.com/v1=true", "unknown api groups example.com"),
+        ("apps/v2=true", "group version apps/v2 that has not been registered"),
+        ("apps=true", "runtime-config invalid key apps"),
+        ("apps/v1=maybe", "invalid value of apps/v1"),
+        ("apps/v1/Deployments=false", "always lowercase plural"),
+        ("api/all=false", "invalid key with only api/all=false"),
+    ],
+)
+async def test_an_invalid_runtime_config_is_an_error(setting: str, message: str):
+    with pytest.raises(ConfigError, match=message):
+        async with api_with(runtime_config=setting):
+            pass
+
+
+async def test_one_warning_names_the_settings_that_are_not_implemented(caplog: pytest.LogCaptureFixture):
+    gates = {"ContainerStopSignals": True, "ImageVolume": True, "WatchList": True, "MutatingAdmissionPolicy": True}
+    async with api_with(version="1.34", feature_gates=gates, runtime_config="resource.k8s.io/v1beta2,apps/v1=true"):
+        (warning,) = caplog.messages
+    assert warning.endswith(": ContainerStopSignals=true, MutatingAdmissionPolicy=true, resource.k8s.io/v1beta2=true")
+
+
+async def test_disabled_resources_are_not_served():
+    config = {"batch/v1": False, "batch/v1/jobs": True, "autoscaling/v2": False, "v1/services": False}
+    async with api_with(runtime_config=config, feature_gates={"MutatingAdmissionPolicy": False}) as api:
+        for path in (
+            "/apis/batch/v1/cronjobs",
+            "/apis/autoscaling/v2",
+            "/api/v1/services",
+            "/apis/admissionregistration.k8s.io/v1/mutatingadmissionpolicies",
+        ):
+            assert (await api.call("GET", path)).code == 404, path
+        served = (await api.must("GET", "/apis/batch/v1"))["resources"]
+        assert [each["name"] for each in served] == ["jobs", "jobs/status"]
+        target = {"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"}
+        autoscaler = {"metadata": {"name": "web"}, "spec": {"maxReplicas": 2, "scaleTargetRef": target}}
+        await api.must("POST", "/apis/autoscaling/v1/namespaces/default/horizontalpodautoscalers", autoscaler)

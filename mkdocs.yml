@@ -88,6 +88,7 @@ nav:
           - api/bench.md
           - api/raft.md
       - apiserver.md
+      - kube-apiserver-flags.md
       - admission.md
       - compatibility.md
       - limits.md

@@ -15,6 +15,11 @@ from kvcluster.errors import ConfigError
 KUBERNETES_VERSION = RELEASES[DEFAULT_VERSION]
 """The Kubernetes release that is served by default. A test checks that the documentation names it."""
 
+AUDIT_LOG_MB = 100
+"""The default size at which the audit log is rotated."""
+TOLERATION_SECONDS = 300
+"""The default time for which a pod stays on a node that is not ready or unreachable."""
+
 AuthorizationMode = Literal["AlwaysAllow", "AlwaysDeny", "Node", "RBAC"]
 """A value of kube-apiserver's --authorization-mode."""
 Runtime = Literal["simulated", "process", "cri"]
@@ -46,7 +51,8 @@ class AccessConfig(NamedTuple):
     tls_cert_file: Annotated[str, Flag("Certificate file (PEM) for serving HTTPS.")] = ""
     tls_private_key_file: Annotated[str, Flag("Private key file for --tls-cert-file.")] = ""
     tls_min_version: Annotated[
-        Literal["VersionTLS12", "VersionTLS13"], Flag("Minimum TLS version that clients may use.")
+        Literal["VersionTLS10", "VersionTLS11", "VersionTLS12", "VersionTLS13"],
+        Flag("Minimum TLS version that clients may use. Versions before 1.2 are never accepted."),
     ] = "VersionTLS12"
     client_ca_file: Annotated[str, Flag("CA file for verifying client certificates. Default: the generated CA.")] = ""
     token_auth_file: Annotated[str, Flag('File of bearer tokens, one per line: token,user,uid,"group1,group2".')] = ""
@@ -94,9 +100,9 @@ class AccessConfig(NamedTuple):
     service_account_max_token_expiration_s: Annotated[
         int,
         Flag(
-            "Maximum lifetime of a service account token in seconds; 0 means no limit.",
+            "Maximum lifetime of a service account token, such as 24h; 0 means no limit.",
+            DURATION,
             name="service-account-max-token-expiration",
-            min=0,
         ),
     ] = 0
     service_account_extend_token_expiration: Annotated[
@@ -108,6 +114,17 @@ class AccessConfig(NamedTuple):
     is_exposed: Annotated[
         bool, Flag("Allow non-loopback addresses without TLS and authorization.", name="insecure")
     ] = False
+    bootstrap_token_auth: Annotated[
+        bool | None,
+        Flag(
+            "Accept the bootstrap tokens in kube-system. Default: with the authorization mode Node.",
+            name="enable-bootstrap-token-auth",
+        ),
+    ] = None
+    proxy_client_cert_file: Annotated[
+        str, Flag("Client certificate file for aggregated API servers. Default: one that is generated.")
+    ] = ""
+    proxy_client_key_file: Annotated[str, Flag("Private key file for --proxy-client-cert-file.")] = ""
 
     def __repr__(self) -> str:
         return repr_non_defaults(self)
@@ -146,8 +163,11 @@ class AuditConfig(NamedTuple):
         str, Flag("Audit policy: which requests are logged, and how much of them.", name="audit-policy-file")
     ] = ""
     max_size_mb: Annotated[
-        int, Flag("Size in megabytes at which the audit log is rotated.", name="audit-log-maxsize", min=1)
-    ] = 100
+        int,
+        Flag(
+            "Size in megabytes at which the audit log is rotated; 0 means the default.", name="audit-log-maxsize", min=0
+        ),
+    ] = AUDIT_LOG_MB
     max_backups: Annotated[
         int, Flag("Maximum number of old audit logs to keep; 0 means all.", name="audit-log-maxbackup", min=0)
     ] = 0
@@ -275,14 +295,18 @@ class ApiServerConfig(NamedTuple):
     """True as in clusters of kubeadm. The flag of `serve` is false by default, as in kube-apiserver."""
     max_requests_in_flight: Annotated[
         int,
-        Flag("Maximum number of reads in flight; further ones get status 429.", name="max-requests-inflight", min=1),
+        Flag(
+            "Maximum number of reads in flight; further ones get status 429. 0 means no limit.",
+            name="max-requests-inflight",
+            min=0,
+        ),
     ] = 400
     max_mutating_in_flight: Annotated[
         int,
         Flag(
-            "Maximum number of writes in flight; further ones get status 429.",
+            "Maximum number of writes in flight; further ones get status 429. 0 means no limit.",
             name="max-mutating-requests-inflight",
-            min=1,
+            min=0,
         ),
     ] = 200
     has_own_nodes: bool = False
@@ -299,6 +323,40 @@ class ApiServerConfig(NamedTuple):
     )
     audit: AuditConfig = AuditConfig()
     kubelets: KubeletConfig = KubeletConfig()
+    advertise_address: Annotated[
+        str,
+        Flag(
+            "IP address in the endpoints of the Service default/kubernetes. Default: the one that the server listens on.",
+            IP_ADDRESS,
+        ),
+    ] = ""
+    endpoint_reconciler: Annotated[
+        Literal["lease", "master-count", "none"],
+        Flag("With none, the Service default/kubernetes gets no endpoints.", name="endpoint-reconciler-type"),
+    ] = "lease"
+    not_ready_toleration_s: Annotated[
+        int,
+        Flag(
+            "Default for the seconds that a pod stays on a node that is not ready.",
+            name="default-not-ready-toleration-seconds",
+        ),
+    ] = TOLERATION_SECONDS
+    unreachable_toleration_s: Annotated[
+        int,
+        Flag(
+            "Default for the seconds that a pod stays on an unreachable node.",
+            name="default-unreachable-toleration-seconds",
+        ),
+    ] = TOLERATION_SECONDS
+    rejects_aggregated_redirects: Annotated[
+        bool,
+        Flag(
+            "Respond with status 502 if an aggregated API server redirects.",
+            name="aggregator-reject-forwarding-redirect",
+        ),
+    ] = True
+    creates_default_accounts: bool = True
+    """Whether the initial namespaces get the ServiceAccount `default` at the start, before a controller could create it."""
 
     def __repr__(self) -> str:
         return repr_non_defaults(self)
@@ -306,7 +364,7 @@ class ApiServerConfig(NamedTuple):
     @property
     def features(self) -> FeatureSet:
         """The features of the version and its gates. Raises ConfigError if one of them is invalid."""
-        return find_features(self.version, parse_gates(self.feature_gates))
+        return find_features(self.version, parse_gates(self.feature_gates), allows_privileged=self.allow_privileged)
 
 
 Switches = Mapping[str, bool] | str

@@ -55,7 +55,8 @@ def main_serve(arguments: Sequence[str]) -> int:
         echo(f"apiserver: {error}", file=sys.stderr)
         return 2
     if options.shows_help or options.shows_version:
-        echo(help_text() if options.shows_help else f"Kubernetes v{options.release}")
+        text = help_text() if options.shows_help else f"Kubernetes v{options.release}"
+        echo(f"{text}\n", end="")  # in one write, because `head` may close the pipe
         return 0
     from apiserver.cli.serving import run_serve
 

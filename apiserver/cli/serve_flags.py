@@ -7,6 +7,7 @@ in `apiserver up`. upstream_flags.py says which of kube-apiserver's flags are ho
 Upstream: cmd/kube-apiserver/app/options and spf13/pflag.
 """
 
+import posixpath
 from collections.abc import Sequence
 from functools import cache
 from pathlib import Path
@@ -30,6 +31,10 @@ from kvcluster.errors import ConfigError
 
 INFO_VERBOSITY, DEBUG_VERBOSITY = 2, 5
 """The lowest values of --v that mean --log-level info and debug."""
+
+DEFAULT_PREFIX = "/registry"
+KEY_PREFIX = FlagCodec(lambda _, argument: posixpath.normpath("/" + argument.lstrip("/")), str)
+"""The flag format of --etcd-prefix. As upstream, registry and /registry/ are the same prefix."""
 
 _SHORTHANDS = {"h": "help", "v": "v"}
 
@@ -80,6 +85,7 @@ class ServeOptions(NamedTuple):
     etcd_cafile: Annotated[str, Flag("CA file for verifying the store's certificate.")] = ""
     etcd_certfile: Annotated[str, Flag("Client certificate file for the store.")] = ""
     etcd_keyfile: Annotated[str, Flag("Private key file for --etcd-certfile.")] = ""
+    etcd_prefix: Annotated[str, Flag("Prefix of all keys in the store.", KEY_PREFIX)] = DEFAULT_PREFIX
     port: Annotated[int, Flag("Port to listen on; 0 means any free port.", min=0, max=65535)] = 6443
     secure_port: Annotated[int | None, Flag("Port to serve HTTPS on; implies --tls.", min=1, max=65535)] = None
     bind_address: Annotated[str, Flag("IP address to listen on; it overrides --host.", IP_ADDRESS)] = ""
@@ -89,6 +95,9 @@ class ServeOptions(NamedTuple):
         Flag(
             "Serve metrics.k8s.io for `kubectl top`, and warn of objects without effect. Needs nodes of `apiserver nodes`."
         ),
+    ] = False
+    default_service_accounts: Annotated[
+        bool, Flag("Create the ServiceAccount `default` in the initial namespaces, without waiting for a controller.")
     ] = False
     admin_kubeconfig: Annotated[Path | None, Flag("File to write an administrator's kubeconfig to.")] = None
     control_socket: Annotated[
@@ -117,6 +126,7 @@ class ServeOptions(NamedTuple):
             host=self.bind_address or self.server.host,
             port=self.secure_port or self.port,
             has_own_nodes=self.node_metrics,
+            creates_default_accounts=self.default_service_accounts,
         )
         return with_tls(config, is_required=self.secure_port is not None)
 

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 
 import kvcluster
 from apiserver.cli.running import run_command
-from apiserver.cli.serve_flags import ComponentOptions, ServeOptions
+from apiserver.cli.serve_flags import DEFAULT_PREFIX, ComponentOptions, ServeOptions
 from apiserver.errors import StatusError
 from apiserver.server import ApiServer
 from apiserver.server.http import Extension
@@ -47,6 +47,7 @@ def run_serve(options: ServeOptions, ignored: Mapping[str, str]) -> int:
             store = await _host_store(options, clock or "real", stack) if options.for_envtest else None
             kv = store.client() if store else await kvcluster.connect(options.etcd_servers, tls=_store_tls(options))
             stack.push_async_callback(kv.close)
+            kv = _with_prefix(kv, options.etcd_prefix)
             try:
                 server = await stack.enter_async_context(_serving(options, kv, store, clock or "real"))
             except ValueError as cause:
@@ -83,6 +84,15 @@ def _store_tls(options: ServeOptions) -> TlsConfig:
     return TlsConfig(options.etcd_cafile, options.etcd_certfile, options.etcd_keyfile)
 
 
+def _with_prefix(kv: KvClient, prefix: str) -> KvClient:
+    """Returns a client that stores the server's keys under --etcd-prefix."""
+    if prefix == DEFAULT_PREFIX:
+        return kv
+    from kvcluster.client.namespace import Relocated
+
+    return Relocated(kv, DEFAULT_PREFIX.encode(), prefix.removesuffix("/").encode())
+
+
 def _check_options(options: ServeOptions) -> None:
     """Raises UsageError if an option is missing, or a TLS file, which would go unnoticed with an http:// URL."""
     if not options.etcd_servers:
@@ -92,6 +102,8 @@ def _check_options(options: ServeOptions) -> None:
             raise UsageError(f"{flag} {file}: no such file")
     if options.components.test_api and not options.server.access.cert_dir:
         raise UsageError("--test-api needs --cert-dir, where it writes its URL")
+    if options.components.test_api and options.etcd_prefix != DEFAULT_PREFIX:
+        raise UsageError("--test-api resets the whole store, so it cannot be used with --etcd-prefix")
 
 
 async def _host_store(options: ServeOptions, time: Time, stack: AsyncExitStack) -> AsyncCluster | None:

@@ -220,7 +220,7 @@ UPSTREAM_FLAGS: dict[str, UpstreamFlag] = {
     # Traces
     "tracing-config-file": _rejected("there is no tracing"),
     # Misc
-    "aggregator-reject-forwarding-redirect": _ignored("bool", "redirects of extension API servers are never forwarded"),
+    "aggregator-reject-forwarding-redirect": HONOURED,
     "allow-privileged": HONOURED,
     "coordinated-leadership-lease-duration": _ignored("duration", _LEADERS),
     "coordinated-leadership-renew-deadline": _ignored("duration", _LEADERS),

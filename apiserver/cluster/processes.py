@@ -204,6 +204,7 @@ class SupervisedCluster:
                 f"--port={self._port}",
                 f"--admin-kubeconfig={self.kubeconfig_path}",
                 "--allow-privileged",  # the default of ApiServerConfig, but not of `serve`
+                *(["--default-service-accounts"] if self._server.creates_default_accounts else []),
                 *arguments_of(self._server),
                 *(["--node-metrics"] if self._nodes or self._snapshot is None else []),
                 f"--control-socket={self._socket('control')}",

@@ -38,12 +38,14 @@ class FeatureSet:
         release: The patch release, such as "1.34.3".
         states: The state of each gate that the version knows; see `Gate.states`.
         enabled: Whether each feature gate and each ungated change is enabled.
+        allows_privileged: Whether containers may be privileged (--allow-privileged).
     """
 
-    __slots__ = ("enabled", "minor", "release", "states", "version")
+    __slots__ = ("allows_privileged", "enabled", "minor", "release", "states", "version")
 
-    def __init__(self, version: str, overrides: Mapping[str, bool]) -> None:
+    def __init__(self, version: str, overrides: Mapping[str, bool], allows_privileged: bool) -> None:
         self.version = version
+        self.allows_privileged = allows_privileged
         self.minor = int(version.partition(".")[2])
         self.release = RELEASES[version]
         column = list(RELEASES).index(version)
@@ -88,11 +90,13 @@ class FeatureSet:
                 raise ConfigError(f"{name} is enabled, but depends on features that are disabled: [{disabled}]")
 
 
-def find_features(version: str = DEFAULT_VERSION, gates: Mapping[str, bool] = {}) -> FeatureSet:
+def find_features(
+    version: str = DEFAULT_VERSION, gates: Mapping[str, bool] = {}, *, allows_privileged: bool = True
+) -> FeatureSet:
     """Returns the features of a version, with the values of --feature-gates. Raises ConfigError."""
     if version not in RELEASES:
         raise ConfigError(f"Kubernetes version {version!r} is not served; choose one of {', '.join(RELEASES)}")
-    return _build_features(version, frozenset(gates.items()))
+    return _build_features(version, frozenset(gates.items()), allows_privileged)
 
 
 def nearest_version(info: Mapping[str, object]) -> str:
@@ -127,8 +131,8 @@ def parse_bool(name: str, value: str) -> bool:
 
 
 @cache
-def _build_features(version: str, gates: frozenset[tuple[str, bool]]) -> FeatureSet:
-    return FeatureSet(version, dict(gates))
+def _build_features(version: str, gates: frozenset[tuple[str, bool]], allows_privileged: bool) -> FeatureSet:
+    return FeatureSet(version, dict(gates), allows_privileged)
 
 
 CURRENT_FEATURES = ContextVar("features", default=find_features())  # noqa: B039 - a FeatureSet is never modified

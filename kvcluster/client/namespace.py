@@ -21,6 +21,7 @@ from kvcluster.client.interface import (
     GetResult,
     KeyValue,
     LeaseInfo,
+    MemberInfo,
     Op,
     PutIfResult,
     PutOp,
@@ -28,6 +29,7 @@ from kvcluster.client.interface import (
     RangeOp,
     RangeOptions,
     RangeResult,
+    Status,
     TxnOp,
     TxnResult,
     WatchBatch,
@@ -185,6 +187,48 @@ class Namespaced:
         info = await self._client.time_to_live(id, keys=keys)
         own = [key[len(self._prefix) :] for key in info.keys if key.startswith(self._prefix)]
         return info._replace(keys=own)
+
+
+class Relocated(Namespaced):
+    """A whole client whose keys under `source` are stored under `target`. Other keys are stored unchanged.
+
+    Both prefixes are paths without a final slash. The API server uses it for --etcd-prefix.
+    """
+
+    def __init__(self, client: Client, source: bytes, target: bytes) -> None:
+        super().__init__(client, target + b"/")
+        self._source = source
+        self._target = target
+
+    def _move(self, key: bytes) -> bytes:
+        return self._target + key.removeprefix(self._source) if key.startswith(self._source) else key
+
+    def _add_prefix(self, key: bytes, range_end: bytes) -> tuple[bytes, bytes]:
+        return self._move(key), self._move(range_end)
+
+    def _strip_kv(self, kv: KeyValue) -> KeyValue:
+        if not kv.key.startswith(self._prefix):
+            return kv
+        return kv._replace(key=self._source + kv.key.removeprefix(self._target))
+
+    async def time_to_live(self, id: int, *, keys: bool = False) -> LeaseInfo:
+        info = await super().time_to_live(id, keys=keys)
+        return info._replace(keys=[self._source + b"/" + key for key in info.keys])
+
+    async def leases(self) -> list[int]:
+        return await self._client.leases()
+
+    async def compact(self, revision: int, *, physical: bool = False) -> None:
+        await self._client.compact(revision, physical=physical)
+
+    async def status(self) -> Status:
+        return await self._client.status()
+
+    async def members(self) -> list[MemberInfo]:
+        return await self._client.members()
+
+    async def close(self) -> None:
+        await self._client.close()
 
 
 class NamespacedWatcher(Watcher):

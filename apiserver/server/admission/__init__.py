@@ -1,15 +1,13 @@
 """Admission control: plugins that mutate or deny objects before they are stored.
 
 `PLUGINS` are in kube-apiserver's order. The server adds the plugins that need more than the object: webhooks, policies,
-and the plugins of `certificates`, `devices`, `node_credentials` and `roles`, which need its authorizer. It also adds
-IGNORED_OBJECTS if kvcluster runs the nodes.
+and the plugins of `certificates`, `devices`, `node_credentials`, `owner_references` and `roles`, which need its
+authorizer. It also adds IGNORED_OBJECTS if kvcluster runs the nodes. `select_plugins` then turns plugins on and off by name.
 
 Upstream: plugin/pkg/admission.
 """
 
-from collections.abc import Iterable
-
-from apiserver.server.admission import certificates, devices, node_credentials, roles
+from apiserver.server.admission import certificates, devices, node_credentials, owner_references, roles
 from apiserver.server.admission.api_server import API_SERVER_ADDRESSES
 from apiserver.server.admission.chain import (
     CREATE,
@@ -30,12 +28,14 @@ from apiserver.server.admission.mutating_policies import MutatingPolicies
 from apiserver.server.admission.namespaces import NAMESPACE_LIFECYCLE
 from apiserver.server.admission.node_restriction import NODE_RESTRICTION
 from apiserver.server.admission.nodes import NODE_TAINTS
+from apiserver.server.admission.optional import OPTIONAL_PLUGINS
 from apiserver.server.admission.options import DeleteOptions, WriteOptions
 from apiserver.server.admission.pod_resize import NODE_FEATURES, POD_RESIZE
 from apiserver.server.admission.pod_security import POD_SECURITY
-from apiserver.server.admission.pods import DEFAULT_TOLERATIONS, POD_TOPOLOGY, PRIORITY, RUNTIME_CLASS, service_account
+from apiserver.server.admission.pods import POD_TOPOLOGY, PRIORITY, RUNTIME_CLASS, default_tolerations, service_account
 from apiserver.server.admission.policies import Decide
 from apiserver.server.admission.quotas import RESOURCE_QUOTA
+from apiserver.server.admission.selection import select_plugins
 from apiserver.server.admission.storage import CLAIM_RESIZE, STORAGE_IN_USE
 from apiserver.server.admission.validating_policies import ValidatingPolicies
 from apiserver.server.admission.webhooks import CallError, Webhooks, build_webhook_plugins
@@ -48,7 +48,7 @@ PLUGINS: tuple[Plugin, ...] = (
     NODE_TAINTS,
     POD_SECURITY,
     PRIORITY,
-    DEFAULT_TOLERATIONS,
+    default_tolerations(),
     DEFAULT_STORAGE_CLASS,
     STORAGE_IN_USE,
     CLAIM_RESIZE,
@@ -60,12 +60,3 @@ PLUGINS: tuple[Plugin, ...] = (
     API_SERVER_ADDRESSES,
     RESOURCE_QUOTA,
 )
-
-
-def remove_plugins(plugins: Iterable[Plugin], names: Iterable[str]) -> tuple[Plugin, ...]:
-    """Removes the plugins with these names. Raises ValueError for an unknown name."""
-    chain, disabled = tuple(plugins), tuple(names)
-    unknown = [name for name in disabled if name not in {plugin.name for plugin in chain}]
-    if unknown:
-        raise ValueError(f"admission plugin {', '.join(unknown)}: unknown")
-    return tuple(plugin for plugin in chain if plugin.name not in disabled)

@@ -30,8 +30,8 @@ APPROVAL, STATUS = f"{REQUESTS}/approval", f"{REQUESTS}/status"
 API_SERVER_CLIENT = "kubernetes.io/kube-apiserver-client"
 
 
-def build_plugin(allows: Callable[[AuthorizationRequest], bool]) -> Plugin:
-    """Builds the plugin. `allows` is the server's authorizer."""
+def build_plugins(allows: Callable[[AuthorizationRequest], bool]) -> tuple[Plugin, ...]:
+    """Builds the plugins. "Certificates" has the steps that are not plugins upstream. `allows` is the server's authorizer."""
 
     async def check_approval(attributes: Attributes) -> None:
         check(attributes, "approve")
@@ -69,19 +69,19 @@ def build_plugin(allows: Callable[[AuthorizationRequest], bool]) -> Plugin:
         )
         return any(map(allows, requests))
 
-    return Plugin(
-        "Certificates",
-        mutate=(
-            PluginStep(_set_requester, (CREATE,), (REQUESTS,)),
-            PluginStep(_set_condition_times, (UPDATE,), (APPROVAL, STATUS)),
+    return (
+        Plugin(
+            "Certificates",
+            mutate=(
+                PluginStep(_set_requester, (CREATE,), (REQUESTS,)),
+                PluginStep(_set_condition_times, (UPDATE,), (APPROVAL, STATUS)),
+            ),
+            validate=(PluginStep(check_pod_status, (UPDATE,), (POD_STATUS,)),),
         ),
-        validate=(
-            PluginStep(_check_subject, (CREATE,), (REQUESTS,)),
-            PluginStep(check_approval, (UPDATE,), (APPROVAL,)),
-            PluginStep(check_status, (UPDATE,), (STATUS,)),
-            PluginStep(check_pod_status, (UPDATE,), (POD_STATUS,)),
-            PluginStep(check_bundle, (CREATE, UPDATE), (BUNDLES,)),
-        ),
+        Plugin("CertificateApproval", validate=(PluginStep(check_approval, (UPDATE,), (APPROVAL,)),)),
+        Plugin("CertificateSigning", validate=(PluginStep(check_status, (UPDATE,), (STATUS,)),)),
+        Plugin("ClusterTrustBundleAttest", validate=(PluginStep(check_bundle, (CREATE, UPDATE), (BUNDLES,)),)),
+        Plugin("CertificateSubjectRestriction", validate=(PluginStep(_check_subject, (CREATE,), (REQUESTS,)),)),
     )
 
 

@@ -13,9 +13,10 @@ from __future__ import annotations
 
 import asyncio
 import zlib
-from collections.abc import Awaitable, Callable
-from functools import lru_cache
+from collections.abc import Awaitable, Callable, Mapping
+from functools import lru_cache, partial
 
+from apiserver.config import TOLERATION_SECONDS
 from apiserver.objects.meta import NAME_ALPHABET, Object, parse_quantity
 from apiserver.objects.placement import MIRROR, objects_of_pod, topology_labels
 from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, reject
@@ -196,10 +197,9 @@ PRIORITY = Plugin(
 # DefaultTolerationSeconds ---------------------------------------------------------------------------------------------
 
 NODE_FAILURE_TAINTS = ("node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable")
-TOLERATION_SECONDS = 300
 
 
-async def _add_default_tolerations(attributes: Attributes) -> None:
+async def _add_default_tolerations(seconds: Mapping[str, int], attributes: Attributes) -> None:
     spec = attributes.obj["spec"]
     tolerations = spec.get("tolerations") or []
     tolerated = [
@@ -210,15 +210,17 @@ async def _add_default_tolerations(attributes: Attributes) -> None:
     missing = [key for key in NODE_FAILURE_TAINTS if key not in tolerated]
     if missing:
         added = [
-            {"key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": TOLERATION_SECONDS}
+            {"key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": seconds[key]}
             for key in missing
         ]
         attributes.obj["spec"] = {**spec, "tolerations": tolerations + added}
 
 
-DEFAULT_TOLERATIONS = Plugin(
-    "DefaultTolerationSeconds", (PluginStep(_add_default_tolerations, (CREATE, UPDATE), PODS),)
-)
+def default_tolerations(not_ready_s: int = TOLERATION_SECONDS, unreachable_s: int = TOLERATION_SECONDS) -> Plugin:
+    """Builds the DefaultTolerationSeconds plugin. The arguments say how long pods stay on a node with each taint."""
+    seconds = dict(zip(NODE_FAILURE_TAINTS, (not_ready_s, unreachable_s), strict=True))
+    step = PluginStep(partial(_add_default_tolerations, seconds), (CREATE, UPDATE), PODS)
+    return Plugin("DefaultTolerationSeconds", (step,))
 
 
 # RuntimeClass ---------------------------------------------------------------------------------------------------------

@@ -84,9 +84,16 @@ class _Remote:
 
 
 class ApiAggregator:
-    """Proxies requests to extension API servers. `certificate` is the client certificate and key in PEM, or b""."""
+    """Proxies requests to extension API servers.
 
-    def __init__(self, registry: Registry, addresses: ServiceAddresses, certificate: bytes) -> None:
+    `certificate` is the client certificate and key in PEM, or b"". With `rejects_redirects`, clients get status 502 for a
+    redirect, which would send their credentials to an address that the extension server chooses.
+    """
+
+    def __init__(
+        self, registry: Registry, addresses: ServiceAddresses, certificate: bytes, *, rejects_redirects: bool
+    ) -> None:
+        self._rejects_redirects = rejects_redirects
         self._registry = registry
         self._addresses = addresses
         self._certificate = certificate
@@ -242,7 +249,12 @@ class ApiAggregator:
             return text_response("service unavailable\n", 503)
         from apiserver.server.http import forward  # noqa: PLC0415 - aiohttp is slow to load
 
-        return await forward(request, upstream, request.url, _front_proxy_headers(request.user), remote.tls)
+        response = await forward(request, upstream, request.url, _front_proxy_headers(request.user), remote.tls)
+        if self._rejects_redirects and 300 <= response.status < 400 and response.headers.get("Location"):
+            if response.stream is not None:
+                response.stream.close()
+            return text_response("the backend attempted to redirect this request, which is not permitted", 502)
+        return response
 
 
 async def _get(own: Serve, path: str, accept: str = _JSON) -> Response:

@@ -49,6 +49,9 @@ from kvcluster.process.user_files import read_file
 
 log = logging.getLogger(__name__)
 
+MIN_TOKEN_LIMIT_S = 3600
+"""The lowest value of --service-account-max-token-expiration, as in kube-apiserver."""
+
 
 def check_access(config: AccessConfig, host: str) -> None:
     """Raises ValueError for contradictory settings, and for an unprotected server on a non-loopback address."""
@@ -59,6 +62,10 @@ def check_access(config: AccessConfig, host: str) -> None:
         raise ValueError("authorization modes: each may be named once")
     if config.tls_private_key_file and not config.tls_cert_file:
         raise ValueError("a TLS private key file requires a TLS certificate file")
+    if bool(config.proxy_client_cert_file) != bool(config.proxy_client_key_file):
+        raise ValueError("a proxy client certificate file and its key file must be given together")
+    if 0 < config.service_account_max_token_expiration_s < MIN_TOKEN_LIMIT_S:
+        raise ValueError("the service-account-max-token-expiration must be at least 1 hour")
     if config.requestheader_client_ca_file and not config.serves_tls:
         raise ValueError("front proxies authenticate with client certificates, so the API server must serve TLS")
     if not config.service_account_issuers or not all(config.service_account_issuers):
@@ -80,6 +87,7 @@ class AccessControl:
             config.token_auth_file,
             config.tls_private_key_file,
             config.service_account_signing_key_file,
+            config.proxy_client_key_file,
         ):
             if path:
                 keep_private(path)
@@ -107,13 +115,16 @@ class AccessControl:
         if anonymous is None or self.authorizer is ALWAYS_ALLOW:
             anonymous = self.authorizer is not ALWAYS_ALLOW  # as in kube-apiserver
         self._proxies = self._build_proxies()
+        has_bootstrap_tokens = (
+            self._allows_node_join if config.bootstrap_token_auth is None else config.bootstrap_token_auth
+        )
         authenticator = Authenticator(
             tokens,
             accounts,
             anonymous=anonymous,
             is_open=config.is_open,
             proxies=self._proxies,
-            bootstrap=BootstrapTokens(registry.find_cached, registry.clock.now_s) if self._allows_node_join else None,
+            bootstrap=BootstrapTokens(registry.find_cached, registry.clock.now_s) if has_bootstrap_tokens else None,
         )
         self.auth = AuthChain(authenticator, self.authorizer, accounts, config.is_open and not config.is_exposed)
 
@@ -167,7 +178,7 @@ class AccessControl:
         allows = self.authorizer.allows
         plugins = (
             node_credentials.build_plugin(allows),
-            certificates.build_plugin(allows),
+            *certificates.build_plugins(allows),
             devices.build_plugin(self.authorizer.decide),
         )
         if not self._has_roles:
@@ -233,6 +244,13 @@ class AccessControl:
         authority = KeyPair(identity.authority, identity.authority_key)
         admin = issue_client(authority, ADMIN_NAME, ADMIN_GROUPS, for_kubeconfig=True)
         return Credentials(identity.ca, "", admin.certificate, admin.key)
+
+    def proxy_certificate(self, identity: ServerIdentity) -> bytes:
+        """Returns the API server's client certificate and key for aggregated API servers, in PEM. Raises OSError."""
+        config = self._config
+        if not config.proxy_client_cert_file:
+            return identity.proxy
+        return b"\n".join(map(read_file, (config.proxy_client_cert_file, config.proxy_client_key_file)))
 
     def kubelet_certificate(self, identity: ServerIdentity) -> bytes:
         """Returns the API server's client certificate and key for kubelets, in PEM; b"" if it has no CA of its own."""

@@ -1,6 +1,6 @@
 """The objects that must exist before the first request, as Kubernetes 1.36 creates them.
 
-namespaces and their ServiceAccounts     so that a server without controllers can run pods in them
+namespaces                               in a whole cluster with ServiceAccounts, so that pods need not wait for them
 priority classes, ServiceCIDR            as kube-apiserver creates them
 default/kubernetes and its endpoints     the address of this server
 ConfigMaps in kube-system                which client certificates the server accepts; legacy token tracking
@@ -15,6 +15,7 @@ import ipaddress
 from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 
+from apiserver.config import ApiServerConfig
 from apiserver.objects.meta import Object, merge_patch
 from apiserver.objects.placement import SERVICE_CIDR_FINALIZER
 from apiserver.server.auth import build_bootstrap_policy, reconcile
@@ -74,22 +75,25 @@ class InitialObject(NamedTuple):
     update: Callable[[Object, Object], Object | None] | None = None
 
 
-def initial_objects(network: ServerNetwork, authentication: Mapping[str, str], now: str) -> Iterator[InitialObject]:
+def initial_objects(
+    network: ServerNetwork, authentication: Mapping[str, str], now: str, config: ApiServerConfig = ApiServerConfig()
+) -> Iterator[InitialObject]:
     """Yields all initial objects except roles.
 
     `authentication` is the result of `AccessControl.authentication_data`.
     """
     for name in NAMESPACES:
         yield InitialObject("", "namespaces", {"metadata": {"name": name}})
-    for name in NAMESPACES:
-        yield InitialObject("", "serviceaccounts", {"metadata": {"name": "default", "namespace": name}})
+        if config.creates_default_accounts:
+            yield InitialObject("", "serviceaccounts", {"metadata": {"name": "default", "namespace": name}})
     for name, value, description in PRIORITIES:
         obj = {"metadata": {"name": name}, "value": value, "description": description}
         yield InitialObject("scheduling.k8s.io", "priorityclasses", obj)
     yield InitialObject("networking.k8s.io", "servicecidrs", _service_cidr(network, now))
     yield _kubernetes_service(network)
-    yield InitialObject("", "endpoints", _endpoints(network), merge)
-    yield InitialObject("discovery.k8s.io", "endpointslices", _endpoint_slice(network), _merge_slice)
+    if config.endpoint_reconciler != "none":
+        yield InitialObject("", "endpoints", _endpoints(network), merge)
+        yield InitialObject("discovery.k8s.io", "endpointslices", _endpoint_slice(network), _merge_slice)
     yield InitialObject("", "configmaps", _config_map("extension-apiserver-authentication", authentication), merge)
     # kube-controller-manager invalidates tokens in Secrets that have not been used for a year since this date.
     tracking = _config_map("kube-apiserver-legacy-service-account-token-tracking", {"since": now.partition("T")[0]})

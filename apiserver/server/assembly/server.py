@@ -23,10 +23,10 @@ from apiserver.features import using_features
 from apiserver.objects.kinds import METRICS, Catalog, catalog_of
 from apiserver.objects.kinds.runtime_config import disable_resources, find_unserved, parse_runtime_config
 from apiserver.objects.meta import format_time
-from apiserver.server.admission import IGNORED_OBJECTS, NODE_RESTRICTION, PLUGINS, remove_plugins
 from apiserver.server.aggregation import ApiAggregator
 from apiserver.server.allocation import ServiceAllocator, ServiceRanges
 from apiserver.server.assembly.access_control import AccessControl, check_access
+from apiserver.server.assembly.admission_chain import build_plugins
 from apiserver.server.assembly.bootstrap import bootstrap
 from apiserver.server.assembly.identity import Credentials, ServerIdentity
 from apiserver.server.assembly.in_process import InProcessTransport
@@ -100,18 +100,14 @@ class ApiServer:
         self.webhooks = StoredWebhooks(self.registry, self._watches, self.service_addresses, decide)
         self.registry.call_webhook = self.webhooks.call
         policies = build_policy_plugins(self.registry, self._watches, decide)
-        own = (IGNORED_OBJECTS,) if config.has_own_nodes else ()
-        chain = (*PLUGINS, *own, *self._access.plugins(), *policies, *self.webhooks.plugins)
+        plugins = build_plugins(config, decide, (*self._access.plugins(), *policies, *self.webhooks.plugins))
         empty = EmptyResources(self.registry, self._watches, "limitranges", "resourcequotas")
         allocators: dict[str, Allocator] = {
             ServiceAllocator.storage_prefix: self._services,
             RepairLoop.storage_prefix: self._repair,
             **self._watches.write_hooks(),
         }
-        disabled = {*config.disabled_admission}
-        if "Node" not in config.access.authorization_modes:
-            disabled.add(NODE_RESTRICTION.name)
-        self.registry.extend(remove_plugins(chain, disabled), allocators, empty.is_empty)
+        self.registry.extend(plugins, allocators, empty.is_empty)
         self._identity = ServerIdentity()
         self._signing: tuple[bytes, bytes] | None = None
         self._custom = CustomResources(self.registry, kinds)
@@ -173,23 +169,29 @@ class ApiServer:
 
                 self._auditor = Auditor(self._audit_policy, LogFile(config.audit), self.registry.clock)
             host, port = listening.getsockname()[:2]
-            advertised = WILDCARDS.get(host, host)
+            local = WILDCARDS.get(host, host)
+            advertised = local if config.advertise_address in ("", *WILDCARDS) else config.advertise_address
             network = ServerNetwork(advertised, port, config.access.serves_tls, config.service_networks)
             tls = self._build_tls(network)
             scheme = "http" if tls is None else "https"
-            self._aggregator = ApiAggregator(self.registry, self.service_addresses, self._identity.proxy)
+            self._aggregator = ApiAggregator(
+                self.registry,
+                self.service_addresses,
+                self._access.proxy_certificate(self._identity),
+                rejects_redirects=config.rejects_aggregated_redirects,
+            )
             kubelets = Kubelets(
                 self.registry, config.kubelets, partial(self._access.kubelet_certificate, self._identity)
             )
             self._pipeline = Pipeline(
-                self.registry, f"{host}:{port}", self._check_store, self._access.auth, scheme=scheme,
+                self.registry, f"{config.advertise_address or host}:{port}", self._check_store, self._access.auth, scheme=scheme,
                 handlers=build_handlers(kubelets, self.service_addresses),
                 in_flight=InFlight(config.max_requests_in_flight, config.max_mutating_in_flight),
                 interceptor=self._interceptor, auditor=self._auditor, extension=self._serve_extensions,
             )  # fmt: skip
             self._access.trust_clients(self._identity.client_ca)
             now = format_time(self.registry.clock.now_s())
-            objects = [*initial_objects(network, self._access.authentication_data(self._identity), now)]
+            objects = [*initial_objects(network, self._access.authentication_data(self._identity), now, config)]
             await self._services.repair()
             await bootstrap(self.registry, self._kv, (*objects, *self._access.initial_objects(network, self._identity)))
             # All watch caches start before the first request: a watch cannot resume from a list that is older than
@@ -206,7 +208,7 @@ class ApiServer:
             listening.close()
             await self.stop()
             raise
-        self._url = f"{scheme}://[{advertised}]:{port}" if ":" in advertised else f"{scheme}://{advertised}:{port}"
+        self._url = f"{scheme}://[{local}]:{port}" if ":" in local else f"{scheme}://{local}:{port}"
         if tls is not None:
             self._start_task(self._check_certificates(tls), "certificates")
         if config.compaction_interval_s:
@@ -282,7 +284,7 @@ class ApiServer:
             return None
         from apiserver.server.assembly.tls import ApiServerTls
 
-        tls = ApiServerTls(self._config.access, self._config.host, network.service_address)
+        tls = ApiServerTls(self._config.access, self._config.host, (network.service_address, network.host))
         self._identity = tls.identity
         return tls
 

@@ -19,6 +19,7 @@ from __future__ import annotations
 import os
 import socket
 import ssl
+from collections.abc import Sequence
 from pathlib import Path
 
 from apiserver.config import AccessConfig
@@ -42,8 +43,8 @@ CLUSTER_NAMES = (
 class ApiServerTls:
     """The certificates and TLS settings of a server. `context` is the SSLContext of the listening socket."""
 
-    def __init__(self, config: AccessConfig, host: str, service_address: str = "10.96.0.1") -> None:
-        """Loads or generates the certificates. `service_address` is the cluster IP of kubernetes.default.
+    def __init__(self, config: AccessConfig, host: str, addresses: Sequence[str] = ("10.96.0.1",)) -> None:
+        """Loads or generates the certificates. `addresses` are the cluster IP and the endpoint of kubernetes.default.
 
         Raises OSError, PkiError or ssl.SSLError for files that cannot be used.
         """
@@ -56,12 +57,12 @@ class ApiServerTls:
             ca = _certificates_only(pem)
         elif cert_dir is None:
             authority = generate_ca()
-            ca, serving = authority.certificate, issue_serving(authority, _serving_names(host, service_address))
+            ca, serving = authority.certificate, issue_serving(authority, _serving_names(host, addresses))
         else:
             authority = cert_dir.ensure_ca()
             self._files = cert_dir.supplied_serving_files(authority)
             if self._files is None:
-                serving = cert_dir.ensure_serving(authority, _serving_names(host, service_address))
+                serving = cert_dir.ensure_serving(authority, _serving_names(host, addresses))
             ca = cert_dir.ca_bundle(authority)
         client_ca = authority.certificate if authority else b""
         if config.client_ca_file:
@@ -74,7 +75,9 @@ class ApiServerTls:
             proxy = issue_client(proxies, PROXY_NAME)
             self.identity = self.identity._replace(proxy_ca=proxies.certificate, proxy=proxy.certificate + proxy.key)
         self.context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        self.context.minimum_version = ssl.TLSVersion[config.tls_min_version.replace("VersionTLS1", "TLSv1_")]
+        self.context.minimum_version = (
+            ssl.TLSVersion.TLSv1_3 if config.tls_min_version == "VersionTLS13" else ssl.TLSVersion.TLSv1_2
+        )
         self.context.set_alpn_protocols(["http/1.1"])
         if serving is not None:
             load_certificate(self.context, serving.certificate + serving.key)
@@ -117,9 +120,9 @@ def _certificates_only(pem: bytes) -> bytes:
     return b"".join(split_certificates(pem))
 
 
-def _serving_names(host: str, service_address: str) -> list[str]:
-    addresses = _own_addresses() if host in ("0.0.0.0", "::", "") else [host]
-    return [*CLUSTER_NAMES, service_address, socket.gethostname(), *addresses]
+def _serving_names(host: str, addresses: Sequence[str]) -> list[str]:
+    listening = _own_addresses() if host in ("0.0.0.0", "::", "") else [host]
+    return list(dict.fromkeys([*CLUSTER_NAMES, *addresses, socket.gethostname(), *listening]))
 
 
 def _own_addresses() -> list[str]:

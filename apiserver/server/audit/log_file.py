@@ -18,7 +18,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import BinaryIO
 
-from apiserver.config import AuditConfig
+from apiserver.config import AUDIT_LOG_MB, AuditConfig
 from kvcluster.process.private_dir import keep_private
 
 log = logging.getLogger(__name__)
@@ -38,6 +38,7 @@ class LogFile:
         self._path = None if config.log_path == "-" else Path(config.log_path)
         self._file: BinaryIO = sys.stdout.buffer
         self._size = 0
+        self._max_bytes = (config.max_size_mb or AUDIT_LOG_MB) << 20
         self._queued_bytes = 0
         self._done_bytes = 0  # written only by the thread
         self._is_failing = False
@@ -65,7 +66,7 @@ class LogFile:
         try:
             if self._path is not None and self._file.closed:  # the last rotation has failed
                 self._open(self._path)
-            if self._path is not None and self._size and self._size + len(lines) > self._config.max_size_mb << 20:
+            if self._path is not None and self._size and self._size + len(lines) > self._max_bytes:
                 self._rotate(self._path)
             self._file.write(lines)
             self._file.flush()

@@ -1,6 +1,6 @@
 """The log subresource (GET pods/NAME/log): validates the request, and streams the log from the pod's kubelet.
 
-    options (422) ─► container: the only one, or the one named (400) ─► node: none yet = an empty log ─► its kubelet ─► text/plain
+    options (422) ─► container: the only one, or the one named (400) ─► node: none yet = status 204 ─► its kubelet ─► text/plain
 
 The message of a kubelet's error is passed on, as kube-apiserver does. Each log has a connection of its own.
 
@@ -40,7 +40,7 @@ async def get_log(kubelets: Kubelets, registry: Registry, request: Request, targ
     container = choose_container(stored.obj, query.get("container", ""))
     node = stored.obj["spec"].get("nodeName")
     if not node:
-        return Response(200, dict(_PLAIN_TEXT_HEADERS), is_upgradable=True)
+        return Response(204, {})
     path = f"/containerLogs/{quote(target.namespace)}/{quote(target.name)}/{quote(container)}"
     for name in _FLAGS:
         query[name] = "true" if query.get(name, "").lower() in ("true", "1", "t") else ""

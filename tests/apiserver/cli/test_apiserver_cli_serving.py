@@ -44,9 +44,11 @@ def change(setting: Setting) -> Any:
         return next(value for value in get_args(setting.kind) if value != setting.default)
     if isinstance(setting.default, int) and setting.flag.codec is None:
         return setting.default + 1
-    return {"event-ttl": "1h30m", "etcd-compaction-interval": "0", "service-node-port-range": "7-8"}.get(
-        setting.flag.name, "a=b" if isinstance(setting.default_argument, str) else ["a=b", "-c d"]
-    )
+    special = {
+        "advertise-address": "192.0.2.1", "etcd-compaction-interval": "0", "event-ttl": "1h30m",
+        "service-account-max-token-expiration": "24h", "service-node-port-range": "7-8",
+    }  # fmt: skip
+    return special.get(setting.flag.name, "a=b" if isinstance(setting.default_argument, str) else ["a=b", "-c d"])
 
 
 @pytest.mark.parametrize("name", SETTINGS)

@@ -9,7 +9,7 @@ import re
 from collections.abc import Mapping
 
 from apiserver.errors import Cause, Causes
-from apiserver.features import is_enabled
+from apiserver.features import current_features, is_enabled
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import ID_RANGE, MAX_INT32, as_go_struct, choice, descending_path
 from apiserver.objects.kinds.pod_template.windows import validate_windows_options
@@ -69,6 +69,8 @@ def _validate_common_fields(context: Object, path: str) -> list[Cause]:
 
 
 def validate_container_context(context: Object, path: str, host_users: bool) -> Causes:
+    if context.get("privileged") and not current_features().allows_privileged:
+        yield forbidden(f"{path}.privileged", "disallowed by cluster policy")
     yield from _ids(context, path, "runAsUser", "runAsGroup")
     mount = context.get("procMount")
     yield from choice(mount, f"{path}.procMount", enum("v1.ProcMountType"), nullable=True)

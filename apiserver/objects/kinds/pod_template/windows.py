@@ -9,6 +9,7 @@ import re
 from collections.abc import Iterator
 
 from apiserver.errors import Cause
+from apiserver.features import current_features
 from apiserver.objects.kinds.fields import check_all, choice
 from apiserver.objects.meta import Object, check_dns1123_subdomain, forbidden, invalid
 
@@ -77,6 +78,8 @@ def validate_host_process(spec: Object, path: str) -> list[Cause]:
         if not spec.get("hostNetwork"):
             why = "hostNetwork must be true if pod contains any hostProcess containers"
             causes.append(invalid(f"{path}.hostNetwork", False, why))
+        if not current_features().allows_privileged:
+            causes.append(forbidden(path, "hostProcess containers are disallowed by cluster policy"))
     return causes
 
 

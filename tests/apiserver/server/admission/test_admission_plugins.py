@@ -4,17 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from apiserver.server.admission import DELETE, PLUGINS, UPDATE, remove_plugins, service_account
+from apiserver.server.admission import DELETE, PLUGINS, UPDATE, service_account
 from tests import builders
 from tests.apiserver.server.admission.conftest import BY_NAME, Cluster, Object, named, team_pod
-
-
-def test_plugins_can_be_disabled_by_name():
-    assert [plugin.name for plugin in remove_plugins(PLUGINS, ("ServiceAccount",))] == [
-        plugin.name for plugin in PLUGINS if plugin.name != "ServiceAccount"
-    ]
-    with pytest.raises(ValueError, match="Nonsense"):
-        remove_plugins(PLUGINS, ("Nonsense",))
 
 
 def test_plugins_run_in_the_order_of_kubernetes():

@@ -66,6 +66,8 @@ class Shop:
         if request.path == "/openapi/v2":
             paths = {"/apis/shop.example.com/v1/orders": {"get": {}}, "/version": {"get": {}}}
             return web.json_response({"paths": paths, "definitions": {"com.example.Order": {"type": "object"}}})
+        if request.path.endswith("/moved"):
+            return web.Response(status=307, headers={"Location": "http://127.0.0.1:1/"})
         if not request.path.endswith("/orders"):
             return web.Response(status=404, text="404 page not found")
         if "watch" not in request.query:
@@ -117,6 +119,12 @@ async def test_a_path_that_servers_read_differently_is_not_forwarded(cluster, pa
     """The other server might see a request for another namespace than the authorized one."""
     with pytest.raises(StatusError, match="the server could not find the requested resource"):
         await cluster.client().raw(f"/apis/shop.example.com/v1/namespaces/{path}")
+
+
+async def test_a_redirect_is_not_forwarded(cluster):
+    with pytest.raises(StatusError, match="the backend attempted to redirect this request") as raised:
+        await cluster.client().get(ORDERS, "moved", "default")
+    assert raised.value.code == 502
 
 
 async def test_a_path_with_a_fragment_is_not_forwarded(cluster):

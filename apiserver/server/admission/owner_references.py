@@ -1,0 +1,84 @@
+"""OwnerReferencesPermissionEnforcement admission plugin: owner references must not give users more power to delete.
+
+    changing the owners of an object       needs the verb `delete` on that object
+    setting blockOwnerDeletion to true     needs the verb `update` on the subresource `finalizers` of that owner
+
+It is off by default.
+
+Upstream: plugin/pkg/admission/gc.
+"""
+
+from __future__ import annotations
+
+from apiserver.objects.meta import Object
+from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, reject
+from apiserver.server.admission.policies import Decide
+from apiserver.server.auth import AuthorizationRequest
+
+
+def build_plugin(decide: Decide) -> Plugin:
+    """Builds the plugin. `decide` is the server's authorizer."""
+
+    async def check(attributes: Attributes) -> None:
+        if (attributes.resource.full_name, attributes.subresource) == ("pods", "status"):
+            return  # old kubelets send wrong owners, and a status update cannot change them
+        owners, old_owners = _owners_of(attributes.obj), _owners_of(attributes.old)
+        if owners == old_owners:
+            return
+        if attributes.operation != CREATE:
+            _check_deletion(attributes, decide)
+        was_blocking = {owner.get("uid") for owner in old_owners if owner.get("blockOwnerDeletion")}
+        for owner in owners:
+            if owner.get("blockOwnerDeletion") and owner.get("uid") not in was_blocking:
+                _check_blocking(attributes, owner, decide)
+
+    return Plugin("OwnerReferencesPermissionEnforcement", validate=(PluginStep(check, (CREATE, UPDATE)),))
+
+
+def _owners_of(obj: Object | None) -> list[Object]:
+    return ((obj or {}).get("metadata") or {}).get("ownerReferences") or []
+
+
+def _check_deletion(attributes: Attributes, decide: Decide) -> None:
+    """Raises Forbidden unless the user may delete the object."""
+    resource = attributes.requested
+    request = AuthorizationRequest(
+        attributes.options.user, "delete", resource.group, resource.plural, attributes.namespace, attributes.name,
+        attributes.subresource, resource.version,
+    )  # fmt: skip
+    decision = decide(request)
+    if not decision.allowed:
+        raise reject(attributes, f"cannot set an ownerRef on a resource you can't delete: {decision.reason}, <nil>")
+
+
+def _check_blocking(attributes: Attributes, owner: Object, decide: Decide) -> None:
+    """Raises Forbidden unless the user may update the finalizers of the owner."""
+    user = attributes.options.user
+    if decide(AuthorizationRequest(user, "update", "*", "*", "", "*", "finalizers", "*")).allowed:
+        return  # even if the owner's kind is not served
+    api_version, kind = owner.get("apiVersion", ""), owner.get("kind", "")
+    resource = attributes.objects.find_kind(api_version, kind)
+    if resource is None:
+        raise reject(
+            attributes,
+            f"cannot set blockOwnerDeletion in this case because cannot find RESTMapping for APIVersion {api_version} "
+            f'Kind {kind}: no matches for kind "{kind}" in version "{api_version}"',
+        )
+    namespace = attributes.namespace if resource.namespaced else ""
+    request = AuthorizationRequest(
+        user,
+        "update",
+        resource.group,
+        resource.plural,
+        namespace,
+        owner.get("name", ""),
+        "finalizers",
+        resource.version,
+    )
+    decision = decide(request)
+    if not decision.allowed:
+        raise reject(
+            attributes,
+            "cannot set blockOwnerDeletion if an ownerReference refers to a resource you can't set finalizers on: "
+            f"{decision.reason}, <nil>",
+        )

@@ -1,0 +1,38 @@
+"""Selects admission plugins by name, as --enable-admission-plugins and --disable-admission-plugins do.
+
+Upstream: apiserver/pkg/server/options/admission.go and pkg/kubeapiserver/options/plugins.go.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+
+from apiserver.server.admission.chain import Plugin
+
+NOT_IMPLEMENTED = (
+    "AlwaysDeny", "EventRateLimit", "ImagePolicyWebhook", "NamespaceAutoProvision", "PodNodeSelector",
+    "PodTolerationRestriction",
+)  # fmt: skip
+"""The plugins of kube-apiserver that this server lacks. All are off by default. They can be disabled, but not enabled."""
+
+
+def select_plugins(
+    plugins: Sequence[Plugin], off_by_default: Collection[str], enabled: Collection[str], disabled: Collection[str]
+) -> tuple[Plugin, ...]:
+    """Returns the plugins that run, in the order of `plugins`.
+
+    Raises:
+        ValueError: A name is unknown or both enabled and disabled, or an enabled plugin is not implemented.
+    """
+    known = {*NOT_IMPLEMENTED, *(plugin.name for plugin in plugins)}
+    for flag, names in (("enable-admission-plugins", enabled), ("disable-admission-plugins", disabled)):
+        for name in names:
+            if name not in known:
+                raise ValueError(f'{flag} plugin "{name}" is unknown')
+    if both := sorted({*enabled} & {*disabled}):
+        raise ValueError(f"[{' '.join(both)}] in enable-admission-plugins and disable-admission-plugins overlapped")
+    for name in enabled:
+        if name in NOT_IMPLEMENTED:
+            raise ValueError(f'enable-admission-plugins plugin "{name}" is not implemented')
+    off = {*off_by_default, *disabled} - {*enabled}
+    return tuple(plugin for plugin in plugins if plugin.name not in off)

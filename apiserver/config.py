@@ -5,10 +5,12 @@ Upstream: cmd/kube-apiserver/app/options.
 """
 
 import ipaddress
+import sys
 from collections.abc import Mapping
 from typing import Annotated, Literal, NamedTuple
 
 from apiserver.features import DEFAULT_VERSION, RELEASES, FeatureSet, KubernetesVersion, find_features, parse_gates
+from kvcluster.configuration.go_flags import parse_int
 from kvcluster.configuration.settings import DURATION, LIST, Flag, FlagCodec, repr_non_defaults, split_list
 from kvcluster.errors import ConfigError
 
@@ -231,6 +233,8 @@ def _parse_address(flag: str, value: str) -> str:
 
 IP_ADDRESS = FlagCodec(_parse_address, str)
 """The flag format of an IP address, which may be empty."""
+LIMIT = FlagCodec(lambda flag, value: parse_int(f"--{flag}", value) or sys.maxsize, str)
+"""The flag format of a limit, in which 0 stands for the largest number."""
 
 
 class ApiServerConfig(NamedTuple):
@@ -297,16 +301,18 @@ class ApiServerConfig(NamedTuple):
         int,
         Flag(
             "Maximum number of reads in flight; further ones get status 429. 0 means no limit.",
+            LIMIT,
             name="max-requests-inflight",
-            min=0,
+            min=1,
         ),
     ] = 400
     max_mutating_in_flight: Annotated[
         int,
         Flag(
             "Maximum number of writes in flight; further ones get status 429. 0 means no limit.",
+            LIMIT,
             name="max-mutating-requests-inflight",
-            min=0,
+            min=1,
         ),
     ] = 200
     has_own_nodes: bool = False

@@ -24,7 +24,6 @@ Upstream: apiserver/pkg/server/filters/maxinflight.go.
 
 from __future__ import annotations
 
-import math
 from collections import Counter
 from typing import NamedTuple
 
@@ -73,7 +72,7 @@ class InFlight:
         max_reading: int = DEFAULTS.max_requests_in_flight,
         max_writing: int = DEFAULTS.max_mutating_in_flight,
     ) -> None:
-        self.limits = {READ_ONLY: max_reading or math.inf, MUTATING: max_writing or math.inf}
+        self.limits = {READ_ONLY: max_reading, MUTATING: max_writing}
         self.now = {READ_ONLY: 0, MUTATING: 0}
         self.dropped = {READ_ONLY: 0, MUTATING: 0}
         self._by_level: Counter[str] = Counter()

@@ -33,6 +33,7 @@ def parse(line: str) -> ServeOptions:
         ("-v=2", "--v=2"),
         ("-v 2 --", "--v=2"),
         ("--event-ttl=.5h", "--event-ttl=30m0s"),
+        ("--max-requests-inflight=0", f"--max-requests-inflight={sys.maxsize}"),
         ("--etcd-prefix=custom/", "--etcd-prefix=/custom"),
         ("--authorization-mode=Node --authorization-mode RBAC", "--authorization-mode=Node,RBAC"),
         ("--disable-admission-plugins= --disable-admission-plugins=Priority", "--disable-admission-plugins=Priority"),

@@ -367,10 +367,10 @@ class ApiServerConfig(NamedTuple):
     def __repr__(self) -> str:
         return repr_non_defaults(self)
 
-    @property
-    def features(self) -> FeatureSet:
-        """The features of the version and its gates. Raises ConfigError if one of them is invalid."""
-        return find_features(self.version, parse_gates(self.feature_gates), allows_privileged=self.allow_privileged)
+
+def features_of(server: ApiServerConfig) -> FeatureSet:
+    """Returns the features of a server's version and its gates. Raises ConfigError if one of them is invalid."""
+    return find_features(server.version, parse_gates(server.feature_gates), allows_privileged=server.allow_privileged)
 
 
 Switches = Mapping[str, bool] | str

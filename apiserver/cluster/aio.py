@@ -32,7 +32,16 @@ from apiserver.cluster.runtimes import (
 )
 from apiserver.cluster.store_access import StoreAccess
 from apiserver.cluster.waiting import wait_nodes
-from apiserver.config import AccessConfig, ApiServerConfig, AuthorizationMode, Cloud, Runtime, Switches, add_features
+from apiserver.config import (
+    AccessConfig,
+    ApiServerConfig,
+    AuthorizationMode,
+    Cloud,
+    Runtime,
+    Switches,
+    add_features,
+    features_of,
+)
 from apiserver.controllers import Controller
 from apiserver.diagnosis.history import History
 from apiserver.features import KubernetesVersion
@@ -212,7 +221,7 @@ class AsyncLocalCluster:
         self._server: ApiServer | None = None
         self._virtual_clock = find_clock(time)
         self._clock: TimerClock = self._virtual_clock or LoopClock()
-        self.components = Components(self._clock, self._server_config.features, self._component_failed)
+        self.components = Components(self._clock, features_of(self._server_config), self._component_failed)
         self._seed = seed
         self._fleet: Fleet | None = None
         self._real_nodes: RealNodes | None = None

@@ -17,7 +17,7 @@ from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
-from apiserver.config import ApiServerConfig
+from apiserver.config import ApiServerConfig, features_of
 from apiserver.errors import service_unavailable
 from apiserver.features import using_features
 from apiserver.objects.kinds import METRICS, Catalog, catalog_of
@@ -86,7 +86,7 @@ class ApiServer:
         self._catalog = kinds
         check_access(config.access, config.host)
         self.registry = Registry(
-            kinds, kv, clock, seed=config.seed, lifetime_s=config.event_ttl_s, features=config.features
+            kinds, kv, clock, seed=config.seed, lifetime_s=config.event_ttl_s, features=features_of(config)
         )
         """The registry, which reads and writes the server's objects without HTTP."""
         ranges = ServiceRanges(config.service_networks, config.node_ports)
@@ -355,7 +355,7 @@ def _bind(host: str, port: int) -> socket.socket:
 
 def _build_catalog(config: ApiServerConfig) -> Catalog:
     """Returns the built-in resources to serve, and warns about settings that have no effect. Raises ConfigError."""
-    features = config.features
+    features = features_of(config)
     catalog = catalog_of(features.version)
     runtime_config = parse_runtime_config(config.runtime_config, catalog)
     unsupported = [*features.find_unsupported(), *find_unserved(runtime_config)]

@@ -37,27 +37,9 @@ def main() -> None:
     with fast_exit():
         if sys.argv[1:2] == ["serve"]:
             gc.disable()  # until the server has started; what it loads stays in memory
+            from apiserver.cli.serve_command import main_serve
+
             sys.exit(main_serve(sys.argv[2:]))
         from apiserver.cli.app import app
 
         app()
-
-
-def main_serve(arguments: Sequence[str]) -> int:
-    """Runs `apiserver serve` with these flags. Returns the exit code; 2 for an invalid flag."""
-    from apiserver.cli.serve_flags import help_text, parse_flags
-    from kvcluster.errors import ConfigError
-    from kvcluster.terminal import echo
-
-    try:
-        options, ignored = parse_flags(arguments)
-    except ConfigError as error:
-        echo(f"apiserver: {error}", file=sys.stderr)
-        return 2
-    if options.shows_help or options.shows_version:
-        text = help_text() if options.shows_help else f"Kubernetes v{options.release}"
-        echo(f"{text}\n", end="")  # in one write, because `head` may close the pipe
-        return 0
-    from apiserver.cli.serving import run_serve
-
-    return run_serve(options, ignored)

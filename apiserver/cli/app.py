@@ -10,8 +10,9 @@ from typing import Annotated, Literal
 
 import typer
 
-from apiserver.cli import images, main_serve
+from apiserver.cli import images
 from apiserver.cli.options import RuntimeOptions, SchedulerOptions, UpOptions
+from apiserver.cli.serve_command import main_serve
 from apiserver.cli.serve_flags import ComponentOptions
 from apiserver.config import KUBERNETES_VERSION
 from apiserver.features import DEFAULT_VERSION, KubernetesVersion

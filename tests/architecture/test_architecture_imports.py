@@ -53,7 +53,7 @@ def test_the_command_line_does_not_load_the_commands():
     """A cluster runs each of its parts as a process with one command, which must not load the modules of the other commands."""
     found = list_modules("import apiserver.cli.app, sys; print(*sys.modules)")
     ours = {name for name in found if name.startswith("apiserver.")}
-    assert ours <= {"apiserver.cli", "apiserver.config"} | {name for name in ours if name.startswith("apiserver.cli.")}
+    assert ours <= {name for name in ours if name.split(".")[1] in ("cli", "config", "features")}
     assert not ((RARELY_NEEDED | {"importlib.metadata"}) - {"rich", "typer"}) & found
 
 

@@ -25,7 +25,6 @@ from apiserver.objects.meta.addresses import (
     ip_error,
     ip_warnings,
     parse_cidr,
-    parse_ip,
     parse_legacy_cidr,
     parse_legacy_ip,
 )

@@ -1,0 +1,24 @@
+"""The entry point of `apiserver serve`: parses the flags, then prints the help or runs the server (serving.py)."""
+
+import sys
+from collections.abc import Sequence
+
+from apiserver.cli.serve_flags import help_text, parse_flags
+from kvcluster.errors import ConfigError
+from kvcluster.terminal import echo
+
+
+def main_serve(arguments: Sequence[str]) -> int:
+    """Runs `apiserver serve` with these flags. Returns the exit code; 2 for an invalid flag."""
+    try:
+        options, ignored = parse_flags(arguments)
+    except ConfigError as error:
+        echo(f"apiserver: {error}", file=sys.stderr)
+        return 2
+    if options.shows_help or options.shows_version:
+        text = help_text() if options.shows_help else f"Kubernetes v{options.release}"
+        echo(f"{text}\n", end="")  # in one write, because `head` may close the pipe
+        return 0
+    from apiserver.cli.serving import run_serve  # noqa: PLC0415 - --help needs no server
+
+    return run_serve(options, ignored)

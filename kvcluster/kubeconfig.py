@@ -1,8 +1,8 @@
 """Loads a kubeconfig file from an explicit path, for clients of Kubernetes API servers.
 
 No other file is searched: no KUBECONFIG, no ~/.kube/config, no in-cluster token. Otherwise a client of a test cluster could end
-up connecting to the user's production cluster. A missing or invalid file raises KubeconfigError with the file, the entry and what
-is expected.
+up connecting to the user's production cluster. Only `find_context` reads the user's files, for a context that the user has named.
+A missing or invalid file raises KubeconfigError with the file, the entry and what is expected.
 
 Supported: contexts, http and https servers, CA certificates and client certificates (file or data), insecure-skip-tls-verify,
 tls-server-name, bearer tokens (value or file), and exec plugins, which are run once: the client has to be created again when
@@ -75,14 +75,8 @@ def load_kubeconfig(path: str | os.PathLike[str], *, context: str = "") -> Kubec
     if not os.fspath(path):
         raise KubeconfigError("a kubeconfig path is required; there is no default")
     file = Path(path)
-    document = _read(file)
-    name = context or document.get("current-context") or ""
-    if not name:
-        raise KubeconfigError(f"{file}: no current-context; there are: {_names(document, 'contexts')}")
-    chosen = _entry(file, document, "contexts", "context", name)
+    _, chosen, cluster, user = _select(file, context)
     cluster_name, user_name = chosen.get("cluster") or "", chosen.get("user") or ""
-    cluster = _entry(file, document, "clusters", "cluster", cluster_name)
-    user = _entry(file, document, "users", "user", user_name) if user_name else {}
     cluster_location, user_location = f"{file}: cluster {cluster_name!r}", f"{file}: user {user_name!r}"
     if user.get("exec"):
         user = {**user, **_run_plugin(file, f"{file}: user {user_name!r}: exec", user["exec"])}
@@ -110,6 +104,50 @@ def load_kubeconfig(path: str | os.PathLike[str], *, context: str = "") -> Kubec
     return Kubeconfig(server, token, tls, namespace, authority, certificate, key, server_name)
 
 
+def find_context(context: str) -> Path:
+    """Returns the first file of KUBECONFIG, or else ~/.kube/config, that has this context. Raises KubeconfigError."""
+    names = os.environ.get("KUBECONFIG") or os.path.expanduser("~/.kube/config")
+    for file in map(Path, names.split(os.pathsep)):
+        if file.is_file() and context in _list_names(_read(file), "contexts"):
+            return file
+    raise KubeconfigError(f"{names}: no context named {context!r}")
+
+
+def extract_context(file: Path, context: str = "") -> dict[str, Any]:
+    """Returns a kubeconfig with only one context of a file, and with absolute paths. Raises KubeconfigError.
+
+    Upstream: `kubectl config view --minify --raw`.
+    """
+    name, chosen, cluster, user = _select(file, context)
+    directory = file.absolute().parent
+    for entry in (cluster, user):
+        for field in ("certificate-authority", "client-certificate", "client-key", "tokenFile"):
+            if entry.get(field):
+                entry[field] = str(directory / str(entry[field]))
+    if isinstance(plugin := user.get("exec"), dict) and "/" in str(plugin.get("command")):
+        plugin["command"] = str(directory / str(plugin["command"]))
+    return {
+        "apiVersion": "v1",
+        "kind": "Config",
+        "current-context": name,
+        "contexts": [{"name": name, "context": chosen}],
+        "clusters": [{"name": chosen.get("cluster"), "cluster": cluster}],
+        "users": [{"name": chosen["user"], "user": user}] if chosen.get("user") else [],
+    }
+
+
+def _select(file: Path, context: str) -> tuple[str, dict[str, Any], dict[str, Any], dict[str, Any]]:
+    """Returns the name and the entry of a context, or of the current one, and the entries of its cluster and user."""
+    document = _read(file)
+    name = context or document.get("current-context") or ""
+    if not name:
+        raise KubeconfigError(f"{file}: no current-context; there are: {_names(document, 'contexts')}")
+    chosen = _entry(file, document, "contexts", "context", name)
+    cluster = _entry(file, document, "clusters", "cluster", chosen.get("cluster") or "")
+    user = _entry(file, document, "users", "user", chosen["user"]) if chosen.get("user") else {}
+    return name, chosen, cluster, user
+
+
 def _read(file: Path) -> dict[str, Any]:
     import yaml  # noqa: PLC0415 - PyYAML is slow to load
 
@@ -118,19 +156,21 @@ def _read(file: Path) -> dict[str, Any]:
         document = yaml.safe_load(read_text_file(file)) or {}  # an empty file is one without clusters
     except OSError as error:
         raise KubeconfigError(f"{file}: {error.strerror or error}") from error
-    except (yaml.YAMLError, UnicodeDecodeError) as error:
-        raise KubeconfigError(f"{file}: not YAML: {error}") from error
+    except (yaml.YAMLError, UnicodeDecodeError) as error:  # its message quotes the file, which has secrets
+        mark = getattr(error, "problem_mark", None)
+        raise KubeconfigError(f"{file}: not YAML" + (f": see line {mark.line + 1}" if mark else "")) from None
     if not isinstance(document, dict) or document.get("kind", "Config") != "Config":
         raise KubeconfigError(f"{file}: not a kubeconfig (a mapping of kind Config)")
     return document
 
 
-def _names(document: dict[str, Any], section: str) -> str:
+def _list_names(document: dict[str, Any], section: str) -> list[str]:
     entries = document.get(section)
-    names = (
-        [str(entry.get("name")) for entry in entries if isinstance(entry, dict)] if isinstance(entries, list) else []
-    )
-    return ", ".join(names) or "none"
+    return [str(entry.get("name")) for entry in entries if isinstance(entry, dict)] if isinstance(entries, list) else []
+
+
+def _names(document: dict[str, Any], section: str) -> str:
+    return ", ".join(_list_names(document, section)) or "none"
 
 
 def _entry(file: Path, document: dict[str, Any], section: str, field: str, name: str) -> dict[str, Any]:

@@ -10,6 +10,9 @@
 Tests with equal arguments share a cluster, which is reset between them within milliseconds. It is replaced if a file
 that the arguments name has changed. With pytest-xdist, each worker has its own clusters.
 
+`pytest --kube-version 1.34` selects the version of the fake cluster. `pytest --kubeconfig=FILE` or `--kube-context NAME`
+runs the tests on a real cluster instead, each in a namespace of its own (docs/real-cluster.md).
+
 The report of a failed test shows the arguments, the unready objects with their reasons, the changes (first those of
 objects that the test names) and the last requests. It hides this project's stack frames, unless pytest runs with
 --full-trace.
@@ -23,6 +26,7 @@ from __future__ import annotations
 
 import inspect
 import os
+import warnings
 from collections.abc import Callable, Generator, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
@@ -37,11 +41,13 @@ __all__ = [
     "etcd_arguments",
     "kube",
     "kube_arguments",
+    "kube_session",
 ]
 
 
 if TYPE_CHECKING:
     from apiserver import LocalCluster
+    from apiserver.cluster.real import RealSession
     from kvcluster import Cluster
 
 SEED = 1
@@ -61,6 +67,16 @@ DETAILS = pytest.StashKey[dict[str, Callable[[str], str]]]()
 
 They receive the error message and the test's source, to find the objects that it names.
 """
+REAL_KUBECONFIG = pytest.StashKey[dict[str, Any]]()
+"""The stash key for the kubeconfig of the real cluster. It is read once, so `kubectl config use-context` affects no run."""
+TAKEN_OPTIONS = pytest.StashKey[list[str]]()
+"""The stash key for our short options that the command line has, but that another plugin or a conftest.py defines."""
+OPTIONS = {
+    "--kubeconfig": "--kvcluster-kubeconfig",
+    "--kube-context": "--kvcluster-context",
+    "--kube-version": "--kvcluster-version",
+}
+"""Maps the short name of each option to the name that is registered with pytest, and that no other plugin has."""
 OWN_PACKAGES = ("apiserver", "kvcluster")
 HIDDEN_LIBRARIES = ("asyncio", "concurrent", "contextlib", "uvloop")
 """Packages whose frames are also hidden when this project has called them."""
@@ -130,9 +146,9 @@ def _format_arguments(arguments: dict[str, Any]) -> str:
     return ", ".join(f"{name}={value!r}" for name, value in sorted(arguments.items()))
 
 
-def _arguments(node: pytest.Item, fixture: str, defaults: dict[str, Any]) -> dict[str, Any]:
+def _read_markers(node: pytest.Item, fixture: str) -> dict[str, Any]:
     """Merges the arguments from the markers of the function, its class and its module. The closest marker wins."""
-    arguments = {"seed": SEED, **defaults}
+    arguments: dict[str, Any] = {}
     for marker in reversed(list(node.iter_markers(fixture))):
         if marker.args:
             raise pytest.UsageError(f"{node.nodeid}: the marker {fixture} takes named arguments only, such as seed=2")
@@ -145,6 +161,19 @@ def _clusters() -> Iterator[ClusterCache]:
     clusters = ClusterCache()
     yield clusters
     clusters.stop()
+
+
+@pytest.fixture(scope="session")
+def _real_session(pytestconfig: pytest.Config) -> Iterator[RealSession | None]:
+    """The run on a real cluster; None without the options for it."""
+    if REAL_KUBECONFIG not in pytestconfig.stash:
+        yield None
+        return
+    with import_module("apiserver.cluster.real").RealSession(pytestconfig.stash[REAL_KUBECONFIG], pytest.skip) as real:
+        expected = pytestconfig.option.kvcluster_version
+        if expected and expected != (version := real.cluster.version()):
+            pytest.fail(f"--kube-version is {expected}, but the real cluster has {version}", pytrace=False)
+        yield real
 
 
 @pytest.fixture(scope="session")
@@ -181,30 +210,72 @@ def _load(package: str, name: str) -> Any:
     return getattr(module, name)
 
 
-def _provide(
-    request: pytest.FixtureRequest,
-    factory: Callable[..., Any],
-    defaults: dict[str, Any],
-    describe: Callable[[Any, str], str],
-) -> Any:
-    name = str(request.fixturename)
-    arguments = _arguments(request.node, name, defaults)
-    cluster = request.getfixturevalue("_clusters").get(factory, arguments)
-    request.node.stash.setdefault(DETAILS, {})[f"{name}: {_format_arguments(arguments)}"] = partial(describe, cluster)
-    return cluster
+def _add_details(request: pytest.FixtureRequest, arguments: dict[str, Any], describe: Callable[[str], str]) -> None:
+    request.node.stash.setdefault(DETAILS, {})[f"{request.fixturename}: {_format_arguments(arguments)}"] = describe
+
+
+def _build_kube_defaults(config: pytest.Config, kube_arguments: dict[str, Any]) -> dict[str, Any]:
+    """Returns the arguments of a test without markers. Warns if an option that seems to be ours has no effect."""
+    for name in config.stash.get(TAKEN_OPTIONS, ()):
+        if config.getoption(OPTIONS[name]) is None:
+            message = (
+                f"the fixture kube ignores {name}, which another plugin or conftest.py defines; use {OPTIONS[name]}"
+            )
+            warnings.warn(pytest.PytestWarning(message), stacklevel=1)
+    version = config.option.kvcluster_version
+    return {"seed": SEED, **kube_arguments, **({"version": version} if version else {})}
+
+
+@pytest.fixture(scope="session")
+def kube_session(request: pytest.FixtureRequest, kube_arguments: dict[str, Any]) -> Iterator[LocalCluster]:
+    """The cluster for fixtures with a wider scope than one test, such as one that starts your operator.
+
+    In a test that depends on it, `kube` is the same cluster, unless a marker changes its arguments. What the test does
+    is undone afterwards, and what the wider fixtures have done stays. On a real cluster, it has its own namespace.
+
+    Yields:
+        A running `LocalCluster`.
+    """
+    factory = _load("apiserver", "LocalCluster")
+    arguments = _build_kube_defaults(request.config, kube_arguments)
+    if real := request.getfixturevalue("_real_session"):
+        real.apply(real.cluster, arguments)
+        yield real.cluster
+    else:
+        with factory(**arguments) as cluster:
+            yield cluster
 
 
 @pytest.fixture
-def kube(request: pytest.FixtureRequest, kube_arguments: dict[str, Any]) -> LocalCluster:
+def kube(request: pytest.FixtureRequest, kube_arguments: dict[str, Any]) -> Iterator[LocalCluster]:
     """An empty fake Kubernetes cluster with one node, reset for each test.
 
     The marker `@pytest.mark.kube(nodes=3)` passes other arguments to `apiserver.LocalCluster`.
     `apiserver.pytest_plugin.mark_kube` is the same marker with type hints.
 
-    Returns:
+    With `pytest --kubeconfig=FILE`, it is a new namespace of that real cluster, and has the same methods.
+
+    Yields:
         A running `LocalCluster`.
     """
-    return _provide(request, _load("apiserver", "LocalCluster"), kube_arguments, _describe_kube)
+    factory = _load("apiserver", "LocalCluster")
+    defaults, marked = _build_kube_defaults(request.config, kube_arguments), _read_markers(request.node, "kube")
+    arguments = defaults | marked
+    if real := request.getfixturevalue("_real_session"):
+        real.check_marker(marked)
+        with real.open_test(arguments) as cluster:
+            _add_details(request, {"namespace": cluster.namespace}, partial(_describe_unready, cluster))
+            yield cluster
+    elif "kube_session" in request.fixturenames and arguments == defaults:
+        cluster = request.getfixturevalue("kube_session")
+        cluster.set_baseline()
+        _add_details(request, arguments, partial(_describe_kube, cluster))
+        yield cluster
+        cluster.reset()
+    else:
+        cluster = request.getfixturevalue("_clusters").get(factory, arguments)
+        _add_details(request, arguments, partial(_describe_kube, cluster))
+        yield cluster
 
 
 @pytest.fixture
@@ -217,15 +288,22 @@ def etcd(request: pytest.FixtureRequest, etcd_arguments: dict[str, Any]) -> Clus
     Returns:
         A running `Cluster`.
     """
-    return _provide(request, _load("kvcluster", "Cluster"), etcd_arguments, _describe_etcd)
+    arguments = {"seed": SEED, **etcd_arguments, **_read_markers(request.node, "etcd")}
+    cluster: Cluster = request.getfixturevalue("_clusters").get(_load("kvcluster", "Cluster"), arguments)
+    _add_details(request, arguments, partial(_describe_etcd, cluster))
+    return cluster
+
+
+def _describe_unready(kube: LocalCluster, context: str) -> str:
+    unready = "\n".join(f"  {line}" for line in kube.why().splitlines()[:MAX_UNREADY])
+    return f"Not ready:\n{unready}\n" if unready else ""
 
 
 def _describe_kube(kube: LocalCluster, context: str) -> str:
     changes = kube.history().about(context, MAX_CHANGES)
     requests = kube.requests.tail(MAX_REQUESTS)
-    unready = "\n".join(f"  {line}" for line in kube.why().splitlines()[:MAX_UNREADY])
     return (
-        (f"Not ready:\n{unready}\n" if unready else "")
+        _describe_unready(kube, context)
         + f"Changes:\n{changes}"
         + (f"\nLast requests:\n{requests}" if "\n" in requests else "")
     )
@@ -235,8 +313,19 @@ def _describe_etcd(etcd: Cluster, context: str) -> str:
     return "Keys: " + (", ".join(etcd.keys()[:MAX_KEYS]) or "none")
 
 
-def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
-    """Disables pytest's assertion rewriting for our packages. This is the first hook, and runs before any conftest.py.
+def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:
+    group = parser.getgroup("kvcluster", "the fixture kube")
+    for name, metavar, description in (
+        ("--kubeconfig", "FILE", "Run the tests on the real cluster of this file, each in a namespace of its own."),
+        ("--kube-context", "NAME", "Run them on the real cluster of this context; by default, of your own kubeconfig."),
+        ("--kube-version", "VERSION", "The Kubernetes version of the fake cluster, such as 1.34."),
+    ):
+        group.addoption(OPTIONS[name], metavar=metavar, help=f"Or {name}. {description}")
+    _disable_rewriting(pluginmanager)
+
+
+def _disable_rewriting(pluginmanager: pytest.PytestPluginManager) -> None:
+    """Disables pytest's assertion rewriting for our packages. It must run before any conftest.py.
 
     pytest registers all packages of a plugin's distribution for rewriting, by name. Rewriting ours takes four times as
     long as importing them, and a project's own package of the same name would be rewritten, too. No public API undoes
@@ -245,7 +334,68 @@ def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
     getattr(pluginmanager.rewrite_hook, "_must_rewrite", set()).difference_update(OWN_PACKAGES)
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_load_initial_conftests(
+    early_config: pytest.Config, parser: pytest.Parser, args: list[str]
+) -> Iterator[None]:
+    """Replaces the short names of our options in the command line, unless another plugin or a conftest.py defines them.
+
+    They are not registered, because pytest would crash in every project that has its own --kubeconfig. That option must
+    not send the `kube` fixture to a real cluster either.
+    """
+    given = _find_short_names(args)
+    if given:  # otherwise pytest takes FILE for a test path, and looks for conftest.py there
+        early_config.known_args_namespace.file_or_dir = parser.parse_known_args(_rename(args, parser)).file_or_dir
+    yield
+    if given:
+        args[:] = _rename(args, parser)
+        early_config.stash[TAKEN_OPTIONS] = _find_short_names(args)
+
+
+def _find_short_names(args: list[str]) -> list[str]:
+    return [name for name in OPTIONS if any(each.partition("=")[0] == name for each in args)]
+
+
+def _rename(args: list[str], parser: pytest.Parser) -> list[str]:
+    """Returns the command line with the registered names in place of the short names that the parser does not know."""
+    unknown = parser.parse_known_and_unknown_args(args)[1]
+    renamed = []
+    for each in args:
+        name, equals, value = each.partition("=")
+        renamed.append(OPTIONS[name] + equals + value if name in OPTIONS and each in unknown else each)
+    return renamed
+
+
+def _read_options(config: pytest.Config) -> None:
+    """Checks our options, and reads the kubeconfig of the real cluster. Raises UsageError."""
+    file, context, version = values = [config.getoption(name) for name in OPTIONS.values()]
+    for name, value in zip(OPTIONS, values, strict=True):
+        if value == "":  # such as a variable that is not set
+            raise pytest.UsageError(f"{name} is empty")
+    if file or context:
+        from kvcluster.kubeconfig import KubeconfigError, extract_context, find_context  # noqa: PLC0415 - rarely needed
+
+        try:
+            path = config.invocation_params.dir / os.path.expanduser(file) if file else find_context(context)
+            config.stash[REAL_KUBECONFIG] = extract_context(path, context or "")
+        except KubeconfigError as error:
+            raise pytest.UsageError(str(error)) from None
+    elif version and version not in (served := import_module("apiserver.features").RELEASES):
+        raise pytest.UsageError(f"--kube-version: {version!r} is not served; choose one of {', '.join(served)}")
+
+
+def pytest_report_header(config: pytest.Config) -> list[str]:
+    version, file = config.option.kvcluster_version, config.option.kvcluster_kubeconfig
+    if REAL_KUBECONFIG not in config.stash:
+        return [f"kube: a fake cluster of Kubernetes {version}"] if version else []
+    lines = [f"kube: the real cluster of the context {config.stash[REAL_KUBECONFIG]['current-context']}"]
+    if config.inipath is None and file in config.invocation_params.args:
+        lines.append(f"kube: pytest has looked for its settings near {file}; to avoid that, write --kubeconfig={file}")
+    return lines
+
+
 def pytest_configure(config: pytest.Config) -> None:
+    _read_options(config)
     config.addinivalue_line(
         "markers", "kube(**arguments): arguments of the fixture `kube`, such as nodes=3, time='manual'"
     )

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 import linecache
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
@@ -88,6 +88,22 @@ class ObjectCommands:
         unknown = ValueError(f'the server has no resource "{name}"')
         return await self._find(lambda discovery: discovery.find(name), unknown)
 
+    async def _resource_of(self, obj: Object) -> ServedResource:
+        group, kind = str(obj["apiVersion"]).rpartition("/")[0], str(obj["kind"])
+        unknown = ManifestError(f'no matches for kind "{kind}" in version "{obj["apiVersion"]}"')
+        return await self._find(partial(Discovery.find_kind, group=group, kind=kind), unknown)
+
+    def _all_namespaces(self) -> Sequence[str | None]:
+        """Returns the namespaces to read if the caller names none. On a real cluster, they are those of the test."""
+        return [None]
+
+    async def _list(self, resource: ServedResource, namespace: str | None, label_selector: str = "") -> list[Object]:
+        namespaces = [namespace] if namespace else self._all_namespaces()
+        found = []
+        for each in namespaces if resource.namespaced else [None]:
+            found += (await self._client.list_all(resource.name, each, label_selector=label_selector))[0]
+        return found
+
     async def reference(self, text: str, namespace: str) -> Reference:
         """Resolves a string of the form "resource/name".
 
@@ -127,9 +143,7 @@ class ObjectCommands:
         applied = []
         for obj in load_manifests(manifests):
             group, _, version = str(obj["apiVersion"]).rpartition("/")
-            kind = str(obj["kind"])
-            unknown = ManifestError(f'no matches for kind "{kind}" in version "{obj["apiVersion"]}"')
-            served = await self._find(partial(Discovery.find_kind, group=group, kind=kind), unknown)
+            served = await self._resource_of(obj)
             metadata = dict(obj.get("metadata") or {})
             if served.namespaced:
                 metadata.setdefault("namespace", namespace)
@@ -141,7 +155,7 @@ class ObjectCommands:
                 result = await self._client.apply(resource, obj, field_manager=self._manager, force=True)
             else:  # with generateName
                 result = await self._client.create(resource, obj, field_manager=self._manager)
-            if kind == "CustomResourceDefinition":
+            if served.kind == "CustomResourceDefinition":
                 result = await self.wait(f"{served.name.plural}/{metadata['name']}", "Established")
             applied.append(result)
         return applied
@@ -178,8 +192,7 @@ class ObjectCommands:
         Raises:
             ValueError: The resource is unknown.
         """
-        found = await self._resource(resource)
-        return (await self._client.list_all(found.name, namespace, label_selector=label_selector))[0]
+        return await self._list(await self._resource(resource), namespace, label_selector)
 
     async def delete(self, reference: str, *, namespace: str = "default", timeout_s: float = WAIT_S) -> None:
         """Deletes an object and waits until it is gone. Does nothing if it does not exist.
@@ -271,7 +284,9 @@ class ObjectCommands:
             StatusError: The named object does not exist.
         """
         if not reference:
-            unready = await find_unready(self._client, namespace=namespace)
+            unready = []
+            for each_namespace in [namespace] if namespace else self._all_namespaces():
+                unready += await find_unready(self._client, namespace=each_namespace)
             lines = [str(each) for each in unready if not each.obstacle.is_working]
             return "\n".join(await find_alarms(self._client) + lines)
         resource, name, scope = await self.reference(reference, namespace or "default")
@@ -309,7 +324,7 @@ class ObjectCommands:
             ]  # fmt: skip
         objects = []
         for found in sorted(selected, key=lambda each: each.kind not in PREREQUISITES):
-            items, _ = await self._client.list_all(found.name, namespace if found.namespaced else None)
+            items = await self._list(found, namespace)
             objects += [
                 {"apiVersion": found.api_version, "kind": found.kind, **_without_server_set_metadata(item)}
                 for item in items

@@ -114,6 +114,11 @@ class LocalCluster(SyncFacade[AsyncLocalCluster]):
         return self._inner.url
 
     @property
+    def namespace(self) -> str:
+        """The test's namespace, for other clients: "default", unless pytest runs on a real cluster (`--kubeconfig`)."""
+        return "default"
+
+    @property
     def store_url(self) -> str:
         """The URL of the store, for etcd clients.
 
@@ -221,6 +226,7 @@ class LocalCluster(SyncFacade[AsyncLocalCluster]):
     settle = blocking(VirtualClock.settle, of="clock")
     snapshot = blocking(AsyncLocalCluster.snapshot)
     restore = blocking(AsyncLocalCluster.restore)
+    set_baseline = blocking(AsyncLocalCluster.set_baseline)
     reset = blocking(AsyncLocalCluster.reset)
 
     @property

@@ -2,6 +2,8 @@
 
 Start the operator inside `kube.env()`. Otherwise it could use your own cluster: the `kubernetes` client reads KUBECONFIG
 when it is imported, and `kube.env()` corrects this. KopfRunner reports errors of the operator only when it exits.
+
+`pytest --kubeconfig=FILE` runs these tests on a real cluster, apart from the two that inject faults.
 """
 
 from __future__ import annotations
@@ -23,7 +25,8 @@ def site(servers: int) -> dict:
 @pytest.fixture
 def operator(kube) -> Iterator[None]:
     kube.apply(HERE / "site-crd.yaml")
-    with kube.env(), KopfRunner(["run", "--standalone", "--namespace=default", str(HERE / "sites.py")]) as runner:
+    command = ["run", "--standalone", f"--namespace={kube.namespace}", str(HERE / "sites.py")]
+    with kube.env(), KopfRunner(command) as runner:
         yield
     assert runner.exit_code == 0, runner.output
 

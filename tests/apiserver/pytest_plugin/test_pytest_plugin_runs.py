@@ -5,42 +5,12 @@ pytest runs in the process of these tests. tests/docs runs it as a command.
 
 from __future__ import annotations
 
-import io
 import re
-import sys
-from contextlib import redirect_stderr, redirect_stdout
 from pathlib import Path
 
 import pytest
 
-SETTINGS = """[pytest]
-asyncio_mode = auto
-asyncio_default_fixture_loop_scope = function
-addopts = --import-mode=importlib --capture=sys -p no:unraisableexception
-    --disable-plugin-autoload -p apiserver.pytest_plugin -p pytest_asyncio.plugin
-"""
-PRELUDE = """
-import json
-from urllib.request import Request, urlopen
-
-import pytest
-
-POD = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "web"}, "spec": {"containers": [{"name": "a", "image": "b"}]}}
-
-def create_as_another_client(kube):
-    headers = {"Content-Type": "application/json", "User-Agent": "another-client"}
-    urlopen(Request(kube.url + "/api/v1/namespaces/default/pods", json.dumps(POD).encode(), headers)).close()
-"""
-
-
-def run_pytest(directory: Path, suite: str, *options: str) -> str:
-    """Runs pytest with this module of tests, and returns its report and its exit code."""
-    (directory / "test_suite.py").write_text(PRELUDE + suite)
-    (directory / "pytest.ini").write_text(SETTINGS)
-    sys.modules.pop("test_suite", None)  # that of an earlier run
-    with redirect_stdout(io.StringIO()) as report, redirect_stderr(report):
-        code = pytest.main([str(directory), *options])
-    return f"{report.getvalue()}\nexit code {code:d}"
+from tests.apiserver.pytest_plugin.runs import run_pytest
 
 
 def test_each_test_starts_with_an_unchanged_cluster(tmp_path: Path):

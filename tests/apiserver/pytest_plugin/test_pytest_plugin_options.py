@@ -1,0 +1,88 @@
+"""The options of the pytest plugin, and the fixture `kube_session`."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.apiserver.pytest_plugin.runs import run_pytest
+
+OWN_OPTION = 'def pytest_addoption(parser): parser.addoption("--kubeconfig")'
+
+
+def test_the_version_option_wins_over_kube_arguments_but_not_over_a_marker(tmp_path: Path):
+    suite = """
+@pytest.fixture(scope="session")
+def kube_arguments():
+    return {"version": "1.36", "nodes": 0}
+
+@pytest.mark.parametrize("minor", ["34", pytest.param("35", marks=pytest.mark.kube(version="1.35"))])
+def test_version(kube, minor):
+    assert json.load(urlopen(kube.url + "/version"))["minor"] == minor
+"""
+    report = run_pytest(tmp_path, suite, "--kube-version", "1.34")
+    assert "2 passed" in report, report
+
+
+@pytest.mark.parametrize(
+    ("option", "message"),
+    [
+        ("--kube-version=1.20", "'1.20' is not served; choose one of 1.34, "),
+        ("--kubeconfig=", "--kubeconfig is empty"),
+        ("--kubeconfig={}/missing", "missing: No such file or directory"),
+        ("--kubeconfig={}/broken", "broken: not YAML: see line 2"),
+    ],
+)
+def test_an_invalid_option_is_a_usage_error(tmp_path: Path, option: str, message: str):
+    (tmp_path / "broken").write_text("users:\n- token: very-secret: x")
+    report = run_pytest(tmp_path, "def test_any(): pass", option.format(tmp_path))
+    assert message in report and report.endswith(f"exit code {pytest.ExitCode.USAGE_ERROR:d}"), report
+    assert "very-secret" not in report
+
+
+def test_a_project_keeps_its_own_option_kubeconfig(tmp_path: Path):
+    (tmp_path / "conftest.py").write_text(OWN_OPTION)
+    suite = """
+def test_fake(kube, pytestconfig):
+    assert pytestconfig.getoption("--kubeconfig") == "theirs" and kube.namespace == "default"
+"""
+    report = run_pytest(tmp_path, suite, "--kubeconfig", "theirs")
+    assert "1 passed" in report and "use --kvcluster-kubeconfig" in report, report
+
+
+def test_a_conftest_that_is_loaded_during_collection_can_define_kubeconfig(tmp_path: Path):
+    (tmp_path / "e2e").mkdir()
+    (tmp_path / "e2e/conftest.py").write_text(OWN_OPTION)
+    assert "exit code 0" in run_pytest(tmp_path, "def test_any(): pass")
+
+
+def test_what_wider_fixtures_have_done_outlasts_a_test(tmp_path: Path):
+    suite = """
+def config_map(name):
+    return {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name, "labels": {"by": "fixture"}}}
+
+def names(kube):
+    return [each["metadata"]["name"] for each in kube.list("configmaps", label_selector="by")]
+
+@pytest.fixture(scope="session")
+def first(kube_session):
+    kube_session.apply(config_map("first"))
+    return kube_session
+
+@pytest.fixture(scope="module")
+def second(first):
+    first.apply(config_map("second"))
+
+def test_first(kube, first):
+    assert kube is first and names(kube) == ["first"]
+    kube.apply(config_map("test"))
+
+def test_second(kube, second):
+    assert names(kube) == ["first", "second"]
+
+def test_independent(kube):
+    assert names(kube) == []
+"""
+    report = run_pytest(tmp_path, suite)
+    assert "3 passed" in report, report

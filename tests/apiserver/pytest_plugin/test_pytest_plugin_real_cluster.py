@@ -1,0 +1,246 @@
+"""`pytest --kubeconfig`: tests run on a cluster that has other users. A cluster with TLS and RBAC plays the real one."""
+
+from __future__ import annotations
+
+import json
+import sys
+from pathlib import Path
+
+import pytest
+
+from apiserver import LocalCluster
+from apiserver.cluster.real import cleanup
+from tests.apiserver.pytest_plugin.runs import run_pytest
+
+pytestmark = pytest.mark.kube(authorization="RBAC")
+
+BUILDERS = """
+def build(kind, name, api_version="v1", **metadata):
+    return {"apiVersion": api_version, "kind": kind, "metadata": {"name": name, **metadata}}
+
+def role(name):
+    return build("ClusterRole", name, "rbac.authorization.k8s.io/v1")
+
+CRD = build("CustomResourceDefinition", "sites.example.com", "apiextensions.k8s.io/v1") | {"spec": {
+    "group": "example.com", "scope": "Namespaced", "names": {"kind": "Site", "plural": "sites"},
+    "versions": [{"name": "v1", "served": True, "storage": True, "schema": {"openAPIV3Schema": {"type": "object"}}}],
+}}
+"""
+THEIRS = """
+{apiVersion: rbac.authorization.k8s.io/v1, kind: ClusterRole, metadata: {name: theirs}}
+---
+{apiVersion: v1, kind: Namespace, metadata: {name: theirs}}
+---
+{apiVersion: v1, kind: ConfigMap, metadata: {name: settings, namespace: theirs}}
+---
+{apiVersion: v1, kind: ConfigMap, metadata: {name: settings, namespace: default}, data: {owner: them}}
+"""
+
+
+def run_on(cluster: LocalCluster, directory: Path, suite: str, *options: str) -> str:
+    return run_pytest(directory, BUILDERS + suite, "--kubeconfig", str(cluster.kubeconfig_path), "-rs", *options)
+
+
+def list_objects(cluster: LocalCluster) -> dict[str, str]:
+    """Returns the names of the objects that these tests create and must not delete, by UID."""
+    resources = ("namespaces", "clusterroles", "configmaps", "crds", "serviceaccounts", "pods")
+    return {each["metadata"]["uid"]: each["metadata"]["name"] for name in resources for each in cluster.list(name)}
+
+
+@pytest.fixture
+def theirs(kube) -> dict[str, str]:
+    kube.apply(THEIRS)
+    kube.settle()
+    return list_objects(kube)
+
+
+def test_each_test_has_a_namespace_of_its_own(kube, theirs, tmp_path: Path):
+    suite = """
+from apiserver.client import load_kubeconfig
+
+seen = []
+
+@pytest.mark.parametrize("number", range(2))
+async def test_namespace(kube, number):
+    assert kube.namespace not in ["default", *seen] and kube.list("pods") == []
+    seen.append(kube.namespace)
+    assert kube.get("configmap/settings") is None
+    kube.apply([POD, build("ConfigMap", "settings", namespace="default")])
+    assert (await kube.aio.wait("pod/web", "Running"))["metadata"]["namespace"] == kube.namespace
+    assert {each["metadata"]["namespace"] for each in kube.list("configmaps")} == {kube.namespace}
+    async with kube.client() as client:
+        await client.delete("configmaps", "settings", "default")
+    with kube.env() as path:
+        assert load_kubeconfig(path).namespace == kube.namespace
+        assert path.stat().st_mode & 0o777 == 0o600
+"""
+    report = run_on(kube, tmp_path, suite)
+    assert "2 passed" in report and "kube: the real cluster of the context kvcluster" in report, report
+    assert list_objects(kube) == theirs
+    assert kube.get("configmap/settings")["data"] == {"owner": "them"}
+
+
+@pytest.mark.parametrize(
+    ("ending", "result"),
+    [("pass", "1 passed"), ("assert False", "1 failed"), ("raise KeyboardInterrupt", "exit code 2")],
+)
+def test_only_what_kube_has_created_is_deleted(kube, theirs, tmp_path: Path, ending: str, result: str):
+    suite = f"""
+def test_create(kube):
+    kube.apply([role("ours"), role("theirs"), build("Namespace", "ours"), build("Namespace", "theirs"), CRD])
+    kube.apply([build("ConfigMap", "ours"), build("ConfigMap", "settings")], namespace="theirs")
+    kube.apply(build("ClusterRole", "", "rbac.authorization.k8s.io/v1", generateName="ours-"))
+    {ending}
+"""
+    report = run_on(kube, tmp_path, suite)
+    assert result in report and "error" not in report, report
+    assert list_objects(kube) == theirs
+
+
+def test_objects_of_other_clients_are_not_deleted(kube, tmp_path: Path):
+    """Not even if they have taken the name of an object that `kube` has created."""
+    suite = """
+from apiserver.client import Client, HttpTransport, load_kubeconfig
+
+ROLES = "rbac.authorization.k8s.io/v1/clusterroles"
+
+async def test_replace(kube):
+    kube.apply([role("replaced"), role("ours")])
+    async with Client(HttpTransport.from_kubeconfig(load_kubeconfig(kube.kubeconfig_path))) as other:
+        await other.delete(ROLES, "replaced")
+        await other.create(ROLES, role("replaced"))
+    kube.delete("clusterrole/ours")
+    kube.delete("clusterrole/missing")
+    kube.delete("clusterrole/replaced")
+
+async def test_collection(kube):
+    async with kube.client() as client:
+        await client.delete_collection(ROLES)
+"""
+    report = run_on(kube, tmp_path, suite)
+    assert "2 skipped" in report and "clusterroles/replaced, which it has not created" in report, report
+    assert kube.get("clusterrole/replaced")
+
+
+def test_an_object_is_deleted_although_its_creation_was_interrupted(kube, theirs, tmp_path: Path):
+    suite = """
+import asyncio, sys
+
+async def test_cancel(kube):
+    outer = sys.modules["outer_cluster"]
+    outer.delay(1, resource="clusterroles", verb="patch")
+    call = asyncio.ensure_future(kube.aio.apply(role("ours")))
+    while not outer.requests.count(resource="clusterroles", verb="patch"):
+        await asyncio.sleep(0.01)
+    call.cancel()
+"""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setitem(sys.modules, "outer_cluster", kube)
+        report = run_on(kube, tmp_path, suite)
+    assert "1 passed" in report, report
+    assert kube.requests.count(resource="clusterroles", verb="delete") == 1
+    assert list_objects(kube) == theirs
+
+
+@pytest.mark.pure
+def test_only_finalizers_of_the_tests_own_kinds_are_removed(kube, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(cleanup, "FINALIZER_GRACE_S", 0)
+    suite = 'def test_site(kube): kube.apply([CRD, build("Site", "blog", "example.com/v1", finalizers=["a.io/b"])])'
+    assert "exit code 0" in run_on(kube, tmp_path, suite)
+    assert kube.list("crds") == []
+
+    monkeypatch.setattr(cleanup, "CLEANUP_S", 0.2)
+    suite = 'def test_stuck(kube): kube.apply(build("ConfigMap", "stuck", finalizers=["a.io/b"]))'
+    report = run_on(kube, tmp_path, suite)
+    assert "these objects remain in the real cluster" in report and "namespaces/pytest-" in report, report
+    assert "stuck" in list_objects(kube).values()
+
+
+def test_tests_that_need_the_fake_cluster_are_skipped(kube, tmp_path: Path):
+    suite = """
+def test_fault(kube): kube.fail(status=500)
+def test_log(kube): kube.requests
+async def test_time(kube): await kube.aio.advance(60)
+def test_pods(kube): kube.pods("app=web").fail()
+def test_user(kube): kube.kubeconfig("alice")
+
+@pytest.mark.parametrize("_", [
+    pytest.param(0, marks=pytest.mark.kube(**arguments))
+    for arguments in [{"time": "manual"}, {"nodes": 2}, {"version": "1.34"}, {"controllers": None}]
+])
+def test_marker(kube, _): assert False
+
+@pytest.mark.kube(time="real", nodes=1, version="1.37", seed=2)
+def test_matching_marker(kube): pass
+"""
+    report = run_on(kube, tmp_path, suite)
+    assert "1 passed, 9 skipped" in report, report
+    for need in ("fault injection", "the request log", "virtual time", "simulated pods", "the argument controllers"):
+        assert f"needs {need}" in report
+    assert "needs nodes=2, but the real cluster has 1" in report
+    assert "needs Kubernetes 1.34, but the real cluster has 1.37" in report
+
+
+def test_objects_for_the_session_are_applied_once(kube, theirs, tmp_path: Path):
+    suite = """
+@pytest.fixture(scope="session")
+def kube_arguments():
+    return {"time": "auto", "apply": [CRD, build("Site", "blog", "example.com/v1")]}
+
+@pytest.fixture(scope="session")
+def shared(kube_session):
+    return kube_session.apply(role("shared"))[0]
+
+@pytest.mark.parametrize("number", range(2))
+def test_site(kube, shared, number):
+    assert kube.get("clusterrole/shared") == shared
+    assert kube.get("site/blog")
+    kube.delete("site/blog")
+"""
+    report = run_on(kube, tmp_path, suite)
+    assert "2 passed" in report, report
+    assert kube.requests.count(resource="customresourcedefinitions", verb="patch") == 1
+    assert list_objects(kube) == theirs
+
+
+def test_the_environment_selects_no_cluster_unless_a_context_is_named(kube, tmp_path: Path):
+    suite = 'def test_fake(kube): assert kube.namespace == "default"'
+    with kube.env():
+        assert "1 passed" in run_pytest(tmp_path, suite)
+        assert kube.requests.count() == 0
+        assert "no context named 'other'" in run_pytest(tmp_path, suite, "--kube-context", "other")
+        assert "assert 'pytest-" in run_pytest(tmp_path, suite, "--kube-context", "kvcluster")
+
+
+def test_an_expired_token_is_renewed_and_no_token_is_shown(kube, tmp_path: Path):
+    """The paths in the kubeconfig are relative, and the file changes during the run."""
+    kubeconfig = kube.kubeconfig()
+    token = kubeconfig["users"][0]["user"]["token"]
+    kubeconfig["users"][0]["user"] = {"exec": {"command": "./login"}}
+    (tmp_path / "kubeconfig").write_text(json.dumps(kubeconfig))
+    (tmp_path / "login").write_text(f"""#!/bin/sh
+        [ -e "$0.used" ] && token={token} || token=expired
+        touch "$0.used"
+        echo '{{"status": {{"token": "'$token'"}}}}'
+    """)
+    (tmp_path / "login").chmod(0o700)
+    suite = """
+import pathlib
+pathlib.Path(__file__).with_name("kubeconfig").write_text("current-context: production")
+
+def test_fails(kube): kube.apply({**POD, "spec": {}})
+"""
+    options = ["--showlocals", "--full-trace", "--log-level=DEBUG"]
+    report = run_pytest(tmp_path, suite, f"--kubeconfig={tmp_path}/kubeconfig", *options)
+    assert "1 failed" in report and "spec.containers: Required value" in report, report
+    assert token not in report
+
+
+def test_a_rejected_token_is_not_shown(kube, tmp_path: Path):
+    kubeconfig = kube.kubeconfig()
+    kubeconfig["users"][0]["user"] = {"token": "very-secret"}
+    (tmp_path / "kubeconfig").write_text(json.dumps(kubeconfig))
+    options = ["--showlocals", "--full-trace", "-vv"]
+    report = run_pytest(tmp_path, "def test_any(kube): pass", f"--kubeconfig={tmp_path}/kubeconfig", *options)
+    assert "1 error" in report and "Unauthorized" in report, report
+    assert "very-secret" not in report

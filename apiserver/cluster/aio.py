@@ -683,10 +683,11 @@ class AsyncLocalCluster:
     async def set_baseline(self) -> None:
         """Makes the current state the baseline that `reset` restores. Does nothing with `etcd_servers`."""
         self._baseline = await self.snapshot() if self._store is not None else None
+        self._api_server.service_addresses.set_baseline()
         await self._started_records.begin()
 
     async def reset(self) -> None:
-        """Restores the baseline, as `restore` does, and removes the routes of `service`.
+        """Restores the baseline, as `restore` does, and removes newer routes of `service`.
 
         Use it between tests instead of starting a new cluster. `LocalCluster` sets the baseline at startup; with
         `AsyncLocalCluster`, call `set_baseline` first.
@@ -698,5 +699,5 @@ class AsyncLocalCluster:
             raise RuntimeError(
                 "the cluster has no baseline to restore: it uses an external store, or `set_baseline` was not called"
             )
-        self._api_server.service_addresses.clear()
+        self._api_server.service_addresses.reset()
         await self.restore(self._baseline)

@@ -20,7 +20,7 @@ from apiserver.cluster.sync import LocalCluster
 from kvcluster.process.loop_thread import AsyncFacade, LoopThread, SyncFacade, blocking
 from kvcluster.process.private_dir import PrivateDir, write_private_file
 
-USER_AGENT = "test/kvcluster"
+USER_AGENT = "kvcluster-pytest"
 LABELS = {"app.kubernetes.io/managed-by": "kvcluster"}
 """The labels of a test's namespace, by which users find those of a run that was killed."""
 SERVICE_ACCOUNT_S = 10.0

@@ -51,6 +51,7 @@ class ServiceAddresses:
         self._objects = objects
         self._socket_of = socket_of
         self._named: dict[str, str] = {}
+        self._baseline: dict[str, str] = {}
 
     def set_override(self, service: str, url: str) -> None:
         """Overrides the address of the Service "NAMESPACE/NAME", which need not exist.
@@ -67,9 +68,13 @@ class ServiceAddresses:
         if url:
             self._named[service] = url.rstrip("/")
 
-    def clear(self) -> None:
-        """Removes all overrides that `set_override` has set."""
-        self._named.clear()
+    def set_baseline(self) -> None:
+        """Makes the current overrides those that `reset` restores."""
+        self._baseline = dict(self._named)
+
+    def reset(self) -> None:
+        """Undoes the calls of `set_override` since `set_baseline`."""
+        self._named = dict(self._baseline)
 
     def find_override(self, namespace: str, name: str) -> Upstream | None:
         """Returns the override that the `set_override` method has set for a Service, or None."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import sys
+from base64 import b64decode
 from pathlib import Path
 
 import pytest
@@ -127,12 +128,12 @@ def test_an_object_is_deleted_although_its_creation_was_interrupted(kube, theirs
 import asyncio, sys
 
 async def test_cancel(kube):
-    outer = sys.modules["outer_cluster"]
-    outer.delay(1, resource="clusterroles", verb="patch")
-    call = asyncio.ensure_future(kube.aio.apply(role("ours")))
-    while not outer.requests.count(resource="clusterroles", verb="patch"):
-        await asyncio.sleep(0.01)
-    call.cancel()
+    with sys.modules["outer_cluster"].hang(resource="clusterroles", verb="patch") as fault:
+        call = asyncio.ensure_future(kube.aio.apply(role("ours")))
+        await asyncio.to_thread(fault.wait)
+        call.cancel()
+        await asyncio.wait([call])
+        kube.get("namespace/default")  # by now, the cluster's thread has seen the cancellation
 """
     with pytest.MonkeyPatch.context() as patch:
         patch.setitem(sys.modules, "outer_cluster", kube)
@@ -212,28 +213,25 @@ def test_the_environment_selects_no_cluster_unless_a_context_is_named(kube, tmp_
         assert "assert 'pytest-" in run_pytest(tmp_path, suite, "--kube-context", "kvcluster")
 
 
-def test_an_expired_token_is_renewed_and_no_token_is_shown(kube, tmp_path: Path):
+def test_an_expired_token_is_renewed(kube, tmp_path: Path):
     """The paths in the kubeconfig are relative, and the file changes during the run."""
     kubeconfig = kube.kubeconfig()
-    token = kubeconfig["users"][0]["user"]["token"]
+    valid = {"clientCertificateData": "client-certificate-data", "clientKeyData": "client-key-data"}
+    valid = {field: b64decode(kubeconfig["users"][0]["user"][name]).decode() for field, name in valid.items()}
     kubeconfig["users"][0]["user"] = {"exec": {"command": "./login"}}
     (tmp_path / "kubeconfig").write_text(json.dumps(kubeconfig))
-    (tmp_path / "login").write_text(f"""#!/bin/sh
-        [ -e "$0.used" ] && token={token} || token=expired
-        touch "$0.used"
-        echo '{{"status": {{"token": "'$token'"}}}}'
-    """)
+    (tmp_path / "login.now").write_text(json.dumps({"status": {"token": "expired"}}))
+    (tmp_path / "login.next").write_text(json.dumps({"status": valid}))
+    (tmp_path / "login").write_text('#!/bin/sh\ncat "$0.now" && cp "$0.next" "$0.now"')
     (tmp_path / "login").chmod(0o700)
     suite = """
 import pathlib
 pathlib.Path(__file__).with_name("kubeconfig").write_text("current-context: production")
 
-def test_fails(kube): kube.apply({**POD, "spec": {}})
+def test_any(kube): pass
 """
-    options = ["--showlocals", "--full-trace", "--log-level=DEBUG"]
-    report = run_pytest(tmp_path, suite, f"--kubeconfig={tmp_path}/kubeconfig", *options)
-    assert "1 failed" in report and "spec.containers: Required value" in report, report
-    assert token not in report
+    report = run_pytest(tmp_path, suite, f"--kubeconfig={tmp_path}/kubeconfig")
+    assert "1 passed" in report, report
 
 
 def test_a_rejected_token_is_not_shown(kube, tmp_path: Path):

@@ -187,7 +187,8 @@ GATES: dict[str, Gate] = {
     ),
     "MutableCSINodeAllocatableCount": Gate(
         "B- B+ G+! G+!",
-        fields="CSIDriver.spec.nodeAllocatableUpdatePeriodSeconds VolumeAttachment.status.*.errorCode",
+        fields="CSIDriver.spec.nodeAllocatableUpdatePeriodSeconds VolumeAttachment.status.attachError.errorCode "
+        "VolumeAttachment.status.detachError.errorCode",
         rules="The allocatable count of a driver in a CSINode can change.",
     ),
     "MutablePodResourcesForSuspendedJobs": Gate(

@@ -40,6 +40,7 @@ _ROOTS = frozenset(
     for paths in (_REMOVED, *_TYPES.values(), *(gate.fields for gate in GATES.values()))
     for path in paths.split()
 )
+"""The kinds and types with which a path starts."""
 
 _Tree = dict[str, Any]
 """Maps the name of a field, or "*", to a subtree. A disabled field is mapped to the name of its gate instead."""
@@ -143,9 +144,9 @@ def _is_sidecar_policy(use: _Use) -> bool:
 
 def _drop(use: _Use) -> None:
     """Removes the field, and what has no meaning without it."""
-    del use.holder[use.field]
+    use.holder.pop(use.field, None)
     if use.gate == "ContainerStopSignals" and not use.holder:
-        del use.ancestors[0]["lifecycle"]
+        use.ancestors[0].pop("lifecycle", None)
     elif use.gate == "ImageVolume":
         spec, name = use.ancestors[1], use.holder.get("name")
         _remove_named(spec, "volumes", name)

@@ -1,6 +1,6 @@
 """API server configuration: each field with its flag, for `apiserver up` and `apiserver serve`.
 
-Flags have the same names and meanings as in kube-apiserver. --tls, --insecure and --max-events exist only here.
+Flags have the same names and meanings as in kube-apiserver. A few, such as --tls and --max-events, exist only here.
 Upstream: cmd/kube-apiserver/app/options.
 """
 

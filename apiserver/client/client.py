@@ -613,9 +613,9 @@ class Client:
     # ----------------------------------------------------------------------------------------------- transport
 
     async def _stream(self, path: str, query: Pairs, headers: Pairs = ()) -> LineStream:
-        """Opens a GET whose response is read line by line. Raises StatusError if the status is not 200."""
+        """Opens a GET whose response is read line by line. Raises StatusError unless the status is 200 or 204."""
         stream = await self.transport.stream("GET", path, query=query, headers=[*self._headers, *headers])
-        if stream.status != 200:
+        if stream.status not in (200, 204):
             try:
                 body = b"\n".join([line async for line in stream])
             finally:

@@ -18,7 +18,6 @@ from apiserver.features.feature_set import (
     find_features,
     is_enabled,
     nearest_version,
-    parse_bool,
     parse_gates,
     using_features,
 )
@@ -35,7 +34,6 @@ __all__ = [
     "find_features",
     "is_enabled",
     "nearest_version",
-    "parse_bool",
     "parse_gates",
     "using_features",
 ]

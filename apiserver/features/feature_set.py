@@ -18,6 +18,7 @@ from typing import Literal
 
 from apiserver.features.changes import CHANGES
 from apiserver.features.gates import GATES
+from kvcluster.configuration.go_flags import parse_bool
 from kvcluster.errors import ConfigError
 
 KubernetesVersion = Literal["1.34", "1.35", "1.36", "1.37"]
@@ -117,17 +118,8 @@ def parse_gates(settings: Iterable[str]) -> dict[str, bool]:
             raise ConfigError(f"component not registered: {component}")
         if not has_value:
             raise ConfigError(f"missing bool value for {name}")
-        gates[name] = parse_bool(name, value)
+        gates[name] = parse_bool(f"invalid value of {name}={value}", value)
     return gates
-
-
-def parse_bool(name: str, value: str) -> bool:
-    """Parses the value of a setting as Go's strconv.ParseBool does. Raises ConfigError."""
-    if value in ("1", "t", "T", "true", "TRUE", "True"):
-        return True
-    if value in ("0", "f", "F", "false", "FALSE", "False"):
-        return False
-    raise ConfigError(f"invalid value of {name}={value}: expected true or false")
 
 
 @cache

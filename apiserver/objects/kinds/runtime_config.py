@@ -14,9 +14,10 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping
 
-from apiserver.features import GATES, FeatureSet, parse_bool
+from apiserver.features import GATES, FeatureSet
 from apiserver.objects.kinds.catalogs import GROUPS, Catalog
 from apiserver.objects.kinds.resource import Resource
+from kvcluster.configuration.go_flags import parse_bool
 from kvcluster.errors import ConfigError
 
 _STAGES = ("api/all", "api/ga", "api/beta", "api/alpha")
@@ -37,7 +38,7 @@ def parse_runtime_config(settings: Iterable[str], catalog: Catalog) -> dict[str,
             raise ConfigError(f"invalid value {key}={value}")
         if key not in _STAGES:
             _check_key(key, catalog)
-        config[key] = parse_bool(key, value or "true")
+        config[key] = parse_bool(f"invalid value of {key}", value or "true")
     if config == {"api/all": False}:
         raise ConfigError("invalid key with only api/all=false")
     return config

@@ -45,6 +45,7 @@ from apiserver.controllers.stateful_pods import (
     revision_of,
 )
 from apiserver.errors import StatusError
+from apiserver.features import is_enabled
 
 STATEFUL_SETS = "apps/v1/statefulsets"
 CLAIMS = "persistentvolumeclaims"
@@ -105,7 +106,7 @@ class StatefulSetController(PodOwnerController):
 
     def record(self, owner: Object, verb: str, pod: Object, error: StatusError | None) -> None:
         """Records an Event such as "Create Pod web-0 in StatefulSet web successful", where `verb` is "Create"."""
-        action = f"{verb} Pod {pod['metadata']['name']} in StatefulSet {owner['metadata']['name']}"
+        action = f"{_in_event(verb)} Pod {pod['metadata']['name']} in StatefulSet {owner['metadata']['name']}"
         if error is None:
             self._recorder.event(owner, "Normal", f"Successful{verb}", f"{action} successful")
         elif not is_namespace_terminating(error):
@@ -177,11 +178,13 @@ class StatefulSetController(PodOwnerController):
                 if error.reason == "AlreadyExists":
                     continue
                 if not is_namespace_terminating(error):
-                    message = f"Create Claim {metadata['name']} for {pod_ref} failed error: {error.message}"
+                    message = (
+                        f"{_in_event('Create')} Claim {metadata['name']} for {pod_ref} failed error: {error.message}"
+                    )
                     self._recorder.event(owner, "Warning", "FailedCreate", message)
                 detail = f"failed to create PVC {metadata['name']}: {error.message}"
                 raise StatusError(error.code, error.reason, detail, error.details) from error
-            message = f"Create Claim {metadata['name']} {pod_ref} success"
+            message = f"{_in_event('Create')} Claim {metadata['name']} {pod_ref} success"
             self._recorder.event(owner, "Normal", "SuccessfulCreate", message)
 
     async def update_claims(self, owner: Object, pod: Object) -> bool:
@@ -350,3 +353,8 @@ def _status(owner: Object, pods: Objects, current: Object, update: Object, colli
         "updateRevision": update_name,
         "collisionCount": collisions,
     }
+
+
+def _in_event(verb: str) -> str:
+    """Returns a verb, such as "Create", as the message of an Event begins with it."""
+    return verb if is_enabled("StatefulSetEventsCapitalized") else verb.lower()

@@ -9,5 +9,27 @@ CHANGES: dict[str, int] = {
     "PvcProtectionWritesStatus": 36,  # its role may update the status of PVCs; dated by PersistentVolumeClaimUnusedSinceTime
     "PodLevelResizeErrorNamesGate": 35,  # the error for a resize of a pod with pod-level resources
     "CSINodeStatus": 37,  # a CSINode has a status
+    # Wording.
+    "RuleErrorsShowValues": 35,  # a failed CEL rule shows a scalar value or none, not the type, as in `Invalid value: "object"`
+    "LabelErrorsReworded": 35,  # labels and some names are too long in bytes, not in characters; a "label key" is called so
+    "NonStandardAddressesInvalid": 36,  # warnings call such addresses invalid, not invalid in a future release
+    "StatefulSetEventsCapitalized": 36,  # "Create Pod", not "create Pod"; seen in 1.36.2, and not known for 1.35
+    # Custom resources.
+    "NameFormats": 35,  # the formats k8s-short-name and k8s-long-name
+    "NumberFormats": 36,  # numbers must fit their type and format; a format that does not suit the type is ignored
+    "SchemaKeepsExamples": 36,  # example and externalDocs count in a structural schema, so metadata may not have them
+    "StatusResetsAllVersions": 35,  # a write to the status leaves the spec to its managers in other versions too
+    "StatusResetsMetadata": 36,  # a write to the status owns no labels and annotations
+    # CEL.
+    "CelListExtension": 35,  # sort, sortBy, distinct, slice, reverse, flatten and lists.range
+    "CelNameLengthLimited": 37,  # cost estimates know the maximum length of metadata.name
+    "CelListsUseSchema": 37,  # `+` and `==` on the lists of a custom resource work on converted items, not on JSON
+    "CelOptionalsKeepSchema": 37,  # an object or a list in an optional oldSelf is not plain JSON
+    "CelAlternativesNeedOptional": 37,  # `or` and `orValue` fail for other values, and do not return them
+    "CelEmptySearchChecksOffset": 37,  # indexOf('', offset) and lastIndexOf stay inside the string
+    "CelDurationOfIntRemoved": 37,  # duration(int), which always failed, is not declared
+    # Others.
+    "PodResizeValidator": 36,  # this admission plugin; before it, the kubelet reported such a resize as infeasible
+    "AuditGroupWildcard": 36,  # the group "*" in an audit policy
 }
 """Maps each change to the first minor version that has it."""

@@ -12,6 +12,7 @@ import re
 from collections.abc import Callable
 from ipaddress import IPv4Address, IPv4Interface, IPv6Address, IPv6Interface, ip_address, ip_interface
 
+from apiserver.features import is_enabled
 from apiserver.objects.meta.codec import go_quote
 
 INVALID_IP = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)"
@@ -25,7 +26,6 @@ STRICT_ERRORS = (
 )
 """Errors that older fields report only with the feature gate StrictIPCIDRValidation. An update may keep such a value."""
 
-_INVALID_IN_FUTURE = "will be considered invalid in a future Kubernetes release"
 _NOT_CANONICAL = "should be in RFC 5952 canonical format"
 _MAPPED_PREFIX = 96
 """The length of the prefix ::ffff:0:0/96 of IPv4-mapped addresses."""
@@ -93,11 +93,16 @@ def parse_legacy_cidr(text: str) -> IPv4Interface | IPv6Interface:
     return found
 
 
+def _invalidity() -> str:
+    is_invalid = is_enabled("NonStandardAddressesInvalid")
+    return "is invalid" if is_invalid else "will be considered invalid in a future Kubernetes release"
+
+
 def ip_warnings(text: str) -> list[str]:
     """Returns the warnings for an address that is accepted, but is not in its standard form."""
     error = ip_error(text)
     if error in STRICT_ERRORS:
-        return [f'non-standard IP address "{text}" {_INVALID_IN_FUTURE}: use "{parse_legacy_ip(text)}"']
+        return [f'non-standard IP address "{text}" {_invalidity()}: use "{parse_legacy_ip(text)}"']
     if not error and str(parse_ip(text)) != text:
         return [f'IPv6 address "{text}" {_NOT_CANONICAL} ("{parse_ip(text)}")']
     return []
@@ -113,7 +118,7 @@ def cidr_warnings(text: str) -> list[str]:
         meanings = f'"{found.network}" or "{found.ip}/{found.max_prefixlen}"'
         warnings.append(f'CIDR value "{text}" is ambiguous in this context (should be {meanings}?)')
     if error in STRICT_ERRORS[2:4]:
-        warnings.append(f'non-standard CIDR value "{text}" {_INVALID_IN_FUTURE}: use "{found.network}"')
+        warnings.append(f'non-standard CIDR value "{text}" {_invalidity()}: use "{found.network}"')
     if not warnings and str(found) != text:
         warnings.append(f'IPv6 CIDR value "{text}" {_NOT_CANONICAL} ("{found}")')
     return warnings

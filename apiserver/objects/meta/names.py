@@ -11,6 +11,8 @@ import re
 from collections.abc import Callable
 from functools import lru_cache
 
+from apiserver.features import is_enabled
+
 NAME_ALPHABET = "bcdfghjklmnpqrstvwxz2456789"  # without vowels, to avoid words, and without similar characters
 RANDOM_CHARS = 5
 MAX_GENERATED_BASE = 58  # 63 - RANDOM_CHARS
@@ -40,6 +42,10 @@ def generate_name(base: str, choose: Callable[[str], str]) -> str:
 
 def _too_long(limit: int, unit: str = "characters") -> str:
     return f"must be no more than {limit} {unit}"
+
+
+def _label_unit() -> str:
+    return "bytes" if is_enabled("LabelErrorsReworded") else "characters"
 
 
 def _rule(pattern: re.Pattern[str], examples: str, text: str) -> str:
@@ -105,7 +111,7 @@ def check_dns1123_subdomain(value: str) -> list[str]:
 
 def check_long_name(value: str) -> list[str]:
     """Like `check_dns1123_subdomain`, but the error message states the limit in bytes, as some kinds do."""
-    return _problems(value, MAX_SUBDOMAIN, _DNS1123_SUBDOMAIN, _SUBDOMAIN_RULE, "bytes")
+    return _problems(value, MAX_SUBDOMAIN, _DNS1123_SUBDOMAIN, _SUBDOMAIN_RULE, _label_unit())
 
 
 def check_dns_search(value: str) -> list[str]:
@@ -136,16 +142,17 @@ def check_qualified_name(value: str) -> list[str]:
     problems = []
     if "/" in prefix:
         optional = "with an optional DNS subdomain prefix and '/' (e.g. 'example.com/MyName')"
-        return [f"a qualified name {_QUALIFIED_RULE} {optional}"]
+        subject = "a valid label key" if is_enabled("LabelErrorsReworded") else "a qualified name"
+        return [f"{subject} {_QUALIFIED_RULE} {optional}"]
     if slash:
         if not prefix:
             problems.append("prefix part must be non-empty")
         else:
-            problems.extend(f"prefix part {text}" for text in check_dns1123_subdomain(prefix))
+            problems.extend(f"prefix part {text}" for text in check_long_name(prefix))
     if not name:
         problems.append("name part must be non-empty")
     elif len(name) > MAX_LABEL:
-        problems.append(f"name part {_too_long(MAX_LABEL, 'bytes')}")
+        problems.append(f"name part {_too_long(MAX_LABEL, _label_unit())}")
     if not _QUALIFIED.fullmatch(name):
         problems.append(f"name part {_QUALIFIED_RULE}")
     return problems
@@ -154,7 +161,7 @@ def check_qualified_name(value: str) -> list[str]:
 def check_label_value(value: str) -> list[str]:
     if len(value) <= MAX_LABEL and _LABEL_VALUE.fullmatch(value):
         return []
-    return _problems(value, MAX_LABEL, _LABEL_VALUE, _LABEL_VALUE_RULE, "bytes")
+    return _problems(value, MAX_LABEL, _LABEL_VALUE, _LABEL_VALUE_RULE, _label_unit())
 
 
 def check_config_key(value: str) -> list[str]:

@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from functools import lru_cache
 from typing import Protocol
 
+from apiserver.features import FeatureSet, current_features
 from apiserver.objects.meta import Object
 
 MAX_SELECTOR_COST = 1_000_000
@@ -32,9 +33,13 @@ class DeviceSelector(Protocol):
         """
 
 
-@lru_cache(MAX_SELECTORS)
 def device_selector(expression: str) -> DeviceSelector:
     """Compiles a selector. Raises ValueError with Kubernetes' message."""
+    return _device_selector(expression, current_features())
+
+
+@lru_cache(MAX_SELECTORS)
+def _device_selector(expression: str, _features: FeatureSet) -> DeviceSelector:
     from apiserver.objects.placement.device_expressions import compile_selector  # noqa: PLC0415 - CEL is slow to load
 
     return compile_selector(expression, MAX_SELECTOR_COST)

@@ -68,4 +68,7 @@ NODE_FEATURES = Plugin(
     "NodeDeclaredFeatureValidator",
     validate=(PluginStep(_check_features, (UPDATE,), ("pods/resize",), gate="NodeDeclaredFeatures"),),
 )
-POD_RESIZE = Plugin("PodResizeValidator", validate=(PluginStep(_check_allocatable, (UPDATE,), ("pods/resize",)),))
+POD_RESIZE = Plugin(
+    "PodResizeValidator",
+    validate=(PluginStep(_check_allocatable, (UPDATE,), ("pods/resize",), gate="PodResizeValidator"),),
+)

@@ -129,7 +129,8 @@ class ApiServer:
         if config.audit.log_path:
             from apiserver.server.audit import load_policy
 
-            self._audit_policy = load_policy(config.audit.policy_file)
+            with using_features(self.registry.features):
+                self._audit_policy = load_policy(config.audit.policy_file)
         self._url = ""
 
     @property

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 
+from apiserver.features import is_enabled
 from apiserver.objects.meta import check_dns1123_subdomain, load_documents
 from apiserver.server.auth import User
 from apiserver.server.http import Request
@@ -165,7 +166,8 @@ def _parse_rule(document: Any, field_path: str, stages: tuple[str, ...], omits_m
 def _parse_resource(document: Any, field_path: str) -> GroupResources:
     found = _fields(document, ("group", "resources", "resourceNames"), field_path)
     group = found.get("group") or ""
-    if not isinstance(group, str) or (group not in ("", "*") and check_dns1123_subdomain(group)):
+    special = ("", "*") if is_enabled("AuditGroupWildcard") else ("",)
+    if not isinstance(group, str) or (group not in special and check_dns1123_subdomain(group)):
         raise AuditPolicyError(f"{field_path}.group: {group!r} is not the name of an API group; leave out its version")
     resources = _strings(found, "resources", f"{field_path}.resources")
     names = _strings(found, "resourceNames", f"{field_path}.resourceNames")

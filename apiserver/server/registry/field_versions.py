@@ -13,6 +13,7 @@ from functools import partial
 from typing import ParamSpec, TypeVar
 
 from apiserver.errors import StatusError
+from apiserver.features import is_enabled
 from apiserver.objects.kinds import Resource, decode_object
 from apiserver.objects.meta import FieldVersion, Object, add_zero_values, check_typed, deep_copy, offload, sorted_json
 from apiserver.server.registry.resources import ServedResources
@@ -55,7 +56,7 @@ class VersionConverter:
         if target is None:  # Kubernetes does not recognize such managers as obsolete
             raise StatusError(500, "", f"request to convert CR to an invalid group/version: {api_version}")
         # Only writes to /status know the reset fields of other versions (upstream: getStatusResetFields).
-        is_reset = self._subresource == "status" and target.has_status
+        is_reset = self._subresource == "status" and target.has_status and is_enabled("StatusResetsAllVersions")
         return FieldVersion(api_version, target.shape, partial(self._convert_custom, target), is_reset)
 
     def _find_builtin(self, api_version: str) -> Resource | None:

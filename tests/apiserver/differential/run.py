@@ -2,7 +2,7 @@
 
 python -m tests.apiserver.differential.run --cases 50000 [--seed N]
 
-It starts both servers on 127.0.0.1. `python tools/binaries kube-apiserver` installs the real one.
+It starts both servers on 127.0.0.1, ours with version 1.34. `python tools/binaries kube-apiserver` installs the real one.
 """
 
 from __future__ import annotations
@@ -91,7 +91,7 @@ async def main() -> int:
     with (
         kubernetes("--watch-cache=false", only_api=True) as plane,
         kvcluster_server() as store,
-        api_server(store) as server,
+        api_server(store, "--kubernetes-version=1.34") as server,
     ):
         real = HttpTransport.from_kubeconfig(load_kubeconfig(plane.kubeconfig))
         ours = HttpTransport(f"http://{server.endpoint}")

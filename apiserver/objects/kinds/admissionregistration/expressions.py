@@ -16,6 +16,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from functools import lru_cache
 
+from apiserver.features import FeatureSet, current_features
 from apiserver.objects.meta.cel import (
     DYN,
     LIST,
@@ -106,9 +107,13 @@ def compile_for(
     return compiled
 
 
-@lru_cache(maxsize=1024)
 def compile_condition(expression: str, has_params: bool = False) -> Program:
     """Compiles one of the `matchConditions`. Raises ValueError."""
+    return _compile_condition(expression, has_params, current_features())
+
+
+@lru_cache(maxsize=1024)
+def _compile_condition(expression: str, has_params: bool, _features: FeatureSet) -> Program:
     return compile_for(expression, variable_types(has_params=has_params), "bool")
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Container
 
+from apiserver.features import is_enabled
 from apiserver.objects.kinds.custom.cel_values import escape
 from apiserver.objects.meta.cel import DYN, LIST, MAP, CelType, StructType, parse_type
 from apiserver.objects.meta.structural import Schema
@@ -94,10 +95,11 @@ def typed_properties(schema: Schema, *, is_resource: bool = False) -> dict[str, 
     )
     if all(each is not None and each.type == "string" for each in declared):
         return properties
-    names = {}
-    for key, limit in (("name", MAX_NAME), ("generateName", MAX_NAME - 1)):
-        own = metadata.get(key, _STRING).max_length
-        names[key] = {"type": "string", "maxLength": limit if own is None else min(own, limit)}
+    names = {"name": _STRING.source, "generateName": _STRING.source}
+    if is_enabled("CelNameLengthLimited"):
+        for key, limit in (("name", MAX_NAME), ("generateName", MAX_NAME - 1)):
+            own = metadata.get(key, _STRING).max_length
+            names[key] = {"type": "string", "maxLength": limit if own is None else min(own, limit)}
     standard = Schema({"type": "object", "properties": names})
     return {**properties, "apiVersion": _STRING, "kind": _STRING, "metadata": standard}
 

@@ -16,6 +16,7 @@ from base64 import urlsafe_b64decode
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from typing import Any
 
+from apiserver.features import is_enabled
 from apiserver.objects.meta import Object, encode
 from apiserver.objects.meta.cel import (
     CelType,
@@ -45,6 +46,13 @@ _JSON_TYPES = {str: "string", int: "integer", float: "number", bool: "boolean", 
 _GO_TYPES = {
     str: "string", int: "int64", float: "float64", bool: "bool", list: "[]interface {}", dict: "map[string]interface {}",
 }  # fmt: skip
+_CONVERTED_GO_TYPES = {
+    type(None): "structpb.NullValue",
+    Timestamp: "time.Time",
+    Duration: "time.Duration",
+    bytes: "[]uint8",
+}
+"""The Go types of the CEL values that are not JSON."""
 _EXPECTED = {
     "int-or-string": "XIntOrString value to be either a string or integer",
     "object": "a map for the provided schema with type=object",
@@ -97,8 +105,12 @@ def to_cel(value: Any, schema: Schema, *, is_resource: bool = False) -> Any:
         return float(value)
     if not schema.types:
         return _Untyped(value)
-    expected = _EXPECTED["int-or-string" if schema.int_or_string else type_].format(_GO_TYPES[kind])
-    raise EvaluationError(f"invalid data, expected {expected}")
+    raise EvaluationError(_describe_mismatch(schema, _GO_TYPES[kind]))
+
+
+def _describe_mismatch(schema: Schema, go_type: str) -> str:
+    expected = _EXPECTED["int-or-string" if schema.int_or_string else schema.type]
+    return f"invalid data, expected {expected.format(go_type)}"
 
 
 def _parse(text: str, format_: str) -> Any:
@@ -110,9 +122,14 @@ def _parse(text: str, format_: str) -> Any:
 
 
 def _convert_list(values: list[Any], schema: Schema, items: Schema) -> _List:
-    converted: _List = _Set() if schema.list_type == "set" else _List()
+    uses_schema = is_enabled("CelListsUseSchema")
+    converted: _List
     if schema.list_type == "map":
-        converted = _MapList(tuple(escape(key) or key for key in schema.list_keys))
+        converted = (_MapList if uses_schema else _JsonMapList)(tuple(escape(key) or key for key in schema.list_keys))
+    elif schema.list_type == "set":
+        converted = _Set() if uses_schema else _JsonSet(items, values)
+    else:
+        converted = _List() if uses_schema else _JsonList(items)
     for value in values:
         try:
             converted.append(to_cel(value, items))
@@ -292,7 +309,7 @@ class _MapList(_List):
         return has_all and len(set(keys)) == len(mine)
 
     def concatenate(self, other: list[Any]) -> list[Any]:
-        merged = _MapList(self.keys, self, is_merged=True)
+        merged = type(self)(self.keys, self, is_merged=True)
         indexes = {self._key(item): index for index, item in enumerate(self)}
         for item in other:
             index = indexes.get(self._key(item))
@@ -301,6 +318,60 @@ class _MapList(_List):
             else:
                 merged[index] = item
         return merged
+
+
+# The lists of versions without CelListsUseSchema, which mix converted items with JSON.
+
+
+class _JsonList(_List):
+    """A list whose `+` converts the appended items a second time, which fails for null and for formats."""
+
+    __slots__ = ("_items",)
+
+    def __init__(self, items: Schema, values: Iterable[Any] = ()) -> None:
+        super().__init__(values)
+        self._items = items
+
+    def _convert_again(self, item: Any) -> Any:
+        go_type = _CONVERTED_GO_TYPES.get(type(item))
+        return Invalid(_describe_mismatch(self._items, go_type)) if go_type else item
+
+    def concatenate(self, other: list[Any]) -> list[Any]:
+        return _JsonList(self._items, [*self, *map(self._convert_again, other)])
+
+
+class _JsonSet(_JsonList):
+    """A set that looks for converted items in its JSON. So [1] differs from itself if its items have the type number."""
+
+    __slots__ = ("_raw",)
+
+    def __init__(self, items: Schema, raw: list[Any], values: Iterable[Any] = ()) -> None:
+        super().__init__(items, values)
+        self._raw = raw
+
+    def _find_new(self, other: list[Any]) -> list[Any]:
+        known = {_set_key(item) for item in self._raw if item is not None}
+        return [item for key, item in {_set_key(item): item for item in other}.items() if key not in known]
+
+    def _has_items_of(self, other: list[Any], run: Evaluation) -> bool:
+        return not self._find_new(other)
+
+    def concatenate(self, other: list[Any]) -> list[Any]:
+        new = self._find_new(other)
+        return _JsonSet(self._items, self._raw + new, super().concatenate(new))
+
+
+class _JsonMapList(_MapList):
+    """A list of type `map` that always reads keys from JSON, and equals a list that repeats one of its items."""
+
+    __slots__ = ()
+
+    def _key(self, item: Any) -> Hashable:
+        return self._raw_key(item)
+
+    def _has_items_of(self, other: list[Any], run: Evaluation) -> bool:
+        mine = {self._key(item): item for item in self}
+        return all((key := self._key(item)) in mine and equal_items(mine[key], item, run) for item in other)
 
 
 def _to_date(text: str) -> Timestamp:

@@ -16,6 +16,7 @@ from functools import cached_property
 from typing import Any, NamedTuple
 
 from apiserver.errors import Cause
+from apiserver.features import is_enabled
 from apiserver.objects.kinds.custom.cel_types import has_type, typed_properties
 from apiserver.objects.kinds.custom.cel_values import to_cel
 from apiserver.objects.kinds.custom.validation_rule import ValidationRule
@@ -79,6 +80,8 @@ class _Variables(dict[str, Any]):
             if is_optional:
                 return NONE
             raise KeyError(name)
+        if is_optional and isinstance(raw, dict | list) and not is_enabled("CelOptionalsKeepSchema"):
+            return Optional(raw)
         try:
             value = to_cel(raw, self.schema, is_resource=self._is_resource)
         except EvaluationError as error:
@@ -298,10 +301,14 @@ def _violation(rule: ValidationRule, data: _Variables, path: str, budget: Budget
         return forbidden(path, message)
     if rule.reason == "FieldValueRequired":
         return missing(path, message)
-    is_scalar = data.schema.type not in ("object", "array")
-    if rule.reason == "FieldValueDuplicate":
-        return duplicate(path, data.value) if is_scalar else Cause("FieldValueDuplicate", "Duplicate value", path)
-    return invalid(path, data.value, message) if is_scalar else invalid_without_value(path, message)
+    is_duplicate = rule.reason == "FieldValueDuplicate"
+    if not is_enabled("RuleErrorsShowValues"):
+        value = data.schema.type
+    elif data.schema.type in ("object", "array"):
+        return Cause(rule.reason, "Duplicate value", path) if is_duplicate else invalid_without_value(path, message)
+    else:
+        value = data.value
+    return duplicate(path, value) if is_duplicate else invalid(path, value, message)
 
 
 def _message(rule: ValidationRule, data: _Variables, budget: Budget) -> str:

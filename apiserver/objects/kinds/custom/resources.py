@@ -19,6 +19,7 @@ from typing import Any
 from weakref import WeakValueDictionary
 
 from apiserver.errors import Cause, StatusError, internal_error
+from apiserver.features import is_enabled
 from apiserver.objects.kinds.catalogs import version_order
 from apiserver.objects.kinds.custom.columns import custom_table
 from apiserver.objects.kinds.custom.conforming import ConformingFields
@@ -160,7 +161,7 @@ def _declare_version(
         has_status="status" in sub,
         deprecation=_deprecation(spec, version, hub.kind),
         scale=rules.scale,
-        status_reset_fields={"f:spec": {}, "f:metadata": {}},
+        status_reset_fields={"f:spec": {}, "f:metadata": {}} if is_enabled("StatusResetsMetadata") else {"f:spec": {}},
         prune=rules.prune,
         conforms=rules.conforms,
         defaults=rules.defaults,

@@ -11,6 +11,7 @@ from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
+from apiserver.features import current_features
 from apiserver.objects.kinds.custom.cel_types import type_of
 from apiserver.objects.meta import Object, SizedCache
 from apiserver.objects.meta.cel import (
@@ -119,7 +120,7 @@ def _compile_cached(
     if not expression.strip():
         return Compiled()
     self_type = type_of(typed, is_resource=is_resource, only=set(_WORD.findall(expression))) or DYN
-    key = expression, errors, is_optional, _structure(self_type)
+    key = expression, errors, is_optional, _structure(self_type), current_features()
     compiled = _cache.get(key)
     if compiled is None:
         variables = {"self": self_type, "oldSelf": CelType(OPTIONAL, self_type) if is_optional else self_type}

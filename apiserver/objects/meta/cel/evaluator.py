@@ -24,6 +24,7 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager, nullcontext
 from typing import Any
 
+from apiserver.features import is_enabled
 from apiserver.objects.meta.cel import nodes, runtime
 from apiserver.objects.meta.cel.calls import Invocation
 from apiserver.objects.meta.cel.checker import dotted_name
@@ -210,11 +211,12 @@ class _Generator:
         """Writes `or` or `orValue`. They cost nothing, and evaluate their argument only if it is needed."""
         code, (target, argument) = self._code, node.children
         result = code.assign(self._value(target))
-        code.write(f"if type({result}) is not Optional: raise no_overload()")
+        if is_enabled("CelAlternativesNeedOptional"):
+            code.write(f"if type({result}) is not Optional: raise no_overload()")
         with code.block(f"if {result} is NONE"):
             code.write(f"{result} = {self._value(argument)}")
         if node.name == "orValue":
-            code.write(f"else: {result} = {result}.value")
+            code.write(f"elif type({result}) is Optional: {result} = {result}.value")
         return result
 
     def _membership(self, node: nodes.Call) -> str:

@@ -13,6 +13,7 @@ import re
 from collections.abc import Callable
 from typing import Any, NoReturn, TypeVar
 
+from apiserver.features import is_enabled
 from apiserver.objects.meta.cel import nodes
 from apiserver.objects.meta.cel.errors import CompileError
 from apiserver.objects.meta.cel.nodes import Expr
@@ -321,7 +322,7 @@ class _Parser:
         at = self._token.at
         arguments = self._arguments()
         fold = _FOLDS.get((name, len(arguments)))
-        if fold is not None:
+        if fold is not None and (name != "sortBy" or is_enabled("CelListExtension")):
             kind, count, rest = fold
             names = self._loop_variables(name, arguments[:count])
             given = dict(zip(rest, arguments[count:], strict=True))

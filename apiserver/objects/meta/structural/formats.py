@@ -13,6 +13,7 @@ from calendar import monthrange
 from collections.abc import Callable
 from functools import cache
 
+from apiserver.features import is_enabled
 from apiserver.objects.meta.addresses import parse_cidr, parse_ip, without_zeros
 from apiserver.objects.meta.names import check_dns1123_label, check_dns1123_subdomain
 from apiserver.objects.meta.structural.mail import is_mail_address
@@ -179,17 +180,26 @@ FORMATS: dict[str, Callable[[str], bool]] = {
     "date": _is_date,
     "duration": _parses(parse_schema_duration),
     "datetime": _is_date_time,
+}
+_NAME_FORMATS: dict[str, Callable[[str], bool]] = {
     "k8s-short-name": lambda text: not check_dns1123_label(text),
     "k8s-long-name": lambda text: not check_dns1123_subdomain(text),
 }
-_NUMBER_FORMATS = {"integer": ("int32", "int64"), "number": ("float", "double")}
+NUMBER_FORMATS = {"integer": ("int32", "int64"), "number": ("float", "double")}
 
 
 def find_format(name: str) -> Callable[[str], bool] | None:
     """Returns the predicate of a string format, or None. Dashes in the name do not count: date-time is datetime."""
-    return FORMATS.get(name) or FORMATS.get(name.replace("-", ""))
+    return _NAME_FORMATS.get(name) or FORMATS.get(name.replace("-", ""))
+
+
+def is_checked_format(name: str, type_: str) -> bool:
+    """Returns whether validation heeds the format in a schema of this type. Upstream: StripUnsupportedFormatsPostProcess."""
+    if type_ not in ("", "string") and is_enabled("NumberFormats"):
+        return name in NUMBER_FORMATS.get(type_, ())
+    return find_format(name) is not None and (name not in _NAME_FORMATS or is_enabled("NameFormats"))
 
 
 def is_known_format(name: str, type_: str) -> bool:
     """Returns whether a schema of this type may have the format without a warning."""
-    return find_format(name) is not None if type_ in ("", "string") else name in _NUMBER_FORMATS.get(type_, ())
+    return is_checked_format(name, type_) or (type_ != "string" and not is_enabled("NumberFormats"))

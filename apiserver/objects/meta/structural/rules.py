@@ -12,6 +12,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple
 
 from apiserver.errors import Cause, Causes
+from apiserver.features import current_features, is_enabled
 from apiserver.objects.meta.causes import at, child, forbidden, invalid, missing, not_supported
 from apiserver.objects.meta.codec import sorted_json
 from apiserver.objects.meta.objects import Object
@@ -82,13 +83,14 @@ def find_unsupported(schema: Object) -> str:
 def check_structural(schema: Object, path: str) -> list[Cause]:
     """Returns the reasons why a schema is not structural, in kube-apiserver's order."""
     text = sorted_json(schema)
-    if _structural.get(text):
+    key = text, current_features()
+    if _structural.get(key):
         return []
     # As in validateStructuralCompleteness, only the root's allOf, anyOf, oneOf and not are checked for unspecified
     # fields.
     causes = (*_invariants(schema, _ROOT, path), *_check_operators_specified(schema, schema, path, path))
     if not causes:
-        _structural.add(text, True, len(text))
+        _structural.add(key, True, len(text))
     return sorted(causes, key=lambda cause: f"{cause.field}: {cause.message}")
 
 
@@ -361,7 +363,8 @@ def _check_metadata(properties: Object, level: str, path: str) -> Causes:
         yield invalid(child(path, "type"), metadata.get("type") or "", "must be object")
     if level == _ROOT:
         inside = set(metadata.get("properties") or ())
-        if inside - {"name", "generateName"} or metadata.keys() - {"type", "default", "properties", _DROPPED}:
+        ignored = () if is_enabled("SchemaKeepsExamples") else ("example", "externalDocs")
+        if inside - {"name", "generateName"} or metadata.keys() - {"type", "default", "properties", _DROPPED, *ignored}:
             why = "must not specify anything other than name and generateName, but metadata is implicitly specified"
             yield forbidden(path, why)
 

@@ -13,8 +13,9 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
+from apiserver.features import is_enabled
 from apiserver.objects.meta.objects import Object
-from apiserver.objects.meta.structural.formats import find_format
+from apiserver.objects.meta.structural.formats import NUMBER_FORMATS, find_format, is_checked_format
 from apiserver.objects.meta.structural.patterns import PatternError, compile_pattern
 
 ATOMIC = "atomic"
@@ -32,6 +33,7 @@ class Schema:
         has_additional: Whether the schema has additionalProperties, even if that is false.
         checked_format: The format, unless validation ignores it.
         matches_format: The predicate of a known string format, or None.
+        has_range: Whether numbers and their limits must fit the type and the format.
         allows_additional: Whether additional properties are allowed.
         holds_embedded: Whether the schema has an embedded resource at any depth. None until it is computed.
         holds_unique: Whether it has a list of type `set` or `map` at any depth.
@@ -45,7 +47,7 @@ class Schema:
     __slots__ = (
         "additional", "all_of", "allows_additional", "any_of", "checked_format", "default", "default_holders", "default_names",
         "embedded", "enum", "exclusive_maximum", "exclusive_minimum", "format", "has_additional", "has_default",
-        "has_operators", "holds_defaults", "holds_embedded", "holds_rules", "holds_unique", "int_or_string", "items",
+        "has_operators", "has_range", "holds_defaults", "holds_embedded", "holds_rules", "holds_unique", "int_or_string", "items",
         "list_keys", "list_type", "map_type", "matches_format", "max_items", "max_length", "max_properties", "maximum",
         "min_items", "min_length", "min_properties", "minimum", "multiple_of", "not_", "nullable", "one_of", "pattern",
         "preserve", "properties", "regex", "required", "rules", "screen", "source", "type", "types",
@@ -64,8 +66,11 @@ class Schema:
         if self.int_or_string and not is_for_defaults:
             self.types = ("integer", "string")
         self.format: str = get("format") or ""
-        self.matches_format = find_format(self.format) if self.format else None
-        self.checked_format = self.format if self.matches_format or is_for_defaults else ""
+        only_type = self.type if len(self.types) == 1 else ""
+        is_checked = self.format and (is_for_defaults or is_checked_format(self.format, only_type))
+        self.checked_format = self.format if is_checked else ""
+        self.matches_format = find_format(self.format) if is_checked else None
+        self.has_range = only_type in NUMBER_FORMATS and is_enabled("NumberFormats")
         self.nullable = bool(get("nullable"))
         self.default = get("default")
         self.has_default = self.default is not None

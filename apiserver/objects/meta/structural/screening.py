@@ -20,7 +20,15 @@ from math import inf
 from typing import Any, NamedTuple
 
 from apiserver.objects.meta.structural.lists import has_distinct_items
-from apiserver.objects.meta.structural.numbers import MAX_INT64, MIN_INT64, to_int64
+from apiserver.objects.meta.structural.numbers import (
+    MAX_INT32,
+    MAX_INT64,
+    MIN_INT32,
+    MIN_INT64,
+    is_in_range,
+    limits_of,
+    to_int64,
+)
 from apiserver.objects.meta.structural.patterns import has_match
 from apiserver.objects.meta.structural.schema import MAP, SET, Schema
 
@@ -137,6 +145,10 @@ def _screen_string(schema: Schema, fallback: Screen) -> Screen:
 
 
 def _screen_integer(schema: Schema, fallback: Screen) -> Screen:
+    if not all(is_in_range(limit, schema) for limit in limits_of(schema).values()):
+        return fallback
     lowest = MIN_INT64 if schema.minimum is None else to_int64(float(schema.minimum)) + schema.exclusive_minimum
     highest = MAX_INT64 if schema.maximum is None else to_int64(float(schema.maximum)) - schema.exclusive_maximum
+    if schema.has_range and schema.format == "int32":
+        lowest, highest = max(lowest, MIN_INT32), min(highest, MAX_INT32)
     return lambda value: (type(value) is int and lowest <= value <= highest) or fallback(value)

@@ -1,8 +1,8 @@
 """The file format of the CEL cases in testdata/*.txt.
 
 A line is `EXPRESSION  =>  RESULT`, or a comment. In the expression, `self` is `value` of testdata/self.yaml. The result is
-the value as `format` writes it in a list, `error: MESSAGE`, or `rejected` if the expression does not compile. In costs.txt,
-it is the runtime cost.
+the value as `format` writes it in a list, `error: MESSAGE`, or `rejected` if the expression does not compile. In the files
+*costs.txt, it is the runtime cost.
 """
 
 from __future__ import annotations
@@ -12,12 +12,15 @@ from pathlib import Path
 import yaml
 
 TESTDATA = Path(__file__).parent / "testdata"
-COSTS = TESTDATA / "costs.txt"
 ARROW = "  =>  "
 REJECTED = "rejected"
 
 _SELF = yaml.safe_load((TESTDATA / "self.yaml").read_text(encoding="utf-8"))
 SCHEMA, VALUE = _SELF["schema"], _SELF["value"]
+
+
+def has_costs(path: Path) -> bool:
+    return path.stem.endswith("costs")
 
 
 def _lines(path: Path) -> list[str]:

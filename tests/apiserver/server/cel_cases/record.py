@@ -119,7 +119,7 @@ async def main(kubeconfig: str, *files: str) -> None:
     try:
         for path in map(Path, files):
             new = [expression for expression, result in cases.load(path).items() if not result]
-            record = record_costs if path.name == cases.COSTS.name else record_values
+            record = record_costs if cases.has_costs(path) else record_values
             results = await record(player, new) if new else {}
             cases.save(path, results)
             for expression in new:

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from apiserver.features import DEFAULT_VERSION, find_features, using_features
 from apiserver.objects.kinds.custom.cel_types import type_of
 from apiserver.objects.kinds.custom.cel_values import to_cel
 from apiserver.objects.meta.cel import (
@@ -23,7 +24,9 @@ from apiserver.objects.meta.cel.functions import functions
 from apiserver.objects.meta.structural import Schema
 from tests.apiserver.server.cel_cases import cases
 
-FILES = sorted(set(cases.TESTDATA.glob("*.txt")) - {cases.COSTS})
+FILES = sorted(cases.TESTDATA.glob("*.txt"))
+VERSIONS = {"newer": [DEFAULT_VERSION], "older": ["1.34"], "list_extension": ["1.35"], "list_extension_costs": ["1.35"]}
+"""The versions that some files are tested with. The others hold for the oldest and the newest version."""
 SCHEMA = Schema(cases.SCHEMA)
 VARIABLES = {"self": type_of(SCHEMA) or DYN}
 SHOW = compile_expression("'%s'.format([values])", {"values": DYN})
@@ -48,20 +51,29 @@ def cost_of(expression: str) -> str:
     return str(MAX_TOTAL_COST - budget.left)
 
 
-@pytest.mark.parametrize("file", [*FILES, cases.COSTS], ids=lambda file: file.stem)
-def test_results_are_those_of_kubernetes(file: Path):
-    find = cost_of if file == cases.COSTS else result_of
-    differences = [
-        f"{expression}\n    ours {found}\n    real {recorded}"
-        for expression, recorded in cases.load(file).items()
-        if (found := find(expression)) != recorded
-    ]
+@pytest.mark.parametrize(
+    ("file", "version"),
+    [
+        pytest.param(file, version, id=f"{file.stem}-{version}")
+        for file in FILES
+        for version in VERSIONS.get(file.stem, ["1.34", DEFAULT_VERSION])
+    ],
+)
+def test_results_are_those_of_kubernetes(file: Path, version: str):
+    find = cost_of if cases.has_costs(file) else result_of
+    with using_features(find_features(version)):
+        differences = [
+            f"{expression}\n    ours {found}\n    real {recorded}"
+            for expression, recorded in cases.load(file).items()
+            if (found := find(expression)) != recorded
+        ]
     assert not differences, "\n".join(differences)
 
 
 def test_each_overload_has_a_recorded_case():
     """Only calls that the checker resolves to one overload count. Functions that only admission policies have are left out."""
-    results = {expression: result for file in FILES for expression, result in cases.load(file).items()}
+    files = [file for file in FILES if not cases.has_costs(file) and file.stem != "older"]
+    results = {expression: result for file in files for expression, result in cases.load(file).items()}
     valued = [each for each, result in results.items() if not result.startswith((cases.REJECTED, "error"))]
     pending = [check_types(each, VARIABLES) for each in valued]
     used = set()

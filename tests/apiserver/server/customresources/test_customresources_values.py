@@ -66,6 +66,7 @@ SCHEMA = Schema(
         },
     }
 )
+OUT_OF_RANGE = '<nil>: Invalid value: "": Checked value must be of type integer'
 
 
 def _errors(spec: Any) -> list[str]:
@@ -81,17 +82,29 @@ def _errors(spec: Any) -> list[str]:
         ({"size": "1"}, ['spec.size: Invalid value: "string": spec.size in body must be of type integer: "string"']),
         ({"size": None}, ['spec.size: Invalid value: "null": spec.size in body must be of type integer: "null"']),
         ({"size": 2.0}, []),
-        ({"size": 2.5}, ['spec.size: Invalid value: "number": spec.size in body must be of type integer: "number"']),
+        (
+            {"size": 2.5},
+            [
+                'spec.size: Invalid value: "number": spec.size in body must be of type integer: "number"',
+                f"{OUT_OF_RANGE} (default format) in spec.size",
+            ],
+        ),
         ({"size": 10}, ["spec.size: Invalid value: 10: spec.size in body should be less than or equal to 9"]),
         ({"size": 0}, ["spec.size: Invalid value: 0: spec.size in body should be greater than or equal to 1"]),
         ({"below": 2.5}, ["spec.below: Invalid value: 2.5: spec.below in body should be less than 2.5"]),
         ({"below": 2.0}, []),
         ({"below": 2}, ["spec.below: Invalid value: 2: spec.below in body should be less than 2"]),
         ({"even": 3}, ["spec.even: Invalid value: 3: spec.even in body should be a multiple of 2"]),
-        ({"small": 2**31}, []),
+        ({"small": 2**31 - 1}, []),
+        ({"small": 2**31}, [f"{OUT_OF_RANGE} with format int32 in spec.small"]),
+        ({"small": -(2**31)}, []),
+        ({"small": -(2**31) - 1}, [f"{OUT_OF_RANGE} with format int32 in spec.small"]),
         (
             {"small": 2**63},
-            ['spec.small: Invalid value: "number": spec.small in body must be of type integer: "number"'],
+            [
+                'spec.small: Invalid value: "float64": spec.small in body must be of type int32: "float64"',
+                f"{OUT_OF_RANGE} with format int32 in spec.small",
+            ],
         ),
         ({"tiny": 1e300}, ["spec.tiny: Invalid value: 1e+300: spec.tiny in body should be a multiple of 1e-300"]),
         ({"mode": "warp"}, ['spec.mode: Unsupported value: "warp": supported values: "fast", "slow"']),

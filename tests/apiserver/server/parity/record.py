@@ -3,9 +3,7 @@
 It needs a new kube-apiserver without a controller manager or a scheduler, which would change the samples. It leaves its objects
 behind. Resources that this server does not serve are not recorded.
 
-Version 1.34 needs --feature-gates for these features, which are on by default in the version that we report:
-ClearingNominatedNodeNameAfterBinding, DeploymentReplicaSetTerminatingReplicas, DRAConsumableCapacity, DRADeviceBindingConditions,
-DRAExtendedResource, PodTopologyLabelsAdmission.
+Version 1.34 needs --feature-gates that enable `GATES`.
 """
 
 from __future__ import annotations
@@ -16,6 +14,12 @@ import sys
 from apiserver.client import HttpTransport, load_kubeconfig
 from tests.apiserver.server.parity import routes, subresources
 from tests.apiserver.server.parity.api import Api, group_path
+
+GATES = (
+    "ClearingNominatedNodeNameAfterBinding", "DeploymentReplicaSetTerminatingReplicas", "DRAConsumableCapacity",
+    "DRADeviceBindingConditions", "DRAExtendedResource", "PodTopologyLabelsAdmission",
+)  # fmt: skip
+"""The gates that the recorded server had enabled, because later versions enable them by default."""
 
 
 async def _served(api: Api, resource: str) -> set[str]:

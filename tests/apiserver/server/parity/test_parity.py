@@ -15,24 +15,28 @@ from apiserver.server import ApiServer
 from kvcluster import AsyncCluster
 from tests.apiserver.server.parity import routes, subresources
 from tests.apiserver.server.parity.api import NAMESPACE, Api
+from tests.apiserver.server.parity.record import GATES
 from tests.apiserver.servers import running
 from tests.apiserver.sharing import assert_unchanged
 
-_NEWER = "Kubernetes has changed since the recorded version"
+RECORDED = ApiServerConfig(version="1.34", feature_gates=tuple(f"{name}=true" for name in GATES))
 OTHER_ROUTES = {
-    "storage.k8s.io/v1/csinodes PLURAL/NAME/status *": _NEWER,
     "example.com/* watch/* [PDO]*": "We serve a watch of custom resources only for GET and HEAD",
     "example.com/* *PLURAL/NAME POST": "We create a custom resource only on the path of its collection",
 }
 """The reasons for requests that we route differently, by patterns of "RESOURCE PATH METHOD"."""
 OTHER_OUTCOMES = {
-    "*pods resize spec.resources": _NEWER,
-    "terminated-pods resize spec.containers.resources": _NEWER,
-    "horizontalpodautoscalers* * metadata.generation:removed": _NEWER,
     "pods binding metadata.labels:invalid": "We do not store invalid labels",
     "apiservices status metadata.generateName": "We compare generateName with the spec in an update of the status too",
 }
 """The reasons for changes that have another outcome here, by patterns of "SAMPLE SUBRESOURCE CHANGE"."""
+_NEWER = "Kubernetes has changed since the recorded version"
+NEWER_ROUTES = {"storage.k8s.io/v1/csinodes PLURAL/NAME/status *": _NEWER}
+NEWER_OUTCOMES = {
+    "*pods resize spec.resources": _NEWER,
+    "terminated-pods resize spec.containers.resources": _NEWER,
+    "horizontalpodautoscalers* * metadata.generation:removed": _NEWER,
+}
 
 
 def assert_explained(differences: dict[str, str], reasons: dict[str, str]) -> None:
@@ -44,26 +48,39 @@ def assert_explained(differences: dict[str, str], reasons: dict[str, str]) -> No
     assert [pattern for pattern, cases in explained.items() if not cases] == []
 
 
+def both_versions(newer: dict[str, str]) -> pytest.MarkDecorator:
+    """Runs a test with the recorded version, and with the default version, which also has the differences `newer`."""
+    default = pytest.param(ApiServerConfig(), newer, marks=pytest.mark.slow, id="default")
+    return pytest.mark.parametrize(("config", "newer"), [pytest.param(RECORDED, {}, id="recorded"), default])
+
+
 @pytest.fixture
-async def api() -> AsyncIterator[Api]:
-    async with AsyncCluster(members=1) as store, running(ApiServer(ApiServerConfig(), store.client())) as server:
+def config() -> ApiServerConfig:
+    return ApiServerConfig()
+
+
+@pytest.fixture
+async def api(config: ApiServerConfig) -> AsyncIterator[Api]:
+    async with AsyncCluster(members=1) as store, running(ApiServer(config, store.client())) as server:
         api = Api(server.in_process_transport())
         await api.prepare()
         yield api
         assert_unchanged(server)
 
 
-async def test_every_method_on_every_path_is_routed_as_in_kubernetes(api: Api):
+@both_versions(NEWER_ROUTES)
+async def test_every_method_on_every_path_is_routed_as_in_kubernetes(api: Api, newer: dict[str, str]):
     served, differences = routes.resources(), {}
     for resource, recorded in routes.load().items():
         for path, cells in (await routes.probe(api, resource, served[resource])).items():
             for method, found, expected in zip(routes.METHODS, cells.split(), recorded[path].split(), strict=True):
                 if found != expected:
                     differences[f"{resource} {path} {method}"] = f"{found}, not {expected}"
-    assert_explained(differences, OTHER_ROUTES)
+    assert_explained(differences, OTHER_ROUTES | newer)
 
 
-async def test_every_subresource_changes_the_same_fields_as_in_kubernetes(api: Api):
+@both_versions(NEWER_OUTCOMES)
+async def test_every_subresource_changes_the_same_fields_as_in_kubernetes(api: Api, newer: dict[str, str]):
     differences = {}
     for sample, recorded in subresources.load().items():
         for subresource, outcomes in (await subresources.Prober(api, sample).probe()).items():
@@ -71,7 +88,7 @@ async def test_every_subresource_changes_the_same_fields_as_in_kubernetes(api: A
                 expected = subresources.expected(recorded[subresource], change)
                 if expected not in (found, subresources.UNKNOWN):
                     differences[f"{sample} {subresource} {change}"] = f"{found}, not {expected}"
-    assert_explained(differences, OTHER_OUTCOMES)
+    assert_explained(differences, OTHER_OUTCOMES | newer)
 
 
 def test_every_recorded_kind_with_a_status_has_a_sample():

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from apiserver.config import ApiServerConfig
+from apiserver.features import DEFAULT_VERSION, KubernetesVersion
 from apiserver.server import ApiServer
 from kvcluster import AsyncCluster
 from tests.apiserver.server.versions.player import Player
@@ -16,12 +17,13 @@ from tests.apiserver.servers import running
 TRANSCRIPTS = {file.stem: file.read_text() for file in sorted((Path(__file__).parent / "testdata").glob("*.txt"))}
 
 
+@pytest.mark.parametrize("version", ["1.34", DEFAULT_VERSION])
 @pytest.mark.parametrize("name", TRANSCRIPTS)
-async def test_responses_are_those_of_kubernetes(name: str):
+async def test_responses_are_those_of_kubernetes(name: str, version: KubernetesVersion):
     recorded = TRANSCRIPTS[name]
     async with (
         AsyncCluster(members=1) as store,
-        running(ApiServer(ApiServerConfig(), store.client())) as server,
+        running(ApiServer(ApiServerConfig(version=version), store.client())) as server,
         running_webhook() as webhook,
     ):
         player = Player(server.in_process_transport(), webhook, name.replace("_", "-"))

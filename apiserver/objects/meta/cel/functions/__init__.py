@@ -1,12 +1,13 @@
-"""The CEL function libraries of Kubernetes 1.37, one module for each topic, without `math` and `base64`.
+"""The CEL function libraries of Kubernetes, one module for each topic, without `math` and `base64`.
 
 Upstream: apiserver/pkg/cel/library, and cel-go's package ext.
 """
 
 from __future__ import annotations
 
-from functools import lru_cache
+from functools import cache
 
+from apiserver.features import FeatureSet, current_features
 from apiserver.objects.meta.cel.functions import (
     addresses,
     authorization,
@@ -20,11 +21,20 @@ from apiserver.objects.meta.cel.functions import (
 from apiserver.objects.meta.cel.functions.declaring import Functions
 
 
-@lru_cache(maxsize=1)
 def functions() -> Functions:
-    """Returns all overloads by name."""
+    """Returns the overloads of the current Kubernetes version, by name."""
+    return _collect(current_features())
+
+
+@cache
+def _collect(features: FeatureSet) -> Functions:
+    modules = operators, times, strings, lists, addresses, urls, quantities, authorization
+    overloads = [overload for module in modules for overload in module.FUNCTIONS]
+    if features.enabled["CelListExtension"]:
+        overloads += lists.EXTENSION
+    if not features.enabled["CelDurationOfIntRemoved"]:
+        overloads.append(operators.DURATION_OF_INT)
     found: Functions = {}
-    for module in (operators, times, strings, lists, addresses, urls, quantities, authorization):
-        for overload in module.FUNCTIONS:
-            found.setdefault(overload.name, []).append(overload)
+    for overload in overloads:
+        found.setdefault(overload.name, []).append(overload)
     return found

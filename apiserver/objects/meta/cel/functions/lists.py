@@ -225,18 +225,6 @@ FUNCTIONS = (
     *(_traversing(f"<list({type_})>.sum() {type_}", _sum(kind)) for type_, kind in _SUMMABLE.items()),
     _traversing("<list(A)>.indexOf(A) int", _index_of),
     _traversing("<list(A)>.lastIndexOf(A) int", _last_index_of),
-    *(
-        declare(f"<list({type_})>.sort() list({type_})", lambda values: sort_by(values, values), pairwise_cost)
-        for type_ in _COMPARABLE
-    ),
-    declare("<list(A)>.distinct() list(A)", _distinct, pairwise_cost, needs_evaluation=True),
-    declare("<list(A)>.slice(int, int) list(A)", _slice, _slice_cost),
-    declare("<list(A)>.reverse() list(A)", lambda values: values[::-1], lambda values: NEW_LIST_COST + len(values)),
-    declare("<list(list(A))>.flatten() list(A)", _flatten, _flatten_cost, needs_evaluation=True),
-    declare("<list(dyn)>.flatten(int) list(dyn)", _flatten, _flatten_cost, needs_evaluation=True),
-    declare(
-        "lists.range(int) list(int)", lambda count: list(range(count)), lambda count: NEW_LIST_COST + max(count, 0)
-    ),
     declare("sets.contains(list(A), list(A)) bool", _contains_all, _sets_cost(1), needs_evaluation=True),
     declare("sets.equivalent(list(A), list(A)) bool", _equivalent, _sets_cost(2), needs_evaluation=True),
     declare("sets.intersects(list(A), list(A)) bool", _intersects, _sets_cost(1), needs_evaluation=True),
@@ -253,3 +241,18 @@ FUNCTIONS = (
     declare("<optional_type(A)>.orValue(A) A", _value),
     declare("<optional_type(A)>.or(optional_type(A)) optional_type(A)", _value),
 )
+EXTENSION = (
+    *(
+        declare(f"<list({type_})>.sort() list({type_})", lambda values: sort_by(values, values), pairwise_cost)
+        for type_ in _COMPARABLE
+    ),
+    declare("<list(A)>.distinct() list(A)", _distinct, pairwise_cost, needs_evaluation=True),
+    declare("<list(A)>.slice(int, int) list(A)", _slice, _slice_cost),
+    declare("<list(A)>.reverse() list(A)", lambda values: values[::-1], lambda values: NEW_LIST_COST + len(values)),
+    declare("<list(list(A))>.flatten() list(A)", _flatten, _flatten_cost, needs_evaluation=True),
+    declare("<list(dyn)>.flatten(int) list(dyn)", _flatten, _flatten_cost, needs_evaluation=True),
+    declare(
+        "lists.range(int) list(int)", lambda count: list(range(count)), lambda count: NEW_LIST_COST + max(count, 0)
+    ),
+)
+"""The functions of cel-go's list extension. The parser has its macro sortBy."""

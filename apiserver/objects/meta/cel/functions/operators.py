@@ -137,6 +137,10 @@ def _string_to_timestamp(text: str) -> Timestamp:
     return _later(time, 0)
 
 
+def _int_to_duration(_: int) -> Duration:
+    raise ValueError("type conversion error from 'int' to 'google.protobuf.Duration'")
+
+
 def _string_to_duration(text: str) -> Duration:
     nanoseconds = parse_duration_ns(text)
     if nanoseconds is None:
@@ -287,3 +291,4 @@ FUNCTIONS = (
     declare("duration(duration) duration", Duration),
     declare("duration(string) duration", _string_to_duration, work=parsing),
 )
+DURATION_OF_INT = declare("duration(int) duration", _int_to_duration)

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from math import ceil
 from typing import Any
 
+from apiserver.features import is_enabled
 from apiserver.objects.meta.cel.functions.declaring import (
     charged_by_call,
     declare,
@@ -49,6 +50,8 @@ def _char_at(text: str, at: int) -> str:
 
 
 def _index_of(text: str, wanted: str, start: int = 0) -> int:
+    if not wanted and not is_enabled("CelEmptySearchChecksOffset"):
+        return start
     if start < 0:
         raise ValueError(f"index out of range: {start}")
     return text.find(wanted, start) if wanted else min(start, len(text))
@@ -57,10 +60,8 @@ def _index_of(text: str, wanted: str, start: int = 0) -> int:
 def _last_index_of(text: str, wanted: str, start: int | None = None) -> int:
     if start is None:
         return text.rfind(wanted)
-    if start < 0:
-        raise ValueError(f"index out of range: {start}")
-    if not wanted:
-        return min(start, len(text))
+    if not wanted or start < 0:  # the direction makes no difference
+        return _index_of(text, wanted, start)
     return text.rfind(wanted, 0, start + len(wanted)) if start < len(text) else -1
 
 

@@ -20,6 +20,7 @@ if TYPE_CHECKING:  # Declares the lazily imported names for type checkers and ed
     from apiserver.cluster import AsyncLocalCluster, ClusterSnapshot, LocalCluster, ObjectCommands
     from apiserver.cluster.handles import Device, Fault, Node, Pods, Requests, Rule
     from apiserver.cluster.sync import AwaitableLocalCluster
+    from apiserver.cluster.webhooks import WebhookEndpoint
     from apiserver.config import AccessConfig, ApiServerConfig, AuditConfig, KubeletConfig
     from apiserver.diagnosis.history import History
     from apiserver.errors import StatusError
@@ -59,6 +60,7 @@ __all__ = [
     "StatusError",
     "User",
     "WatchMatch",
+    "WebhookEndpoint",
     "add_bare_image",
     "build_image",
 ]

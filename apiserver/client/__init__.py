@@ -25,6 +25,7 @@ from apiserver.client.client import (
     Client,
     Object,
     Objects,
+    PatchType,
     PropagationPolicy,
 )
 from apiserver.client.discovery import Discovery, ServedResource, discover
@@ -72,6 +73,7 @@ __all__ = [
     "Object",
     "ObjectReceiver",
     "Objects",
+    "PatchType",
     "PropagationPolicy",
     "QueueClosedError",
     "Reflector",

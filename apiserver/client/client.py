@@ -257,7 +257,13 @@ class Client:
         return WatchStream(await self._stream(path_of(resource, namespace), query, accept))
 
     async def raw(
-        self, path: str, *, method: HttpMethod = "GET", accept: str = "", query: Mapping[str, str] = {}
+        self,
+        path: str,
+        *,
+        method: HttpMethod = "GET",
+        accept: str = "",
+        query: Mapping[str, str] = {},
+        body: Any = None,
     ) -> Object:
         """Requests any path that has a JSON response, and returns the decoded body.
 
@@ -266,8 +272,10 @@ class Client:
             method: The HTTP method.
             accept: The value of the Accept header.
             query: The query parameters. Empty values are omitted.
+            body: The request body, which is sent as JSON.
         """
-        return await self._call(method, path, _pairs(**query), headers=(("Accept", accept),) if accept else ())
+        headers = (*_pairs(Accept=accept), *(() if body is None else _JSON))
+        return await self._call(method, path, _pairs(**query), body, headers)
 
     # ------------------------------------------------------------------------------------------------ writing
 

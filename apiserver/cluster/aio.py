@@ -513,7 +513,7 @@ class AsyncLocalCluster:
 
     @property
     def objects(self) -> ObjectCommands:
-        """The kubectl-like commands for test setup and assertions: apply, wait, get, list, delete, why and dump."""
+        """The kubectl-like commands for test setup and assertions, such as apply, patch, wait, logs and why."""
         if self._commands is None:
             self._commands = ObjectCommands(self.client(user_agent="test/kvcluster"), manager="test")
         return self._commands
@@ -589,7 +589,7 @@ class AsyncLocalCluster:
     def service(self, name: str, url: str) -> None:
         """Routes a Service to a URL, until `reset`.
 
-        Use it when a webhook configuration or an APIService refers to a Service, but the server runs in your test.
+        Use it when an APIService refers to a Service, but the server runs in your test. Webhooks have `install_webhooks`.
 
         Args:
             name: The Service as "NAMESPACE/NAME". It need not exist.

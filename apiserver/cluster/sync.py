@@ -9,21 +9,23 @@ from __future__ import annotations
 import asyncio
 import os
 import sys
-from collections.abc import Iterator, MutableMapping
+from collections.abc import Coroutine, Iterator, MutableMapping
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from typing import Any
+from typing import Any, Protocol, TypeVar, overload
 
-from apiserver.client import Client
+from apiserver.client import Client, Object
 from apiserver.cluster.aio import AsyncLocalCluster
 from apiserver.cluster.handles import Fault, Node, Pods, Requests
 from apiserver.cluster.kubeconfig import write_kubeconfig
 from apiserver.cluster.objects import ObjectCommands
+from apiserver.cluster.service_accounts import build_account_kubeconfig
+from apiserver.cluster.states import Until
 from apiserver.nodes.simulated import Fleet
 from apiserver.server.fault_injection import ApiFaults
 from kvcluster.configuration.arguments import with_arguments_of
-from kvcluster.process.loop_thread import AsyncFacade, LoopThread, SyncFacade, blocking
-from kvcluster.process.private_dir import PrivateDir
+from kvcluster.process.loop_thread import AsyncFacade, LoopCaller, LoopThread, SyncFacade, blocking
+from kvcluster.process.private_dir import PrivateDir, write_private_file
 from kvcluster.timing.virtual_clock import Time, VirtualClock, build_clock
 
 IN_CLUSTER_VARIABLES = ("KUBERNETES_SERVICE_HOST", "KUBERNETES_SERVICE_PORT")
@@ -35,6 +37,30 @@ READ_AT_IMPORT = [
     for module in ("", ".kube_config")
 ]
 """Client modules that read KUBECONFIG at import time, and would otherwise keep using the user's own cluster."""
+
+One = TypeVar("One", covariant=True)
+Many = TypeVar("Many", covariant=True)
+
+
+class _Wait(Protocol[One, Many]):
+    @overload
+    def __call__(self, reference: str, until: Until = ..., *, namespace: str = ..., timeout_s: float = ...) -> One: ...
+    @overload
+    def __call__(
+        self, reference: str, until: Until = ..., *, label_selector: str, count: int = ..., namespace: str = ...,
+        timeout_s: float = ...,
+    ) -> Many: ...  # fmt: skip
+
+
+class _WaitMethod(Protocol):
+    """The static type of `LocalCluster.wait`. The type of `blocking` would keep only the first of its overloads."""
+
+    @overload
+    def __get__(
+        self, instance: AsyncFacade, owner: Any
+    ) -> _Wait[Coroutine[Any, Any, Object], Coroutine[Any, Any, list[Object]]]: ...
+    @overload
+    def __get__(self, instance: LoopCaller, owner: Any) -> _Wait[Object, list[Object]]: ...
 
 
 @contextmanager
@@ -138,23 +164,43 @@ class LocalCluster(SyncFacade[AsyncLocalCluster]):
         return Path(self._directory.name) / "kubeconfig"
 
     @contextmanager
-    def env(self) -> Iterator[Path]:
+    def env(self, *, service_account: str | None = None) -> Iterator[Path]:
         """Points KUBECONFIG at this cluster inside a `with` block.
 
         Use it for subprocesses and client libraries that load their configuration from the environment. It also unsets
         the in-cluster variables, which would lead clients to another cluster if this process runs in a pod.
 
+        Args:
+            service_account: An existing ServiceAccount, as "NAMESPACE/NAME". Clients then use its token and its
+                namespace, so an operator runs with its own RBAC rules. The default is the administrator.
+
         Yields:
-            The path of the kubeconfig.
+            The path of the kubeconfig. That of a ServiceAccount exists only inside the block.
+
+        Raises:
+            RuntimeError: The cluster would not enforce the ServiceAccount's permissions. Pass `authorization="RBAC"`.
+            StatusError: The ServiceAccount does not exist.
+            ValueError: `service_account` is malformed.
         """
-        path = str(self.kubeconfig_path)
+        file = self.kubeconfig_path
         with ExitStack() as changes:
+            if service_account is not None:
+                content = self._thread.run(self._build_account_kubeconfig, service_account)
+                directory = PrivateDir()
+                changes.callback(directory.cleanup)
+                file = Path(directory.name) / "kubeconfig"
+                write_private_file(file, content)
+            path = str(file)
             for name in IN_CLUSTER_VARIABLES:
                 changes.enter_context(_override(os.environ, name, None))
             changes.enter_context(_override(os.environ, "KUBECONFIG", path))
             for module in filter(None, map(sys.modules.get, READ_AT_IMPORT)):
                 changes.enter_context(_override(vars(module), "KUBE_CONFIG_DEFAULT_LOCATION", path))
-            yield self.kubeconfig_path
+            yield file
+
+    async def _build_account_kubeconfig(self, service_account: str) -> str:
+        async with self.client(user_agent="test/kvcluster") as client:
+            return await build_account_kubeconfig(client, self._inner.kubeconfig(), service_account)
 
     def client(self, *, user_agent: str = "") -> Client:
         """Creates an asyncio client that connects over HTTP, for use in the caller's event loop.
@@ -186,12 +232,19 @@ class LocalCluster(SyncFacade[AsyncLocalCluster]):
     # -- objects --------------------------------------------------------------------------------------------------------
 
     apply = blocking(ObjectCommands.apply, of="objects")
-    wait = blocking(ObjectCommands.wait, of="objects")
+    create = blocking(ObjectCommands.create, of="objects")
+    patch = blocking(ObjectCommands.patch, of="objects")
+    set_status = blocking(ObjectCommands.set_status, of="objects")
+    scale = blocking(ObjectCommands.scale, of="objects")
+    wait: _WaitMethod = blocking(ObjectCommands.wait, of="objects")  # type: ignore[assignment]
     get = blocking(ObjectCommands.get, of="objects")
     list = blocking(ObjectCommands.list, of="objects")
+    logs = blocking(ObjectCommands.logs, of="objects")
+    events = blocking(ObjectCommands.events, of="objects")
     delete = blocking(ObjectCommands.delete, of="objects")
     dump = blocking(ObjectCommands.dump, of="objects")
     why = blocking(ObjectCommands.why, of="objects")
+    install_webhooks = blocking(ObjectCommands.install_webhooks, of="objects")
 
     # -- nodes and pods -------------------------------------------------------------------------------------------------
 

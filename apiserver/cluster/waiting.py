@@ -42,13 +42,15 @@ async def wait_for(
     done: Callable[[Collection[Object]], bool],
     namespace: str | None = None,
     *,
+    label_selector: str = "",
     field_selector: str = "",
 ) -> list[Object]:
     """Lists and watches until `done(objects)` is true. Returns those objects, sorted by namespace and name.
 
     It has no timeout of its own: use asyncio.timeout. Raises StatusError from the server.
     """
-    async with aclosing(watch_objects(client, resource, namespace, field_selector=field_selector)) as changes:
+    changes = watch_objects(client, resource, namespace, label_selector=label_selector, field_selector=field_selector)
+    async with aclosing(changes):
         async for by_key in changes:
             if done(by_key.values()):
                 return [by_key[key] for key in sorted(by_key)]
@@ -56,17 +58,26 @@ async def wait_for(
 
 
 async def watch_objects(
-    client: Client, resource: ResourceLike | str, namespace: str | None = None, *, field_selector: str = ""
+    client: Client,
+    resource: ResourceLike | str,
+    namespace: str | None = None,
+    *,
+    label_selector: str = "",
+    field_selector: str = "",
 ) -> AsyncGenerator[Mapping[tuple[str, str], Object]]:
     """Yields the objects, keyed by namespace and name, now and after each change. It always yields the same mapping.
 
     It relists if the watch fails or expires. Raises StatusError from the server.
     """
     while True:
-        items, version = await client.list_all(resource, namespace, field_selector=field_selector)
+        items, version = await client.list_all(
+            resource, namespace, label_selector=label_selector, field_selector=field_selector
+        )
         by_key = {_key(item): item for item in items}
         yield by_key
-        stream = await client.watch(resource, namespace, resource_version=version, field_selector=field_selector)
+        stream = await client.watch(
+            resource, namespace, resource_version=version, label_selector=label_selector, field_selector=field_selector
+        )
         try:
             async for event in stream:
                 if event.type == "DELETED":

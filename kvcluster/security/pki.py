@@ -189,6 +189,11 @@ def load_pair(pair: KeyPair) -> tuple[x509.Certificate, Any]:
         raise PkiError(f"not a certificate and a private key in PEM: {error}") from error
 
 
+def extract_certificate(pair: KeyPair) -> bytes:
+    """Returns the first certificate in PEM, without the rest of its file, which may contain a key. Raises PkiError."""
+    return load_pair(pair)[0].public_bytes(_PEM)
+
+
 def is_generated(pair: KeyPair, authority: KeyPair) -> bool:
     """Returns whether `issue_serving` has created this certificate with this CA. Raises PkiError."""
     certificate, _ = load_pair(pair)

@@ -154,6 +154,10 @@ class SupervisedCluster:
             # The controllers need the CA as files, so that they sign with the same CA as the API server.
             access = access._replace(cert_dir=str((data_dir or Path(self._directory.name)) / "pki"))
         self._server = server._replace(access=access)
+        if server.feature_gates or server.runtime_config:
+            from apiserver.server.assembly import build_catalog  # noqa: PLC0415 - the server is slow to load
+
+            build_catalog(server)  # reports errors and warnings here, because the output of the processes is hidden
         self._member_count = members
         self._open_store_access = partial(StoreAccess, members, socket_dir, store_port, is_secured=not access.is_open)
         self._store_access: StoreAccess | None = None

@@ -15,6 +15,6 @@ if TYPE_CHECKING:
     from apiserver.server.assembly.cert_dir import CertDir
     from apiserver.server.assembly.identity import Credentials
     from apiserver.server.assembly.in_process import InProcessTransport
-    from apiserver.server.assembly.server import ApiServer
+    from apiserver.server.assembly.server import ApiServer, build_catalog
 else:
     __getattr__ = lazy_getattr(__name__)

@@ -78,7 +78,7 @@ class ApiServer:
     def __init__(
         self, config: ApiServerConfig, kv: Client, clock: TimerClock | None = None, *, kinds: Catalog | None = None
     ) -> None:
-        kinds = kinds or _build_catalog(config)
+        kinds = kinds or build_catalog(config)
         kinds = kinds.with_custom_resources(METRICS) if config.has_own_nodes else kinds
         clock = clock or LoopClock()
         self._config = config
@@ -354,7 +354,7 @@ def _bind(host: str, port: int) -> socket.socket:
         raise OSError(error.errno, f"cannot listen on {host}:{port}: {error.strerror}") from error
 
 
-def _build_catalog(config: ApiServerConfig) -> Catalog:
+def build_catalog(config: ApiServerConfig) -> Catalog:
     """Returns the built-in resources to serve, and warns about settings that have no effect. Raises ConfigError."""
     features = features_of(config)
     catalog = catalog_of(features.version)

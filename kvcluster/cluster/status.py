@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from kvcluster.client import Client, TlsConfig, UnaryCalls, connect
+from kvcluster.client import Client, TlsConfig, UnaryCalls
 from kvcluster.cluster.signals import is_running
 from kvcluster.cluster.state import MemberProcess, StateDir, is_paused
 from kvcluster.errors import KvClusterError
@@ -98,6 +98,8 @@ async def client_status(client: Client, tls: TlsConfig = TlsConfig()) -> list[Me
 
 
 async def _query_urls(urls: Sequence[str], tls: TlsConfig, base: MemberStatus) -> tuple[MemberStatus, int]:
+    from kvcluster.client import connect  # noqa: PLC0415 - an embedded cluster starts faster without the gRPC client
+
     try:
         async with await connect(urls, timeout_s=QUERY_TIMEOUT_S, tls=tls) as client:
             return await query_status(client, base)

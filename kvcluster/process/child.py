@@ -15,11 +15,9 @@ import signal
 import sys
 import threading
 import time
-from collections.abc import Callable
 
 GRACE_S = 5.0
 """The grace period after SIGTERM."""
-PARENT_POLL_S = 1.0
 
 
 def child_command(module: str, *arguments: str) -> list[str]:
@@ -33,29 +31,11 @@ def exit_with_stdin() -> None:
     def wait() -> None:
         while os.read(0, 4096):
             pass
-
-    _exit_after(wait)
-
-
-def exit_with_parent() -> None:
-    """Terminates this process once its parent has exited. It is for parents that give no pipe, and works only on Unix."""
-    parent = os.getppid()
-
-    def wait() -> None:
-        while os.getppid() == parent:
-            time.sleep(PARENT_POLL_S)
-
-    _exit_after(wait)
-
-
-def _exit_after(wait: Callable[[], None]) -> None:
-    def run() -> None:
-        wait()
         os.kill(os.getpid(), signal.SIGTERM)
         time.sleep(GRACE_S)
         os._exit(1)
 
-    threading.Thread(target=run, daemon=True).start()
+    threading.Thread(target=wait, daemon=True).start()
 
 
 if __name__ == "__main__":

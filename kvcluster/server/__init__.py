@@ -8,13 +8,22 @@ http1, gateway, health, metrics     HTTP/1.1 on the client port
 origin_check                        protection against CSRF and DNS rebinding
 grpcio_transport                    the same gRPC methods served by grpc.aio, for comparison
 
+Modules are imported on first use, because an embedded member needs few of them.
+
 Upstream: server/embed.
 """
 
-from kvcluster.member import describe_backup
-from kvcluster.rpc import SERVER_VERSION
-from kvcluster.server.data_dir import find_peer_url
-from kvcluster.server.driver import Driver
-from kvcluster.server.listener import ClientListener
-from kvcluster.server.restoring import check_hash, restore_snapshot
-from kvcluster.server.server import Server, build_member_config
+from typing import TYPE_CHECKING
+
+from kvcluster.lazy import lazy_getattr
+
+if TYPE_CHECKING:
+    from kvcluster.member import describe_backup
+    from kvcluster.rpc import SERVER_VERSION
+    from kvcluster.server.data_dir import find_peer_url
+    from kvcluster.server.driver import Driver
+    from kvcluster.server.listener import ClientListener
+    from kvcluster.server.restoring import check_hash, restore_snapshot
+    from kvcluster.server.server import Server, build_member_config
+else:
+    __getattr__ = lazy_getattr(__name__)

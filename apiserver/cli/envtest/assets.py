@@ -20,6 +20,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from apiserver.cli import serve_flags
+from apiserver.cli.envtest import placeholder
 from apiserver.cli.running import fail
 from apiserver.client import find_kubectl
 from kvcluster.cli import flags as etcd_flags
@@ -73,17 +74,19 @@ def _default_parent() -> Path:
 def _build_scripts(flags: Sequence[str]) -> dict[str, str]:
     """Returns the text of each script by its name."""
     scripts = {
-        "etcd": _build_server_script(etcd_flags.help_text(), "apiserver.cli.envtest.placeholder"),
-        "kube-apiserver": _build_server_script(serve_flags.help_text(), "apiserver", "serve", "--envtest", *flags),
+        "etcd": _build_server_script(etcd_flags.help_text(), "-S", placeholder.__file__),
+        "kube-apiserver": _build_server_script(
+            serve_flags.help_text(), "-m", "apiserver", "serve", "--envtest", *flags
+        ),
     }
     if kubectl := find_kubectl():
         scripts["kubectl"] = f'#!/bin/sh\nexec {shlex.quote(os.path.abspath(kubectl))} "$@"\n'
     return scripts
 
 
-def _build_server_script(help_text: str, module: str, *arguments: str) -> str:
-    # -P keeps the directory of the Go package out of sys.path.
-    command = shlex.join([sys.executable, "-P", "-m", module, *arguments])
+def _build_server_script(help_text: str, *arguments: str) -> str:
+    """Returns a script that runs Python with these arguments. -P keeps the directory of the Go package out of sys.path."""
+    command = shlex.join([sys.executable, "-P", *arguments])
     python_path = [os.path.abspath(entry) for entry in os.environ.get("PYTHONPATH", "").split(":") if entry]
     return SERVER_SCRIPT.format(
         help=shlex.quote(help_text), python_path=shlex.quote(":".join(python_path)), command=command

@@ -6,22 +6,19 @@
 The process replaces itself with `kvcluster serve` if a placeholder is not enough: if it has other flags than envtest's
 defaults, if its directory holds the data of a real member, or if a client other than our API server comes first.
 
-It imports little, not even asyncio, because it starts for each Go package.
+It starts for each Go package, so it runs as a script, and imports only a few modules of the standard library.
 """
 
 from __future__ import annotations
 
 import os
-import re
 import signal
 import socket
 import sys
 import threading
+import time
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import NoReturn
-
-from kvcluster.process.child import exit_with_parent
 
 DATA_DIR_HEADER = b"X-Kvcluster-Data-Dir"
 """The response header with the path of the data directory, in hexadecimal."""
@@ -36,9 +33,11 @@ DEFAULT_FLAGS = {
     "--listen-peer-urls",
     "--unsafe-no-fsync",
 }
+LOCAL_ADDRESSES = ("http://127.0.0.1", "http://localhost")
 MAX_DATA_DIR_BYTES = 90
 """The maximum length of the data directory's path. The path of a Unix socket may have only 103 bytes on macOS."""
 CHUNK_BYTES = 65536
+PARENT_POLL_S = 1.0
 MEMBER_COMMAND = "serve"
 """The first argument of a process that has replaced a placeholder. It must still exit with envtest."""
 
@@ -49,25 +48,32 @@ def exit_with_envtest(directory: str) -> None:
     envtest cannot stop its binaries when `go test` times out or is killed. Servers that were started by hand stay.
     """
     if os.path.basename(directory).startswith(ENVTEST_DIR_PREFIX):
-        exit_with_parent()
+        threading.Thread(target=_exit_after, args=(os.getppid(),), daemon=True).start()
+
+
+def _exit_after(parent: int) -> None:
+    while os.getppid() == parent:
+        time.sleep(PARENT_POLL_S)
+    os.kill(os.getpid(), signal.SIGTERM)
 
 
 def main(arguments: Sequence[str]) -> None:
     """Listens until a signal ends the process."""
     flags = dict(argument.partition("=")[::2] for argument in arguments)
-    url = re.fullmatch(r"http://(127\.0\.0\.1|localhost):(\d+)", flags.get("--listen-client-urls", ""))
+    address, _, port = flags.get("--listen-client-urls", "").rpartition(":")
     data_dir = os.path.realpath(flags["--data-dir"]) if flags.get("--data-dir") else ""
     exit_with_envtest(data_dir)
     if MEMBER_COMMAND in arguments[:1]:
         from kvcluster.cli import main as run_kvcluster  # noqa: PLC0415 - a placeholder starts faster without it
 
         run_kvcluster()
-    if url is None or not data_dir or not flags.keys() <= DEFAULT_FLAGS or not _can_hold_store(data_dir):
+    has_default_flags = flags.keys() <= DEFAULT_FLAGS and address in LOCAL_ADDRESSES and port.isdecimal()
+    if not (has_default_flags and data_dir and _can_hold_store(data_dir)):
         _become_member(arguments)
     signal.signal(signal.SIGINT, signal.SIG_DFL)
     try:
         os.makedirs(data_dir, mode=0o700, exist_ok=True)
-        listener = socket.create_server(("127.0.0.1", int(url[2])), backlog=socket.SOMAXCONN)
+        listener = socket.create_server(("127.0.0.1", int(port)), backlog=socket.SOMAXCONN)
     except (OSError, OverflowError) as error:
         sys.exit(f"etcd: {error}")
     while True:
@@ -81,9 +87,9 @@ def _can_hold_store(data_dir: str) -> bool:
     return not has_member and len(os.fsencode(data_dir)) <= MAX_DATA_DIR_BYTES
 
 
-def _become_member(arguments: Sequence[str]) -> NoReturn:
+def _become_member(arguments: Sequence[str]) -> None:
     """Runs `kvcluster serve` in place of this process. `exec` closes the port, and ends the other threads."""
-    os.execv(sys.executable, [sys.executable, "-P", "-m", __spec__.name, MEMBER_COMMAND, *arguments])
+    os.execv(sys.executable, [sys.executable, "-P", __file__, MEMBER_COMMAND, *arguments])
 
 
 def _serve(client: socket.socket, data_dir: str, arguments: Sequence[str]) -> None:

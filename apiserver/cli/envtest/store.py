@@ -10,11 +10,12 @@ import asyncio
 import os
 import re
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
-from urllib.parse import urlsplit
 
-from apiserver.cli.envtest.placeholder import DATA_DIR_HEADER, SNAPSHOT_FILE, SOCKET_FILE
+from apiserver.cli.envtest.placeholder import DATA_DIR_HEADER, LOCAL_ADDRESSES, SNAPSHOT_FILE, SOCKET_FILE
 from kvcluster import AsyncCluster
+from kvcluster.errors import CompactedError
 from kvcluster.process.private_dir import open_private_file, try_lock
 from kvcluster.process.user_files import read_file
 from kvcluster.raft import chunks_of
@@ -31,16 +32,16 @@ async def claim_data_dir(etcd_servers: Sequence[str]) -> Path | None:
     Returns None if the caller must connect to `etcd_servers` instead: they are real members, or another API server holds
     the store. Raises OSError if the directory is gone.
     """
-    url = urlsplit(etcd_servers[0])
-    if url.scheme != "http" or url.hostname not in ("127.0.0.1", "localhost"):
+    address, _, port = etcd_servers[0].rpartition(":")
+    if address not in LOCAL_ADDRESSES:
         return None
     try:
         async with asyncio.timeout(PROBE_TIMEOUT_S):
-            reader, writer = await asyncio.open_connection("127.0.0.1", url.port)
+            reader, writer = await asyncio.open_connection("127.0.0.1", int(port))
             writer.write(b"GET /health HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
             head = await reader.readuntil(b"\r\n\r\n")
             writer.close()
-    except (OSError, EOFError, ValueError):
+    except (OSError, EOFError, ValueError, OverflowError):
         return None  # the store's client reports the error
     found = re.search(DATA_DIR_HEADER + rb": ([0-9a-f]+)", head)
     if found is None:
@@ -71,6 +72,8 @@ class HostedStore(AsyncCluster):
         """Saves the state, unless the directory was removed, and stops the member."""
         if self._is_serving and self._data_dir.exists():
             self._is_serving = False
+            with suppress(CompactedError):  # without the history, the time to stop depends only on the live objects
+                await self.client().compact(self.member(0).store.revision)
             snapshot = await self.snapshots.create()
             with open_private_file(self._data_dir / SNAPSHOT_FILE) as file:
                 file.writelines(chunks_of(snapshot.data))

@@ -45,9 +45,9 @@ def run_serve(options: ServeOptions, ignored: Mapping[str, str]) -> int:
         _check_options(options)
         async with AsyncExitStack() as stack:
             store = await _host_store(options, clock or "real", stack) if options.for_envtest else None
-            kv = store.client() if store else await kvcluster.connect(options.etcd_servers, tls=_store_tls(options))
-            stack.push_async_callback(kv.close)
-            kv = _with_prefix(kv, options.etcd_prefix)
+            client = store.client() if store else await kvcluster.connect(options.etcd_servers, tls=_store_tls(options))
+            stack.push_async_callback(client.close)
+            kv = _with_prefix(client, options.etcd_prefix)
             try:
                 server = await stack.enter_async_context(_serving(options, kv, store, clock or "real"))
             except ValueError as cause:
@@ -97,9 +97,10 @@ def _check_options(options: ServeOptions) -> None:
     """Raises UsageError if an option is missing, or a TLS file, which would go unnoticed with an http:// URL."""
     if not options.etcd_servers:
         raise UsageError("--etcd-servers: name at least one URL")
-    for flag, file in zip(("--etcd-cafile", "--etcd-certfile", "--etcd-keyfile"), _store_tls(options), strict=False):
+    files = {"cafile": options.etcd_cafile, "certfile": options.etcd_certfile, "keyfile": options.etcd_keyfile}
+    for name, file in files.items():
         if file and not Path(file).is_file():
-            raise UsageError(f"{flag} {file}: no such file")
+            raise UsageError(f"--etcd-{name} {file}: no such file")
     if options.components.test_api and not options.server.access.cert_dir:
         raise UsageError("--test-api needs --cert-dir, where it writes its URL")
     if options.components.test_api and options.etcd_prefix != DEFAULT_PREFIX:

@@ -56,6 +56,7 @@ nav:
   - How-to guides:
       - faults.md
       - versions.md
+      - real-cluster.md
       - custom-resources.md
       - webhooks.md
       - policies.md

@@ -1,0 +1,45 @@
+"""The tests of the example operator pass in every version of the fake cluster, and on a real control plane."""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from apiserver.features import RELEASES
+from benchmarks.scale import kubernetes_with
+from tests.processes import RUN_PYTEST, find_binary, kubectl_command
+from tests.waiting import WAIT_S
+
+pytestmark = pytest.mark.slow
+
+EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
+CONTROL_PLANE = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
+
+
+def run_operator_tests(option: str) -> str:
+    command = [*RUN_PYTEST, "--verbosity=0", "-rs", option, "kopf_operator"]
+    run = subprocess.run(command, cwd=EXAMPLES, capture_output=True, text=True)
+    assert run.returncode == 0, run.stdout + run.stderr
+    return run.stdout
+
+
+@pytest.mark.parametrize("version", RELEASES)
+def test_the_operator_passes_in_each_version(version: str):
+    report = run_operator_tests(f"--kube-version={version}")
+    assert f"Kubernetes {version}" in report and "4 passed" in report, report
+
+
+@pytest.mark.skipif(
+    not all(map(find_binary, CONTROL_PLANE)), reason=f"not installed: python tools/binaries {' '.join(CONTROL_PLANE)}"
+)
+def test_the_operator_passes_on_a_real_control_plane_and_leaves_nothing():
+    with kubernetes_with(nodes=1) as plane:
+        kubectl = kubectl_command(plane.kubeconfig)
+        subprocess.run([*kubectl, "wait", "--for=create", "node/node-0", f"--timeout={WAIT_S}s"], check=True)
+        list_objects = [*kubectl, "get", "namespaces,crds", "--output=name"]
+        before = subprocess.check_output(list_objects)
+        report = run_operator_tests(f"--kubeconfig={plane.kubeconfig}")
+        assert "2 passed, 2 skipped" in report and "needs fault injection" in report, report
+        assert subprocess.check_output(list_objects) == before

@@ -116,8 +116,9 @@ def kubernetes(*api_flags: str, only_api: bool = False) -> Iterator[ControlPlane
                 with (directory / f"{name}.log").open("wb") as log:
                     command = [find_binary(name), *flags[name].split()]
                     processes.append(subprocess.Popen(command, stdout=log, stderr=log, cwd=directory))
-            # Pods need the default ServiceAccount, which a controller creates.
-            _wait_for("--raw=/readyz" if only_api else "serviceaccount/default", directory, processes)
+                _wait_for("--raw=/readyz", directory, processes)  # kube-controller-manager would wait only 10 s
+            if not only_api:  # pods need the default ServiceAccount, which a controller creates
+                _wait_for("serviceaccount/default", directory, processes)
             pids = [*store.pids, *(process.pid for process in processes)]
             yield ControlPlane(directory / "kubeconfig", lambda: pids)
         finally:

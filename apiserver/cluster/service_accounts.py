@@ -6,8 +6,6 @@ import json
 
 from apiserver.client import Client, Object, path_of
 
-TOKEN_S = 365 * 86_400
-"""The lifetime of a token. It is long, because a test may advance the clock by months."""
 _UNKNOWN_USER_ACCESS = {
     "apiVersion": "authorization.k8s.io/v1",
     "kind": "SubjectAccessReview",
@@ -16,13 +14,14 @@ _UNKNOWN_USER_ACCESS = {
 """Asks whether a user without roles may do everything, which means that the cluster does not authorize requests."""
 
 
-async def build_account_kubeconfig(client: Client, admin_kubeconfig: Object, service_account: str) -> str:
+async def build_account_kubeconfig(client: Client, admin_kubeconfig: Object, service_account: str, token_s: int) -> str:
     """Returns a kubeconfig, as JSON, with a new token of the ServiceAccount and no other credentials.
 
     Args:
         client: An administrator's client.
         admin_kubeconfig: Its kubeconfig, with one cluster.
         service_account: The ServiceAccount, as "NAMESPACE/NAME".
+        token_s: The lifetime of the token.
 
     Raises:
         RuntimeError: The cluster would not enforce the permissions of the ServiceAccount.
@@ -43,7 +42,7 @@ async def build_account_kubeconfig(client: Client, admin_kubeconfig: Object, ser
         raise RuntimeError(f"{service_account} needs an API server with TLS: kubectl sends no token over plain HTTP")
     # On a real cluster, the client replaces "default" by the namespace of the test.
     namespace = (await client.get("serviceaccounts", name, namespace))["metadata"]["namespace"]
-    request = {"apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest", "spec": {"expirationSeconds": TOKEN_S}}
+    request = {"apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest", "spec": {"expirationSeconds": token_s}}
     issued = await client.raw(path_of("serviceaccounts", namespace, name, "token"), method="POST", body=request)
     return json.dumps(
         {

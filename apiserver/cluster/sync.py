@@ -113,6 +113,9 @@ class LocalCluster(SyncFacade[AsyncLocalCluster]):
             kube.reset()
     """
 
+    _token_s = 365 * 86_400
+    """The lifetime of a ServiceAccount's token. It is long, because a test may advance the clock by months."""
+
     @with_arguments_of(AsyncLocalCluster)
     def __init__(self, *, time: Time = "real", **options: Any) -> None:
         clock = build_clock(time)
@@ -200,7 +203,7 @@ class LocalCluster(SyncFacade[AsyncLocalCluster]):
 
     async def _build_account_kubeconfig(self, service_account: str) -> str:
         async with self.client(user_agent="test/kvcluster") as client:
-            return await build_account_kubeconfig(client, self._inner.kubeconfig(), service_account)
+            return await build_account_kubeconfig(client, self._inner.kubeconfig(), service_account, self._token_s)
 
     def client(self, *, user_agent: str = "") -> Client:
         """Creates an asyncio client that connects over HTTP, for use in the caller's event loop.

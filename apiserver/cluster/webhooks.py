@@ -55,7 +55,7 @@ def prepare_webhooks(
     if not host or not 0 <= port <= MAX_PORT:
         raise ValueError(f"host {host!r}, port {port}: expected a host, and a port from 0 to {MAX_PORT}")
     selected = [copy.deepcopy(obj) for obj in objects if obj["kind"] in KINDS]
-    webhooks = [webhook for obj in selected for webhook in _list_webhooks(obj)]
+    webhooks = [webhook for obj in selected for webhook in list_webhooks(obj)]
     if not webhooks:
         raise ManifestError("the manifests have no admission webhook, and no CRD with a conversion webhook")
     ca_bundle = base64.b64encode(_ensure_certificate(cert_dir, host)).decode()
@@ -70,7 +70,7 @@ def prepare_webhooks(
     return selected, WebhookEndpoint(host, port, cert_dir / "tls.crt", cert_dir / "tls.key")
 
 
-def _list_webhooks(obj: Object) -> list[Object]:
+def list_webhooks(obj: Object) -> list[Object]:
     """Returns the parts of a CRD or a webhook configuration that have a `clientConfig`."""
     if obj["kind"] != CRD:
         return obj.get("webhooks") or []

@@ -2,19 +2,17 @@
 
 from __future__ import annotations
 
-import asyncio
-import builtins
 import copy
 import json
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, NoReturn
 
-from apiserver.client import Client, Discovery, Object, ServedResource
-from apiserver.cluster.objects import ObjectCommands
-from apiserver.cluster.real.cleanup import POLL_S, delete_created
+from apiserver.client import Client
+from apiserver.cluster.real.cleanup import delete_created
+from apiserver.cluster.real.commands import ScopedCommands
 from apiserver.cluster.real.transport import NAMESPACES, KubeconfigTransport, Scope, ScopedTransport
 from apiserver.cluster.sync import LocalCluster
 from kvcluster.process.loop_thread import AsyncFacade, LoopThread, SyncFacade, blocking
@@ -25,41 +23,10 @@ LABELS = {"app.kubernetes.io/managed-by": "kvcluster"}
 """The labels of a test's namespace, by which users find those of a run that was killed."""
 SERVICE_ACCOUNT_S = 10.0
 """How long to wait for the ServiceAccount "default" of a new namespace, without which pods are rejected."""
-DISCOVERY_ATTEMPTS = 10
-"""How often discovery is read before a resource counts as unknown. It lists a new CRD a moment after it is established."""
 
 
 def explain_skip(need: str) -> str:
     return f"needs {need}, which only the fake cluster has"
-
-
-class ScopedCommands(ObjectCommands):
-    """Commands for which "all namespaces" are those of the test, because the fake cluster has nobody else's objects."""
-
-    def __init__(self, client: Client, scope: Scope) -> None:
-        super().__init__(client, manager="test")
-        self._scope = scope
-
-    async def _find(self, find: Callable[[Discovery], ServedResource | None], unknown: Exception) -> ServedResource:
-        for _ in range(DISCOVERY_ATTEMPTS - 1):
-            with suppress(type(unknown)):
-                return await super()._find(find, unknown)
-            await asyncio.sleep(POLL_S)
-        return await super()._find(find, unknown)
-
-    def _all_namespaces(self) -> Sequence[str | None]:
-        return sorted(self._scope.list_namespaces())
-
-    async def apply_outside_default(self, objects: Sequence[Object]) -> builtins.list[Object]:
-        """Applies the objects that are cluster-scoped or in another namespace than "default". Returns the others."""
-        others = []
-        for obj in objects:
-            namespace = (obj.get("metadata") or {}).get("namespace") or "default"
-            if namespace == "default" and (await self._resource_of(obj)).namespaced:
-                others.append(obj)
-            else:
-                await self.apply(obj)
-        return others
 
 
 class AsyncRealCluster:
@@ -129,6 +96,8 @@ class RealCluster(LocalCluster):
         scope: The namespace to create, and where to record the objects that are created.
         is_session: Whether `stop` also deletes what the session's tests have left.
     """
+
+    _token_s = 6 * 3600  # a real credential should expire soon after the tests
 
     def __init__(self, kubeconfig: dict[str, Any], scope: Scope, *, is_session: bool = False) -> None:
         self._real = AsyncRealCluster(kubeconfig, scope, is_session)

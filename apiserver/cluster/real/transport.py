@@ -100,31 +100,27 @@ class ScopedTransport(KubeconfigTransport):
     async def request(
         self, method: str, path: str, *, query: Pairs = (), headers: Pairs = (), body: bytes = b""
     ) -> TransportResponse:
-        path, is_default = self._move_path(path)
+        if _DEFAULT_NAMESPACE.match(path):
+            path, body = self._move_path(path), self._move_body(body)
         if method == "DELETE":
             return await self._delete(path, query, headers, body)
         if method not in ("POST", "PUT", "PATCH"):
             return await super().request(method, path, query=query, headers=headers, body=body)
-        write = asyncio.create_task(
-            self._write(method, path, query, headers, self._move_body(body) if is_default else body)
-        )
+        write = asyncio.create_task(self._write(method, path, query, headers, body))
         self._writes.add(write)
         write.add_done_callback(self._writes.discard)
         return await asyncio.shield(write)  # after Ctrl-C, the response must still be recorded
 
     async def stream(self, method: str, path: str, *, query: Pairs = (), headers: Pairs = ()) -> LineStream:
-        return await super().stream(method, self._move_path(path)[0], query=query, headers=headers)
-
-    async def finish_writes(self) -> None:
-        """Waits for the responses to writes whose callers were cancelled."""
-        await asyncio.gather(*self._writes, return_exceptions=True)
+        return await super().stream(method, self._move_path(path), query=query, headers=headers)
 
     async def close(self) -> None:
-        await self.finish_writes()
+        """Waits for the responses to writes whose callers were cancelled, and closes the connections."""
+        await asyncio.gather(*self._writes, return_exceptions=True)
         await super().close()
 
-    def _move_path(self, path: str) -> tuple[str, int]:
-        return _DEFAULT_NAMESPACE.subn(rf"\1/namespaces/{self._scope.namespace}", path)
+    def _move_path(self, path: str) -> str:
+        return _DEFAULT_NAMESPACE.sub(rf"\1/namespaces/{self._scope.namespace}", path)
 
     def _move_body(self, body: bytes) -> bytes:
         obj = orjson.loads(body) if body else None

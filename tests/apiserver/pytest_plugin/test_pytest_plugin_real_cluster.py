@@ -9,8 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from apiserver import LocalCluster
+from apiserver import LocalCluster, ObjectCommands
 from apiserver.cluster.real import cleanup
+from apiserver.cluster.real.cluster import RealCluster
 from tests.apiserver.pytest_plugin.runs import run_pytest
 
 pytestmark = pytest.mark.kube(authorization="RBAC")
@@ -155,6 +156,38 @@ def test_only_finalizers_of_the_tests_own_kinds_are_removed(kube, tmp_path: Path
     report = run_on(kube, tmp_path, suite)
     assert "these objects remain in the real cluster" in report and "namespaces/pytest-" in report, report
     assert "stuck" in list_objects(kube).values()
+
+
+def test_webhooks_leave_other_users_alone(kube, tmp_path: Path):
+    suite = """
+from apiserver import StatusError
+
+def configuration(name):
+    rule = {"apiGroups": [""], "apiVersions": ["v1"], "resources": ["pods"], "operations": ["CREATE"]}
+    webhook = {"name": "a.example.com", "rules": [rule], "sideEffects": "None", "admissionReviewVersions": ["v1"]}
+    return build("ValidatingWebhookConfiguration", name, "admissionregistration.k8s.io/v1") | {"webhooks": [webhook]}
+
+def test_ours(kube, tmp_path):
+    kube.install_webhooks(configuration("ours"), tmp_path)  # no server is listening
+    kube.create(POD, namespace="kube-public")
+    with pytest.raises(StatusError, match="failed calling webhook"):
+        kube.create(POD)
+
+def test_theirs(kube, tmp_path):
+    kube.install_webhooks(configuration("theirs"), tmp_path)
+"""
+    before = kube.apply(
+        "{apiVersion: admissionregistration.k8s.io/v1, kind: ValidatingWebhookConfiguration, metadata: {name: theirs}}"
+    )
+    report = run_on(kube, tmp_path, suite, f"--basetemp={tmp_path}/temp")
+    assert "1 passed, 1 skipped" in report and "would overwrite the webhooks" in report, report
+    assert kube.list("validatingwebhookconfigurations") == before
+
+
+def test_every_method_works_or_skips_on_a_real_cluster():
+    """A new method of LocalCluster needs a decision: a command of `objects` works, and others need a line in RealCluster."""
+    inherited = {name for name in vars(LocalCluster) if name not in vars(RealCluster) and not name.startswith("_")}
+    assert inherited - set(vars(ObjectCommands)) == {"env", "stop", "url"}
 
 
 def test_tests_that_need_the_fake_cluster_are_skipped(kube, tmp_path: Path):

@@ -14,6 +14,13 @@ CHANGES: dict[str, int] = {
     "LabelErrorsReworded": 35,  # labels and some names are too long in bytes, not in characters; a "label key" is called so
     "NonStandardAddressesInvalid": 36,  # warnings call such addresses invalid, not invalid in a future release
     "StatefulSetEventsCapitalized": 36,  # "Create Pod", not "create Pod"; seen in 1.36.2, and not known for 1.35
+    "DecodingErrorsNameEmbedded": 35,  # the path in "cannot unmarshal" has the names of embedded Go structs
+    "ResizePolicyErrorNamesPod": 37,  # "when pod `restartPolicy` is"; not known for 1.35 and 1.36
+    # Validation of built-in kinds. The changes are dated by the declarative validation that came with them.
+    "EmptyDriverOnlyRequired": 35,  # the missing name of a driver is not also an invalid one
+    "DeviceErrorsReworded": 35,  # the errors of duplicates, unions and qualified names in resource.k8s.io
+    "DeviceTaintEffectNone": 35,  # the effect None
+    "ZeroValuesOnlyRequired": 36,  # a missing maxReplicas, handler or attacher is not an invalid one
     # Custom resources.
     "NameFormats": 35,  # the formats k8s-short-name and k8s-long-name
     "NumberFormats": 36,  # numbers must fit their type and format; a format that does not suit the type is ignored
@@ -30,6 +37,7 @@ CHANGES: dict[str, int] = {
     "CelDurationOfIntRemoved": 37,  # duration(int), which always failed, is not declared
     # Others.
     "PodResizeValidator": 36,  # this admission plugin; before it, the kubelet reported such a resize as infeasible
+    "IncompletePoolsIgnored": 35,  # the scheduler takes no device from a pool with missing slices
     "AuditGroupWildcard": 36,  # the group "*" in an audit policy
 }
 """Maps each change to the first minor version that has it."""

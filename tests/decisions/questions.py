@@ -10,6 +10,8 @@
     ! Since 1.36, … (pull request 1 of Kubernetes)    why this project differs, and
     < Forbidden: quota q is exceeded          how
 
+A reason that begins with "Since" holds for the default version, and not for the recorded one.
+
 `asker.py` has the commands. A question is called by its file and number, such as "jobs-0".
 """
 
@@ -17,25 +19,37 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Final, NamedTuple
 
 DIR = Path(__file__).parent / "questions"
+RECORDED_VERSION: Final = "1.34"
+
+
+class Difference(NamedTuple):
+    """Why our response differs from the recorded one, and how."""
+
+    reason: str
+    ours: list[str]
+
+    @property
+    def is_newer(self) -> bool:
+        """Whether Kubernetes has changed since the recorded version."""
+        return self.reason.startswith("Since ")
 
 
 @dataclass
 class Step:
-    """A command and its responses. `reason` says why ours differs, and `end` is the number of lines before the
-    responses.
-    """
+    """A command and its responses. `end` is the number of lines before the responses."""
 
     command: str
     end: int
     theirs: list[str] = field(default_factory=list)
-    reason: str = ""
-    ours: list[str] = field(default_factory=list)
+    differences: list[Difference] = field(default_factory=list)
 
-    @property
-    def expected(self) -> list[str]:
-        return self.ours if self.reason else self.theirs
+    def expected(self, version: str) -> list[str]:
+        """Returns our response in the recorded or the default version. The last difference that applies decides."""
+        found = [each.ours for each in self.differences if version != RECORDED_VERSION or not each.is_newer]
+        return found[-1] if found else self.theirs
 
 
 @dataclass
@@ -57,9 +71,9 @@ def parse(text: str) -> list[Question]:
         if mark == ">":
             steps[-1].theirs.append(rest)
         elif mark == "!":
-            steps[-1].reason = rest
+            steps[-1].differences.append(Difference(rest, []))
         elif mark == "<":
-            steps[-1].ours.append(rest)
+            steps[-1].differences[-1].ours.append(rest)
         elif mark:
             steps.append(Step(line, number))
         else:

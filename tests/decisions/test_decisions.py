@@ -12,10 +12,11 @@ from functools import cache
 import pytest
 
 from apiserver.cluster import AsyncLocalCluster
+from apiserver.features import DEFAULT_VERSION, KubernetesVersion
 from kvcluster.timing.virtual_clock import VirtualClock
 from tests.decisions.asker import Asker
 from tests.decisions.player import Player
-from tests.decisions.questions import Question, load
+from tests.decisions.questions import RECORDED_VERSION, Question, load
 from tests.decisions.record import RECORDED
 from tests.decisions.scenarios import SCENARIOS, Scenario, job_with_failures, silent_node
 from tests.waiting import WAIT_S
@@ -43,9 +44,15 @@ def runner() -> Iterator[asyncio.Runner]:
 
 
 @pytest.fixture(scope="module")
-def cluster(runner: asyncio.Runner) -> Iterator[AsyncLocalCluster]:
+def version(request: pytest.FixtureRequest) -> KubernetesVersion:
+    """The version of the cluster, unless a test has it as an indirect parameter."""
+    return getattr(request, "param", DEFAULT_VERSION)
+
+
+@pytest.fixture(scope="module")
+def cluster(runner: asyncio.Runner, version: KubernetesVersion) -> Iterator[AsyncLocalCluster]:
     async def start() -> AsyncLocalCluster:
-        cluster = AsyncLocalCluster(nodes=2, time=CLOCK)
+        cluster = AsyncLocalCluster(nodes=2, time=CLOCK, version=version)
         await cluster.start()
         await cluster.wait_ready()
         return cluster
@@ -53,6 +60,10 @@ def cluster(runner: asyncio.Runner) -> Iterator[AsyncLocalCluster]:
     cluster = runner.run(start())
     yield cluster
     runner.run(cluster.stop())
+
+
+def without_added(lines: list[str]) -> list[str]:
+    return [line for line in lines if ADDED not in line]
 
 
 def recorded(scenario: Scenario) -> list[str]:
@@ -83,7 +94,7 @@ async def play(cluster: AsyncLocalCluster, scenario: Scenario, kill_at: int = 0)
         lines = await Player(cluster.client(), name, CLOCK.advance).play(scenario)
         count = requests.count(user_agent=CONTROLLERS, namespace=name)
         await CLOCK.advance(PAUSE_S)
-    return [line for line in lines if ADDED not in line], count
+    return lines, count
 
 
 @cache
@@ -93,7 +104,7 @@ def undisturbed(runner: asyncio.Runner, cluster: AsyncLocalCluster, scenario: Sc
 
 @pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda scenario: scenario.__name__)
 def test_decisions_are_those_of_kubernetes(runner: asyncio.Runner, cluster: AsyncLocalCluster, scenario: Scenario):
-    assert undisturbed(runner, cluster, scenario)[0] == recorded(scenario)
+    assert without_added(undisturbed(runner, cluster, scenario)[0]) == recorded(scenario)
 
 
 def objects(lines: list[str]) -> list[str]:
@@ -115,7 +126,7 @@ def test_restarted_controllers_converge_to_the_same_state(
     for kill_at in set(random.Random(f"{SEED} {scenario.__name__}").choices(range(1, count + 1), k=runs)):
         print(f"DECISIONS_SEED={SEED}: the controllers are killed after request {kill_at} of {count}")
         found, _ = runner.run(play(cluster, scenario, kill_at))
-        assert objects(found) == objects(recorded(scenario))
+        assert objects(without_added(found)) == objects(recorded(scenario))
 
 
 def transcript(question: Question, responses: Iterable[list[str]]) -> list[str]:
@@ -124,8 +135,7 @@ def transcript(question: Question, responses: Iterable[list[str]]) -> list[str]:
     ]
 
 
-@pytest.mark.parametrize("name", QUESTIONS)
-def test_probes_get_the_responses_of_kubernetes(runner: asyncio.Runner, cluster: AsyncLocalCluster, name: str):
+def check_question(runner: asyncio.Runner, cluster: AsyncLocalCluster, name: str, version: str) -> None:
     """A question may differ for a stated reason. Remove the reason once the responses are equal."""
     question = QUESTIONS[name]
 
@@ -135,7 +145,33 @@ def test_probes_get_the_responses_of_kubernetes(runner: asyncio.Runner, cluster:
             return await Asker(player).ask(question)
 
     responses = runner.run(ask())
-    assert transcript(question, responses) == transcript(question, (step.expected for step in question.steps)), (
-        question.title
-    )
-    assert not [step.reason for step in question.steps if step.reason and step.ours == step.theirs], "no longer needed"
+    expected = (step.expected(version) for step in question.steps)
+    assert transcript(question, responses) == transcript(question, expected), question.title
+    obsolete = [each.reason for step in question.steps for each in step.differences if each.ours == step.theirs]
+    assert not obsolete, "no longer needed"
+
+
+@pytest.mark.parametrize("name", QUESTIONS)
+def test_probes_get_the_responses_of_kubernetes(runner: asyncio.Runner, cluster: AsyncLocalCluster, name: str):
+    check_question(runner, cluster, name, DEFAULT_VERSION)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("version", [RECORDED_VERSION], indirect=True)
+@pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda scenario: scenario.__name__)
+def test_the_recorded_version_decides_without_differences(
+    runner: asyncio.Runner, cluster: AsyncLocalCluster, scenario: Scenario
+):
+    assert runner.run(play(cluster, scenario))[0] == sorted(KUBERNETES[scenario.__name__.replace("_", "-")])
+
+
+def question_param(name: str) -> object:
+    """Marks a question as slow, unless its responses have changed since the recorded version."""
+    has_changed = any(each.is_newer for step in QUESTIONS[name].steps for each in step.differences)
+    return pytest.param(name, marks=() if has_changed else pytest.mark.slow)
+
+
+@pytest.mark.parametrize("version", [RECORDED_VERSION], indirect=True)
+@pytest.mark.parametrize("name", [question_param(name) for name in QUESTIONS])
+def test_probes_of_the_recorded_version(runner: asyncio.Runner, cluster: AsyncLocalCluster, name: str):
+    check_question(runner, cluster, name, RECORDED_VERSION)

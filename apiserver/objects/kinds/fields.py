@@ -113,9 +113,9 @@ def dns_subdomain(value: str, path: str) -> list[Cause]:
 
 def csi_driver(name: str, path: str) -> list[Cause]:
     """Validates the name of a CSI driver."""
-    if not name:
+    if not name and is_enabled("EmptyDriverOnlyRequired"):
         return [missing(path)]
-    causes = [too_long(path, 63)] if len(name) > 63 else []
+    causes = [missing(path)] if not name else [too_long(path, 63)] if len(name) > 63 else []
     return causes + [invalid(path, name, why) for why in check_dns1123_subdomain(name.lower())]
 
 

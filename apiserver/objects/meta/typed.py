@@ -15,6 +15,7 @@ from typing import Any
 
 import orjson
 
+from apiserver.features import is_enabled
 from apiserver.objects.meta.codec import JSON_NAMES, deep_copy, go_float, trim
 from apiserver.objects.meta.quantity import canonical_quantity
 from apiserver.objects.meta.result_cache import ResultCache
@@ -88,7 +89,7 @@ class _MismatchError(Exception):
                 owner = type_.name.rpartition(".")[2]
                 wanted = field.go_name or field.type.go_name
                 type_ = field.type
-                names += [*field.embedded, step]
+                names += [*field.embedded, step] if is_enabled("DecodingErrorsNameEmbedded") else [step]
             elif item is not None:
                 wanted = wanted.removeprefix("[]") if wanted.startswith("[]") else item.go_name
                 type_ = item

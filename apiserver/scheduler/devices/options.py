@@ -119,7 +119,7 @@ class Options:
         """Returns the devices for allocation mode All, which fails while a pool is incomplete or invalid."""
         found = []
         for pool in self._pools:
-            if pool.problem:
+            if pool.problem or pool.is_incomplete:
                 problem = "being updated" if pool.is_incomplete else "invalid"
                 raise DeviceAllocationError(
                     f"claim {self._needs.name_of(request)}, request {request.short_name}: asks for all devices, but resource "

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any, Protocol
 
+from apiserver.features import is_enabled
 from apiserver.objects.meta import Object
 from apiserver.objects.placement import HARD_EFFECTS, device_taints, selector_matches
 from apiserver.scheduler.devices.capacity import nano_value
@@ -155,7 +156,8 @@ def build_pool(reachable: Sequence[Slice], all_slices: Sequence[Slice], node: No
     else:
         all_slices = [each for each in all_slices if each.generation == generation]
     id = reachable[0].pool
-    if len(all_slices) != size:
+    is_incomplete = len(all_slices) != size
+    if is_incomplete and is_enabled("IncompletePoolsIgnored"):
         pool = Pool(id, problem="some of its slices are missing")
         pool.is_incomplete = True
         return pool
@@ -163,6 +165,7 @@ def build_pool(reachable: Sequence[Slice], all_slices: Sequence[Slice], node: No
     if problem:
         return Pool(id, problem=problem)
     pool = Pool(id, [device for each in reachable if not _has_counters(each) for device in each.devices_for(node)])
+    pool.is_incomplete = is_incomplete
     pool.has_conditions = any(each.has_conditions for each in reachable)
     pool.counters = _counters(all_slices)
     for each in all_slices:

@@ -12,16 +12,6 @@ from tests.apiserver.differential.scenarios import Request
 from tests.apiserver.differential.servers import Cause, Response
 
 EXPLAINED = {
-    "version: in 1.34, a write to the status takes the spec from its owners in other versions, or conflicts with them": (
-        r"status (v\d): (only real: \.spec.*FieldManagerConflict|\.metadata\.managedFields\.[^/]*/(?!\1)v\d.*f:spec)"
-    ),
-    "version: in 1.34, a write to the status can own labels": r"status v\d: \.metadata\.managedFields.* status.*f:labels",
-    "version: 1.34 ignores example and externalDocs in the schema of metadata": (
-        r"CRD : only ours: .*properties\[metadata\].*metadata is implicitly specified"
-    ),
-    "version: in 1.34, an optional oldSelf is not checked against its schema": (
-        r"only ours: .*invalid data, .* evaluating rule: .*oldSelf\.value\(\)"
-    ),
     "not imitated: managedFields name an item -0, or round its number beyond 2^53": (
         r"managedFields.*\.[kv]:(.*:)?(-0|-?\d{16,})[,}.:]"
     ),

@@ -1,8 +1,8 @@
 """Generates CEL validation rules: typed expressions over a schema, and slightly ill-typed ones.
 
 A probe is a rule that always fails, with the value of an expression as its message. One rejected object thus compares the values
-of dozens of expressions. No expression depends on the order of a map's keys, which is random in Go, or on the
-version of Kubernetes.
+of dozens of expressions. No expression depends on the order of a map's keys, which is random in Go, or on a bug
+that we do not imitate.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import NamedTuple
 from apiserver.client import Object
 from tests.apiserver.differential.choices import Choices
 from tests.apiserver.differential.objects import EMBEDDED, INT_OR_STRING
-from tests.apiserver.differential.versions import OPTIONAL_OLD, depends_on_version
+from tests.apiserver.differential.upstream_bugs import depends_on_bug
 
 RULES = "x-kubernetes-validations"
 
@@ -101,7 +101,7 @@ _CONSTANTS = {
     "map": ["{'a': 1}", "{'a': 0, 'b': 2}"],
     "optional": ["optional.of(1)", "optional.none()"],
     "regex": ["'a'", "'^[a-z]+$'", r"r'\d+'", "''", "'b*'", "'(a)|(c)'", "'.'"],
-    "needle": ["'a'", "'b'", "'ab'", "'€'"],  # not empty, because 1.34 would return even an offset outside the string
+    "needle": ["'a'", "'b'", "'ab'", "'€'", "''"],
     "zone": ["'UTC'", "'+05:30'", "'-08:00'", "'Europe/Berlin'"],
     "getter": [
         *("getFullYear", "getMonth", "getDate", "getDayOfMonth", "getDayOfWeek", "getDayOfYear"),
@@ -169,7 +169,7 @@ class Rules:
             self._operands = []
             rule = self._any_rule(is_probe=is_probe)
             text = rule.get("messageExpression", "") + ("" if rule["rule"] == _TRANSITION_PROBE else rule["rule"])
-            if not any(depends_on_version(text, *operand) for operand in self._operands):
+            if not any(depends_on_bug(text, *operand) for operand in self._operands):
                 return rule
 
     def _any_rule(self, *, is_probe: bool) -> Object:
@@ -180,7 +180,7 @@ class Rules:
         if choices.chance(0.3):
             if choices.chance(0.3):
                 rule["optionalOldSelf"], guard = True, "!oldSelf.hasValue() || "
-            self._scope += _references(OPTIONAL_OLD if guard else "oldSelf", self._schema, 3)
+            self._scope += _references("oldSelf.value()" if guard else "oldSelf", self._schema, 3)
         if is_probe and not guard:
             kind = choices.choice(["bool", "bool", "int", "int", "string", "string", *_VARIABLES["T"]])
             value = self._expression(kind, choices.randint(1, 2))
@@ -188,7 +188,7 @@ class Rules:
             rule["rule"] = _TRANSITION_PROBE if "oldSelf" in value else "false"
             return rule | {"messageExpression": f"{label}.format([{value}])", "reason": "FieldValueForbidden"}
         rule["rule"] = guard + self._expression("bool", choices.randint(1, 3))
-        return rule if guard else rule | self._options()  # its message identifies an explained difference
+        return rule | self._options()
 
     def _options(self) -> Object:
         choices, options = self._choices, {}
@@ -273,17 +273,14 @@ class Rules:
 
 
 def _fields(schema: Object) -> dict[str, Object]:
-    """Returns the schemas of the fields that CEL can select, by their escaped names.
-
-    Only the size of metadata.name is used, because 1.34 and 1.37 estimate different lengths for it.
-    """
+    """Returns the schemas of the fields that CEL can select, by their escaped names."""
     fields = {
         f"__{name}__" if name in _RESERVED else re.sub("__|[-./]", lambda match: _ESCAPES[match[0]], name): inner
         for name, inner in schema.get("properties", {}).items()
         if re.fullmatch(r"[a-zA-Z][\w./-]*", name)
     }
     if schema.get(EMBEDDED) or "spec" in fields:
-        return {"kind": {"type": "string"}, "metadata.name.size()": {"type": "integer"}} | fields
+        return {"kind": {"type": "string"}, "metadata.name": {"type": "string"}} | fields
     return fields
 
 

@@ -124,9 +124,7 @@ class Scenario:
             new[part] = values.edit(new.get(part), field_schema(schema, part))
         if "labels" in stored["metadata"] and verb == "update":
             new["metadata"] = {"labels": stored["metadata"]["labels"]}
-        if (
-            choices.chance(0.08) and not is_status
-        ):  # in 1.34, but not in 1.37, a write to the status would own the label
+        if choices.chance(0.08):
             new["metadata"] = {"labels": {"a": choices.choice(["b", "c"])}}
         if verb == "patch":
             new = merge_patch(old, new)

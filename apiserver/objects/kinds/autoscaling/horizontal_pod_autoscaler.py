@@ -86,7 +86,9 @@ def _validate(hpa: Object) -> Causes:
     lowest = 0 if is_enabled("HPAScaleToZero") else 1
     if min_replicas is not None and min_replicas < lowest:
         yield invalid("spec.minReplicas", min_replicas, f"must be greater than or equal to {lowest}")
-    if max_replicas == 0:
+    if max_replicas < 1 and not is_enabled("ZeroValuesOnlyRequired"):
+        yield invalid("spec.maxReplicas", max_replicas, "must be greater than 0")
+    elif max_replicas == 0:
         yield missing("spec.maxReplicas", "must be set and greater than 0")
     elif max_replicas < 0:
         yield invalid("spec.maxReplicas", max_replicas, "must be greater than or equal to 1")

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from apiserver.errors import Cause, Causes
+from apiserver.features import is_enabled
 from apiserver.objects.kinds.devices.rules import (
     COMPILE_WEIGHT,
     MAX_CONFIGURATIONS,
@@ -75,11 +76,11 @@ def validate_claim(spec: Object, path: str) -> list[Cause]:
                 yield from full_name(item[field], f"{location}.{field}")
                 return
         why = 'exactly one of "matchAttribute" or "distinctAttribute" is required, but multiple fields are set'
-        yield missing(location, why)
+        yield missing(location, why) if is_enabled("DRAConsumableCapacity") else missing(f"{location}.matchAttribute")
 
     if selectors_size(_device_requests(spec)) > MAX_SELECTORS_CHARS:
         return [too_long(f"{where}.requests", MAX_SELECTORS_CHARS)]
-    causes = bounded(devices.get("requests"), f"{where}.requests", MAX_REQUESTS, _request, _name)
+    causes = bounded(devices.get("requests"), f"{where}.requests", MAX_REQUESTS, _request, _name, "name")
     causes += bounded(devices.get("constraints"), f"{where}.constraints", MAX_CONSTRAINTS, constraint)
     return causes + configurations(devices.get("config"), f"{where}.config", names, MAX_CONFIGURATIONS)
 
@@ -117,13 +118,13 @@ def _name(request: Object) -> str:
 def _request(request: Object, path: str) -> list[Cause]:
     causes = dns_label(_name(request), f"{path}.name")
     exactly, alternatives = request.get("exactly"), request.get("firstAvailable")
-    if exactly is not None and alternatives:
-        return [*causes, invalid(path, None, f"{_ONE_OF}, but multiple fields are set")]
-    if exactly is not None:
-        return causes + _device_request(exactly, f"{path}.exactly")
-    if alternatives:
-        return causes + bounded(alternatives, f"{path}.firstAvailable", MAX_ALTERNATIVES, _subrequest, _name)
-    return [*causes, missing(path, _ONE_OF)]
+    if exactly is None and not alternatives:
+        return [*causes, missing(path, _ONE_OF)]
+    has_both = exactly is not None and bool(alternatives)
+    if not (has_both and is_enabled("DeviceErrorsReworded")):
+        causes += bounded(alternatives, f"{path}.firstAvailable", MAX_ALTERNATIVES, _subrequest, _name, "name")
+        causes += [] if exactly is None else _device_request(exactly, f"{path}.exactly")
+    return [*causes, invalid(path, None, f"{_ONE_OF}, but multiple fields are set")] if has_both else causes
 
 
 def _subrequest(device_request: Object, path: str) -> list[Cause]:

@@ -12,6 +12,7 @@ from decimal import Decimal
 from typing import Any
 
 from apiserver.errors import Cause, Causes
+from apiserver.features import is_enabled
 from apiserver.objects.kinds.devices.rules import binding_conditions, bounded, no_duplicates, qualified_name, taint
 from apiserver.objects.kinds.fields import NOT_NEGATIVE, POSITIVE, dns_label, too_many
 from apiserver.objects.meta import (
@@ -56,7 +57,9 @@ def validate_device(device: Object, path: str) -> Causes:
             yield from _request_policy(policy, parse_quantity(value["value"]), str(value["value"]), where)
     yield from bounded(device.get("taints"), f"{path}.taints", MAX_TAINTS, taint)
     consumed, where = device.get("consumesCounters"), f"{path}.consumesCounters"
-    yield from bounded(consumed, where, MAX_CONSUMPTIONS, _consumption, lambda each: each.get("counterSet", ""))
+    yield from bounded(
+        consumed, where, MAX_CONSUMPTIONS, _consumption, lambda each: each.get("counterSet", ""), "counterSet"
+    )
     yield from binding_conditions(device, path)
 
 
@@ -67,8 +70,11 @@ def _attribute(attribute: Object, path: str) -> Causes:
     for kind in ("string", "version"):
         if len(attribute.get(kind, "").encode()) > MAX_VALUE_CHARS:
             yield too_long(f"{path}.{kind}", MAX_VALUE_CHARS)
-    if len(attribute) != 1:
-        yield invalid(path, attribute or "", "exactly one value must be specified")
+    why = "exactly one value must be specified"
+    if not attribute and not is_enabled("DeviceErrorsReworded"):
+        yield missing(path, why)
+    elif len(attribute) != 1:
+        yield invalid(path, attribute or "", why)
 
 
 def _consumption(consumption: Object, path: str) -> list[Cause]:

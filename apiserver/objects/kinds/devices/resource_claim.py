@@ -89,11 +89,11 @@ def _validate_status(claim: Object, old: Object) -> list[Cause]:
     status, before = nested(claim, "status"), nested(old, "status")
     allocation, reserved = status.get("allocation"), status.get("reservedFor") or []
     path = "status.reservedFor"
-    causes = bounded(reserved, path, MAX_RESERVATIONS, _consumer, lambda consumer: consumer.get("uid", ""))
+    causes = bounded(reserved, path, MAX_RESERVATIONS, _consumer, lambda consumer: consumer.get("uid", ""), "uid")
     allocated = set(map(device_id, claim_devices(claim)))
     devices = status.get("devices")
     causes += each(devices, "status.devices", lambda device, where: _device_status(device, where, allocated))
-    causes += no_duplicates(map(device_id, devices or ()), "status.devices")
+    causes += no_duplicates(map(device_id, devices or ()), "status.devices", "deviceID")
     if reserved and allocation is None:
         causes.append(forbidden(path, "may not be specified when `allocated` is not set"))
     elif claim["metadata"].get("deletionTimestamp") and any(

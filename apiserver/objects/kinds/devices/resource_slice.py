@@ -56,7 +56,7 @@ def _validate(resource_slice: Object) -> list[Cause]:
         causes.append(invalid("spec", "", "only one of `sharedCounters` or `devices` is allowed"))
     is_complex = any(device.get("taints") or device.get("consumesCounters") for device in devices or ())
     limit = MAX_COMPLEX_DEVICES if is_complex else MAX_DEVICES
-    found = bounded(devices, "spec.devices", limit, validate_device, lambda device: device.get("name", ""))
+    found = bounded(devices, "spec.devices", limit, validate_device, lambda device: device.get("name", ""), "name")
     causes += found
     if len(devices or ()) <= limit:
         for index, device in enumerate(devices or ()):

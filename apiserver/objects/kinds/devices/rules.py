@@ -10,6 +10,7 @@ from collections.abc import Callable, Hashable, Iterable
 from typing import Any
 
 from apiserver.errors import Cause, Causes
+from apiserver.features import is_enabled
 from apiserver.objects.kinds.fields import choice, csi_driver, dns_subdomain, each, label_name, label_value, too_many
 from apiserver.objects.meta import Object, compile_failure, duplicate, encode, forbidden, invalid, missing, too_long
 from apiserver.objects.placement import MAX_SELECTOR_COST, device_selector
@@ -26,7 +27,7 @@ MAX_POOL_NAME = 253
 MAX_IDENTIFIER = 32
 MAX_BINDING_CONDITIONS = 4
 
-EFFECTS = ("NoExecute", "NoSchedule", "None")
+_EFFECTS = ("NoExecute", "NoSchedule")
 _OPERATORS = ("Equal", "Exists")
 
 _IDENTIFIER = re.compile("[A-Za-z_][A-Za-z0-9_]*")
@@ -42,19 +43,21 @@ def bounded(
     limit: int,
     check: Callable[[Any, str], Causes],
     key: Callable[[Any], Hashable] | None = None,
+    key_field: str = "",
 ) -> list[Cause]:
-    """Validates a list of at most `limit` items. `key` returns the value that must be unique among the items."""
+    """Validates a list of at most `limit` items. `key` returns the value that must be unique, and `key_field` names it."""
     if len(items or ()) > limit:
         return [too_many(path, len(items or ()), limit)]
     causes = each(items, path, check)
-    return causes if key is None else [*causes, *no_duplicates(map(key, items or ()), path)]
+    return causes if key is None else [*causes, *no_duplicates(map(key, items or ()), path, key_field)]
 
 
-def no_duplicates(keys: Iterable[Hashable], path: str) -> Causes:
+def no_duplicates(keys: Iterable[Hashable], path: str, key_field: str = "") -> Causes:
+    suffix = f".{key_field}" if key_field and not is_enabled("DeviceErrorsReworded") else ""
     seen: set[Hashable] = set()
     for index, key in enumerate(keys):
         if key in seen:
-            yield duplicate(f"{path}[{index}]", key)
+            yield duplicate(f"{path}[{index}]{suffix}", key)
         seen.add(key)
 
 
@@ -85,7 +88,8 @@ def full_name(name: str, path: str) -> Causes:
     """Validates a fully qualified name, which must have a domain prefix."""
     yield from qualified_name(name, path)
     if "/" not in name:
-        yield invalid(path, name, "a fully qualified name must be a domain and a name separated by a slash")
+        why = "a fully qualified name must be a domain and a name separated by a slash"
+        yield invalid(path, name, why if is_enabled("DeviceErrorsReworded") else "must include a domain")
 
 
 def _identifier(name: str, path: str) -> list[Cause]:
@@ -141,9 +145,13 @@ def raw_object(value: Any, path: str, limit: int) -> list[Cause]:
 # Taints and tolerations -----------------------------------------------------------------------------------------------
 
 
+def _effects() -> tuple[str, ...]:
+    return (*_EFFECTS, "None") if is_enabled("DeviceTaintEffectNone") else _EFFECTS
+
+
 def taint(item: Object, path: str) -> list[Cause]:
     causes = label_name(item.get("key", ""), f"{path}.key") + label_value(item.get("value", ""), f"{path}.value")
-    return causes + choice(item.get("effect"), f"{path}.effect", EFFECTS)
+    return causes + choice(item.get("effect"), f"{path}.effect", _effects())
 
 
 def toleration(item: Object, path: str) -> list[Cause]:
@@ -156,7 +164,7 @@ def toleration(item: Object, path: str) -> list[Cause]:
         causes += label_value(value, f"{path}.value")
     else:
         causes += choice(operator, f"{path}.operator", _OPERATORS)
-    return causes + choice(item.get("effect"), f"{path}.effect", EFFECTS, optional=True)
+    return causes + choice(item.get("effect"), f"{path}.effect", _effects(), optional=True)
 
 
 def default_tolerations(holder: Object) -> None:

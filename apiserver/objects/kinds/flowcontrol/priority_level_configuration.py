@@ -36,7 +36,7 @@ def _validate(level: Object) -> Causes:
     spec = nested(level, "spec")
     type_, limited, exempt = spec.get("type", ""), spec.get("limited"), spec.get("exempt")
     if (level["metadata"].get("name") == EXEMPT) != (type_ == "Exempt"):
-        yield invalid("spec.type", type_, "type must be 'Exempt' if and only if `name` is 'exempt'")
+        yield invalid("spec.type", type_, "must be 'Exempt' if and only if `name` is 'exempt'")
     if type_ == "Exempt":
         if limited is not None:
             yield forbidden("spec.limited", "must be nil if the type is not Limited")

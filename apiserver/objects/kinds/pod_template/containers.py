@@ -274,7 +274,8 @@ def _resize_policy(policies: list[Object], path: str, restart_policy: str) -> Ca
         yield from choice(name, path, ("cpu", "memory"))
         yield from choice(restart, path, ("NotRequired", RESTART_CONTAINER))
         if restart_policy == "Never" and restart != "NotRequired":
-            yield invalid(path, restart, "must be 'NotRequired' when pod `restartPolicy` is 'Never'")
+            field = "pod `restartPolicy`" if is_enabled("ResizePolicyErrorNamesPod") else "`restartPolicy`"
+            yield invalid(path, restart, f"must be 'NotRequired' when {field} is 'Never'")
 
 
 # Ports ----------------------------------------------------------------------------------------------------------------
@@ -356,14 +357,14 @@ def _mounts(container: Object, path: str, volumes: Mapping[str, Object]) -> Caus
             yield invalid(f"{path}[{index}].mountPath", target_path, why)
         for field in ("subPath", "subPathExpr"):
             if mount.get(field):
-                yield from descending_path(mount[field], f"{path}[{index}].{field}")
+                yield from descending_path(mount[field], f"{path}.{field}")  # Kubernetes omits some indexes
         if mount.get("subPath") and mount.get("subPathExpr"):
             why = "subPathExpr and subPath are mutually exclusive"
             yield invalid(f"{path}[{index}].subPathExpr", mount["subPathExpr"], why)
         if mount.get("mountPropagation") is not None:
-            yield from _propagation(mount["mountPropagation"], f"{path}[{index}].mountPropagation", container)
+            yield from _propagation(mount["mountPropagation"], f"{path}.mountPropagation", container)
         if mount.get("recursiveReadOnly") not in (None, "Disabled"):
-            yield from _recursive_read_only(mount, f"{path}[{index}].recursiveReadOnly")
+            yield from _recursive_read_only(mount, f"{path}.recursiveReadOnly")
 
 
 def _propagation(mode: str, path: str, container: Object) -> list[Cause]:

@@ -174,8 +174,8 @@ def resource_ref(reference: Object, path: str, *, in_volume: bool = False) -> Ca
     if what == "cpu":
         if divisor not in ("1m", "1"):
             why = "only divisor's values 1m and 1 are supported with the cpu resource"
-            yield invalid(f"{path}.divisor", what, why)
+            yield invalid(f"{path}.divisor", resource, why)
     elif divisor not in _SIZES:
         label = {"ephemeral-storage": "local ephemeral storage"}.get(what, "hugepages" if huge else what)
         why = f"only divisor's values {', '.join(_SIZES)} are supported with the {label} resource"
-        yield invalid(f"{path}.divisor", what, why)
+        yield invalid(f"{path}.divisor", resource, why)

@@ -21,7 +21,7 @@ _MAX_SYSCTL = 253
 _MAX_PATH = 4095
 _SYSCTL_MESSAGE = (
     "must have at most 253 characters and match regex "
-    "^([a-z0-9]([-_a-z0-9]*[a-z0-9])?[\\./])*[a-z0-9][-_a-z0-9]*[a-z0-9]?$"
+    "^([a-z0-9]([-_a-z0-9]*[a-z0-9])?[\\./])*[a-z0-9]([-_a-z0-9]*[a-z0-9])?$"
 )
 
 

@@ -6,6 +6,7 @@ Upstream: pkg/apis/storage/v1/defaults.go, pkg/apis/storage/validation, pkg/regi
 from __future__ import annotations
 
 from apiserver.errors import Cause
+from apiserver.features import is_enabled
 from apiserver.objects.kinds.core.persistent_volume import validate_inline_volume
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import csi_driver, dns_subdomain, immutable_fields
@@ -20,7 +21,10 @@ def _validate(attachment: Object) -> list[Cause]:
     spec, attached = nested(attachment, "spec"), nested(nested(attachment, "status"), "attachmentMetadata")
     attacher, source = spec.get("attacher", ""), spec.get("source") or {}
     name, inline = source.get("persistentVolumeName"), source.get("inlineVolumeSpec")
-    causes = csi_driver(attacher, "spec.attacher") if attacher else [missing("spec.attacher")]
+    causes = csi_driver(attacher, "spec.attacher")
+    last: list[Cause] = []
+    if not is_enabled("ZeroValuesOnlyRequired"):
+        last, causes = causes, [] if attacher else [missing("spec.attacher")]
     if (name is None) == (inline is None):
         why = "must specify exactly one of inlineVolumeSpec and persistentVolumeName"
         causes.append(missing("spec.source", why) if name is None else forbidden("spec.source", why))
@@ -32,7 +36,7 @@ def _validate(attachment: Object) -> list[Cause]:
         causes += validate_inline_volume(inline, "spec.source.inlineVolumeSpec")
     causes += dns_subdomain(spec.get("nodeName", ""), "spec.nodeName")
     long = [key for key in attached if len(key) > _MAX_ATTACHED_BYTES]
-    return causes + [too_long("status.attachmentMetadata", _MAX_ATTACHED_BYTES)] * len(long)
+    return causes + [too_long("status.attachmentMetadata", _MAX_ATTACHED_BYTES)] * len(long) + last
 
 
 RESOURCE = declare(

@@ -27,8 +27,12 @@ Object = dict[str, Any]
 
 NOW = 1_700_000_000.0
 
-GOLDEN_DEFAULTS = json.loads((Path(__file__).parent / "testdata" / "golden_defaults.json").read_text())["interactions"]
-"""The responses of kube-apiserver 1.36 to minimal objects, adjusted for later changes."""
+RECORDED_DEFAULTS = json.loads((Path(__file__).parent / "testdata" / "golden_defaults.json").read_text())[
+    "interactions"
+]
+"""The responses of kube-apiserver 1.36 to minimal objects."""
+GOLDEN_DEFAULTS = deep_copy(RECORDED_DEFAULTS)
+"""The same responses, adjusted for later changes."""
 SINCE_1_36: dict[str, tuple[str, Any]] = {
     "create CSIDriver": ("spec.preventPodSchedulingIfMissing", False),  # 1.37: on by default
     "create CSINode": ("status", {}),  # 1.37: a new field; Go always writes a struct without omitzero

@@ -12,6 +12,7 @@ import aiohttp
 import pytest
 
 from apiserver.config import ApiServerConfig
+from apiserver.features import DEFAULT_VERSION
 from apiserver.server import ApiServer
 from apiserver.server.http import HttpServer
 from kvcluster import AsyncCluster
@@ -114,8 +115,9 @@ async def serve(
 
 
 @pytest.fixture
-async def http() -> AsyncIterator[Http]:
-    async with serve() as http:
+async def http(request: pytest.FixtureRequest) -> AsyncIterator[Http]:
+    """A server with the default Kubernetes version, or with the one in an indirect parameter."""
+    async with serve(ApiServerConfig(version=getattr(request, "param", DEFAULT_VERSION))) as http:
         yield http
 
 

@@ -9,6 +9,9 @@ import json
 import re
 from pathlib import Path
 
+import pytest
+
+from apiserver.features import DEFAULT_VERSION
 from tests.apiserver.server.http.conftest import TABLE
 from tests.apiserver.server.http.recordings import differences, normalize
 
@@ -58,6 +61,7 @@ def warning_messages(headers: list[str]) -> list[str]:
     return [text.replace('\\"', '"') for text in re.findall(r'299 - "((?:[^"\\]|\\.)*)"', " ".join(headers))]
 
 
+@pytest.mark.parametrize("http", ["1.36", DEFAULT_VERSION], indirect=True)
 async def test_responses_equal_those_of_kube_apiserver(http):
     for path, obj in EXISTING:
         await http.call("POST", path, obj)

@@ -8,16 +8,19 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from tests.apiserver.objects.kinds.cases import GOLDEN_DEFAULTS
+import pytest
+
+from apiserver.features import DEFAULT_VERSION
+from tests.apiserver.objects.kinds.cases import GOLDEN_DEFAULTS, RECORDED_DEFAULTS
 from tests.apiserver.server.http.recordings import differences, normalize
 
 NOT_COMPARABLE = {
-    "create HorizontalPodAutoscaler v1",  # has a generation since 1.37
-    "create HorizontalPodAutoscaler v2",
     "create Pod generateName",  # the end of the name is random
     "create SelfSubjectAccessReview",  # the message contains managedFields in Go's syntax, with the time of the request
     "create SelfSubjectReview",  # the user of the recording
 }
+NEWER = ("create HorizontalPodAutoscaler v1", "create HorizontalPodAutoscaler v2")
+"""The objects that have a generation since 1.37."""
 
 
 def without_allocated(value: Any) -> Any:
@@ -32,11 +35,17 @@ def without_allocated(value: Any) -> Any:
     return {name: without_allocated(item) for name, item in {**value, **ports}.items() if name != "resourceVersion"}
 
 
-async def test_created_objects_equal_those_of_kube_apiserver(http):
+@pytest.mark.parametrize(
+    ("http", "interactions"),
+    [("1.36", RECORDED_DEFAULTS), (DEFAULT_VERSION, [each for each in GOLDEN_DEFAULTS if each["name"] not in NEWER])],
+    ids=["1.36", "default"],
+    indirect=["http"],
+)
+async def test_created_objects_equal_those_of_kube_apiserver(http, interactions: list[dict[str, Any]]):
     await http.call("POST", "/api/v1/namespaces", {"metadata": {"name": "golden"}})
     await http.call("POST", "/api/v1/namespaces/golden/serviceaccounts", {"metadata": {"name": "default"}})
     wrong = []
-    for recorded in GOLDEN_DEFAULTS:
+    for recorded in interactions:
         if recorded["name"] in NOT_COMPARABLE:
             continue
         status, found, _ = await http.call(

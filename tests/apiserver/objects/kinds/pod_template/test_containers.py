@@ -54,8 +54,8 @@ Pod minimal
 spec.volumes = [{"name": "v", "emptyDir": {}}]
 spec.containers.0.volumeMounts = [{"name": "v", "mountPath": "/a"}, {"name": "v", "mountPath": "/a", "subPath": "/x", "mountPropagation": "Bidirectional"}]
 > spec.containers[0].volumeMounts[1].mountPath: Invalid value: "/a": must be unique
-> spec.containers[0].volumeMounts[1].subPath: Invalid value: "/x": must be a relative path
-> spec.containers[0].volumeMounts[1].mountPropagation: Forbidden: Bidirectional mount propagation is available only to privileged containers
+> spec.containers[0].volumeMounts.subPath: Invalid value: "/x": must be a relative path
+> spec.containers[0].volumeMounts.mountPropagation: Forbidden: Bidirectional mount propagation is available only to privileged containers
 
 Pod minimal
 spec.volumes = [{"name": "v", "emptyDir": {}}]

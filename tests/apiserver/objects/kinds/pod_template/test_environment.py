@@ -27,7 +27,7 @@ spec.containers.0.env = [{"name": "A", "valueFrom": {"fieldRef": {"fieldPath": "
 
 Pod minimal
 spec.containers.0.env = [{"name": "A", "valueFrom": {"resourceFieldRef": {"resource": "limits.cpu", "divisor": "2"}}}]
-> spec.containers[0].env[0].valueFrom.resourceFieldRef.divisor: Invalid value: "cpu": only divisor's values 1m and 1 are supported with the cpu resource
+> spec.containers[0].env[0].valueFrom.resourceFieldRef.divisor: Invalid value: "limits.cpu": only divisor's values 1m and 1 are supported with the cpu resource
 
 Pod minimal
 spec.containers.0.env = [{"name": "A", "valueFrom": {"secretKeyRef": {"name": "s"}}}]

@@ -33,6 +33,7 @@ ACCEPTED = {
 """{numbers of requests: why their responses may differ}"""
 NEWER = {
     "301-302 317": "1.37 turns a feature on: maxUnavailable of StatefulSets, autoscalers that scale to zero",
+    "963-966 1367-1368": "1.37 turns a feature on: VolumeLimitScaling, SELinuxMount",
     "879 885-887 911 915-916 928": "1.37 has removed a field",
     "985-986": "1.37 has a new field",
 }
@@ -63,7 +64,9 @@ def load(path: Path) -> list[list[Any]]:
     return [json.loads(line) for line in gzip.decompress(path.read_bytes()).splitlines()]
 
 
-@pytest.mark.parametrize("version", [DEFAULT_VERSION, "1.34", pytest.param("1.36", marks=pytest.mark.slow)])
+@pytest.mark.parametrize(
+    "version", [DEFAULT_VERSION, *(pytest.param(each, marks=pytest.mark.slow) for each in ("1.34", "1.36"))]
+)
 async def test_responses_to_recorded_requests_equal_those_of_kube_apiserver(version: KubernetesVersion):
     recorded = load(RECORDED)
     for number, *response in load(OLDER) if version == "1.34" else ():

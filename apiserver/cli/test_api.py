@@ -31,7 +31,7 @@ from typing import Any, Literal, NamedTuple, Union, get_args, get_origin
 
 from aiohttp import web
 
-from apiserver.cluster import HOST, AsyncLocalCluster, CapabilityUrl, ClusterSnapshot, LocalCluster
+from apiserver.cluster import HOST, AsyncLocalCluster, CapabilityUrl, ClusterSnapshot, LocalCluster, WebhookEndpoint
 from apiserver.errors import StatusError
 from apiserver.nodes.simulated import Fleet, NodeHandle, PodRule
 from apiserver.server.fault_injection import FaultRule, LoggedRequest
@@ -204,6 +204,8 @@ class MethodServer:
             return {"id": id}
         if isinstance(result, NodeHandle):
             return {"name": result.name}
+        if isinstance(result, WebhookEndpoint):
+            return {name: self._encode(value) for name, value in result._asdict().items()}
         if isinstance(result, LoggedRequest):
             return _describe_request(result)
         if type(result) is list:  # not a subclass: a History is returned as a string

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from apiserver.cluster.sync import LocalCluster
     from apiserver.cluster.system_pods import keep_system_pods
     from apiserver.cluster.waiting import STALL_S, wait_devices, wait_for, wait_nodes, wait_workloads
+    from apiserver.cluster.webhooks import WebhookEndpoint
     from apiserver.protocols.capability_url import HOST, CapabilityUrl
 else:
     __getattr__ = lazy_getattr(__name__)

@@ -495,9 +495,9 @@ class ObjectCommands:
         Raises:
             ManifestError: A manifest is unreadable, or none has a webhook.
             StatusError: The API server has rejected an object.
-            ValueError: The address is invalid, or the existing certificate is not valid for `host`.
+            ValueError: An argument is invalid, or the existing certificate is not valid for `host`.
         """
-        objects, endpoint = prepare_webhooks(load_manifests(manifests), Path(cert_dir), host, port)
+        objects, endpoint = prepare_webhooks(load_manifests(manifests), cert_dir, host, port)
         await self.apply(objects)
         return endpoint
 

@@ -46,14 +46,17 @@ class WebhookEndpoint(NamedTuple):
 
 
 def prepare_webhooks(
-    objects: list[Object], cert_dir: Path, host: str, port: int
+    objects: list[Object], cert_dir: str | Path, host: str, port: int
 ) -> tuple[list[Object], WebhookEndpoint]:
     """Returns copies of the CRDs and webhook configurations that call the local server, and the server's endpoint.
 
-    Raises ManifestError if the objects have no webhook, and ValueError for an invalid address or certificate.
+    Raises ManifestError if the objects have no webhook, and ValueError for an invalid argument or certificate.
     """
     if not host or not 0 <= port <= MAX_PORT:
         raise ValueError(f"host {host!r}, port {port}: expected a host, and a port from 0 to {MAX_PORT}")
+    if not cert_dir:
+        raise ValueError("cert_dir is empty: expected a directory")
+    cert_dir = Path(cert_dir).absolute()
     selected = [copy.deepcopy(obj) for obj in objects if obj["kind"] in KINDS]
     webhooks = [webhook for obj in selected for webhook in list_webhooks(obj)]
     if not webhooks:

@@ -7,6 +7,7 @@ import socket
 from collections.abc import Iterator
 from contextlib import AsyncExitStack
 from http.client import HTTPResponse
+from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.error import HTTPError
 from urllib.parse import urlsplit
@@ -214,3 +215,15 @@ def test_cross_site_requests_cannot_call_methods(cluster: Kube):
     assert send(f"{cluster.test_url.rpartition('/')[0]}/reset")[0] == 403
     assert send(reset, {}, **{"Content-Type": "text/plain"})[0] == 415
     assert send(reset, method="GET")[0] == 405
+
+
+def test_the_endpoint_of_installed_webhooks_is_an_object(kube: Kube, tmp_path: Path):
+    webhook = {"name": "a.example.com", "admissionReviewVersions": ["v1"], "sideEffects": "None"}
+    configuration = {
+        "apiVersion": "admissionregistration.k8s.io/v1",
+        "kind": "ValidatingWebhookConfiguration",
+        "metadata": {"name": "a"},
+        "webhooks": [webhook],
+    }
+    endpoint = kube("install_webhooks", manifests=configuration, cert_dir=str(tmp_path), port=9443)
+    assert (endpoint["port"], endpoint["cert_file"]) == (9443, str(tmp_path / "tls.crt"))

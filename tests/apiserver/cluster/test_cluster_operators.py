@@ -15,6 +15,7 @@ import pytest
 from apiserver import LocalCluster, StatusError, WebhookEndpoint
 from apiserver.client import Client, HttpTransport, ManifestError, load_kubeconfig
 from tests import builders
+from tests.processes import find_binary
 
 RBAC = """
 apiVersion: v1
@@ -165,6 +166,23 @@ def test_a_certificate_for_another_host_is_kept_and_rejected(kube: LocalCluster,
     with pytest.raises(ValueError, match="tls.crt is not valid for other.test"):
         kube.install_webhooks(WEBHOOKS, tmp_path, host="other.test")
     assert (tmp_path / "tls.crt").read_bytes() == certificate
+
+
+@pytest.mark.skipif(not find_binary("kubectl"), reason="kubectl is not installed")
+def test_the_webhook_directory_of_kubebuilder_is_a_kustomization(kube: LocalCluster, tmp_path: Path):
+    (tmp_path / "manifests.yaml").write_text(WEBHOOKS)
+    (tmp_path / "kustomizeconfig.yaml").write_text("nameReference: []")
+    (tmp_path / "kustomization.yaml").write_text("resources: [manifests.yaml]\nconfigurations: [kustomizeconfig.yaml]")
+    endpoint = kube.install_webhooks(tmp_path, tmp_path / "certs")
+    (webhook,) = kube.wait("mutatingwebhookconfiguration/sites")["webhooks"]
+    assert webhook["clientConfig"]["url"] == f"https://127.0.0.1:{endpoint.port}/mutate"
+
+
+@pytest.mark.parametrize("arguments", [{"cert_dir": ""}, {"host": ""}, {"port": 70_000}])
+def test_bad_arguments_install_nothing(kube: LocalCluster, tmp_path: Path, arguments: dict):
+    with pytest.raises(ValueError, match="expected a"):
+        kube.install_webhooks(WEBHOOKS, **{"cert_dir": tmp_path, **arguments})
+    assert kube.list("mutatingwebhookconfigurations") == []
 
 
 def test_manifests_without_a_webhook_are_an_error(kube: LocalCluster, tmp_path: Path):

@@ -130,15 +130,17 @@ class ClusterCache:
 def _build_key(value: Any, files: list[object]) -> object:
     """Copies an argument for later comparison, and appends the version of each file that it names to `files`.
 
+    A directory names the files directly in it.
     A repr would not do: two classes from one factory have the same repr. Containers are copied, because a test may change them.
     """
     if isinstance(value, Mapping):
         return type(value), _build_key(list(value.items()), files)
     if isinstance(value, list | tuple | set):
         return type(value), [_build_key(each, files) for each in value]
-    if isinstance(value, str | os.PathLike) and os.path.isfile(value):
-        status = os.stat(value)
-        files.append((status.st_ino, status.st_size, status.st_mtime_ns))
+    if isinstance(value, str | os.PathLike):
+        paths = sorted(each.path for each in os.scandir(value)) if os.path.isdir(value) else [value]
+        for status in map(os.stat, filter(os.path.isfile, paths)):
+            files.append((status.st_ino, status.st_size, status.st_mtime_ns))
     return type(value), value
 
 

@@ -38,7 +38,7 @@ class ServedCluster(AsyncLocalCluster):
         return kv
 
     def _has_own_nodes(self) -> bool:
-        return self._nodes > 0 or self._server_config.has_own_nodes
+        return self._settings.nodes > 0 or self._server_config.has_own_nodes
 
     @asynccontextmanager
     async def serving(self, *, has_test_api: bool) -> AsyncIterator[ApiServer]:

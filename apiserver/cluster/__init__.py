@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from kvcluster.lazy import lazy_getattr
 
 if TYPE_CHECKING:
-    from apiserver.cluster.aio import AsyncLocalCluster, ClusterSnapshot
+    from apiserver.cluster.aio import AsyncLocalCluster
     from apiserver.cluster.control import NodeControl, StoreControl, forward_request, serve_control
     from apiserver.cluster.free_nodes import find_free_nodes
     from apiserver.cluster.kubeconfig import build_kubeconfig, find_free_kubeconfig, write_kubeconfig
@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from apiserver.cluster.real_nodes import RealNodes
     from apiserver.cluster.records import Records
     from apiserver.cluster.runtimes import access_control_for, check_cloud, check_runtime, runtime_name
+    from apiserver.cluster.snapshots import ClusterSnapshot
     from apiserver.cluster.sync import LocalCluster
     from apiserver.cluster.system_pods import keep_system_pods
     from apiserver.cluster.waiting import STALL_S, wait_devices, wait_for, wait_nodes, wait_workloads

@@ -13,13 +13,14 @@ its error, and the other components keep running until `stop`.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Sequence
-from functools import partial
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple, cast
+from typing import TYPE_CHECKING, Any, Literal, cast
 
-from apiserver.client import Client, LoopClock, TimerClock
-from apiserver.cluster.components import Component, Components
+from apiserver.client import Client, LoopClock, Manifests, TimerClock, load_manifests
+from apiserver.cluster.builtin_components import BuiltinComponents, ComponentSettings
+from apiserver.cluster.components import Components
 from apiserver.cluster.kubeconfig import build_kubeconfig
 from apiserver.cluster.objects import WAIT_S, ObjectCommands
 from apiserver.cluster.records import Records
@@ -30,6 +31,7 @@ from apiserver.cluster.runtimes import (
     check_runtime,
     runtime_name,
 )
+from apiserver.cluster.snapshots import ClusterSnapshot, ClusterSnapshots
 from apiserver.cluster.store_access import StoreAccess
 from apiserver.cluster.waiting import wait_nodes
 from apiserver.config import (
@@ -45,9 +47,8 @@ from apiserver.config import (
 from apiserver.controllers import Controller
 from apiserver.diagnosis.history import History
 from apiserver.features import KubernetesVersion
-from apiserver.nodes.simulated import Devices, DeviceSource, Fleet, NodeSpec, dry_run_devices
-from apiserver.protocols.kubelet_socket import KubeletSocket
-from apiserver.scheduler import Scheduler, SchedulerConfig, check_config
+from apiserver.nodes.simulated import Devices, DeviceSource, Fleet, dry_run_devices
+from apiserver.scheduler import SchedulerConfig, check_config
 from apiserver.server import Credentials
 from apiserver.server.auth import LOOPBACK_USER, User
 from apiserver.server.fault_injection import ApiFaultInjector
@@ -61,35 +62,13 @@ from kvcluster.timing.virtual_clock import Time, VirtualClock, find_clock
 if TYPE_CHECKING:  # a cluster loads its components when it starts
     from apiserver.cluster.control import LocalControl
     from apiserver.cluster.real_nodes import RealNodes
-    from apiserver.controllers import ControllerManager
     from apiserver.dashboard import DashboardServer
     from apiserver.server import ApiServer
     from kvcluster import AsyncCluster
-    from kvcluster.cluster import MemberStatus, Snapshot
+    from kvcluster.cluster import MemberStatus
 
-NODES_AGENT = "kubelet/kvcluster"
-COLLECT_AFTER_S = 0.5
-"""The startup delay of the garbage collector controller. Its watches on every resource are half of the startup work."""
-
-
-class ClusterSnapshot(NamedTuple):
-    """The state of a cluster at one moment, from `snapshot`. Pass it to `restore`, any number of times.
-
-    Attributes:
-        store: The contents of the store.
-        node_specs: The simulated nodes and their devices, of which the store holds only the published state. None if the
-            cluster has no simulated nodes.
-
-    Example:
-
-        async with AsyncLocalCluster(nodes=0) as cluster:
-            empty = await cluster.snapshot()
-            ...  # create objects
-            await cluster.restore(empty)
-    """
-
-    store: Snapshot
-    node_specs: Sequence[NodeSpec] | None
+SETTLE_S = 2.0
+"""The maximum real time that controllers get to process the objects of `apply` before the start returns."""
 
 
 class AsyncLocalCluster:
@@ -111,6 +90,7 @@ class AsyncLocalCluster:
         self,
         *,
         nodes: int = 1,
+        apply: Manifests = (),
         version: KubernetesVersion | None = None,
         feature_gates: Switches = "",
         runtime_config: Switches = "",
@@ -139,6 +119,8 @@ class AsyncLocalCluster:
 
         Args:
             nodes: The number of nodes, which are named node-0, node-1, and so on.
+            apply: Manifests to apply at startup, such as `["config/crd"]`: files, directories, YAML strings or objects.
+                They become part of the baseline, so they exist again after each `reset`.
             version: The Kubernetes version to serve, from "1.34" to "1.37", which is the default. A shorthand for
                 `server`.
             feature_gates: The feature gates to set, such as {"HPAScaleToZero": True} (docs/versions.md).
@@ -182,6 +164,7 @@ class AsyncLocalCluster:
         Raises:
             TypeError: An argument is unknown.
             ValueError: A value is invalid, or conflicts with another argument.
+            ManifestError: A manifest of `apply` is unreadable.
         """
         if tls or authorization:
             access = access._replace(tls=True)
@@ -190,13 +173,11 @@ class AsyncLocalCluster:
             access = access._replace(authorization_modes=modes)
         self._access = access_control_for(access, runtime)
         self._server_config = add_features(server, version, feature_gates, runtime_config)
-        self._nodes = nodes
+        self._initial_objects = load_manifests(apply)
         if devices and runtime != "simulated":
             raise ValueError(
                 f"devices: only for simulated nodes; with the runtime {runtime}, real drivers publish them"
             )
-        self._devices = DeviceSource(devices)
-        self._runtime = check_runtime(runtime_name(runtime, runtime_socket))
         self._member_count = members
         self._tune_gc = tune_gc
         self._host, self._port = host, port
@@ -205,15 +186,22 @@ class AsyncLocalCluster:
         self._store_access: StoreAccess | None = None
         self._snapshot = snapshot
         self._etcd_servers = list(etcd_servers)
-        self._scheduler = scheduler
-        self._controllers = (
-            None if controllers is None else add_implied_controllers(controllers, nodes, runtime, self._access)
+        if controllers is not None:
+            controllers = add_implied_controllers(controllers, nodes, runtime, self._access)
+        self._settings = ComponentSettings(
+            controllers=controllers,
+            scheduler=scheduler,
+            nodes=nodes,
+            devices=DeviceSource(devices),
+            runtime=check_runtime(runtime_name(runtime, runtime_socket)),
+            seed=seed,
+            has_cloud=check_cloud(cloud, nodes, runtime),
+            signs_certificates=not self._access.tls_cert_file,
         )
-        self._has_cloud = check_cloud(cloud, nodes, runtime)
-        if self._controllers is not None:
+        if controllers is not None:
             from apiserver.controllers import choose_controllers
 
-            choose_controllers(self._controllers)
+            choose_controllers(controllers)
         if scheduler is not None:
             check_config(scheduler)
         self._store: AsyncCluster | None = None
@@ -222,18 +210,11 @@ class AsyncLocalCluster:
         self._virtual_clock = find_clock(time)
         self._clock: TimerClock = self._virtual_clock or LoopClock()
         self.components = Components(self._clock, features_of(self._server_config), self._component_failed)
-        self._seed = seed
-        self._fleet: Fleet | None = None
-        self._real_nodes: RealNodes | None = None
-        self._kubelet_socket = KubeletSocket()
+        self._builtin: BuiltinComponents | None = None
         self._control: LocalControl | None = None
-        self._fault_injector: ApiFaultInjector | None = None
-        self._manager: ControllerManager | None = None
         self._commands: ObjectCommands | None = None
         self._dashboard: DashboardServer | None = None
-        self._baseline: ClusterSnapshot | None = None
-        self._node_specs: Sequence[NodeSpec] | None = None
-        self._restoring = asyncio.Lock()
+        self._snapshots: ClusterSnapshots | None = None
         self._records: Records | None = None
         self.failed: asyncio.Future[None] | None = None
         """A future, created by `start`, that receives the error of a component that has failed permanently."""
@@ -250,6 +231,16 @@ class AsyncLocalCluster:
     def _api_server(self) -> ApiServer:
         assert self._server is not None, "the cluster is not started"
         return self._server
+
+    @property
+    def _started_builtin(self) -> BuiltinComponents:
+        assert self._builtin is not None, "the cluster is not started"
+        return self._builtin
+
+    @property
+    def _started_snapshots(self) -> ClusterSnapshots:
+        assert self._snapshots is not None, "the cluster is not started, or it uses an external store"
+        return self._snapshots
 
     @property
     def url(self) -> str:
@@ -275,7 +266,8 @@ class AsyncLocalCluster:
     @property
     def store(self) -> AsyncCluster:
         """The embedded store, for example for fault injection. Not available with `etcd_servers`."""
-        assert self._store is not None, "the cluster is not started, or it uses an external store"
+        self._started_snapshots.stop_tracking()
+        assert self._store is not None
         return self._store
 
     def kubeconfig(self, user: str = "", groups: Sequence[str] = ()) -> dict[str, Any]:
@@ -321,18 +313,15 @@ class AsyncLocalCluster:
         """
         return Client(self._api_server.in_process_transport(user), clock=self._clock, user_agent=user_agent)
 
-    def _component_client(self, name: str, user_agent: str) -> Client:
-        """Returns a client for a built-in component. Its informers share the server's objects and never mutate them."""
-        transport = self._api_server.in_process_transport(shares_objects=True, running=self.components.running[name])
-        return Client(transport, clock=self._clock, user_agent=user_agent)
-
     async def start(self) -> None:
         """Starts all components, beginning with the store. If one fails to start, the others are stopped.
 
-        It does not wait for the nodes to become Ready; `wait_ready` does.
+        It does not wait for the nodes to become Ready, unless there are objects to apply; `wait_ready` does.
 
         Raises:
             RuntimeError: The cluster has been started before.
+            ManifestError: The kind of an object in `apply` is unknown.
+            StatusError: The server has rejected an object in `apply`.
         """
         if self.failed is not None:
             raise RuntimeError("the cluster can be started only once; create another one")
@@ -345,23 +334,38 @@ class AsyncLocalCluster:
                 host=self._host,
                 port=self._port,
                 access=self._access,
-                seed=self._seed,
+                seed=self._settings.seed,
                 has_own_nodes=self._has_own_nodes(),
             )
             self._server = ApiServer(config, self._kv, self._clock)
             self._records = Records(self._server.registry, self._kv, self.client)
             self._server.control = self._records.with_fallback(self._handle_control)
+            self._builtin = BuiltinComponents(self._settings, self.components, self._server, self._clock)
+            if self._store is not None:
+                self._snapshots = ClusterSnapshots(self._store, self._builtin, self._records, self._virtual_clock)
+                if self.store_urls:
+                    self._snapshots.stop_tracking()
             await self._server.start()
-            await dry_run_devices(self.client(), self._devices.for_node("node-0", 0))
+            await dry_run_devices(self.client(), self._settings.devices.for_node("node-0", 0))
             if self._virtual_clock is not None:
                 _ = self.fault_injector  # starts the request log now, for tests
-            self._start_components()
+            self._builtin.start()
+            if self._initial_objects:
+                await self._apply_initial_objects()
         except BaseException:
             await self.stop()
             raise
 
+    async def _apply_initial_objects(self) -> None:
+        await self.wait_ready()
+        await self.objects.apply(self._initial_objects)
+        if self._virtual_clock is not None:
+            with suppress(TimeoutError):  # a pod that keeps crashing, for example, never settles
+                await asyncio.wait_for(self._virtual_clock.settle(), SETTLE_S)
+        await self.set_baseline()
+
     def _has_own_nodes(self) -> bool:
-        return self._nodes > 0 or self._snapshot is None  # `apiserver nodes` may add nodes later
+        return self._settings.nodes > 0 or self._snapshot is None  # `apiserver nodes` may add nodes later
 
     async def _handle_control(self, request: Request, _: Serve) -> Response:
         """Handles a request to the control API (control.py)."""
@@ -402,7 +406,7 @@ class AsyncLocalCluster:
             tick_ms=tick_ms,
             election_ticks=election_ticks,
             time=self._virtual_clock or "real",
-            seed=self._seed,
+            seed=self._settings.seed,
             tune_gc=self._tune_gc,
         )
         await self._store.start()
@@ -424,80 +428,19 @@ class AsyncLocalCluster:
             ]
         return self._store.client()
 
-    def _start_components(self) -> None:
-        builders: dict[str, Callable[[], Component]] = {}
-        if self._controllers is not None:
-            builders["controllers"] = partial(self._build_controllers, self._controllers)
-        if self._scheduler is not None:
-            builders["scheduler"] = partial(self._build_scheduler, self._scheduler)
-        if self._nodes:
-            builders["nodes"] = self._build_fleet if self._runtime == "simulated" else self._build_real_nodes
-        self.components.start(builders)
-
     def _component_failed(self, error: Exception) -> None:
         if self.failed is not None and not self.failed.done():
             self.failed.set_exception(error)
-
-    def _start_garbage_collector(self) -> None:
-        if self._manager is not None:
-            self._manager.begin_collecting()
-
-    def _build_controllers(self, names: Iterable[str | type[Controller]]) -> ControllerManager:
-        from apiserver.controllers import ControllerManager
-        from apiserver.controllers.clouds import simulated_cloud
-
-        client, server = self._component_client("controllers", "kube-controller-manager/kvcluster"), self._api_server
-        signing = None if self._access.tls_cert_file else server.signing_key_pair
-        self._manager = ControllerManager(
-            client, self._clock, names=names, root_ca=server.ca.decode(), signing=signing,
-            sign_account_token=server.sign_account_token,
-            collect_after_s=0.0 if self._fault_injector is None else COLLECT_AFTER_S,
-            others=simulated_cloud() if self._has_cloud else {},
-        )  # fmt: skip
-        return self._manager
-
-    def _build_scheduler(self, config: SchedulerConfig) -> Scheduler:
-        client = self._component_client("scheduler", "kube-scheduler/kvcluster")
-        if self._seed is not None:
-            config = config._replace(seed=self._seed)
-        return Scheduler(client, config, clock=self._clock)
-
-    def _build_fleet(self) -> Fleet:
-        client = self._component_client("nodes", NODES_AGENT)
-        self._fleet = Fleet(
-            client,
-            self._nodes,
-            clock=self._clock,
-            seed=self._seed or 0,
-            devices=self._devices,
-            socket=self._kubelet_socket,
-            node_specs=self._node_specs,
-            renew_leases=self._renew_leases,
-        )
-        return self._fleet
-
-    async def _renew_leases(self, namespace: str, names: Iterable[str]) -> set[str]:
-        """Renews the Leases of simulated nodes in bulk, unless an injected fault might apply to individual requests."""
-        if self._fault_injector is not None and self._fault_injector.faults.are_active:
-            return set()
-        return await self._api_server.renew_leases(namespace, names, NODES_AGENT)
-
-    def _build_real_nodes(self) -> Component:
-        from apiserver.cluster.real_nodes import RealNodes
-
-        client = self._component_client("nodes", NODES_AGENT)
-        nodes = RealNodes(client, self._nodes, self._clock, runtime=self._runtime)
-        self._real_nodes = nodes
-        return nodes
 
     async def stop(self) -> None:
         """Stops the components, then the API server, then the store. Idempotent."""
         if self._dashboard is not None:
             await self._dashboard.stop()
         await self.components.stop()
-        await self._kubelet_socket.close()
-        if self._fault_injector is not None:
-            self._fault_injector.faults.reject()
+        if self._builtin is not None:
+            await self._builtin.kubelet_socket.close()
+            if self._builtin.fault_injector is not None:
+                self._builtin.fault_injector.faults.reject()
         if self._server is not None:
             await self._server.stop()
         if self._kv is not None:
@@ -524,11 +467,7 @@ class AsyncLocalCluster:
 
         With a virtual clock, logging begins at startup; otherwise it begins when this property is first read.
         """
-        if self._fault_injector is None:
-            self._fault_injector = ApiFaultInjector(
-                self._api_server, self._clock, self._seed or 0, self._start_garbage_collector
-            )
-        return self._fault_injector
+        return self._started_builtin.intercept_requests()
 
     @property
     def fleet(self) -> Fleet:
@@ -537,9 +476,10 @@ class AsyncLocalCluster:
         Raises:
             RuntimeError: The cluster has no simulated nodes.
         """
-        if self._fleet is None:
+        nodes = self.nodes
+        if not isinstance(nodes, Fleet):
             raise RuntimeError("the cluster has no simulated nodes")
-        return self._fleet
+        return nodes
 
     @property
     def real_nodes(self) -> RealNodes:
@@ -548,19 +488,23 @@ class AsyncLocalCluster:
         Raises:
             RuntimeError: The cluster has no real nodes.
         """
-        if self._real_nodes is None:
+        nodes = self.nodes
+        if nodes is None or isinstance(nodes, Fleet):
             raise RuntimeError("the cluster has no real nodes")
-        return self._real_nodes
+        return nodes
 
     @property
     def limitations(self) -> str:
         """The features that real nodes lack on this host, such as Services; "" if none. Valid after `wait_ready`."""
-        return "" if self._real_nodes is None else self._real_nodes.limitations
+        nodes = self.nodes
+        return "" if nodes is None or isinstance(nodes, Fleet) else nodes.limitations
 
     @property
     def nodes(self) -> Fleet | RealNodes | None:
         """The simulated or the real nodes; None without nodes."""
-        return self._fleet or self._real_nodes
+        if self._snapshots is not None:
+            self._snapshots.mark_changed()  # the caller can change the nodes without a request
+        return None if self._builtin is None else self._builtin.fleet or self._builtin.real_nodes
 
     async def members(self) -> Sequence[MemberStatus]:
         """Queries the status of the store's members. This also works with `etcd_servers`.
@@ -632,10 +576,10 @@ class AsyncLocalCluster:
             TimeoutError: No further node became ready within `timeout_s`.
         """
         client = self.client(user_agent="test/kvcluster")
-        await wait_nodes(client, self._nodes, self._controllers or (), stall_s=timeout_s)
+        await wait_nodes(client, self._settings.nodes, self._settings.controllers or (), stall_s=timeout_s)
         async with asyncio.timeout(timeout_s):
-            if self._fleet is not None:
-                await self._fleet.registered.wait()
+            if (fleet := self._started_builtin.fleet) is not None:
+                await fleet.registered.wait()
 
     async def snapshot(self) -> ClusterSnapshot:
         """Captures the whole state of the cluster. Use it to share an expensive setup between tests.
@@ -643,8 +587,7 @@ class AsyncLocalCluster:
         Returns:
             A snapshot for `restore`.
         """
-        node_specs = self._fleet.node_specs() if self._fleet is not None else None
-        return ClusterSnapshot(await self.store.snapshots.create(), node_specs)
+        return await self._started_snapshots.create()
 
     async def restore(self, snapshot: ClusterSnapshot) -> None:
         """Restores a snapshot, cancels all faults, and clears the request log.
@@ -660,29 +603,13 @@ class AsyncLocalCluster:
             RuntimeError: The simulated nodes cannot register, for example because an admission policy in the snapshot
                 denies it.
         """
-        if self._virtual_clock is not None:
-            self._virtual_clock.stop_advancing("the cluster was restored while the clock was being advanced")
-        async with self._restoring:
-            await self.components.stop()
-            if self._fault_injector is not None:
-                self._fault_injector.faults.reject()
-            await self.store.snapshots.restore(snapshot.store)
-            self._node_specs = snapshot.node_specs
-            await self._started_records.begin()
-            await self._api_server.registry.relist()
-            if self._fault_injector is not None:
-                self._fault_injector.requests.clear()
-            self._control = None  # the control API remembers stopped components, but all of them restart now
-            self._start_components()
-            if self._fleet is not None:
-                fleet = self._fleet
-                await fleet.registered.wait()  # `fleet.node` finds only registered nodes
-                if fleet.is_over:
-                    raise RuntimeError("the nodes cannot be registered in the restored cluster; the log says why")
+        await self._started_snapshots.restore(snapshot)
+        self._control = None  # the control API remembers stopped components, but all of them have restarted
 
     async def set_baseline(self) -> None:
         """Makes the current state the baseline that `reset` restores. Does nothing with `etcd_servers`."""
-        self._baseline = await self.snapshot() if self._store is not None else None
+        if self._snapshots is not None:
+            await self._snapshots.set_baseline()
         self._api_server.service_addresses.set_baseline()
         await self._started_records.begin()
 
@@ -690,14 +617,16 @@ class AsyncLocalCluster:
         """Restores the baseline, as `restore` does, and removes newer routes of `service`.
 
         Use it between tests instead of starting a new cluster. `LocalCluster` sets the baseline at startup; with
-        `AsyncLocalCluster`, call `set_baseline` first.
+        `AsyncLocalCluster`, call `set_baseline` first, or pass `apply`. It takes no time if the cluster was not used
+        since the previous reset.
 
         Raises:
             RuntimeError: There is no baseline, or the cluster uses `etcd_servers`.
         """
-        if self._baseline is None:
+        if self._snapshots is None or self._snapshots.baseline is None:
             raise RuntimeError(
                 "the cluster has no baseline to restore: it uses an external store, or `set_baseline` was not called"
             )
         self._api_server.service_addresses.reset()
-        await self.restore(self._baseline)
+        await self._snapshots.reset()
+        self._control = None

@@ -191,7 +191,7 @@ class VirtualClock(_Timers):
         self._follows_real_time = mode != "manual"
         self._max_skip_s = {"real": 0.0, "manual": SHORT_S, "auto": float("inf")}[mode]
         self._epoch_s = time.time() if start_s is None else start_s
-        self._skipped_s = 0.0  # the total time that was skipped
+        self._skipped_s = 0.0
         self._began_s = 0.0
         self._sequence = 0
         self._alarm: asyncio.TimerHandle | None = None
@@ -222,6 +222,11 @@ class VirtualClock(_Timers):
 
     def monotonic_s(self) -> float:
         return self._skipped_s + (self.loop.time() - self._began_s if self._follows_real_time else 0.0)
+
+    @property
+    def skipped_s(self) -> float:
+        """The total time by which the clock was advanced or has skipped ahead, in seconds."""
+        return self._skipped_s
 
     def push(self, heap: _Heap, delay_s: float, timer: _Timer) -> None:
         """Adds a timer to a heap, for `call_later`."""

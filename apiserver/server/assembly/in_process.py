@@ -91,6 +91,7 @@ class InProcessTransport:
         shares_objects: Whether watches yield the server's own objects, without managedFields. The client must not
             change them. This saves time and memory for clients that cache everything.
         running: While this event is not set, new requests and watch events wait, as if SIGSTOP had stopped the client.
+            Only the cluster's own components have one.
     """
 
     pipeline: Pipeline
@@ -115,6 +116,7 @@ class InProcessTransport:
         named = {name.lower(): value for name, value in headers}
         request = Request(method, unquote(path), values, named, body, self.user)
         request.shares_objects = shares_objects
+        request.is_from_component = self.running is not None
         try:
             limit = RequestTimeout(request_timeout_s(values))
         except StatusError as error:

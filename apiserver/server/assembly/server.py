@@ -110,7 +110,7 @@ class ApiServer:
         self.registry.extend(plugins, allocators, empty.is_empty)
         self._identity = ServerIdentity()
         self._signing: tuple[bytes, bytes] | None = None
-        self._custom = CustomResources(self.registry, kinds)
+        self.custom_resources = CustomResources(self.registry, kinds)
         self._aggregator: ApiAggregator | None = None
         self.control: Extension | None = None
         """The handler for requests below /kvcluster/, which inspect and control this server's cluster."""
@@ -200,7 +200,7 @@ class ApiServer:
             stored = [resource for resource in self._catalog.resources() if not resource.is_virtual]
             await asyncio.gather(*(self.registry.cache(resource) for resource in stored))
             await self._access.start()
-            await self._custom.start()
+            await self.custom_resources.start()
             self._watches.add(API_SERVICES, "apiservices", self._aggregator.set_services)
             await self._watches.start()
             context = None if tls is None else tls.context
@@ -337,7 +337,7 @@ class ApiServer:
         await self.webhooks.close()
         if self._aggregator is not None:
             await self._aggregator.stop()
-        await self._custom.stop()
+        await self.custom_resources.stop()
         await self.registry.stop()
         if self.web is not None:
             await self.web.shutdown(SHUTDOWN_S)

@@ -15,10 +15,12 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 from typing import Any
 
 from apiserver.errors import StatusError, ignoring
+from apiserver.features import using_features
 from apiserver.objects.kinds import Catalog, Resource
 from apiserver.objects.kinds.apiextensions.crd_status import (
     DELETION_DONE,
@@ -69,10 +71,34 @@ class CustomResources:
         await self._watch.start()
         await self._publish(self._crds)
         await sync_api_services(self._registry, self._registry.catalog, is_starting=True)
-        self._task = asyncio.get_running_loop().create_task(self._run(), name="custom resources")
+        self._start_tasks()
 
     async def stop(self) -> None:
         await self._watch.stop()
+        await self._stop_tasks()
+
+    @asynccontextmanager
+    async def suspended(self) -> AsyncIterator[None]:
+        """Stops all work while the store is restored, and then serves the restored CRDs.
+
+        Otherwise, the deletion of a CRD would continue, and delete restored objects. Unchanged CRDs stay compiled.
+        """
+        await self._stop_tasks()
+        try:
+            yield
+            await self._watch.refresh()
+            with using_features(self._registry.features):
+                if await self._publish(self._crds):
+                    await sync_api_services(self._registry, self._registry.catalog)
+        finally:
+            self._changed.set()
+            self._start_tasks()
+
+    def _start_tasks(self) -> None:
+        with using_features(self._registry.features):
+            self._task = asyncio.get_running_loop().create_task(self._run(), name="custom resources")
+
+    async def _stop_tasks(self) -> None:
         await cancel_tasks(task for task in (self._task, *self._removals.values()) if task is not None)
         self._task = None
         self._removals.clear()

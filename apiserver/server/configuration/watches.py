@@ -58,6 +58,10 @@ class ConfigurationWatch:
         if await cache.store_watch.wait_for_revision(revision, PROPAGATION_TIMEOUT_S):
             self._call_if_changed(cache)
 
+    async def refresh(self) -> None:
+        """Calls `on_change` now if the watch cache has a newer state. Propagates store errors."""
+        self._call_if_changed(await self._registry.cache(self.resource))
+
     async def _subscribe(self) -> None:
         cache = await self._registry.cache(self.resource)
         subscriber = cache.subscribe_to_changes()
@@ -90,7 +94,7 @@ class ConfigurationWatch:
             try:
                 if self._is_closed:
                     await self._subscribe()
-                self._call_if_changed(await self._registry.cache(self.resource))
+                await self.refresh()
             except (StatusError, KvClusterError, OSError, TimeoutError):
                 await asyncio.sleep(RETRY_S)
                 self._changed.set()

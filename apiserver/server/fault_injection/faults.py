@@ -38,7 +38,9 @@ class ApiFaults:
     def __init__(self, registry: Registry, clock: TimerClock, seed: int = 0) -> None:
         self._registry = registry
         self._clock = clock
+        self._seed = seed
         self._random = Random(seed)
+        self._were_used = False
         self._rules: tuple[RequestRule, ...] = ()
         self._watches = WatchFaults(registry, clock)
 
@@ -46,6 +48,11 @@ class ApiFaults:
     def are_active(self) -> bool:
         """Whether any fault rule for requests is active. Watch faults do not count."""
         return bool(self._rules)
+
+    @property
+    def were_used(self) -> bool:
+        """Whether any rule was added since the last `reject`, even one that has ended."""
+        return self._were_used or self._watches.were_used
 
     async def __call__(self, request: Request, serve: Serve) -> Response:
         response = await (self._dispatch(request, serve, self._rules) if self._rules else serve(request))
@@ -64,6 +71,7 @@ class ApiFaults:
     def _add(self, title: str, action: FaultAction, requests: FaultMatch) -> FaultRule:
         rule = RequestRule(title, action, self._remove_rule, self._random, self._registry.catalog, **requests)
         self._rules = (*self._rules, rule)
+        self._were_used = True
         return rule
 
     def _remove_rule(self, rule: FaultRule) -> None:
@@ -247,10 +255,15 @@ class ApiFaults:
         self._watches.clear()
 
     def reject(self) -> None:
-        """Ends all rules and fails the waiting requests, which could otherwise change the state of the next test."""
+        """Ends all rules and fails the waiting requests, which could otherwise change the state of the next test.
+
+        The random sequence of faults with a `probability` starts again.
+        """
         for rule in self._rules:
             rule.reject()
         self._watches.clear()
+        self._random.seed(self._seed)
+        self._were_used = self._watches.were_used = False
 
 
 def _check_delay(seconds: float) -> None:

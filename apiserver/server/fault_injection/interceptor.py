@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
+from http import HTTPStatus
 from typing import Protocol
 
 from apiserver.server.fault_injection.faults import ApiFaults
@@ -11,6 +12,9 @@ from apiserver.server.fault_injection.request_log import RequestLog
 from apiserver.server.http import Interceptor, Request, Response, Serve
 from apiserver.server.registry import Registry
 from kvcluster.timing.timers import TimerClock
+
+STARTUP_RESOURCES = ("events", "leases")
+"""The resources that components write whenever they start, even if they have no work."""
 
 
 class InterceptableServer(Protocol):
@@ -49,14 +53,42 @@ class ApiFaultInjector:
         self.faults = ApiFaults(server.registry, clock, seed)
         self._server = server
         self._on_delete = on_delete
+        self._has_activity = False
+        self._clients_in_flight = 0
         server.interceptor = self
 
     async def __call__(self, request: Request, serve: Serve) -> Response:
         if request.method == "DELETE":
             self._on_delete()
-        return await self.requests(request, partial(self.faults, serve=serve))
+        serve = partial(self.faults, serve=serve)
+        if request.is_from_component:
+            response = await self.requests(request, serve)
+            self._has_activity = self._has_activity or not _is_startup(request, response)
+            return response
+        self._clients_in_flight += 1
+        try:
+            return await self.requests(request, serve)
+        finally:
+            self._clients_in_flight -= 1
+            self._has_activity = True
+
+    @property
+    def has_activity(self) -> bool:
+        """Whether a client has sent a request, a fault was injected, or a component has done work since `restart`."""
+        return self._has_activity or self._clients_in_flight > 0 or self.faults.were_used
+
+    def restart(self) -> None:
+        """Ends all faults as `ApiFaults.reject` does, and clears `has_activity`."""
+        self.faults.reject()
+        self._has_activity = False
 
     def detach(self) -> None:
         """Ends all faults and stops intercepting requests. The request log can still be read."""
         self.faults.clear()
         self._server.interceptor = None
+
+
+def _is_startup(request: Request, response: Response) -> bool:
+    """Returns whether a component without work sends such a request. Nodes try to create objects that exist already."""
+    is_duplicate = request.info.verb == "create" and response.status == HTTPStatus.CONFLICT
+    return request.method == "GET" or request.info.resource in STARTUP_RESOURCES or is_duplicate

@@ -43,6 +43,7 @@ class WatchFaults:
         self._running: dict[WatchBody, None] = {}
         self._holding: dict[FaultRule, float | None] = {}  # with the delay in seconds
         self._expired: dict[FaultRule, int] = {}  # with the oldest resourceVersion that is still valid
+        self.were_used = False
 
     def wrap_response(self, request: Request, response: Response) -> Response:
         """Wraps the response to a watch, so that faults can terminate or delay it."""
@@ -64,6 +65,7 @@ class WatchFaults:
         self._running.pop(watch, None)
 
     def _rule(self, title: str, match: WatchMatch, on_end: Callable[[FaultRule], object]) -> FaultRule:
+        self.were_used = True
         return FaultRule(title, RequestMatcher(self._registry.catalog, verb="watch", **match), on_end)
 
     def clear(self) -> None:

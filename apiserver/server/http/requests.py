@@ -108,6 +108,7 @@ class Request:
         impersonation_constraint: The verb that has allowed a constrained impersonation, for the audit log; or "".
         certificate: The client certificate (DER), verified by TLS; b"" without one.
         is_from_pod: Whether a process in a pod on this host sent the request.
+        is_from_component: Whether the scheduler, a controller or a node in the server's process sent the request.
         auth: The server's authenticator and authorizer, set by the pipeline.
         info: The parsed verb, resource and object.
         faults: The faults that an interceptor has injected, for the request log.
@@ -119,7 +120,7 @@ class Request:
 
     __slots__ = (
         "method", "path", "query", "headers", "body", "unread", "user", "certificate", "is_from_pod", "auth", "info", "faults",
-        "warnings", "annotations", "address", "shares_objects", "impersonation_constraint", "_url",
+        "warnings", "annotations", "address", "shares_objects", "impersonation_constraint", "is_from_component", "_url",
     )  # fmt: skip
 
     def __init__(
@@ -143,6 +144,7 @@ class Request:
         self.impersonation_constraint = ""
         self.certificate = certificate
         self.is_from_pod = False
+        self.is_from_component = False
         self.unread = unread
         self.auth: AuthChain
         self.info = read_request_info(method, path, query)

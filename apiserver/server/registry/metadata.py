@@ -67,9 +67,13 @@ class Identities:
         """Generates a name from `base`, the object's generateName."""
         return generate_name(base, self._random_for(f"{resource.storage_prefix}{namespace}/{base}").choice)
 
-    def restart(self) -> None:
-        """Restarts the sequence of UIDs and names, after the store was restored to another state."""
-        self._created.clear()
+    def save(self) -> dict[str, int]:
+        """Returns the position in the sequence of UIDs and names, for `restore`."""
+        return dict(self._created)
+
+    def restore(self, position: dict[str, int]) -> None:
+        """Continues the sequence at a saved position, after the store was restored to its state at that time."""
+        self._created = Counter(position)
 
     def _random_for(self, key: str) -> Random:
         if self._seed is None:

@@ -130,7 +130,7 @@ class Registry(ServedResources):
         features: FeatureSet = find_features(),
     ) -> None:
         self.features = features
-        self._identities = Identities(seed)
+        self.identities = Identities(seed)
         self._chain = Chain(())
         self._allocators: Mapping[str, Allocator] = {}
         self._quota_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()  # by namespace
@@ -149,7 +149,7 @@ class Registry(ServedResources):
         self._allocators = allocators
 
     def new_uid(self, resource: Resource, namespace: str, name: str) -> str:
-        return self._identities.uid(resource, namespace, name)
+        return self.identities.uid(resource, namespace, name)
 
     def renew_admission(self) -> None:
         """Invalidates the cached admission chain. Call it when webhooks or policies change."""
@@ -164,7 +164,6 @@ class Registry(ServedResources):
         return super().serve(catalog)
 
     async def relist(self) -> None:
-        self._identities.restart()
         self._leases.clear()
         await super().relist()
 
@@ -188,7 +187,7 @@ class Registry(ServedResources):
         for _ in range(NAME_ATTEMPTS if is_generated else 1):
             candidate = deep_copy(obj) if is_generated else obj
             if is_generated:
-                candidate["metadata"]["name"] = self._identities.generate_name(resource, namespace, base)
+                candidate["metadata"]["name"] = self.identities.generate_name(resource, namespace, base)
             stored = await self._try_create(resource, namespace, candidate, options, is_unnamed=is_generated)
             if stored is not None:
                 return stored if resource.hub is None else await self.view(resource, stored)
@@ -204,7 +203,7 @@ class Registry(ServedResources):
         if resource.is_terminating:
             message = "create not allowed while custom resource definition is terminating"
             raise forbidden(resource.group, resource.plural, name, message)
-        fill_new(resource, obj, namespace, self._identities.uid(served, namespace, name), now)
+        fill_new(resource, obj, namespace, self.identities.uid(served, namespace, name), now)
         resource.defaults(obj)
         if options.tracks_fields:
             track_create(served, obj, options, now)

@@ -45,7 +45,7 @@ async def test_generated_names(client):
 async def test_creating_fails_if_all_generated_names_are_taken(api):
     body = {"metadata": {"generateName": "web-"}}
     names = [(await api.ok("POST", CONFIGMAPS, body))["metadata"]["name"] for _ in range(NAME_ATTEMPTS)]
-    await api.server.registry.relist()  # a server with a seed then generates the same names again
+    api.server.registry.identities.restore({})  # a server with a seed then generates the same names again
     status, error = await api.call("POST", CONFIGMAPS, body)
     assert (status, error["reason"]) == (409, "AlreadyExists")
     assert error["message"] == (

@@ -1,0 +1,155 @@
+"""The baseline of a cluster: the objects of `apply`, and the isolation of tests by `reset`."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from apiserver import AsyncLocalCluster, LocalCluster
+from apiserver.client import ManifestError
+from apiserver.errors import StatusError
+from kvcluster.timing.virtual_clock import VirtualClock
+from tests.builders import config_map, deployment, pod
+
+CRD = {
+    "apiVersion": "apiextensions.k8s.io/v1",
+    "kind": "CustomResourceDefinition",
+    "metadata": {"name": "sites.example.com"},
+    "spec": {
+        "group": "example.com",
+        "scope": "Namespaced",
+        "names": {"plural": "sites", "kind": "Site"},
+        "versions": [
+            {"name": "v1", "served": True, "storage": True, "schema": {"openAPIV3Schema": {"type": "object"}}}
+        ],
+    },
+}
+SITE = {"apiVersion": "example.com/v1", "kind": "Site", "metadata": {"name": "blog"}}
+
+
+@pytest.fixture(scope="module")
+def running() -> Iterator[LocalCluster]:
+    with LocalCluster(apply=[CRD, SITE, config_map("settings"), deployment()], seed=1, time="manual") as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def started(kube: LocalCluster) -> LocalCluster:
+    """The cluster after a reset, when its components have started. The next reset has nothing to do."""
+    kube.settle()
+    return kube
+
+
+def count_restores(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch) -> list[None]:
+    """Returns a list that gets an item whenever the components are started."""
+    components, starts = kube._inner.components, []
+    start = components.start
+    monkeypatch.setattr(components, "start", lambda builders: starts.append(start(builders)))
+    return starts
+
+
+def test_applied_objects_are_part_of_the_baseline(kube: LocalCluster):
+    site = kube.get("site/blog")
+    assert kube.get("deployment/web")["status"]["availableReplicas"]
+    assert not kube.history("site/blog")
+    kube.delete("crd/sites.example.com")
+    kube.reset()
+    assert kube.get("site/blog") == site
+
+
+def test_an_applied_object_gets_a_new_uid_when_it_is_created_again(kube: LocalCluster):
+    uid = kube.get("configmap/settings")["metadata"]["uid"]
+    kube.delete("configmap/settings")
+    assert kube.apply(config_map("settings"))[0]["metadata"]["uid"] != uid
+
+
+async def test_a_cluster_in_the_event_loop_applies_a_directory(tmp_path: Path):
+    (tmp_path / "a.yaml").write_text("{apiVersion: v1, kind: ConfigMap, metadata: {name: a}}")
+    async with AsyncLocalCluster(apply=[tmp_path, pod("web")]) as cluster:
+        await cluster.objects.delete("configmap/a")
+        await cluster.reset()
+        assert await cluster.objects.get("configmap/a")
+
+
+async def test_the_deletion_of_a_crd_does_not_continue_after_a_reset():
+    site = {**SITE, "metadata": {"name": "blog", "finalizers": ["example.com/keep"]}}
+    async with AsyncLocalCluster(apply=[CRD, site], nodes=0, controllers=None, scheduler=None) as cluster:
+        await cluster.client().delete("apiextensions.k8s.io/v1/customresourcedefinitions", "sites.example.com")
+        await cluster.objects.wait("site/blog", lambda site: site["metadata"].get("deletionTimestamp"))
+        await cluster.reset()
+        assert not [task for task in asyncio.all_tasks() if task.get_name() == "removing sites.example.com"]
+        await cluster.objects.apply({**SITE, "metadata": {"name": "shop"}})  # a terminating CRD would reject it
+
+
+def test_bad_manifests_fail_the_start():
+    with pytest.raises(ManifestError, match=r"missing\.yaml"):
+        LocalCluster(apply=["missing.yaml"])
+    with pytest.raises(ManifestError, match='no matches for kind "Site"'):
+        LocalCluster(apply=SITE, nodes=0).start()
+
+
+def test_a_reset_of_an_unused_cluster_does_nothing(started: LocalCluster, monkeypatch: pytest.MonkeyPatch):
+    restores = count_restores(started, monkeypatch)
+    started.reset()
+    started.reset()
+    assert not restores
+
+
+def send_invalid_object(kube: LocalCluster) -> None:
+    with suppress(StatusError):
+        kube.apply(config_map("Not Valid"))
+
+
+USES: dict[str, Callable[[LocalCluster], Any]] = {
+    "read": lambda kube: kube.list("pods"),
+    "rejected write": send_invalid_object,
+    "request fault": lambda kube: kube.fail(resource="pods").end(),
+    "watch fault": lambda kube: kube.drop_watches(user_agent="kube-scheduler"),
+    "pod rule": lambda kube: kube.pods("app=other").crash_loop(),
+    "time": lambda kube: kube.advance(0.001),
+    "paused component": lambda kube: kube._inner.components.pause_one("scheduler"),
+    "new baseline": lambda kube: kube.set_baseline(),
+}
+
+
+@pytest.mark.parametrize("use", USES)
+def test_a_reset_restores_after_any_use(started: LocalCluster, monkeypatch: pytest.MonkeyPatch, use: str):
+    restores = count_restores(started, monkeypatch)
+    USES[use](started)
+    started.reset()
+    assert restores
+
+
+def test_a_reset_undoes_direct_changes_of_the_store():
+    async def main(clock: VirtualClock) -> None:
+        async with AsyncLocalCluster(time=clock, nodes=0, controllers=None, scheduler=None) as cluster:
+            store = cluster.store.client()
+            await cluster.set_baseline()
+            await cluster.reset()
+            await store.put(b"key", b"value")
+            await cluster.reset()
+            assert (await store.get(b"key")).kv is None
+
+    clock = VirtualClock("manual")
+    with asyncio.Runner(loop_factory=clock.new_event_loop) as runner:
+        runner.run(main(clock))
+
+
+def test_random_faults_are_the_same_after_each_reset(kube: LocalCluster):
+    def find_failures() -> list[int]:
+        kube.reset()
+        kube.fail(resource="configmaps", user_agent="test", probability=0.5)
+        failed = []
+        for number in range(16):
+            try:
+                kube.get("configmap/settings")
+            except StatusError:
+                failed.append(number)
+        return failed
+
+    assert find_failures() == find_failures() != []

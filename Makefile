@@ -14,7 +14,7 @@ TEST_STAMP := $(VENV)/.installed-test
 # Python keeps its bytecode, whatever the shell says: tests start hundreds of Python processes.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help up demo test fast test-fast slow lint proto kinds bench bench-crds bench-envtest bench-growth bench-scale bench-tests sim torture conformance compatibility pictures docs fuzz differential decisions dist clean
+.PHONY: help up demo test fast test-fast slow lint proto kinds bench bench-crds bench-envtest bench-growth bench-resets bench-scale bench-tests sim torture conformance compatibility pictures docs fuzz differential decisions dist clean
 
 help:  ## Show the targets
 	@awk -F':.*## ' '/^[a-z-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -106,6 +106,9 @@ bench-scale: $(TEST_STAMP)  ## Measure 5,000 nodes, 50,000 pods, requests and te
 
 bench-tests: $(TEST_STAMP)  ## Measure what a test pays for a cluster: start, reset, a pod
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks.testing
+
+bench-resets: $(TEST_STAMP)  ## Measure what a test with the fixture kube costs, beside an older commit (BEFORE=a0532f1b)
+	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks.resets $(BEFORE)
 
 sim: $(TEST_STAMP)  ## A long run of the deterministic simulation (SEEDS=200)
 	$(BIN)/python -m kvcluster.sim --seeds $(or $(SEEDS),200)

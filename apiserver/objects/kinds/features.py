@@ -64,8 +64,8 @@ def drop_on_create(prepare: Callable[[Object], None], kind: str) -> Callable[[Ob
     """Returns a prepare_create hook that also drops the disabled fields."""
 
     def hook(obj: Object) -> None:
-        for use in _find_uses(obj, _build_tree(current_features(), kind)):
-            _drop(use)
+        if _compile_check(current_features(), kind)(obj, {}):
+            _drop_unused(obj, {}, kind)
         prepare(obj)
 
     return hook
@@ -75,19 +75,48 @@ def drop_on_update(prepare: Callable[[Object, Object], None], kind: str) -> Call
     """Returns a prepare_update hook that also drops the disabled fields, unless the old object uses their gate."""
 
     def hook(obj: Object, old: Object) -> None:
-        tree = _build_tree(current_features(), kind)
-        changed = dict(tree)
-        for field in tree:
-            if obj.get(field) is old.get(field):
-                del changed[field]
-        if uses := _find_uses(obj, changed):
-            kept = {use.gate for use in _find_uses(old, tree)}
-            for use in uses:
-                if use.gate not in kept:
-                    _drop(use)
+        if _compile_check(current_features(), kind)(obj, old):
+            _drop_unused(obj, old, kind)
         prepare(obj, old)
 
     return hook
+
+
+def _drop_unused(obj: Object, old: Object, kind: str) -> None:
+    """Drops the disabled fields of the gates that the old object does not use."""
+    tree = _build_tree(current_features(), kind)
+    kept = {use.gate for use in _find_uses(old, tree)}
+    for use in _find_uses(obj, tree):
+        if use.gate not in kept:
+            _drop(use)
+
+
+@cache
+def _compile_check(features: FeatureSet, kind: str) -> Callable[[Object, Object], bool]:
+    """Returns a function of (obj, old) that tells whether `obj` has a disabled field in a part that it does not share.
+
+    Every write is checked, and few have such a field. Generated code is several times faster than `_find_uses`.
+    """
+    lines = ["def check(value0, old):", *_write_check(_build_tree(features, kind), 0, " "), " return False"]
+    namespace: dict[str, Any] = {"__name__": __name__}
+    exec(compile("\n".join(lines), f"<disabled fields of {kind}>", "exec"), namespace)  # noqa: S102 - from our own table
+    return namespace["check"]  # type: ignore[no-any-return]
+
+
+def _write_check(tree: _Tree, depth: int, indent: str) -> Iterator[str]:
+    """Yields the statements that return True if the variable `value{depth}` has a field of the tree."""
+    value, child = f"value{depth}", f"value{depth + 1}"
+    for field, subtree in tree.items():
+        if field == "*":
+            yield f"{indent}for {child} in {value}.values() if type({value}) is dict else {value}:"
+            yield f"{indent} if type({child}) is dict:"
+            yield from _write_check(subtree, depth + 1, f"{indent}  ")
+        elif type(subtree) is str:
+            yield f"{indent}if {field!r} in {value}: return True"
+        else:
+            is_not_shared = "" if depth else f" and {child} is not old.get({field!r})"
+            yield f"{indent}if {field!r} in {value} and ({child} := {value}[{field!r}]){is_not_shared}:"
+            yield from _write_check(subtree, depth + 1, f"{indent} ")
 
 
 @cache
@@ -116,22 +145,21 @@ def _expand(paths: str, kind: str) -> Iterator[str]:
 
 
 def _find_uses(obj: Object, tree: _Tree) -> list[_Use]:
-    """Returns the fields of the tree that the object has. This is a hot path, so it does not recurse."""
+    """Returns the fields of the tree that the object has."""
     uses = []
     pending: list[tuple[Any, _Tree, tuple[Any, ...]]] = [(obj, tree, ())]
     for value, node, ancestors in pending:
         for field, subtree in node.items():
             if field == "*":
-                for item in value.values() if type(value) is dict else value:
-                    if type(item) is dict:
-                        pending.append((item, subtree, (value, *ancestors)))  # noqa: PERF401 - a generator costs calls
+                items = value.values() if type(value) is dict else value
+                pending += [(item, subtree, (value, *ancestors)) for item in items if type(item) is dict]
             elif field not in value:
                 continue
             elif type(subtree) is str:
                 uses.append(_Use(subtree, field, value, ancestors))
             elif value[field]:
                 pending.append((value[field], subtree, (value, *ancestors)))
-    return uses and [use for use in uses if not _is_sidecar_policy(use)]
+    return [use for use in uses if not _is_sidecar_policy(use)]
 
 
 def _is_sidecar_policy(use: _Use) -> bool:

@@ -6,7 +6,7 @@ Upstream: pkg/apis/core/validation (ValidateLoadBalancerStatus), pkg/printers/in
 from __future__ import annotations
 
 from apiserver.errors import Cause
-from apiserver.objects.kinds.fields import dns_subdomain, ip, no_ip
+from apiserver.objects.kinds.fields import dns_subdomain, ip, no_ip, warnings_for_ip
 from apiserver.objects.kinds.tables import nested
 from apiserver.objects.meta import Object
 
@@ -24,3 +24,12 @@ def validate_load_balancer_entry(entry: Object, path: str) -> list[Cause]:
     causes = ip(entry["ip"], f"{path}.ip") if entry.get("ip") else []
     host = entry.get("hostname")
     return causes + dns_subdomain(host, f"{path}.hostname") + no_ip(host, f"{path}.hostname") if host else causes
+
+
+def warnings_for_load_balancer(obj: Object) -> list[str]:
+    """Returns the warnings for IP addresses that are not in their standard form. Their paths end at the entry."""
+    return [
+        warning
+        for index, entry in enumerate(load_balancer_entries(obj))
+        for warning in warnings_for_ip(entry.get("ip", ""), f"status.loadBalancer.ingress[{index}]")
+    ]

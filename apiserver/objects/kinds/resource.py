@@ -13,6 +13,7 @@ The following hooks mutate `obj`, which is a private copy. No hook mutates `old`
     prepare_status_update(obj, old)   restores what a write to /status may not change, such as the spec
     prepare_delete(obj, now)          on the first delete, sets fields besides metadata.deletionTimestamp
     set_timestamps(obj, old, now)     sets server-side timestamps, after prepare_…; `old` is None on create
+    warn_status(obj)                  (optional) returns such warnings for a write to /status
 
 The following hooks are read-only. The validating hooks return or yield the errors:
 
@@ -175,6 +176,7 @@ class Resource:
     canonicalize: Callable[[Object], None] | None = None
     set_timestamps: Callable[[Object, Object | None, str], None] | None = None
     warn: Callable[[Object, Object | None], list[str]] | None = None
+    warn_status: Callable[[Object], list[str]] | None = None
     prepare_delete: Callable[[Object, str], None] = strategy.nothing_on_delete
     grace_s: Callable[[Object, int | None], int] | None = None
     subresource_strategies: Mapping[str, SubresourceStrategy] = field(

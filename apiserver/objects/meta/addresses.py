@@ -100,6 +100,8 @@ def _invalidity() -> str:
 
 def ip_warnings(text: str) -> list[str]:
     """Returns the warnings for an address that is accepted, but is not in its standard form."""
+    if ":" not in text and not _ZEROS.search(text):  # most writes to a pod's status get here, and parsing is slow
+        return []
     error = ip_error(text)
     if error in STRICT_ERRORS:
         return [f'non-standard IP address "{text}" {_invalidity()}: use "{parse_legacy_ip(text)}"']

@@ -358,6 +358,9 @@ class Registry(ServedResources):
         if resource.warn is not None and not attributes.subresource:
             for warning in resource.warn(obj, attributes.old):
                 attributes.options.warn(warning)
+        elif resource.warn_status is not None and attributes.subresource == "status":
+            for warning in resource.warn_status(obj):
+                attributes.options.warn(warning)
         for validate in steps.validate:
             await validate(attributes)
         if steps.account:

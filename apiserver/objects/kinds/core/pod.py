@@ -13,7 +13,7 @@ from typing import Any
 from apiserver.errors import Cause
 from apiserver.features import is_enabled
 from apiserver.objects.kinds.core.pod_row import TABLE
-from apiserver.objects.kinds.core.pod_status import complete_status, validate_status
+from apiserver.objects.kinds.core.pod_status import complete_status, validate_status, warnings_for_status
 from apiserver.objects.kinds.core.pod_subresources import SUBRESOURCE_STRATEGIES
 from apiserver.objects.kinds.core.pod_update import validate_update
 from apiserver.objects.kinds.declare import declare
@@ -188,4 +188,5 @@ RESOURCE = declare(
     validate_update=validate_update,
     validate_status=validate_status,
     warn=_warn,
+    warn_status=warnings_for_status,
 )

@@ -17,6 +17,7 @@ from apiserver.objects.kinds.fields import (
     label_name,
     needs,
     unique,
+    warnings_for_ip,
 )
 from apiserver.objects.meta import Object, check_dns1123_subdomain, duplicate, forbidden, immutable, invalid, missing
 from apiserver.objects.placement import can_restart_all, should_restart
@@ -116,6 +117,15 @@ def validate_status(pod: Object, old: Object) -> list[Cause]:
             status["extendedResourceClaimStatus"], pod["spec"], "status.extendedResourceClaimStatus"
         )
     return causes
+
+
+def warnings_for_status(pod: Object) -> list[str]:
+    """Returns the warnings for IP addresses that are not in their standard form."""
+    found, status = [], pod.get("status") or {}
+    for field in ("podIPs", "hostIPs"):
+        for index, entry in enumerate(status.get(field) or ()):
+            found += warnings_for_ip(entry.get("ip", ""), f"status.{field}[{index}].ip")
+    return found
 
 
 def _validate_conditions(conditions: list[Object]) -> Causes:

@@ -39,6 +39,7 @@ from apiserver.objects.kinds.load_balancers import (
     load_balancer_addresses,
     load_balancer_entries,
     validate_load_balancer_entry,
+    warnings_for_load_balancer,
 )
 from apiserver.objects.kinds.metadata import validate_labels
 from apiserver.objects.kinds.pod_template.containers import PROTOCOLS
@@ -331,4 +332,5 @@ RESOURCE = declare(
     validate_update=validate_update,
     validate_status=_validate_status,
     warn=_warn,
+    warn_status=warnings_for_load_balancer,
 )

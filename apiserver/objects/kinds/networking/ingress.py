@@ -25,6 +25,7 @@ from apiserver.objects.kinds.load_balancers import (
     load_balancer_addresses,
     load_balancer_entries,
     validate_load_balancer_entry,
+    warnings_for_load_balancer,
 )
 from apiserver.objects.kinds.strategy import default_fields, initial_status
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, SHOWN, column, table_of
@@ -189,4 +190,5 @@ RESOURCE = declare(
     validate=_validate,
     validate_status=_validate_status,
     warn=_warn,
+    warn_status=warnings_for_load_balancer,
 )

@@ -131,6 +131,20 @@ cases:
   - {create: networkpolicy, body: {spec: {ingress: [{from: [{ipBlock: {cidr: 10.0.0.1/8, except: [010.1.0.0/16]}}]}]}}}
   pod-addresses:
   - {create: pod, body: {spec: {dnsConfig: {nameservers: [01.2.3.4]}, hostAliases: [{ip: 01.2.3.5, hostnames: [h]}]}}}
+  pod-status-addresses:
+  - {create: pod}
+  - {patch: status, body: {status: {podIP: "2001:DB8::1", podIPs: [{ip: "2001:DB8::1"}]}}}
+  - {patch: status, body: {status: {message: m}}}
+  - {patch: "", body: {metadata: {labels: {a: b}}}}
+  - {patch: status, body: {status: {podIP: 01.2.3.4, podIPs: [{ip: 01.2.3.4}], hostIP: "::ffff:1.2.3.5", hostIPs: [{ip: "::ffff:1.2.3.5"}]}}}
+  service-status-addresses:
+  - {create: service, body: {spec: {type: LoadBalancer, allocateLoadBalancerNodePorts: false}}}
+  - &ipv6-balancer {patch: status, body: {status: {loadBalancer: {ingress: [{hostname: example.com}, {ip: "2001:DB8::1"}]}}}}
+  - &legacy-balancer {patch: status, body: {status: {loadBalancer: {ingress: [{ip: 01.2.3.4}, {ip: "::ffff:1.2.3.4"}]}}}}
+  ingress-status-addresses:
+  - {create: ingress, body: {spec: {defaultBackend: {service: {name: s, port: {number: 80}}}}}}
+  - *ipv6-balancer
+  - *legacy-balancer
   pod-cidr:
   - {create: node, body: {spec: {podCIDRs: [10.1.0.1/24]}}}
   service-cidr-status:

@@ -10,7 +10,7 @@
 Tests with equal arguments share a cluster, which is reset between them within milliseconds. It is replaced if a file
 that the arguments name has changed. With pytest-xdist, each worker has its own clusters.
 
-`pytest --kube-version 1.34` selects the version of the fake cluster. `pytest --kubeconfig=FILE` or `--kube-context NAME`
+`pytest --kube-version 1.34` selects the version of the fake cluster. `pytest --kubeconfig FILE` or `--kube-context NAME`
 runs the tests on a real cluster instead, each in a namespace of its own (docs/real-cluster.md).
 
 The report of a failed test shows the arguments, the unready objects with their reasons, the changes (first those of
@@ -31,6 +31,7 @@ from collections.abc import Callable, Generator, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
 from importlib import import_module
+from itertools import pairwise
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -71,6 +72,8 @@ REAL_KUBECONFIG = pytest.StashKey[dict[str, Any]]()
 """The stash key for the kubeconfig of the real cluster. It is read once, so `kubectl config use-context` affects no run."""
 TAKEN_OPTIONS = pytest.StashKey[list[str]]()
 """The stash key for our short options that the command line has, but that another plugin or a conftest.py defines."""
+RESTART_ARGUMENTS = pytest.StashKey[list[str]]()
+"""The stash key for the command line with which pytest must start again."""
 OPTIONS = {
     "--kubeconfig": "--kvcluster-kubeconfig",
     "--kube-context": "--kvcluster-context",
@@ -255,7 +258,7 @@ def kube(request: pytest.FixtureRequest, kube_arguments: dict[str, Any]) -> Iter
     The marker `@pytest.mark.kube(nodes=3)` passes other arguments to `apiserver.LocalCluster`.
     `apiserver.pytest_plugin.mark_kube` is the same marker with type hints.
 
-    With `pytest --kubeconfig=FILE`, it is a new namespace of that real cluster, and has the same methods.
+    With `pytest --kubeconfig FILE`, it is a new namespace of that real cluster, and has the same methods.
 
     Yields:
         A running `LocalCluster`.
@@ -345,13 +348,39 @@ def pytest_load_initial_conftests(
     They are not registered, because pytest would crash in every project that has its own --kubeconfig. That option must
     not send the `kube` fixture to a real cluster either.
     """
+    restart = _join_kubeconfig(list(early_config.invocation_params.args))
+    if restart and OPTIONS["--kubeconfig"] in _rename(args, parser):  # this run then loads and does nothing
+        early_config.stash[RESTART_ARGUMENTS] = restart
+        args.clear()
+        early_config.known_args_namespace = parser.parse_known_args(["--noconftest", "--capture=no"])
     given = _find_short_names(args)
-    if given:  # otherwise pytest takes FILE for a test path, and looks for conftest.py there
+    if given:  # otherwise pytest takes a value for a test path, and looks for conftest.py there
         early_config.known_args_namespace.file_or_dir = parser.parse_known_args(_rename(args, parser)).file_or_dir
     yield
     if given:
         args[:] = _rename(args, parser)
         early_config.stash[TAKEN_OPTIONS] = _find_short_names(args)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_cmdline_main(config: pytest.Config) -> int | None:
+    """Starts pytest again for `--kubeconfig FILE`, with `--kubeconfig=FILE`.
+
+    pytest looks for its settings before it loads plugins, and takes FILE for a test path. It would thus ignore the
+    project's settings, including those that deselect tests.
+    """
+    if RESTART_ARGUMENTS not in config.stash:
+        return None
+    return pytest.main(config.stash[RESTART_ARGUMENTS], config.invocation_params.plugins)
+
+
+def _join_kubeconfig(command_line: list[str]) -> list[str] | None:
+    """Returns the command line with `--kubeconfig=FILE` if it has these as two arguments; otherwise None."""
+    names = ("--kubeconfig", OPTIONS["--kubeconfig"])
+    for index, (name, file) in enumerate(pairwise(command_line)):
+        if name in names and os.path.isfile(file):
+            return [*command_line[:index], f"{name}={file}", *command_line[index + 2 :]]
+    return None
 
 
 def _find_short_names(args: list[str]) -> list[str]:
@@ -387,13 +416,10 @@ def _read_options(config: pytest.Config) -> None:
 
 
 def pytest_report_header(config: pytest.Config) -> list[str]:
-    version, file = config.option.kvcluster_version, config.option.kvcluster_kubeconfig
-    if REAL_KUBECONFIG not in config.stash:
-        return [f"kube: a fake cluster of Kubernetes {version}"] if version else []
-    lines = [f"kube: the real cluster of the context {config.stash[REAL_KUBECONFIG]['current-context']}"]
-    if config.inipath is None and file in config.invocation_params.args:
-        lines.append(f"kube: pytest has looked for its settings near {file}; to avoid that, write --kubeconfig={file}")
-    return lines
+    if REAL_KUBECONFIG in config.stash:
+        return [f"kube: the real cluster of the context {config.stash[REAL_KUBECONFIG]['current-context']}"]
+    version = config.option.kvcluster_version
+    return [f"kube: a fake cluster of Kubernetes {version}"] if version else []
 
 
 def pytest_configure(config: pytest.Config) -> None:

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from apiserver.cluster import write_kubeconfig
 from tests.processes import RUN_PYTEST
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -108,6 +109,17 @@ def test_modules(kube):
 """
     report = run_pytest(project, suite)
     assert "1 passed" in report, report
+
+
+def test_the_settings_of_a_project_apply_although_the_kubeconfig_is_elsewhere(project: Path):
+    """pytest takes the value of a plugin's option for a test path when it looks for pytest.ini."""
+    kubeconfig = project.parent / "kubeconfig"
+    write_kubeconfig(kubeconfig, "http://127.0.0.1:1")
+    (project / "pytest.ini").write_text("[pytest]\naddopts = -k 'not destructive'")
+    (project / "conftest.py").write_text("def pytest_addoption(parser): parser.addoption('--color-of-site')")
+    suite = "def test_harmless(): pass\ndef test_destructive(): pass"
+    report = run_pytest(project, suite, "--kubeconfig", str(kubeconfig), "--color-of-site=blue")
+    assert "1 passed, 1 deselected" in report, report
 
 
 def test_a_replaced_cluster_is_freed(project: Path):

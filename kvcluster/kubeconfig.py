@@ -62,6 +62,13 @@ class Kubeconfig(NamedTuple):
         return f"Kubeconfig({self.server})"
 
 
+class ContextDocument(dict[str, Any]):
+    """A kubeconfig with one context. Its repr omits the credentials, because pytest prints arguments in tracebacks."""
+
+    def __repr__(self) -> str:
+        return f"ContextDocument({self['current-context']})"
+
+
 def load_kubeconfig(path: str | os.PathLike[str], *, context: str = "") -> Kubeconfig:
     """Loads one context of a kubeconfig file, and runs its exec plugin if it has one.
 
@@ -113,7 +120,7 @@ def find_context(context: str) -> Path:
     raise KubeconfigError(f"{names}: no context named {context!r}")
 
 
-def extract_context(file: Path, context: str = "") -> dict[str, Any]:
+def extract_context(file: Path, context: str = "") -> ContextDocument:
     """Returns a kubeconfig with only one context of a file, and with absolute paths. Raises KubeconfigError.
 
     Upstream: `kubectl config view --minify --raw`.
@@ -126,7 +133,7 @@ def extract_context(file: Path, context: str = "") -> dict[str, Any]:
                 entry[field] = str(directory / str(entry[field]))
     if isinstance(plugin := user.get("exec"), dict) and "/" in str(plugin.get("command")):
         plugin["command"] = str(directory / str(plugin["command"]))
-    return {
+    document = {
         "apiVersion": "v1",
         "kind": "Config",
         "current-context": name,
@@ -134,6 +141,7 @@ def extract_context(file: Path, context: str = "") -> dict[str, Any]:
         "clusters": [{"name": chosen.get("cluster"), "cluster": cluster}],
         "users": [{"name": chosen["user"], "user": user}] if chosen.get("user") else [],
     }
+    return ContextDocument(document)
 
 
 def _select(file: Path, context: str) -> tuple[str, dict[str, Any], dict[str, Any], dict[str, Any]]:

@@ -50,6 +50,7 @@ if TYPE_CHECKING:
     from apiserver import LocalCluster
     from apiserver.cluster.real import RealSession
     from kvcluster import Cluster
+    from kvcluster.kubeconfig import ContextDocument
 
 SEED = 1
 """The default seed. It is constant, so that a failure is reproducible."""
@@ -68,7 +69,7 @@ DETAILS = pytest.StashKey[dict[str, Callable[[str], str]]]()
 
 They receive the error message and the test's source, to find the objects that it names.
 """
-REAL_KUBECONFIG = pytest.StashKey[dict[str, Any]]()
+REAL_KUBECONFIG: pytest.StashKey[ContextDocument] = pytest.StashKey()
 """The stash key for the kubeconfig of the real cluster. It is read once, so `kubectl config use-context` affects no run."""
 TAKEN_OPTIONS = pytest.StashKey[list[str]]()
 """The stash key for our short options that the command line has, but that another plugin or a conftest.py defines."""

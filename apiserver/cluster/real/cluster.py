@@ -15,6 +15,7 @@ from apiserver.cluster.real.cleanup import delete_created
 from apiserver.cluster.real.commands import ScopedCommands
 from apiserver.cluster.real.transport import NAMESPACES, KubeconfigTransport, Scope, ScopedTransport
 from apiserver.cluster.sync import LocalCluster
+from kvcluster.kubeconfig import ContextDocument
 from kvcluster.process.loop_thread import AsyncFacade, LoopThread, SyncFacade, blocking
 from kvcluster.process.private_dir import PrivateDir, write_private_file
 
@@ -32,7 +33,7 @@ def explain_skip(need: str) -> str:
 class AsyncRealCluster:
     """The namespace of a test or session in a real cluster. `stop` deletes it, and all else that was created."""
 
-    def __init__(self, kubeconfig: dict[str, Any], scope: Scope, is_session: bool) -> None:
+    def __init__(self, kubeconfig: ContextDocument, scope: Scope, is_session: bool) -> None:
         self.scope = scope
         self._is_session = is_session
         self._kubeconfig = copy.deepcopy(kubeconfig)
@@ -99,7 +100,7 @@ class RealCluster(LocalCluster):
 
     _token_s = 6 * 3600  # a real credential should expire soon after the tests
 
-    def __init__(self, kubeconfig: dict[str, Any], scope: Scope, *, is_session: bool = False) -> None:
+    def __init__(self, kubeconfig: ContextDocument, scope: Scope, *, is_session: bool = False) -> None:
         self._real = AsyncRealCluster(kubeconfig, scope, is_session)
         SyncFacade.__init__(self, LoopThread("the cluster"), self._real)  # type: ignore[arg-type]  # it has `objects`, too
         self._directory = None

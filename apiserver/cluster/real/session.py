@@ -10,6 +10,7 @@ from typing import Any
 from apiserver.client import Object, load_manifests
 from apiserver.cluster.real.cluster import RealCluster, explain_skip
 from apiserver.cluster.real.transport import Created, Scope, Skip
+from kvcluster.kubeconfig import ContextDocument
 
 NAMESPACE_PREFIX = "pytest-"
 IGNORED_ARGUMENTS = ("apply", "authorization", "seed", "tls", "tune_gc")
@@ -24,7 +25,7 @@ class RealSession:
         skip: Skips the running test, with a reason.
     """
 
-    def __init__(self, kubeconfig: dict[str, Any], skip: Skip) -> None:
+    def __init__(self, kubeconfig: ContextDocument, skip: Skip) -> None:
         self._kubeconfig = kubeconfig
         self._skip = skip
         self._inventory: dict[str, Created] = {}

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from http import HTTPStatus
 from pathlib import Path
 from typing import NamedTuple, NoReturn
@@ -16,6 +17,8 @@ import orjson
 
 from apiserver.client import HttpTransport, LineStream, ResourceName, TransportResponse, load_kubeconfig
 from apiserver.client.transport import Pairs
+from apiserver.errors import ServerUnreachableError
+from kvcluster.kubeconfig import KubeconfigError
 
 Skip = Callable[[str], NoReturn]
 """Skips the running test, with a reason."""
@@ -62,6 +65,15 @@ class Scope(NamedTuple):
         return [each.name for each in self.list_created() if each.resource == NAMESPACES]
 
 
+@contextmanager
+def _hiding_credentials() -> Iterator[None]:
+    """Drops the inner frames and the causes of an error. pytest would print their variables, which include credentials."""
+    try:
+        yield
+    except (KubeconfigError, ServerUnreachableError) as error:
+        raise type(error)(str(error)) from None
+
+
 class KubeconfigTransport:
     """Connects with a kubeconfig file, and loads it again after status 401: the token of an exec plugin expires."""
 
@@ -70,19 +82,22 @@ class KubeconfigTransport:
         self._connections = [self._connect()]
 
     def _connect(self) -> HttpTransport:
-        return HttpTransport.from_kubeconfig(load_kubeconfig(self._kubeconfig))
+        with _hiding_credentials():
+            return HttpTransport.from_kubeconfig(load_kubeconfig(self._kubeconfig))
 
     async def request(
         self, method: str, path: str, *, query: Pairs = (), headers: Pairs = (), body: bytes = b""
     ) -> TransportResponse:
-        response = await self._connections[-1].request(method, path, query=query, headers=headers, body=body)
-        if response.status != HTTPStatus.UNAUTHORIZED:
-            return response
-        self._connections.append(await asyncio.to_thread(self._connect))  # the old one may have open watches
-        return await self._connections[-1].request(method, path, query=query, headers=headers, body=body)
+        with _hiding_credentials():
+            response = await self._connections[-1].request(method, path, query=query, headers=headers, body=body)
+            if response.status != HTTPStatus.UNAUTHORIZED:
+                return response
+            self._connections.append(await asyncio.to_thread(self._connect))  # the old one may have open watches
+            return await self._connections[-1].request(method, path, query=query, headers=headers, body=body)
 
     async def stream(self, method: str, path: str, *, query: Pairs = (), headers: Pairs = ()) -> LineStream:
-        return await self._connections[-1].stream(method, path, query=query, headers=headers)
+        with _hiding_credentials():
+            return await self._connections[-1].stream(method, path, query=query, headers=headers)
 
     async def close(self) -> None:
         for connection in self._connections:

@@ -111,6 +111,7 @@ def test_modules(kube):
     assert "1 passed" in report, report
 
 
+@pytest.mark.slow
 def test_the_settings_of_a_project_apply_although_the_kubeconfig_is_elsewhere(project: Path):
     """pytest takes the value of a plugin's option for a test path when it looks for pytest.ini."""
     kubeconfig = project.parent / "kubeconfig"

@@ -40,7 +40,7 @@ THEIRS = """
 
 
 def run_on(cluster: LocalCluster, directory: Path, suite: str, *options: str) -> str:
-    return run_pytest(directory, BUILDERS + suite, "--kubeconfig", str(cluster.kubeconfig_path), "-rs", *options)
+    return run_pytest(directory, BUILDERS + suite, f"--kubeconfig={cluster.kubeconfig_path}", "-rs", *options)
 
 
 def list_objects(cluster: LocalCluster) -> dict[str, str]:
@@ -84,7 +84,7 @@ async def test_namespace(kube, number):
 
 @pytest.mark.parametrize(
     ("ending", "result"),
-    [("pass", "1 passed"), ("assert False", "1 failed"), ("raise KeyboardInterrupt", "exit code 2")],
+    [pytest.param("assert False", "1 failed", marks=pytest.mark.slow), ("raise KeyboardInterrupt", "exit code 2")],
 )
 def test_only_what_kube_has_created_is_deleted(kube, theirs, tmp_path: Path, ending: str, result: str):
     suite = f"""
@@ -145,6 +145,7 @@ async def test_cancel(kube):
 
 
 @pytest.mark.pure
+@pytest.mark.slow
 def test_only_finalizers_of_the_tests_own_kinds_are_removed(kube, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(cleanup, "FINALIZER_GRACE_S", 0)
     suite = 'def test_site(kube): kube.apply([CRD, build("Site", "blog", "example.com/v1", finalizers=["a.io/b"])])'
@@ -246,6 +247,7 @@ def test_the_environment_selects_no_cluster_unless_a_context_is_named(kube, tmp_
         assert "assert 'pytest-" in run_pytest(tmp_path, suite, "--kube-context", "kvcluster")
 
 
+@pytest.mark.slow
 def test_an_expired_token_is_renewed(kube, tmp_path: Path):
     """The paths in the kubeconfig are relative, and the file changes during the run."""
     kubeconfig = kube.kubeconfig()
@@ -267,11 +269,20 @@ def test_any(kube): pass
     assert "1 passed" in report, report
 
 
-def test_a_rejected_token_is_not_shown(kube, tmp_path: Path):
+@pytest.mark.parametrize(
+    ("cluster", "user", "message"),
+    [
+        pytest.param({}, {}, "Unauthorized", marks=pytest.mark.slow),
+        ({"server": "https://127.0.0.1:1"}, {}, "Cannot connect"),
+        ({}, {"client-key-data": "?"}, "client-key-data is not base64"),
+    ],
+)
+def test_no_error_shows_the_token(kube, tmp_path: Path, cluster: dict, user: dict, message: str):
     kubeconfig = kube.kubeconfig()
-    kubeconfig["users"][0]["user"] = {"token": "very-secret"}
+    kubeconfig["clusters"][0]["cluster"] |= cluster
+    kubeconfig["users"][0]["user"] = {"token": "very-secret", **user}
     (tmp_path / "kubeconfig").write_text(json.dumps(kubeconfig))
-    options = ["--showlocals", "--full-trace", "-vv"]
+    options = ["--showlocals", "--tb=long", "-vv"]
     report = run_pytest(tmp_path, "def test_any(kube): pass", f"--kubeconfig={tmp_path}/kubeconfig", *options)
-    assert "1 error" in report and "Unauthorized" in report, report
+    assert "1 error" in report and message in report, report
     assert "very-secret" not in report

@@ -74,6 +74,7 @@ ControlSocket = Annotated[
 @app.command()
 @with_flags
 def up(
+    context: typer.Context,
     options: UpOptions,
     detach: Annotated[
         bool, typer.Option("--detach", help="Run in the background: return when the nodes are Ready.")
@@ -96,7 +97,8 @@ def up(
     else:
         from apiserver.cli.up import run_up
 
-        code = run_up(options, log_level)
+        source = context.get_parameter_source("kubernetes_version")
+        code = run_up(options, log_level, is_version_given=source is not None and source.name != "DEFAULT")
     raise typer.Exit(code)
 
 

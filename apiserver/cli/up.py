@@ -32,6 +32,7 @@ from apiserver.cluster import (
     ProcessFailed,
     SupervisedCluster,
     access_control_for,
+    choose_version,
     find_free_kubeconfig,
     keep_system_pods,
     load_manifests,
@@ -50,6 +51,7 @@ from apiserver.server.registry import find_unreadable
 from kvcluster.cli.running import STOP_S, UsageError
 from kvcluster.client import TlsConfig
 from kvcluster.configuration.settings import arguments_of
+from kvcluster.errors import ConfigError
 from kvcluster.process.child import exit_with_stdin
 from kvcluster.process.listening import is_loopback
 from kvcluster.process.private_dir import PrivateDir, is_locked, keep_private, try_lock, write_private_file
@@ -241,8 +243,8 @@ def _remove_stale_ready_file(path: Path) -> None:
     path.unlink()
 
 
-def run_up(options: UpOptions, log_level: str) -> int:
-    """Runs `apiserver up`. Returns the exit code."""
+def run_up(options: UpOptions, log_level: str, *, is_version_given: bool) -> int:
+    """Runs `apiserver up`. Returns the exit code. Without --kubernetes-version, a data directory keeps its version."""
     if options.has_processes and (options.time != "real" or options.seed is not None or options.test_api):
         flag = "--data-dir" if options.data_dir else "--processes"
         return fail(f"--time, --seed and --test-api are for a cluster in one process; leave out {flag}", 2)
@@ -251,6 +253,12 @@ def run_up(options: UpOptions, log_level: str) -> int:
             f"--test-api cannot be used with --host {options.server.host}: any remote client could control the cluster",
             2,
         )
+    if options.data_dir:
+        try:
+            version = choose_version(options.data_dir, options.server.version if is_version_given else None)
+        except (ConfigError, OSError) as error:
+            return fail(f"--data-dir: {error}", 2)
+        options = options._replace(server=options.server._replace(version=version))
     if options.is_idle:
         if options.controllers != ("*",):
             return fail("--controllers: with --from-snapshot, controllers run only if there are --nodes", 2)

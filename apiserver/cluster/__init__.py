@@ -12,6 +12,7 @@ from kvcluster.lazy import lazy_getattr
 if TYPE_CHECKING:
     from apiserver.cluster.aio import AsyncLocalCluster
     from apiserver.cluster.control import NodeControl, StoreControl, forward_request, serve_control
+    from apiserver.cluster.data_version import choose_version
     from apiserver.cluster.free_nodes import find_free_nodes
     from apiserver.cluster.kubeconfig import build_kubeconfig, find_free_kubeconfig, write_kubeconfig
     from apiserver.cluster.manifest_check import Finding, Manifest, check_manifests, read_manifests

@@ -26,6 +26,7 @@ from pathlib import Path
 from apiserver.client import Client, HttpTransport, LoopClock, ServerUnreachableError, load_kubeconfig
 from apiserver.cluster.components import keep_running
 from apiserver.cluster.control import COMPONENTS, Control, call, forward_request, serve_control
+from apiserver.cluster.data_version import record_version
 from apiserver.cluster.runtimes import add_implied_controllers, check_cloud, check_runtime
 from apiserver.cluster.store_access import HOST, StoreAccess
 from apiserver.config import ApiServerConfig, Cloud
@@ -214,6 +215,8 @@ class SupervisedCluster:
                 f"--control-socket={self._socket('control')}",
             )
             self.url = await self._wait_url(server)
+            if self._data_dir:
+                record_version(self._data_dir, self._server.version)
             self._transport = HttpTransport.from_kubeconfig(load_kubeconfig(self.kubeconfig_path))
             self._supervised.append(asyncio.create_task(self._wait_exited(server)))
             if self._scheduler_args is not None:

@@ -70,6 +70,27 @@ async def test_the_version_reaches_the_nodes_in_another_process(tmp_path: Path):
         await process.communicate(b"")
 
 
+async def served_minor(directory: Path, *flags: str) -> str:
+    """Starts and stops a cluster with a data directory. Returns its minor version."""
+    process = await start(directory, "up", "--data-dir=data", "--nodes=0", "--json", "--exit-with-stdin", *flags)
+    try:
+        assert process.stdout is not None
+        async with connect(json.loads(await process.stdout.readline())["kubeconfig"]) as client:
+            return (await client.raw("/version"))["minor"]
+    finally:
+        await process.communicate(b"")
+
+
+@pytest.mark.slow
+async def test_a_data_directory_keeps_its_version_until_it_is_upgraded(tmp_path: Path):
+    assert await served_minor(tmp_path, "--kubernetes-version=1.35") == "35"
+    assert await served_minor(tmp_path) == "35"
+    assert await served_minor(tmp_path, "--kubernetes-version=1.37") == "37"
+    process = await start(tmp_path, "up", "--data-dir=data", "--kubernetes-version=1.35")
+    _, errors = await process.communicate()
+    assert (process.returncode, b"data has the data of Kubernetes 1.37" in errors) == (2, True)
+
+
 @pytest.mark.slow
 async def test_try_checks_manifests_against_the_version(tmp_path: Path):
     pod = {"apiVersion": "v1", "kind": "Pod", **builders.pod(schedulingGroup={"podGroupName": "g"})}

@@ -12,11 +12,11 @@ from urllib.parse import urlsplit
 import pytest
 from aiohttp import web
 
-from apiserver import AsyncLocalCluster
+from apiserver import AccessConfig, AsyncLocalCluster
 from apiserver.client import Client, discover
 from apiserver.errors import StatusError
 from apiserver.server.auth import User
-from kvcluster.security.pki import issue_serving, make_ca
+from kvcluster.security.pki import issue_client, issue_serving, make_ca
 from tests.apiserver.server.assembly.conftest import serving
 from tests.waiting import WAIT_S
 
@@ -152,6 +152,30 @@ async def test_both_servers_authenticate_each_other_with_certificates(shop, tmp_
         async with serving(shop.handle, context) as url:
             await register(cluster, url, caBundle=base64.b64encode(authority.certificate).decode())
             assert (await cluster.client().list(ORDERS, "default"))["items"] == [ORDER]
+
+
+async def test_the_proxy_client_certificate_can_come_from_files(shop, tmp_path):
+    """The shop trusts only the CA of these files."""
+    authority = make_ca()
+    proxy, issued = issue_client(authority, "aggregator"), issue_serving(authority, ["shop.default.svc"])
+    (tmp_path / "proxy.crt").write_bytes(proxy.certificate)
+    (tmp_path / "proxy.key").write_bytes(proxy.key)
+    (tmp_path / "shop.pem").write_bytes(issued.certificate + issued.key)
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cadata=authority.certificate.decode())
+    context.verify_mode = ssl.CERT_REQUIRED
+    context.load_cert_chain(tmp_path / "shop.pem")
+    access = AccessConfig(proxy_client_cert_file=f"{tmp_path}/proxy.crt", proxy_client_key_file=f"{tmp_path}/proxy.key")
+    async with (
+        AsyncLocalCluster(nodes=0, scheduler=None, controllers=None, access=access) as cluster,
+        serving(shop.handle, context) as url,
+    ):
+        await register(cluster, url, caBundle=base64.b64encode(authority.certificate).decode())
+        assert (await cluster.client().list(ORDERS, "default"))["items"] == [ORDER]
+
+
+async def test_a_proxy_client_certificate_needs_its_key(start):
+    with pytest.raises(ValueError, match="must be given together"):
+        await start(AccessConfig(proxy_client_cert_file="proxy.crt"))
 
 
 async def test_watch_events_are_forwarded_immediately(cluster, shop):

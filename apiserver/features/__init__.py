@@ -5,7 +5,8 @@ Code asks for a feature by name, never for a version number:
     if is_enabled("HPAScaleToZero"):
         ...
 
-gates.py has the feature gates of Kubernetes. changes.py names the changes that had no gate.
+gates.py has the feature gates of Kubernetes. changes.py names the changes that had no gate. lifetimes.py has the
+admission plugins and API versions that flags accept only in some versions.
 """
 
 from apiserver.features.feature_set import (
@@ -22,6 +23,7 @@ from apiserver.features.feature_set import (
     using_features,
 )
 from apiserver.features.gates import GATES
+from apiserver.features.lifetimes import find_prereleases, has_plugin
 
 __all__ = [
     "CURRENT_FEATURES",
@@ -32,6 +34,8 @@ __all__ = [
     "KubernetesVersion",
     "current_features",
     "find_features",
+    "find_prereleases",
+    "has_plugin",
     "is_enabled",
     "nearest_version",
     "parse_gates",

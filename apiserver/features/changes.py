@@ -36,7 +36,6 @@ CHANGES: dict[str, int] = {
     "CelEmptySearchChecksOffset": 37,  # indexOf('', offset) and lastIndexOf stay inside the string
     "CelDurationOfIntRemoved": 37,  # duration(int), which always failed, is not declared
     # Others.
-    "PodResizeValidator": 36,  # this admission plugin; before it, the kubelet reported such a resize as infeasible
     "IncompletePoolsIgnored": 35,  # the scheduler takes no device from a pool with missing slices
     "AuditGroupWildcard": 36,  # the group "*" in an audit policy
 }

@@ -42,7 +42,7 @@ class FeatureSet:
         allows_privileged: Whether containers may be privileged (--allow-privileged).
     """
 
-    __slots__ = ("allows_privileged", "enabled", "minor", "release", "states", "version")
+    __slots__ = ("_overrides", "allows_privileged", "enabled", "minor", "release", "states", "version")
 
     def __init__(self, version: str, overrides: Mapping[str, bool], allows_privileged: bool) -> None:
         self.version = version
@@ -54,17 +54,20 @@ class FeatureSet:
         self.states = {name: state for name, state in states.items() if not state.startswith(".")}
         self.enabled = {name: "+" in state for name, state in states.items()}
         self.enabled |= {name: self.minor >= since for name, since in CHANGES.items()}
+        self._overrides = overrides
         self._override(overrides)
         self._check_dependencies()
 
     def find_unsupported(self) -> list[str]:
-        """Returns the gates, as "Name=value", whose value differs from the default but has no full effect here."""
-        changed = [name for name, state in self.states.items() if self.enabled[name] != ("+" in state)]
-        return [
-            f"{name}={str(self.enabled[name]).lower()}"
-            for name in changed
-            if not (GATES[name].can_be_enabled if self.enabled[name] else GATES[name].can_be_disabled)
-        ]
+        """Returns the gates, as "Name=value", that were set to a value which has no full effect here."""
+        return [f"{name}={str(self.enabled[name]).lower()}" for name in self.states if self._is_unsupported(name)]
+
+    def _is_unsupported(self, name: str) -> bool:
+        gate, is_on = GATES[name], self.enabled[name]
+        is_changed = is_on != ("+" in self.states[name])
+        if gate.is_missing:
+            return is_on and (is_changed or name in self._overrides)
+        return is_changed and not (gate.can_be_enabled if is_on else gate.can_be_disabled)
 
     def _override(self, overrides: Mapping[str, bool]) -> None:
         """Applies the values of --feature-gates. A gate's own value wins over AllAlpha and AllBeta."""
@@ -96,7 +99,9 @@ def find_features(
 ) -> FeatureSet:
     """Returns the features of a version, with the values of --feature-gates. Raises ConfigError."""
     if version not in RELEASES:
-        raise ConfigError(f"Kubernetes version {version!r} is not served; choose one of {', '.join(RELEASES)}")
+        raise ConfigError(
+            f"Kubernetes version {version!r} is not served; choose one of {', '.join(map(repr, RELEASES))}"
+        )
     return _build_features(version, frozenset(gates.items()), allows_privileged)
 
 

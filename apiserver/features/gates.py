@@ -26,6 +26,8 @@ class Gate(NamedTuple):
     """
     rules: str = ""
     """What else the gate enables. The code for that asks `is_enabled`."""
+    is_missing: bool = False
+    """Whether the feature is missing here, although clients of some version see it by default."""
 
     @property
     def can_be_disabled(self) -> bool:
@@ -75,6 +77,7 @@ GATES: dict[str, Gate] = {
         ".- B- B+ B+",
         fields="CustomResourceDefinition.status.observedGeneration "
         "CustomResourceDefinition.status.conditions.*.observedGeneration",
+        is_missing=True,
     ),
     "CSIServiceAccountTokenSecrets": Gate(
         ".- B+ G+! G+!",
@@ -267,11 +270,11 @@ GATES: dict[str, Gate] = {
     "AllowParsingUserUIDFromCertAuth": Gate("B+ B+ B+ B+"),
     "AllowServiceExternalIPs": Gate(".+ .+ G+ G+"),
     "AllowServiceLBStatusOnNonLB": Gate("D-! .- .- .-"),
-    "AllowUnsafeMalformedObjectDeletion": Gate("A- A- A- B+"),
+    "AllowUnsafeMalformedObjectDeletion": Gate("A- A- A- B+", is_missing=True),
     "AnonymousAuthConfigurableEndpoints": Gate("G+! G+! G+! .+"),
     "AnyVolumeDataSource": Gate("G+! G+! G+! .+"),
     "APIResponseCompression": Gate("B+ B+ B+ B+"),
-    "APIServerIdentity": Gate("B+ B+ B+ B+"),
+    "APIServerIdentity": Gate("B+ B+ B+ B+", is_missing=True),
     "APIServerTracing": Gate("G+! G+! G+! .+"),
     "APIServerWebhookAuthenticationToken": Gate(".- .- .- A-"),
     "APIServingWithRoutine": Gate("A- A- A- A-"),
@@ -287,9 +290,9 @@ GATES: dict[str, Gate] = {
     "ClientsPreferCBOR": Gate("A- A- A- A-"),
     "CloudControllerManagerWatchBasedRoutesReconciliation": Gate(".- A- A- A-"),
     "CloudControllerManagerWebhook": Gate("A- A- A- A-"),
-    "ComponentFlagz": Gate("A- A- B+ B+"),
+    "ComponentFlagz": Gate("A- A- B+ B+", is_missing=True),
     "ComponentSLIs": Gate("G+! .+ .+ .+"),
-    "ComponentStatusz": Gate("A- A- B+ B+"),
+    "ComponentStatusz": Gate("A- A- B+ B+", is_missing=True),
     "CompositePodGroup": Gate(".- .- .- A-", requires="GenericWorkload TopologyAwareWorkloadScheduling"),
     "ConcurrentWatchObjectDecode": Gate("B- B- B- B+"),
     "ConsistentListFromCache": Gate("G+! G+! G+! .+"),
@@ -368,7 +371,7 @@ GATES: dict[str, Gate] = {
     "LogarithmicScaleDown": Gate("G+! G+! G+! .+"),
     "LoggingAlphaOptions": Gate("A- A- A- A-"),
     "LoggingBetaOptions": Gate("B+ B+ B+ B+"),
-    "ManifestBasedAdmissionControlConfig": Gate(".- .- A- B+"),
+    "ManifestBasedAdmissionControlConfig": Gate(".- .- A- B+", is_missing=True),
     "MatchLabelKeysInPodAffinity": Gate("G+! G+! G+! G+!"),
     "MatchLabelKeysInPodTopologySpreadSelectorMerge": Gate("B+ B+ B+ B+", requires="MatchLabelKeysInPodTopologySpread"),
     "MemoryManager": Gate("G+! G+! .+ .+"),
@@ -383,7 +386,7 @@ GATES: dict[str, Gate] = {
     "NodeLifecycleConditions": Gate(".- .- .- A-"),
     "NodeLogQuery": Gate("B- B- G+! G+!"),
     "NodeSwap": Gate("G+! G+! G+! G+!"),
-    "NominatedNodeNameForExpectation": Gate("A- B+ B+ B+"),
+    "NominatedNodeNameForExpectation": Gate("A- B+ B+ B+", is_missing=True),
     "OpenAPIEnums": Gate("B+ B+ B+ B+"),
     "OpportunisticBatching": Gate(".- B+ B+ B+"),
     "OrderedNamespaceDeletion": Gate("G+! G+! G+! .+"),
@@ -445,7 +448,7 @@ GATES: dict[str, Gate] = {
     "StatefulSetAutoDeletePVC": Gate("G+! .+ .+ .+"),
     "StatefulSetRecreateStrategy": Gate(".- .- .- A-"),
     "StatefulSetSemanticRevisionComparison": Gate("B+ B+ B+ B+"),
-    "StorageCapacityScoring": Gate("A- A- A- B+"),
+    "StorageCapacityScoring": Gate("A- A- A- B+", is_missing=True),
     "StorageNamespaceIndex": Gate("D+ D+ D+ D+"),
     "StorageVersionAPI": Gate("A- A- A- A-", requires="APIServerIdentity"),
     "StorageVersionHash": Gate("B+ B+ B+ B+"),

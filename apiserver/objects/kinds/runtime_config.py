@@ -5,6 +5,7 @@
     apps/v1/daemonsets                       one resource
 
 The most specific key wins. Alpha and beta versions are never served, so enabling one only gives a warning.
+A version that the cluster's release of Kubernetes does not know is an error.
 
 Upstream: apiserver/pkg/server/resourceconfig, pkg/controlplane/apiserver/options.
 """
@@ -14,19 +15,17 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping
 
-from apiserver.features import GATES, FeatureSet
-from apiserver.objects.kinds.catalogs import GROUPS, Catalog
+from apiserver.features import GATES, FeatureSet, find_prereleases
+from apiserver.objects.kinds.catalogs import Catalog
 from apiserver.objects.kinds.resource import Resource
 from kvcluster.configuration.go_flags import parse_bool
 from kvcluster.errors import ConfigError
 
 _STAGES = ("api/all", "api/ga", "api/beta", "api/alpha")
 _PRERELEASE = re.compile(r"v\d+(alpha|beta)\d+")
-_PRERELEASE_GROUPS = ("extensions", "internal.apiserver.k8s.io", "lifecycle.k8s.io")
-"""The groups of Kubernetes that have only alpha or beta versions."""
 
 
-def parse_runtime_config(settings: Iterable[str], catalog: Catalog) -> dict[str, bool]:
+def parse_runtime_config(settings: Iterable[str], catalog: Catalog, features: FeatureSet) -> dict[str, bool]:
     """Parses settings such as "batch/v1=false". The core group is "" in the resulting keys. Raises ConfigError."""
     config = {}
     for setting in settings:
@@ -37,21 +36,24 @@ def parse_runtime_config(settings: Iterable[str], catalog: Catalog) -> dict[str,
         if key in _STAGES and value not in ("true", "false"):
             raise ConfigError(f"invalid value {key}={value}")
         if key not in _STAGES:
-            _check_key(key, catalog)
+            _check_key(key, catalog, features)
         config[key] = parse_bool(f"invalid value of {key}", value or "true")
     if config == {"api/all": False}:
         raise ConfigError("invalid key with only api/all=false")
     return config
 
 
-def _check_key(key: str, catalog: Catalog) -> None:
+def _check_key(key: str, catalog: Catalog, features: FeatureSet) -> None:
     if key.count("/") not in (1, 2):
         raise ConfigError(f"runtime-config invalid key {key}")
     group, version, *plural = key.split("/")
-    if group not in GROUPS and group not in _PRERELEASE_GROUPS:
+    known = {each.version for each in catalog.resources() if each.group == group}
+    known.update(find_prereleases(features.version, group))
+    if not known:
         raise ConfigError(f"unknown api groups {group}")
-    if not catalog.serves(group, version) and not _PRERELEASE.fullmatch(version):
-        raise ConfigError(f"group version {group}/{version} that has not been registered")
+    if version not in known:
+        name = f"{group}/{version}".removeprefix("/")
+        raise ConfigError(f"group version {name} that has not been registered")
     if plural and plural[0] != plural[0].lower():
         why = f'group/version/resource and resource is always lowercase plural, not "{plural[0]}"'
         raise ConfigError(f"invalid key {key}: {why}")

@@ -70,5 +70,5 @@ NODE_FEATURES = Plugin(
 )
 POD_RESIZE = Plugin(
     "PodResizeValidator",
-    validate=(PluginStep(_check_allocatable, (UPDATE,), ("pods/resize",), gate="PodResizeValidator"),),
+    validate=(PluginStep(_check_allocatable, (UPDATE,), ("pods/resize",)),),
 )

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
+from apiserver.features import has_plugin
 from apiserver.server.admission.chain import Plugin
 
 NOT_IMPLEMENTED = (
@@ -14,20 +15,26 @@ NOT_IMPLEMENTED = (
     "PodTolerationRestriction",
 )  # fmt: skip
 """The plugins of kube-apiserver that this server lacks. All are off by default. They can be disabled, but not enabled."""
+_WITHOUT_EFFECT = ("JobValidation", "PodGroupProtection", "PodGroupWorkloadExists")
+"""The plugins that are on by default, but act only on pod groups, which are not served."""
 
 
 def select_plugins(
-    plugins: Sequence[Plugin], off_by_default: Collection[str], enabled: Collection[str], disabled: Collection[str]
+    plugins: Sequence[Plugin],
+    off_by_default: Collection[str],
+    enabled: Collection[str],
+    disabled: Collection[str],
+    version: str,
 ) -> tuple[Plugin, ...]:
-    """Returns the plugins that run, in the order of `plugins`.
+    """Returns the plugins that run in a Kubernetes version, in the order of `plugins`.
 
     Raises:
         ValueError: A name is unknown or both enabled and disabled, or an enabled plugin is not implemented.
     """
-    known = {*NOT_IMPLEMENTED, *(plugin.name for plugin in plugins)}
+    known = {*NOT_IMPLEMENTED, *_WITHOUT_EFFECT, *(plugin.name for plugin in plugins)}
     for flag, names in (("enable-admission-plugins", enabled), ("disable-admission-plugins", disabled)):
         for name in names:
-            if name not in known:
+            if name not in known or not has_plugin(version, name):
                 raise ValueError(f'{flag} plugin "{name}" is unknown')
     if both := sorted({*enabled} & {*disabled}):
         raise ValueError(f"[{' '.join(both)}] in enable-admission-plugins and disable-admission-plugins overlapped")
@@ -35,4 +42,4 @@ def select_plugins(
         if name in NOT_IMPLEMENTED:
             raise ValueError(f'enable-admission-plugins plugin "{name}" is not implemented')
     off = {*off_by_default, *disabled} - {*enabled}
-    return tuple(plugin for plugin in plugins if plugin.name not in off)
+    return tuple(plugin for plugin in plugins if plugin.name not in off and has_plugin(version, plugin.name))

@@ -32,4 +32,4 @@ def build_plugins(config: ApiServerConfig, decide: Decide, others: Iterable[Plug
     if not config.has_own_nodes:
         off_by_default.add(IGNORED_OBJECTS.name)
     plugins = [*standard, *optional, IGNORED_OBJECTS, *others]
-    return select_plugins(plugins, off_by_default, config.enabled_admission, config.disabled_admission)
+    return select_plugins(plugins, off_by_default, config.enabled_admission, config.disabled_admission, config.version)

@@ -358,7 +358,7 @@ def build_catalog(config: ApiServerConfig) -> Catalog:
     """Returns the built-in resources to serve, and warns about settings that have no effect. Raises ConfigError."""
     features = features_of(config)
     catalog = catalog_of(features.version)
-    runtime_config = parse_runtime_config(config.runtime_config, catalog)
+    runtime_config = parse_runtime_config(config.runtime_config, catalog, features)
     unsupported = [*features.find_unsupported(), *find_unserved(runtime_config)]
     if unsupported:
         log.warning("these feature gates and APIs are not implemented: %s", ", ".join(unsupported))

@@ -66,6 +66,8 @@ def test_a_gate_wins_over_the_value_for_its_stage():
     [
         ("example.com/v1=true", "unknown api groups example.com"),
         ("apps/v2=true", "group version apps/v2 that has not been registered"),
+        ("apps/v1beta9=true", "group version apps/v1beta9 that has not been registered"),
+        ("autoscaling/v2beta2=false", "group version autoscaling/v2beta2 that has not been registered"),
         ("apps=true", "runtime-config invalid key apps"),
         ("apps/v1=maybe", "invalid value of apps/v1"),
         ("apps/v1/Deployments=false", "always lowercase plural"),
@@ -83,6 +85,21 @@ async def test_one_warning_names_the_settings_that_are_not_implemented(caplog: p
     async with api_with(version="1.34", feature_gates=gates, runtime_config="resource.k8s.io/v1beta2,apps/v1=true"):
         (warning,) = caplog.messages
     assert warning.endswith(": ContainerStopSignals=true, MutatingAdmissionPolicy=true, resource.k8s.io/v1beta2=true")
+
+
+async def test_the_runtime_config_has_the_api_versions_of_the_release():
+    async with api_with(version="1.34", runtime_config="autoscaling/v2beta2=false"):
+        pass
+    with pytest.raises(ConfigError, match=r"unknown api groups lifecycle\.k8s\.io"):
+        async with api_with(version="1.34", runtime_config="lifecycle.k8s.io/v1alpha1"):
+            pass
+
+
+@pytest.mark.parametrize("version", RELEASES)
+def test_a_missing_feature_is_unsupported_if_its_gate_is_set_to_true(version: str):
+    assert find_features(version, {"ComponentFlagz": True}).find_unsupported() == ["ComponentFlagz=true"]
+    assert find_features(version, {"ComponentFlagz": False}).find_unsupported() == []
+    assert find_features(version).find_unsupported() == []
 
 
 async def test_disabled_resources_are_not_served():

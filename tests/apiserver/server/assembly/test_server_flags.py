@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from typing import Any
 
 import pytest
@@ -13,6 +13,7 @@ from apiserver.server import ApiServer
 from kvcluster import AsyncCluster
 from kvcluster.client.namespace import Relocated
 from tests import builders
+from tests.apiserver.server.assembly.conftest import call_over_socket
 
 OWNERS = "OwnerReferencesPermissionEnforcement"
 RBAC = "rbac.authorization.k8s.io/v1"
@@ -152,3 +153,47 @@ async def test_owner_references_need_permissions():
         await operator.update("configmaps", {**owned("unknown", "own", "Unknown", blocks=True), "data": {"a": "b"}})
         with pytest.raises(StatusError, match="cannot set an ownerRef on a resource you can't delete"):
             await operator.update("configmaps", owned("plain", "other"))
+
+
+@pytest.mark.parametrize(
+    ("plugin", "known_in", "unknown_in"),
+    [
+        ("NodeDeclaredFeatureValidator", "1.35", "1.34"),
+        ("PodResizeValidator", "1.36", "1.35"),
+        ("JobValidation", "1.36", "1.37"),
+    ],
+)
+async def test_a_plugin_of_another_version_is_unknown(plugin: str, known_in: str, unknown_in: str):
+    async with serving(version=known_in, enabled_admission=(plugin,)):
+        pass
+    with pytest.raises(ValueError, match=f'disable-admission-plugins plugin "{plugin}" is unknown'):
+        async with serving(version=unknown_in, disabled_admission=(plugin,)):
+            pass
+
+
+@pytest.mark.parametrize(
+    ("version", "expectation"),
+    [("1.35", nullcontext()), ("1.36", pytest.raises(StatusError, match="enough allocatable"))],
+)
+async def test_a_plugin_runs_only_in_the_versions_that_have_it(version: str, expectation: Any):
+    async with serving(version=version, disabled_admission=("ServiceAccount",)) as (_, client):
+        await client.create("nodes", {"metadata": {"name": "n"}, "status": {"allocatable": {"cpu": "2"}}})
+        await client.create("pods", builders.pod("p", nodeName="n", containers=builders.requesting(cpu="1")))
+        resized = {"spec": {"containers": builders.requesting(cpu="3")}}
+        with expectation:
+            await client.patch("pods", "p", resized, "default", subresource="resize", patch_type="strategic")
+
+
+@pytest.mark.parametrize(("is_enabled", "code"), [(True, 201), (False, 401)])
+async def test_bootstrap_tokens_authenticate_only_if_they_are_enabled(is_enabled: bool, code: int):
+    access = AccessConfig(authorization_modes=("Node", "RBAC"), bootstrap_token_auth=is_enabled)
+    data = {"token-id": "abcdef", "token-secret": "0123456789abcdef", "usage-bootstrap-authentication": "true"}
+    metadata = {"name": "bootstrap-token-abcdef", "namespace": "kube-system"}
+    async with serving(access=access) as (server, client):
+        await client.create(
+            "secrets", {"metadata": metadata, "type": "bootstrap.kubernetes.io/token", "stringData": data}
+        )
+        path = "/apis/authentication.k8s.io/v1/selfsubjectreviews"
+        status, review = await call_over_socket(server, "POST", path, {}, token="abcdef.0123456789abcdef")
+    assert status == code
+    assert not is_enabled or review["status"]["userInfo"]["username"] == "system:bootstrap:abcdef"

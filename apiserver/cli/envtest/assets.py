@@ -23,6 +23,7 @@ from apiserver.cli import serve_flags
 from apiserver.cli.envtest import placeholder
 from apiserver.cli.running import fail
 from apiserver.client import find_kubectl
+from apiserver.config import features_of
 from kvcluster.cli import flags as etcd_flags
 from kvcluster.errors import ConfigError
 from kvcluster.process.user_files import read_file
@@ -49,22 +50,33 @@ def run_envtest(flags: Sequence[str], parent: Path | None) -> int:
     if os.name != "posix":
         return fail("envtest: the binaries are shell scripts, which need Linux or macOS; on Windows, use WSL", 1)
     try:
-        options, _ = serve_flags.parse_flags(flags)
-        if options.components.controllers:
-            from apiserver.controllers import choose_controllers  # noqa: PLC0415 - it loads all controllers
-
-            choose_controllers(options.components.controllers)
-    except (ConfigError, ValueError) as error:  # envtest would hide the server's error message
+        version = _check_flags(flags)
+    except (ConfigError, ValueError) as error:
         return fail(str(error), 2)
     scripts = _build_scripts(flags)
     digest = hashlib.sha256(os.fsencode("\0".join(scripts.values()))).hexdigest()[:HASH_DIGITS]
-    directory = (parent or _default_parent()).absolute() / f"{options.server.version}-{digest}"
+    directory = (parent or _default_parent()).absolute() / f"{version}-{digest}"
     try:
         _write_scripts(directory, scripts)
     except OSError as error:
         return fail(f"cannot write to {directory}: {error.strerror}; choose another directory with --bin-dir", 1)
     echo(str(directory))
     return 0
+
+
+def _check_flags(flags: Sequence[str]) -> str:
+    """Validates the flags now, because envtest hides the server's errors. Returns the Kubernetes version.
+
+    Raises ConfigError or ValueError.
+    """
+    options, _ = serve_flags.parse_flags(flags)
+    if options.shows_help or options.shows_version:
+        raise ConfigError("-h and --version would end the API server at once; see --help and --kubernetes-version")
+    if options.components.controllers:
+        from apiserver.controllers import choose_controllers  # noqa: PLC0415 - it loads all controllers
+
+        choose_controllers(options.components.controllers)
+    return features_of(options.server).version  # this validates the feature gates
 
 
 def _default_parent() -> Path:

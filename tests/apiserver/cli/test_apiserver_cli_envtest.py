@@ -242,6 +242,8 @@ def test_parallel_calls_write_one_directory_and_repair_it(tmp_path: Path):
     [
         ("--controllers=garbage", "'garbage-controller' is not a controller"),
         ("--kubernetes-version=1.20", "1.34"),
+        ("--feature-gates=Colour=true", "Colour"),
+        ("--version", "--kubernetes-version"),
         ("--colour", "unknown flag: --colour"),
     ],
 )

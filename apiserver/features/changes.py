@@ -37,6 +37,7 @@ CHANGES: dict[str, int] = {
     "CelDurationOfIntRemoved": 37,  # duration(int), which always failed, is not declared
     # Others.
     "IncompletePoolsIgnored": 35,  # the scheduler takes no device from a pool with missing slices
+    "UnusedScoringShapeRejected": 35,  # requestedToCapacityRatio with another strategy; only known to be newer than 1.34
     "AuditGroupWildcard": 36,  # the group "*" in an audit policy
 }
 """Maps each change to the first minor version that has it."""

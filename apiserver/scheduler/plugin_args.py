@@ -10,6 +10,7 @@ from itertools import pairwise
 from typing import Any
 
 from apiserver.errors import Cause, Causes
+from apiserver.features import is_enabled
 from apiserver.objects.meta import (
     Object,
     at,
@@ -139,7 +140,7 @@ def _scoring_strategy(strategy: Object, path: str) -> Causes:
             yield invalid(f"{path}.resources[{index}].weight", resource["weight"], rule)
     ratio, path = strategy.get("requestedToCapacityRatio"), f"{path}.requestedToCapacityRatio"
     if strategy.get("type") != "RequestedToCapacityRatio":
-        if ratio is not None:
+        if ratio is not None and is_enabled("UnusedScoringShapeRejected"):
             yield forbidden(path, "must be nil when type is not RequestedToCapacityRatio")
     elif ratio is None:
         yield missing(path, "must be specified when type is RequestedToCapacityRatio")

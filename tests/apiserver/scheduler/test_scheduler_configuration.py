@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from apiserver.features import find_features, using_features
 from apiserver.objects.meta import Object, load_config_file
 from apiserver.scheduler import Placement, PluginError, check_config, parse_config, simulate, unresolvable
 from apiserver.scheduler.config import build_profiles
@@ -41,6 +42,12 @@ def test_configurations_are_accepted_and_rejected_as_by_kube_scheduler():
         if (found := outcome(case)) != expected:
             differences.append("\n".join([case.line, *expected, *found]))
     assert not differences, "\n\n".join(differences)
+
+
+def test_the_recorded_version_accepts_what_only_newer_ones_reject():
+    [case] = (each for each in CASES if each.find("!"))
+    with using_features(find_features("1.34")):
+        assert outcome(case) == outcome(CASES[0])
 
 
 def test_the_defaults_that_kube_scheduler_writes_are_loaded():

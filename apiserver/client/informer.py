@@ -76,7 +76,8 @@ class Indexer:
 
     def by_index(self, index: str, value: str) -> Objects:
         """Returns the objects that have this value in an index. Raises KeyError for an unknown index."""
-        return [self._objects[key] for key in self._indices[index].get(value, ())]
+        keys = self._indices[index].get(value)
+        return [self._objects[key] for key in keys] if keys else []
 
     def add_index(self, name: str, function: IndexFunction) -> None:
         """Adds an index over existing and future objects. Adding a name again changes nothing."""

@@ -85,18 +85,19 @@ def _is_plainly_valid(shape: Shape, value: Any) -> bool:
     """Returns whether `_check` would find no errors, and no duplicates. It is faster, because it collects nothing."""
     if type(value) is not shape.usual_class:
         return not _check(shape, value, allow_duplicates=False)
-    fields, item = shape.fields, shape.item
     if type(value) is dict:
+        fields = shape.fields
         for key, inner in value.items():
-            below = fields.get(key, item)
+            below = fields[key] if key in fields else shape.item  # noqa: SIM401 - faster than a call
             if below is None:
                 if _is_closed(shape):
                     return False
-            elif not (type(inner) is str and below.usual_class is str) and not _is_plainly_valid(below, inner):
+            elif type(inner) is not below.scalar_class and not _is_plainly_valid(below, inner):
                 return False
     elif type(value) is list:
+        item = shape.item or UNKNOWN
         for inner in value:
-            if not _is_plainly_valid(item or UNKNOWN, inner):
+            if type(inner) is not item.scalar_class and not _is_plainly_valid(item, inner):
                 return False
         return shape.kind == LEAF_SHAPE or _has_distinct_items(shape, value)
     return True

@@ -130,6 +130,9 @@ def fields_of(shape: Shape, value: Any) -> Node:
         return steps
     for key, inner in value.items():
         below_shape = shape.field(key)
+        if below_shape.kind == LEAF_SHAPE:
+            steps[f"f:{key}"] = LEAF
+            continue
         is_named = kind == STRUCT and key in shape.fields
         member = not is_named or inner is None or inner == {} or _is_leaf(below_shape, inner)
         made = make_node(member, fields_of(below_shape, inner))
@@ -139,12 +142,8 @@ def fields_of(shape: Shape, value: Any) -> Node:
 
 
 def _is_leaf(shape: Shape, value: Any) -> bool:
-    kind = shape.kind
-    if kind == LEAF_SHAPE:
-        return True
-    if kind in (LIST_MAP, SET):
-        return not isinstance(value, list)
-    return not isinstance(value, dict)
+    """Returns whether a value lacks the type in which its shape has fields or items."""
+    return not isinstance(value, list if shape.kind in (LIST_MAP, SET) else dict)
 
 
 def by_current_schema(shape: Shape, fields: Node) -> Node:

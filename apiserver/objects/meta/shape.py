@@ -52,11 +52,12 @@ class Shape:
         labels: A cache of the labels of items, such as `k:{"name":"c"}`.
         fitting: The JSON of the fields that `fits_shape` has accepted.
         usual_class: The Python class of most valid values, or None.
+        scalar_class: The same class, unless it is dict or list. All of its values are valid.
     """
 
     __slots__ = (
-        "fields", "fitting", "item", "keys", "key_defaults", "kind", "labels", "name", "present", "steps", "type",
-        "usual_class",
+        "fields", "fitting", "item", "keys", "key_defaults", "kind", "labels", "name", "present", "scalar_class", "steps",
+        "type", "usual_class",
     )  # fmt: skip
 
     def __init__(self, kind: int, type_: Type) -> None:
@@ -64,6 +65,7 @@ class Shape:
         self.type = type_
         self.name = type_.name
         self.usual_class = _USUAL_CLASSES.get(type_.kind)
+        self.scalar_class = None if self.usual_class in (dict, list) else self.usual_class
         self.fields: dict[str, Shape] = {}
         self.item: Shape | None = None
         self.keys: tuple[str, ...] = ()

@@ -12,8 +12,10 @@ Upstream: apiextensions-apiserver/pkg/apiserver/schema/cel.
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from dataclasses import dataclass
 from functools import cached_property
-from typing import Any, NamedTuple
+from typing import Any
 
 from apiserver.errors import Cause
 from apiserver.features import is_enabled
@@ -92,7 +94,8 @@ class _Variables(dict[str, Any]):
         return value
 
 
-class _Run(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class _Run:
     """The state of one validation.
 
     Attributes:
@@ -110,6 +113,17 @@ _Change = tuple[Any, Any, Schema]
 
 Errors are ratcheted if the value equals the old value.
 """
+
+
+_Path = str | tuple["_Path", Callable[[str, Any], str], str | int]
+"""A field path, or (parent, `child` or `at`, key). Most values are valid, so their paths are never formatted."""
+
+
+def _format_path(path: _Path) -> str:
+    if isinstance(path, str):
+        return path
+    parent, join, key = path
+    return join(_format_path(parent), key)
 
 
 class Expressions:
@@ -174,58 +188,63 @@ class Expressions:
 
         return validate(value) or validate(None)
 
-    def _validate_once(self, value: Any, old: Any, path: str, run: _Run, change: _Change) -> list[Cause]:
+    def _validate_once(self, value: Any, old: Any, path: _Path, run: _Run, change: _Change) -> list[Cause]:
         """Works like `_validate`, but a value that has passed before is only charged its cached cost.
 
         Skips missing values.
         """
-        budget, passed = run.budget, run.passed
+        budget = run.budget
         before = budget.left
         if value is None or before < 0:
             return []
         if not self._is_cached:
             return self._validate(value, old, path, run, change)
         text = sorted_json((value, old) if self._may_read_old else value)
-        cost = passed.get((self, text))
+        cost = run.passed.get((self, text))
         if cost is not None and cost <= before:
             budget.left -= cost
             return []
         causes = self._validate(value, old, path, run, change)
         if not causes:
-            passed.add((self, text), before - budget.left, len(text))
+            run.passed.add((self, text), before - budget.left, len(text))
         return causes
 
-    def _validate(self, value: Any, old: Any, path: str, run: _Run, change: _Change) -> list[Cause]:
+    def _validate(self, value: Any, old: Any, path: _Path, run: _Run, change: _Change) -> list[Cause]:
         """Evaluates the rules for a value and its nested values. `old` is the previous value, or None."""
         nested, schema = self._nested, self._schema
         if old is not None:
             change = value, old, schema
         causes = self._evaluate(value, old, path, run, change) if self._rules else []
-        if nested and type(value) is dict:
-            former = old if type(old) is dict else {}
-            for key, inner in value.items():
-                found = nested.get(key if key in schema.properties else "{}")
-                if found is not None:
-                    where = child(path, key) if key in schema.properties else at(path, key)
-                    causes += found._validate_once(inner, former.get(key), where, run, change)
-        elif "[]" in nested and type(value) is list:
+        if not nested:
+            return causes
+        if type(value) is dict:
+            has_old, is_map = type(old) is dict, "{}" in nested
+            for key in value:
+                if key in nested and key in schema.properties:
+                    found, where = nested[key], (path, child, key)
+                elif is_map and key not in schema.properties:
+                    found, where = nested["{}"], (path, at, key)
+                else:
+                    continue
+                causes += found._validate_once(value[key], old.get(key) if has_old else None, where, run, change)
+        elif type(value) is list and "[]" in nested:
             for index, before in enumerate(old_items(value, old, schema)):
-                causes += nested["[]"]._validate_once(value[index], before, at(path, index), run, change)
+                causes += nested["[]"]._validate_once(value[index], before, (path, at, index), run, change)
         return causes
 
-    def _evaluate(self, value: Any, old: Any, path: str, run: _Run, change: _Change) -> list[Cause]:
+    def _evaluate(self, value: Any, old: Any, path: _Path, run: _Run, change: _Change) -> list[Cause]:
         """Evaluates the rules of this schema."""
         # Only defaults are checked before the CRD is known to be valid.
         if not run.ratchets and not has_type(self._schema):
-            return [invalid(path, self._schema.type, _NO_TYPE)]
+            return [invalid(_format_path(path), self._schema.type, _NO_TYPE)]
         data = _Variables(value, old if self._uses_old else None, self._schema, self._is_resource)
         if self._programs and all_true(self._programs[old is not None], data, run.budget):
             return []
-        causes = []
+        causes, where = [], _format_path(path)
         for rule in self._rules:
             if rule.uses_old and old is None and not rule.is_optional:
                 continue
-            cause = _evaluate_rule(rule, data, path, run, change)
+            cause = _evaluate_rule(rule, data, where, run, change)
             if cause is not None:
                 causes.append(cause)
                 if run.budget.left < 0:

@@ -10,7 +10,7 @@ Each node becomes statements that charge its cost and assign its value to a vari
         v3 = not v2
         return v3
 
-No text of the expression is part of the source: `c0` and `c1` are constants that hold "self" and "a" (see source.py).
+No text of the expression is part of the source: `c0` and `c1` are constants that hold "self" and "a" (see meta/source.py).
 
 Costs are those of cel-go: 1 for a name, a field or a call, 10 for a list, 30 for a map, more for long strings and lists.
 Constants cost nothing, and neither do lists, maps and conversions of constants. Loops and calls check the limit.
@@ -30,9 +30,9 @@ from apiserver.objects.meta.cel.calls import Invocation
 from apiserver.objects.meta.cel.checker import dotted_name
 from apiserver.objects.meta.cel.errors import CostError
 from apiserver.objects.meta.cel.nodes import INDEXING, NOT_CONSTANT, Expr
-from apiserver.objects.meta.cel.source import SourceWriter
 from apiserver.objects.meta.cel.types import StructType
 from apiserver.objects.meta.cel.values import KEY_TYPES, to_key
+from apiserver.objects.meta.source import SourceWriter
 from apiserver.objects.meta.structural.patterns import compile_pattern
 
 LIST_COST = 10

@@ -24,18 +24,22 @@ from apiserver.objects.meta.structural.schema import Schema
 def set_defaults(value: Any, schema: Schema) -> None:
     """Sets the schema's defaults in the value, in place."""
     if type(value) is dict:
+        properties = schema.properties
         for key in schema.default_names:
-            if value.get(key) is None:
-                field = schema.properties[key]
-                if not (field.nullable and key in value):
-                    value[key] = _copy_default(field)
-        if schema.default_holders:
-            for key in schema.default_holders.intersection(value):
-                set_defaults(value[key], schema.properties[key])
+            if key not in value or (value[key] is None and not properties[key].nullable):
+                value[key] = _copy_default(properties[key])
+        if holders := schema.default_holders:
+            for key in value:
+                if key in holders:
+                    set_defaults(value[key], properties[key])
         if schema.additional is not None:
-            _default_elements(value, value.keys() - schema.properties.keys(), schema.additional)
-    elif type(value) is list and schema.items is not None:
-        _default_elements(value, range(len(value)), schema.items)
+            _default_elements(value, value.keys() - properties.keys(), schema.additional)
+    elif type(value) is list and (items := schema.items) is not None:
+        if items.has_default:
+            _default_elements(value, range(len(value)), items)
+        elif items.holds_defaults:
+            for item in value:
+                set_defaults(item, items)
 
 
 def _copy_default(schema: Schema) -> Any:

@@ -1,7 +1,7 @@
 """Writes a Python function as source code, and compiles it.
 
 The source consists only of the caller's templates and of generated names. Every value, such as a string or a field name
-from a user's expression, is passed to the compiled code as an object (see `constant`), so it is never parsed as Python.
+from an expression or a schema, is passed to the compiled code as an object (see `constant`), so it is never parsed as Python.
 
 Upstream: none.
 """
@@ -16,7 +16,7 @@ from types import CodeType
 from typing import Any
 
 MAX_CACHED_SOURCES, MAX_CACHED_CHARS = 512, 20_000
-"""The number and length of sources whose code is cached. Expressions that differ only in constants have the same source."""
+"""The number and length of sources whose code is cached. Functions that differ only in constants have the same source."""
 
 
 class SourceWriter:
@@ -70,7 +70,7 @@ class SourceWriter:
 
 
 def _compile(source: str) -> CodeType:
-    return compile(source, "<CEL expression>", "exec")
+    return compile(source, "<generated>", "exec")
 
 
 _compile_cached = lru_cache(MAX_CACHED_SOURCES)(_compile)

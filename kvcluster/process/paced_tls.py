@@ -105,6 +105,9 @@ class PacedTls(asyncio.Protocol):
         if self._is_full:
             protocol.pause_writing()
 
+    def resume_reading(self) -> None:
+        self._transport.resume_reading()  # aiohttp calls it for every request, and `__getattr__` is slow
+
     def is_closing(self) -> bool:
         return self._is_closing or self._transport.is_closing()
 

@@ -86,9 +86,8 @@ class HttpConnection(web.RequestHandler):
 
     async def drain(self) -> None:
         """Applies backpressure: waits while the write buffer is full. Raises ConnectionError if the client disconnects."""
-        await StreamWriter(
-            self, self._loop
-        ).drain()  # the writer is not stored, to avoid a reference cycle (kvcluster/process/gc_tuning.py)
+        if self._paused:  # the writer is not stored, to avoid a reference cycle (kvcluster/process/gc_tuning.py)
+            await StreamWriter(self, self._loop).drain()
 
     @property
     def address(self) -> str:

@@ -22,7 +22,7 @@ from apiserver.objects.meta import MAX_BODY_BYTES
 from apiserver.server.http.media import MAX_ACCEPT_CHARS, accepts_gzip
 
 MAX_CACHED = 1024
-"""The number of parsed header blocks, and of URLs, that are cached."""
+"""The number of parsed header blocks, of URLs, and of query strings that are cached."""
 MAX_CACHED_BYTES = 4096
 MAX_PARAMETERS = 1000
 _ALL_VALUES = {"command": "\0", "exclude": "\0", "ports": ","}
@@ -95,17 +95,21 @@ def _read_url(raw: str) -> ParsedUrl:
         if separator and scheme.lower() in ("http", "https"):
             target = "/" + rest.partition("/")[2]  # absolute form, which clients send to proxies (RFC 9112 3.2.2)
     path, _, query_string = target.partition("?")
+    read_query = _read_cached_query if len(query_string) <= MAX_CACHED_BYTES else _read_query
+    return ParsedUrl(unquote(path), read_query(query_string))
+
+
+def _read_query(query_string: str) -> Mapping[str, str]:
     query: dict[str, str] = {}
-    if not query_string:
-        return ParsedUrl(unquote(path), query)
     for name, value in parse_qsl(query_string, keep_blank_values=True, max_num_fields=MAX_PARAMETERS):
         if name in _ALL_VALUES and name in query:
             value = f"{query.pop(name)}{_ALL_VALUES[name]}{value}"
         query.setdefault(name, value)
-    return ParsedUrl(unquote(path), query)
+    return query
 
 
 _read_cached_url = lru_cache(maxsize=MAX_CACHED)(_read_url)
+_read_cached_query = lru_cache(maxsize=MAX_CACHED)(_read_query)  # a client sends the same options for many objects
 
 
 def _read_headers(raw: tuple[tuple[bytes, bytes], ...]) -> Headers:

@@ -25,7 +25,7 @@ from random import Random
 
 from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.objects.kinds import Resource
-from apiserver.server.http.media import OBJECT, ResponseFormat, watch_content_type
+from apiserver.server.http.media import OBJECT, PARTIAL, ResponseFormat, watch_content_type
 from apiserver.server.http.query import SelectionPredicate, parse_bool, parse_number, requested_revision
 from apiserver.server.http.responses import BodyStream, Response, StreamSink
 from apiserver.server.http.watch_events import build_renderer, encode_bookmark, encode_error
@@ -36,6 +36,7 @@ from apiserver.server.storage import (
     Page,
     PageRequest,
     Render,
+    SharedMetadataRender,
     SharedRender,
     Subscriber,
     WatchCache,
@@ -328,6 +329,8 @@ async def open_watch(
         revision = cache.revision if query.get("resourceVersion") else await cache.store_watch.newest()
     if shares_objects and format.form == OBJECT and resource.hub is None:
         render: Render | SharedRender = SharedRender()
+    elif shares_objects and format.form == PARTIAL:
+        render = SharedMetadataRender()
     else:
         render = build_renderer(resource, format, query.get("includeObject", ""), registry.clock)
     headers = {"Content-Type": watch_content_type(format)}

@@ -58,9 +58,11 @@ async def apply_object(
             check_live(shape, live)
         obj, entries = apply_configuration(shape, live, config, writer, force=force)
         obj = deep_copy(obj)
+        keeps_metadata = resource.is_custom and bool(live and obj.get("metadata")) and has_same_metadata(obj, live)
         # Other requests drop nulls from custom resources; here they stay, and the schema rejects them.
         decoded = {"metadata": obj.get("metadata")} if resource.is_custom else obj
-        decode_object(decoded, resource.schema, resource.version, resource.kind, field_validation="Ignore")
+        if not keeps_metadata:  # stored metadata is already in canonical form
+            decode_object(decoded, resource.schema, resource.version, resource.kind, field_validation="Ignore")
         metadata = obj["metadata"] = decoded.get("metadata") or {}
         if not live and metadata.get("uid"):
             message = (

@@ -42,6 +42,7 @@ from apiserver.server.storage.watches import (
     EncodedLines,
     JsonRender,
     Render,
+    SharedMetadataRender,
     SharedRender,
     Subscriber,
     Trigger,

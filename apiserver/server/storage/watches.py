@@ -25,7 +25,7 @@ from collections.abc import Callable, Hashable, Sequence
 from typing import Any, NamedTuple, Protocol
 
 from apiserver.errors import StatusError, internal_error
-from apiserver.objects.meta import Object
+from apiserver.objects.meta import Object, deep_copy, partial_object
 from apiserver.server.storage.stored import Stored
 
 log = logging.getLogger(__name__)
@@ -70,6 +70,16 @@ class SharedRender:
         if type == DELETED:
             stored.drop_decoded()  # the ring of recent changes keeps this object, but need not keep it decoded
         return event
+
+
+class SharedMetadataRender(SharedRender):
+    """Renders only the metadata (PartialObjectMetadata), which is the same in all versions of a resource."""
+
+    key: Hashable = "shared metadata"
+
+    def __call__(self, type: str, stored: Stored, first: bool) -> SharedEvent:
+        metadata = {name: value for name, value in stored.obj["metadata"].items() if name != "managedFields"}
+        return SharedEvent(type, deep_copy(partial_object({"metadata": metadata})))
 
 
 class JsonRender:

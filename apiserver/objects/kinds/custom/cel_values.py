@@ -179,7 +179,10 @@ class _Fields(LazyObject):
         key = _unescape(name) if "__" in name else name
         if key is None or (value := self.raw.get(key)) is None:
             raise KeyError(name)
-        value = self[name] = to_cel(value, self._properties[key])
+        schema = self._properties[key]
+        if type(value) is not str or schema.type != "string" or schema.format:  # most values need no conversion
+            value = to_cel(value, schema)
+        self[name] = value
         return value
 
     def __contains__(self, name: Any) -> bool:

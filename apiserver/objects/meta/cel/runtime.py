@@ -83,6 +83,8 @@ def select_item(run: Evaluation, values: Any, key: Any) -> Any:
     if type(values) is Optional:
         return select_optional(run, values, key)
     run.left -= 1
+    if type(key) is int and isinstance(values, list) and 0 <= key < len(values) and type(values[key]) is not Invalid:
+        return values[key]
     found = find_item(values, key)
     if found is NONE:
         raise EvaluationError(f"{'index out of bounds' if isinstance(values, list) else 'no such key'}: {show(key)}")

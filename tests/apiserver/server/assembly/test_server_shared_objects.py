@@ -26,7 +26,7 @@ async def server() -> AsyncIterator[ApiServer]:
         await server.stop()
 
 
-async def object_of_informer(informers: InformerFactory, name: str, **selection: str) -> dict:
+async def object_of_informer(informers: InformerFactory, name: str, **selection: str | bool) -> dict:
     """Returns the named object from the cache of an informer that is created with `selection`."""
     found = asyncio.get_running_loop().create_future()
 
@@ -76,6 +76,20 @@ async def test_modifying_a_shared_object_does_not_affect_the_stored_one(server: 
         (await object_of_informer(informers, "modified"))["data"]["changed"] = "wrong"
         await user.patch("configmaps", "modified", {"data": {"b": "2"}}, "default")
     assert (await user.get("configmaps", "modified", "default"))["data"] == {"changed": "1", "b": "2"}
+
+
+async def test_a_metadata_informer_gets_a_copy_of_the_metadata_without_managed_fields(server: ApiServer):
+    user = Client(server.in_process_transport())
+    await user.create("configmaps", config_map("labelled", a="1"))
+    labels = {"metadata": {"labels": {"tier": "gold"}}}
+    expected = (await user.patch("configmaps", "labelled", labels, "default"))["metadata"]
+    del expected["managedFields"]
+    async with InformerFactory(Client(server.in_process_transport(shares_objects=True))) as informers:
+        partial = await object_of_informer(informers, "labelled", metadata_only=True)
+        assert partial == {"kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1", "metadata": expected}
+        partial["metadata"]["labels"]["tier"] = "wrong"
+        patched = await user.patch("configmaps", "labelled", {"data": {"b": "2"}}, "default")
+    assert patched["metadata"]["labels"] == {"tier": "gold"}
 
 
 async def test_other_clients_do_not_share_objects(server: ApiServer):

@@ -13,6 +13,7 @@ from apiserver.objects.kinds.custom.expressions import QUICK_COST, compile_rules
 from apiserver.objects.meta import SizedCache, deep_copy, encode, fits_shape, reencode
 from apiserver.objects.meta.result_cache import MAX_CACHE_BYTES
 from apiserver.objects.meta.structural import Schema, find_causes, find_duplicates
+from apiserver.objects.meta.structural.screening import MAX_INLINED
 from tests.apiserver.server.customresources.conftest import MERGE, WIDGETS, Api, make_crd, version, widget
 
 INTEGER = {"type": "integer"}
@@ -170,6 +171,15 @@ def test_screening_hides_no_error(type_: str):
         unscreened.screen = lambda _: False
         for value in _VALUES:
             assert find_causes(value, screened) == find_causes(value, unscreened), (keywords, value)
+
+
+@pytest.mark.parametrize("name", ["p0", f"p{MAX_INLINED}"])
+def test_screening_knows_all_properties_of_a_large_object(name: str):
+    properties = {f"p{number}": INTEGER for number in range(MAX_INLINED + 1)}
+    (resource,) = _declare({**_object(**properties), "required": [name]})
+    specs = [{name: 1}, {name: "a"}, {"p1": 1}, {name: 1, "unknown": 1}]
+    objects = [{"apiVersion": resource.api_version, "kind": resource.kind, "spec": spec} for spec in specs]
+    assert [resource.conforms(each) for each in objects] == [True, False, False, False]
 
 
 _PRESERVE = {"x-kubernetes-preserve-unknown-fields": True}

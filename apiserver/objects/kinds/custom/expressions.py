@@ -219,6 +219,7 @@ class Expressions:
             return causes
         if type(value) is dict:
             has_old, is_map = type(old) is dict, "{}" in nested
+            where: _Path
             for key in value:
                 if key in nested and key in schema.properties:
                     found, where = nested[key], (path, child, key)

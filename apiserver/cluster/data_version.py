@@ -12,6 +12,7 @@ from typing import cast
 from apiserver.features import DEFAULT_VERSION, RELEASES, KubernetesVersion
 from kvcluster.errors import ConfigError
 from kvcluster.process.private_dir import write_private_file
+from kvcluster.process.user_files import read_file
 
 VERSION_FILE = "kubernetes-version"
 
@@ -26,7 +27,7 @@ def choose_version(data_dir: Path, requested: KubernetesVersion | None) -> Kuber
     file, versions = data_dir / VERSION_FILE, list(RELEASES)
     if not file.exists():
         return requested or DEFAULT_VERSION
-    recorded = file.read_text(errors="replace").strip()
+    recorded = read_file(file).decode(errors="replace").strip()
     if recorded not in versions:
         raise ConfigError(f"{file}: Kubernetes version {recorded!r} is not served; these are: {', '.join(versions)}")
     if requested and versions.index(requested) < versions.index(recorded):

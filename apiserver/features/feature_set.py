@@ -98,10 +98,10 @@ def find_features(
     version: str = DEFAULT_VERSION, gates: Mapping[str, bool] = {}, *, allows_privileged: bool = True
 ) -> FeatureSet:
     """Returns the features of a version, with the values of --feature-gates. Raises ConfigError."""
+    if not isinstance(version, str):
+        raise ConfigError(f'the Kubernetes version must be a string such as "{DEFAULT_VERSION}", not {version!r}')
     if version not in RELEASES:
-        raise ConfigError(
-            f"Kubernetes version {version!r} is not served; choose one of {', '.join(map(repr, RELEASES))}"
-        )
+        raise ConfigError(f"Kubernetes version {version!r} is not served; choose one of {', '.join(RELEASES)}")
     return _build_features(version, frozenset(gates.items()), allows_privileged)
 
 

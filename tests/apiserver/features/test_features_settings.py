@@ -40,6 +40,7 @@ def test_the_code_asks_for_each_gate_with_rules_and_for_no_gate_without_an_effec
 @pytest.mark.parametrize(
     ("version", "setting", "message"),
     [
+        (1.34, "", 'version must be a string such as "1.37", not 1.34'),
         ("1.37", "Unknown=true", "unrecognized feature gate: Unknown"),
         ("1.34", "HPAGeneration=true", "unrecognized feature gate: HPAGeneration"),
         ("1.37", "SidecarContainers=true", "unrecognized feature gate: SidecarContainers"),

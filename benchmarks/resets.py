@@ -19,7 +19,7 @@ import tempfile
 from pathlib import Path
 
 from apiserver.objects.meta import Object
-from benchmarks.pairs import write
+from benchmarks.pairs import write, write_table
 from benchmarks.pipeline_crd import make_crd
 
 ROOT = Path(__file__).parent.parent
@@ -127,12 +127,14 @@ def main(before: str = "a0532f1b", pairs: str = "5", tests: str = "100") -> None
             runs.append({version: measure(suite, packages, int(tests)) for version, packages in versions})
             versions.reverse()  # the host's speed may drift
     write("resets", {"work": "resets", "before": before, "tests": int(tests), "cpu_ms": runs})
-    print("| test | CPU time | compared with | ratio |\n|---|---|---|---|")
+    rows = ["| test | CPU time | compared with | ratio |", "|---|---|---|---|"]
     for kind, (title, version, other) in ROWS.items():
         cpu_ms = statistics.median(run["now"][kind] for run in runs)
         ratio = statistics.median(run["now"][kind] / run[version][other] for run in runs)
         reference = f"commit {before}" if version == "before" else "the same test without CRDs"
-        print(f"| {title} | {cpu_ms:.1f} ms | {reference} | {ratio:.2f} |")
+        rows.append(f"| {title} | {cpu_ms:.1f} ms | {reference} | {ratio:.2f} |")
+    write_table("resets", "\n".join(rows))
+    print("\n".join(rows))
 
 
 if __name__ == "__main__":

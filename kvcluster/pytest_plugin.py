@@ -134,7 +134,6 @@ class ClusterCache:
 def _build_key(value: Any, files: list[object]) -> object:
     """Copies an argument for later comparison, and appends the version of each file that it names to `files`.
 
-    A directory names the files directly in it.
     A repr would not do: two classes from one factory have the same repr. Containers are copied, because a test may change them.
     """
     if isinstance(value, Mapping):
@@ -142,10 +141,15 @@ def _build_key(value: Any, files: list[object]) -> object:
     if isinstance(value, list | tuple | set):
         return type(value), [_build_key(each, files) for each in value]
     if isinstance(value, str | os.PathLike):
-        paths = sorted(each.path for each in os.scandir(value)) if os.path.isdir(value) else [value]
-        for status in map(os.stat, filter(os.path.isfile, paths)):
-            files.append((status.st_ino, status.st_size, status.st_mtime_ns))
+        files += [(each.st_ino, each.st_size, each.st_mtime_ns) for each in _stat_files(value)]
     return type(value), value
+
+
+def _stat_files(path: str | os.PathLike[str]) -> list[os.stat_result]:
+    """Returns the status of a file, or of the files directly in a directory; nothing if the path names neither."""
+    if os.path.isdir(path):
+        return [each.stat() for each in os.scandir(path) if each.is_file()]
+    return [os.stat(path)] if os.path.isfile(path) else []
 
 
 def _format_arguments(arguments: dict[str, Any]) -> str:

@@ -13,6 +13,9 @@ or the watch closes too early, the objects are listed in pages. The receiver get
 advance RV (the resourceVersion) without an event, so that an idle watch can resume after a compaction. A closed watch is
 resumed at RV without a new list; nothing is lost or seen twice.
 
+The components of a cluster in the API server's process open no watch for a resource without objects. They start WATCHING
+at its first change, from the RV at which it was empty.
+
 `run` stops only when cancelled. Upstream: client-go tools/cache/reflector.go (backoff 0.8 s · 2ⁿ up to 30 s; a very
 short watch counts as an error).
 """
@@ -127,9 +130,11 @@ class Reflector:
 
     async def run(self) -> None:
         """Lists and watches until cancelled."""
+        is_listed = await self._wait_while_empty()
         while True:
             try:
-                await self._watch_forever(await self._list())
+                must_list, is_listed = not is_listed, False
+                await self._watch_forever(await self._list() if must_list else None)
             except StatusError as error:
                 if error.code in (404, 410):
                     # 404: the resource does not exist (yet), for example because its CustomResourceDefinition was deleted.
@@ -146,6 +151,20 @@ class Reflector:
                 # For example, an event was malformed. A relist may succeed.
                 log.exception("%s: listing again", self._resource)
             await self._backoff.wait()
+
+    async def _wait_while_empty(self) -> bool:
+        """Defers the watch of an empty resource until it changes. Returns whether the receiver got an empty list."""
+        wait = getattr(self._client.transport, "wait_while_empty", None)  # only an in-process server has this method
+        is_listed = False
+
+        def on_empty(resource_version: str) -> None:
+            nonlocal is_listed
+            is_listed, self.resource_version = True, resource_version
+            self._receiver.replace([], resource_version)
+
+        if wait is not None:
+            await wait(self._resource, on_empty)
+        return is_listed
 
     async def _list(self) -> WatchStream | None:
         """Tries a streaming list, and returns its watch.

@@ -8,7 +8,7 @@ Upstream: the loopback client in apiserver/pkg/server, which uses a socket.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable
 from dataclasses import KW_ONLY, dataclass, field
 from typing import Any, NamedTuple
 from urllib.parse import unquote
@@ -27,7 +27,7 @@ from apiserver.server.http import (
     request_timeout_s,
     warning_values,
 )
-from kvcluster.errors import WrongLoopError
+from kvcluster.errors import KvClusterError, WrongLoopError
 
 Pairs = Iterable[tuple[str, str]]
 
@@ -157,6 +157,39 @@ class InProcessTransport:
         if shares_objects and response.stream is not None:
             return SharedWatch(response, self.running)
         return InProcessStream(response)
+
+    async def wait_while_empty(self, name: tuple[str, str, str], on_empty: Callable[[str], object]) -> None:
+        """Waits until a resource without objects changes. For a component, this is much cheaper than a watch.
+
+        Returns at once if the resource has objects, if that is unknown, or if the client is not a component.
+
+        Args:
+            name: The group, version and plural of the resource.
+            on_empty: Called before waiting, with the resourceVersion from which a watch gets all changes.
+        """
+        registry = self.pipeline.registry
+        resource = registry.catalog.find(*name)
+        if self.running is None or resource is None or resource.is_virtual:
+            return
+        try:
+            cache = await registry.cache(resource)
+        except (StatusError, KvClusterError, OSError, TimeoutError):
+            return  # the caller's list request reports the error
+        if len(cache):
+            return
+        changed = asyncio.Event()
+
+        def on_event(_: object) -> bool:
+            changed.set()
+            return True
+
+        subscriber = cache.subscribe_to_changes()
+        try:
+            subscriber.attach(on_event, on_event)
+            on_empty(str(cache.revision))
+            await changed.wait()
+        finally:
+            cache.unsubscribe(subscriber)
 
     async def close(self) -> None:
         """Does nothing: there is no connection."""

@@ -100,7 +100,7 @@ class Pipeline:
         self._counts = RequestCounts()
         self._url = f"{scheme}://{address}"
         self._auth = auth
-        self._registry = registry
+        self.registry = registry
         self._handlers = handlers
         self._address = address
         self._health = HealthChecks(check_store)
@@ -112,7 +112,7 @@ class Pipeline:
     async def handle(self, request: Request) -> Response:
         intercept = self.interceptor
         serve = self._handle if self.auditor is None else self._audit
-        token = CURRENT_FEATURES.set(self._registry.features)  # an in-process client calls this in its own task
+        token = CURRENT_FEATURES.set(self.registry.features)  # an in-process client calls this in its own task
         try:
             response = await (serve(request) if intercept is None else intercept(request, serve))
         finally:
@@ -135,7 +135,7 @@ class Pipeline:
             if found is None or found[0] is not OBJECT_HANDLERS["get"]:
                 return None
             _, target, counts = found
-            response = None if target.resource.deprecation else find_object(self._registry, request, target)
+            response = None if target.resource.deprecation else find_object(self.registry, request, target)
         except Exception:  # `handle` will produce the error response
             return None
         if response is None or len(response.body) > max_bytes:
@@ -214,7 +214,7 @@ class Pipeline:
                 handler, target, counts = found
                 if target.resource.deprecation:
                     request.warnings.append(target.resource.deprecation)
-                response = await handler(self._registry, request, target)
+                response = await handler(self.registry, request, target)
         except Exception as error:
             response = error_response(error, request.headers.get("accept", ""))
         finally:
@@ -232,7 +232,7 @@ class Pipeline:
 
         Raises NotFound for a resource that is not served, or MethodNotAllowed.
         """
-        info, catalog = request.info, self._registry.catalog
+        info, catalog = request.info, self.registry.catalog
         if catalog is not self._routed:  # custom resources have changed
             self._routed, self._routes = catalog, {}
         verb, group, version, plural, namespace, name, subresource, _, extra = info
@@ -258,17 +258,17 @@ class Pipeline:
             from apiserver.server.http import metrics  # noqa: PLC0415 - prometheus_client is slow to load
 
             health = metrics.HealthCollector(self._health)
-            server = metrics.ServerCollector(self._counts, self.in_flight, self._registry)
+            server = metrics.ServerCollector(self._counts, self.in_flight, self.registry)
             body = (
                 metrics.render_metrics(server, health) if request.path == "/metrics" else metrics.render_metrics(health)
             )
             return Response(200, {"Content-Type": metrics.CONTENT_TYPE}, body)
-        catalog = self._registry.catalog
+        catalog = self.registry.catalog
         return (
             find_root(request, catalog)
             or await self._serve_health(request)
             or find_document(request, catalog, self._address)
-            or find_openapi_document(request, catalog, self._registry.clock.now_s)
+            or find_openapi_document(request, catalog, self.registry.clock.now_s)
             or find_openid_document(request, self._auth.accounts, self._url)
             or text_response("404 page not found\n", 404)
         )

@@ -12,6 +12,7 @@ import pytest
 
 from apiserver import AsyncLocalCluster, LocalCluster
 from apiserver.client import ManifestError
+from apiserver.controllers import Controller, ControllerContext
 from apiserver.errors import StatusError
 from kvcluster.timing.virtual_clock import VirtualClock
 from tests.builders import config_map, deployment, pod
@@ -153,3 +154,25 @@ def test_random_faults_are_the_same_after_each_reset(kube: LocalCluster):
         return failed
 
     assert find_failures() == find_failures() != []
+
+
+def test_a_controller_watches_an_empty_resource_only_after_its_first_change():
+    seen: list[str] = []
+
+    class Observer(Controller):
+        def __init__(self, context: ControllerContext) -> None:
+            super().__init__(context)
+            context.informers.informer("secrets").add_handler(
+                on_add=lambda _: seen.append("added"), on_delete=lambda _: seen.append("deleted")
+            )
+
+        async def reconcile(self, key: str) -> None: ...
+
+    with LocalCluster(nodes=0, controllers=[Observer], scheduler=None, time="manual") as kube:
+        kube.settle()
+        assert kube.requests.count(verb="watch", user_agent="kube-controller-manager") == 0
+        kube.apply({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "a"}})
+        kube.delete("secret/a")
+        kube.settle()
+        assert seen == ["added", "deleted"]
+        assert kube.requests.count(verb="watch", user_agent="kube-controller-manager") == 1

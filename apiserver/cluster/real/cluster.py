@@ -71,7 +71,7 @@ class AsyncRealCluster:
     def kubeconfig(self, user: str = "", groups: Sequence[str] = ()) -> dict[str, Any]:
         if user:
             self.scope.skip(explain_skip("certificates for other users"))
-        return copy.deepcopy(self._kubeconfig)
+        return copy.deepcopy(dict(self._kubeconfig))
 
     def now_s(self) -> float:
         return time.time()
@@ -102,7 +102,8 @@ class RealCluster(LocalCluster):
 
     def __init__(self, kubeconfig: ContextDocument, scope: Scope, *, is_session: bool = False) -> None:
         self._real = AsyncRealCluster(kubeconfig, scope, is_session)
-        SyncFacade.__init__(self, LoopThread("the cluster"), self._real)  # type: ignore[arg-type]  # it has `objects`, too
+        inner: Any = self._real  # it has what the inherited methods use of an AsyncLocalCluster
+        SyncFacade.__init__(self, LoopThread("the cluster"), inner)
         self._directory = None
 
     async def _start(self) -> None:

@@ -100,7 +100,7 @@ def _compile_check(features: FeatureSet, kind: str) -> Callable[[Object, Object]
     lines = ["def check(value0, old):", *_write_check(_build_tree(features, kind), 0, " "), " return False"]
     namespace: dict[str, Any] = {"__name__": __name__}
     exec(compile("\n".join(lines), f"<disabled fields of {kind}>", "exec"), namespace)  # noqa: S102 - from our own table
-    return namespace["check"]  # type: ignore[no-any-return]
+    return namespace["check"]
 
 
 def _write_check(tree: _Tree, depth: int, indent: str) -> Iterator[str]:

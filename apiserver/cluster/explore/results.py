@@ -1,0 +1,160 @@
+"""The data types of an exploration: points, faults, runs, alarms and the result."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Literal, NamedTuple, get_args
+
+from apiserver.server.fault_injection import LoggedRequest
+
+FaultKind = Literal["kill", "lost-response", "500", "429", "409", "stale-cache", "down", "expired", "stale-restart"]
+FAULT_KINDS: tuple[FaultKind, ...] = get_args(FaultKind)
+
+Verdict = Literal[
+    "passed",
+    "recovered late",
+    "not reached",
+    "unconfirmed",
+    "wrong end state",
+    "extra creates or deletes",
+    "never idle",
+    "scenario failed",
+]
+FAILURES: tuple[Verdict, ...] = ("wrong end state", "extra creates or deletes", "never idle", "scenario failed")
+
+_SENTENCES: dict[FaultKind, str] = {
+    "kill": "killed after: {at}",
+    "lost-response": "response lost: {at}",
+    "500": "status 500 for: {at}",
+    "429": "status 429 for: {at}",
+    "409": "status 409 for: {at}",
+    "stale-cache": "events of {held} held back from: {at}",
+    "down": "down during {at}",
+    "expired": "watches expired during {at}",
+    "stale-restart": "restarted at the end, and first saw the state before: {at}",
+}
+
+
+class Point(NamedTuple):
+    """One write of the operator, which can be recognized in another run.
+
+    Attributes:
+        verb: The verb, as in RBAC rules.
+        resource: The resource's plural, with its subresource, such as "pods" or "sites/status".
+        name: The object's name. `*` stands for a generated part.
+        occurrence: Which of the operator's requests with this verb, resource and name it is; 1 is the first.
+    """
+
+    verb: str
+    resource: str
+    name: str
+    occurrence: int = 1
+
+    def __str__(self) -> str:
+        """Describes the write, such as "delete pods/shop-1" or "patch sites/blog/status (#2)"."""
+        plural, _, subresource = self.resource.partition("/")
+        path = "/".join(filter(None, (plural, self.name, subresource)))
+        return f"{self.verb} {path}" + (f" (#{self.occurrence})" if self.occurrence > 1 else "")
+
+
+class Step(NamedTuple):
+    """One call of the scenario that changes the cluster.
+
+    Attributes:
+        number: The position among these calls; 1 is the first.
+        title: The call in a few words, such as "delete site/blog".
+    """
+
+    number: int
+    title: str
+
+    def __str__(self) -> str:
+        """Describes the step, such as "step 2: delete site/blog"."""
+        return f"step {self.number}: {self.title}"
+
+
+class PlannedFault(NamedTuple):
+    """The one fault of a run.
+
+    Attributes:
+        kind: What goes wrong.
+        at: The operator's write, or for "down" and "expired" the scenario's step.
+        held: For "stale-cache", the resource whose events are held back.
+    """
+
+    kind: FaultKind
+    at: Point | Step
+    held: str = ""
+
+    @property
+    def id(self) -> str:
+        """The id that replays this run, such as "kill:delete:pods:shop-1:1". It needs no quotes in a shell."""
+        at = ("step", self.at.number) if isinstance(self.at, Step) else self.at
+        return ":".join(map(str, (self.kind, *at, *filter(None, [self.held])))).replace("*", "%")
+
+    def __str__(self) -> str:
+        """Describes the fault in one sentence, such as "killed after: delete pods/shop-1"."""
+        return _SENTENCES[self.kind].format(at=self.at, held=self.held)
+
+
+class Run(NamedTuple):
+    """One run of the scenario.
+
+    Attributes:
+        fault: The injected fault; None in a reference run.
+        verdict: How the run ended. "unconfirmed" is a failure that a second run did not show.
+        differences: One sentence for each difference from the references, or the scenario's error.
+        requests: All requests of the operator, oldest first. `faults` is set in those that the fault affected.
+        log: The last lines of the operator's output.
+        duration_s: The duration, in seconds of real time.
+    """
+
+    fault: PlannedFault | None
+    verdict: Verdict
+    differences: Sequence[str] = ()
+    requests: Sequence[LoggedRequest] = ()
+    log: Sequence[str] = ()
+    duration_s: float = 0.0
+
+
+class Alarm(NamedTuple):
+    """The confirmed failures that have the same symptom.
+
+    Attributes:
+        verdict: The verdict of the runs.
+        differences: The symptom.
+        runs: The runs that show it.
+    """
+
+    verdict: Verdict
+    differences: Sequence[str]
+    runs: Sequence[Run]
+
+
+class Exploration(NamedTuple):
+    """The result of `explore`.
+
+    Attributes:
+        references: The runs without a fault.
+        runs: One run for each fault, in the order of the plan.
+        duration_s: The duration of all runs together, in seconds of real time.
+        notes: Sentences about the exploration itself.
+    """
+
+    references: Sequence[Run]
+    runs: Sequence[Run]
+    duration_s: float
+    notes: Sequence[str] = ()
+
+    @property
+    def alarms(self) -> list[Alarm]:
+        """The failed runs, grouped by symptom."""
+        groups: dict[tuple[Verdict, tuple[str, ...]], list[Run]] = {}
+        for run in self.runs:
+            if run.verdict in FAILURES:
+                groups.setdefault((run.verdict, tuple(run.differences)), []).append(run)
+        return [Alarm(*symptom, runs) for symptom, runs in groups.items()]
+
+
+class ExplorationError(Exception):
+    """The exploration cannot be carried out, for example because the operator exits at once."""

@@ -16,6 +16,7 @@ CHANGES: dict[str, int] = {
     "StatefulSetEventsCapitalized": 36,  # "Create Pod", not "create Pod"; seen in 1.36.2, and not known for 1.35
     "DecodingErrorsNameEmbedded": 35,  # the path in "cannot unmarshal" has the names of embedded Go structs
     "ResizePolicyErrorNamesPod": 37,  # "when pod `restartPolicy` is"; not known for 1.35 and 1.36
+    "SelectorErrorsNameDevice": 37,  # the runtime error of a device selector names the device, and gives advice
     # Validation of built-in kinds. The changes are dated by the declarative validation that came with them.
     "EmptyDriverOnlyRequired": 35,  # the missing name of a driver is not also an invalid one
     "DeviceErrorsReworded": 35,  # the errors of duplicates, unions and qualified names in resource.k8s.io

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
+from apiserver.features import is_enabled
 from apiserver.objects.meta import Object
 from apiserver.objects.placement import device_selector, tolerates
 from apiserver.scheduler.devices.capacity import CapacityError, consume
@@ -111,5 +112,7 @@ def _evaluate_selector(expression: str, device: PoolDevice) -> str | None:
     try:
         return "" if selector.matches(device.id[0], device.body) else None
     except ValueError as error:
+        if not is_enabled("SelectorErrorsNameDevice"):
+            return f": CEL runtime error: {error}"
         advice = MISSING_KEY_ADVICE if "no such key:" in str(error) else ""
         return f" on device {'/'.join(device.id)}: CEL runtime error: {error}{advice}"

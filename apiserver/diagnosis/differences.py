@@ -50,7 +50,7 @@ def differences(old: Any, new: Any, path: str = "") -> Iterator[str]:
         old, new = old or {}, new or {}
         for field in {**old, **new}:
             if field not in IGNORED_FIELDS:
-                yield from differences(old.get(field), new.get(field), _join(path, field))
+                yield from differences(old.get(field), new.get(field), join_path(path, field))
         return
     if _both_are(list, old, new):
         yield from _compare_lists(old or [], new or [], path)
@@ -83,7 +83,7 @@ def _compare_lists(old: list[Any], new: list[Any], path: str) -> Iterator[str]:
                 yield f"{item_path}: {_format_value(one)} → {_format_value(other)}"
     for sign, items in (("-", removed), ("+", added)):
         if items:
-            yield f"{path}: {sign} {_truncate(', '.join(map(_serialize, items)))}"
+            yield f"{path}: {sign} {truncate(', '.join(map(_serialize, items)))}"
 
 
 def _without(items: list[Any], others: Iterable[Any]) -> list[Any]:
@@ -105,7 +105,8 @@ def _both_are(type: type, old: Any, new: Any) -> bool:
     return all(value is None or isinstance(value, type) for value in (old, new))
 
 
-def _join(path: str, field: str) -> str:
+def join_path(path: str, field: str) -> str:
+    """Appends a field to a path; in brackets if its name has a dot or a slash."""
     if "." in field or "/" in field:
         return f"{path}[{field}]"
     return f"{path}.{field}" if path else field
@@ -145,11 +146,11 @@ def _format_value(value: Any) -> str:
         ((state, details),) = value.items()
         code = f"exit code {details['exitCode']}" if "exitCode" in details else ""
         explanation = ": ".join(filter(None, (code, details.get("reason"), details.get("message"))))
-        return _truncate(f"{state} ({explanation})" if explanation else state)
+        return truncate(f"{state} ({explanation})" if explanation else state)
     if _is_condition(value):
         explanation = ": ".join(filter(None, (value.get("reason"), value.get("message"))))
         return sanitize_line(f"{value['status']} ({explanation})" if explanation else str(value["status"]))
-    return _truncate(_serialize(value))
+    return truncate(_serialize(value))
 
 
 def _serialize(value: Any) -> str:
@@ -158,5 +159,6 @@ def _serialize(value: Any) -> str:
     return value if isinstance(value, str) and value else json.dumps(value, ensure_ascii=False)
 
 
-def _truncate(line: str) -> str:
+def truncate(line: str) -> str:
+    """Shortens a value to MAX_VALUE_CHARS, and sanitizes it."""
     return sanitize_line(line if len(line) <= MAX_VALUE_CHARS else f"{line[:MAX_VALUE_CHARS]}…")

@@ -7,10 +7,9 @@ import re
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from textwrap import indent
-from xml.etree import ElementTree
 
+from apiserver.cli.junit import Case, Failure, format_suite
 from apiserver.cluster import Finding, Manifest
-from kvcluster.terminal import sanitize
 
 
 def to_text(manifests: Sequence[Manifest], findings: Sequence[Finding]) -> str:
@@ -37,21 +36,14 @@ def to_junit(manifests: Sequence[Manifest], findings: Sequence[Finding]) -> str:
         _ = found[manifest.file, manifest.name]
     for finding in findings:
         found[finding.manifest.file, finding.manifest.name].append(finding)
-    failed = sum(any(each.is_mistake for each in case_findings) for case_findings in found.values())
-    suite = ElementTree.Element(
-        "testsuite", name="apiserver try", tests=str(len(found)), failures=str(failed), errors="0"
-    )
+    cases = []
     for (file, name), case_findings in found.items():
-        case = ElementTree.SubElement(suite, "testcase", classname=sanitize(file), name=sanitize(name or file))
         errors = [each for each in case_findings if each.is_mistake]
-        if errors:
-            message = sanitize("; ".join(each.message for each in errors))
-            ElementTree.SubElement(case, "failure", type=errors[0].problem, message=message).text = message
-        for each in case_findings:
-            if not each.is_mistake:
-                ElementTree.SubElement(case, "system-out").text = sanitize(f"{each.problem}: {each.message}")
-    ElementTree.indent(suite)
-    return ElementTree.tostring(suite, "unicode", xml_declaration=False)
+        message = "; ".join(each.message for each in errors)
+        failure = Failure(errors[0].problem, message, message) if errors else None
+        warnings = [f"{each.problem}: {each.message}" for each in case_findings if not each.is_mistake]
+        cases.append(Case(file, name or file, failure, warnings))
+    return format_suite("apiserver try", cases)
 
 
 FORMATS: Mapping[str, Callable[[Sequence[Manifest], Sequence[Finding]], str]] = {

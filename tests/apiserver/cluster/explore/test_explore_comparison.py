@@ -146,8 +146,10 @@ def ready(status: str, **fields: Any) -> Object:
         ({"members": ["a"]}, {"members": ["a", "a"]}, 'status.members also has "a"'),
         ({"members": []}, {}, None),
         ({"conditions": [ready("True", message="created")]}, {"conditions": [ready("True", message="found")]}, None),
-        ({"conditions": [ready("True")]}, {"conditions": [ready("False")]}, 'status.conditions[Ready].status is "False" instead of "True"'),
-        ({"observedGeneration": 1}, {"observedGeneration": 0}, "status.observedGeneration is <an older generation> instead of <the current generation>"),
+        ({"conditions": [ready("True")]}, {"conditions": [ready("False")]},
+         'status.conditions[Ready].status is "False" instead of "True"'),
+        ({"observedGeneration": 1}, {"observedGeneration": 0},
+         "status.observedGeneration is <an older generation> instead of <the current generation>"),
         ({"at": "since 2026-01-02T03:04:05Z"}, {"at": "since 2026-01-02T03:04:06.5+01:00"}, None),
         ({"at": time.time()}, {"at": int(time.time() + 9)}, None),
         ({"backup": "db-20260102-030405"}, {"backup": "db-20260102-030406"}, None),
@@ -218,7 +220,8 @@ def test_secret_values_are_never_shown(play: Play):
 
 @pytest.mark.parametrize(
     ("mask", "count"),
-    [("site/blog", 0), ("sites/b*", 0), ("Site:status", 0), ("site/*:status.tries", 1), ("status.*.a", 1), ("status.tr", 2), ("pod/*", 2)],
+    [("site/blog", 0), ("sites/b*", 0), ("Site:status", 0), ("site/*:status.tries", 1), ("status.*.a", 1),
+     ("status.tr", 2), ("pod/*", 2)],
 )  # fmt: skip
 def test_masks_of_the_user(play: Play, mask: str, count: int):
     expected = ExpectedState([play(site(size=1, tries={"a": 1}))], Masks([mask]))

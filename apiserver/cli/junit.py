@@ -1,0 +1,43 @@
+"""Writes JUnit XML, which CI systems show as test results."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+from xml.etree import ElementTree
+
+from kvcluster.terminal import sanitize
+
+
+class Failure(NamedTuple):
+    """Why a test case failed: the kind of failure, a short message, and the details."""
+
+    type: str
+    message: str
+    details: str
+
+
+class Case(NamedTuple):
+    """A test case. `output` has its remarks that are no failures."""
+
+    classname: str
+    name: str
+    failure: Failure | None = None
+    output: Sequence[str] = ()
+
+
+def format_suite(name: str, cases: Sequence[Case]) -> str:
+    """Returns a `testsuite` element. All strings are sanitized, because XML cannot contain control characters."""
+    failed = sum(case.failure is not None for case in cases)
+    suite = ElementTree.Element("testsuite", name=name, tests=str(len(cases)), failures=str(failed), errors="0")
+    for case in cases:
+        element = ElementTree.SubElement(
+            suite, "testcase", classname=sanitize(case.classname), name=sanitize(case.name)
+        )
+        if case.failure is not None:
+            failure_type, message, details = map(sanitize, case.failure)
+            ElementTree.SubElement(element, "failure", type=failure_type, message=message).text = details
+        for line in case.output:
+            ElementTree.SubElement(element, "system-out").text = sanitize(line)
+    ElementTree.indent(suite)
+    return ElementTree.tostring(suite, "unicode", xml_declaration=False)

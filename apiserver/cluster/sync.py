@@ -269,10 +269,13 @@ class LocalCluster(SyncFacade[AsyncLocalCluster]):
     delay = blocking(ApiFaults.delay, of="fault_injector.faults", handle=Fault)
     hang = blocking(ApiFaults.hang, of="fault_injector.faults", handle=Fault)
     cut = blocking(ApiFaults.cut, of="fault_injector.faults", handle=Fault)
+    lose_response = blocking(ApiFaults.lose_response, of="fault_injector.faults", handle=Fault)
+    fence = blocking(ApiFaults.fence, of="fault_injector.faults", handle=Fault)
     drop_watches = blocking(ApiFaults.drop_watches, of="fault_injector.faults", handle=Fault)
     expire_watches = blocking(ApiFaults.expire_watches, of="fault_injector.faults", handle=Fault)
     delay_watches = blocking(ApiFaults.delay_watches, of="fault_injector.faults", handle=Fault)
     hold_events = blocking(ApiFaults.hold_events, of="fault_injector.faults", handle=Fault)
+    lag = blocking(ApiFaults.lag, of="fault_injector.faults", handle=Fault)
     end_faults = blocking(ApiFaults.clear, of="fault_injector.faults")
 
     # -- time and state -------------------------------------------------------------------------------------------------

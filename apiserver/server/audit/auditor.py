@@ -20,12 +20,11 @@ from uuid import uuid4
 
 import orjson
 
-from apiserver.errors import StatusError
 from apiserver.objects.meta import Object, format_micro_time
 from apiserver.server.audit.log_file import LogFile
 from apiserver.server.audit.policy import API_VERSION, COMPLETE, LEVELS, RECEIVED, STARTED, AuditPolicy, AuditRule
-from apiserver.server.auth import ANONYMOUS_USER, User
-from apiserver.server.http import BodyStream, Request, Response, Serve, StreamSink, decode_content
+from apiserver.server.auth import User
+from apiserver.server.http import BodyStream, Request, Response, Serve, StreamSink, decode_content, identify
 from apiserver.server.storage import EncodedLines
 from kvcluster.timing.clock import Clock
 
@@ -47,7 +46,7 @@ class Auditor:
 
     async def __call__(self, request: Request, serve: Serve) -> Response:
         received_s = self._clock.now_s()
-        user = await _find_user(request)
+        user = await identify(request)
         rule = self._policy.find(request, user)
         if not rule.level:
             return await serve(request)
@@ -93,21 +92,6 @@ class Auditor:
     def close(self) -> None:
         self._flush()
         self._file.close()
-
-
-async def _find_user(request: Request) -> User:
-    """Returns the user before impersonation.
-
-    The name is empty if the credentials are invalid, which causes a 401 later.
-    """
-    if request.user is ANONYMOUS_USER:
-        try:
-            request.user = await request.auth.authenticator.authenticate(
-                request.headers, request.certificate, request.warnings.append
-            )
-        except StatusError:
-            return User("")
-    return request.user
 
 
 class _Entry:

@@ -6,7 +6,8 @@
 
 interceptor  attaches the request log and the faults to a server
 request_log  records the requests
-faults       fails, delays, hangs or cuts requests
+activity     tells whether a client is idle, and releases its Leases
+faults       fails, delays, hangs, cuts or fences requests
 watches      drops or expires watches, or delays their events
 matching     selects requests by verb, resource, name and client
 rules        how often and for how long a fault applies
@@ -15,7 +16,8 @@ streams      response bodies that are cut or delayed
 contents     decodes the objects in request and response bodies
 """
 
+from apiserver.server.fault_injection.activity import ClientActivity
 from apiserver.server.fault_injection.faults import ApiFaults
 from apiserver.server.fault_injection.interceptor import ApiFaultInjector
 from apiserver.server.fault_injection.request_log import LoggedRequest, RequestLog
-from apiserver.server.fault_injection.rules import FaultRule
+from apiserver.server.fault_injection.rules import FaultMatch, FaultRule

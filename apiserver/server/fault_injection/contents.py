@@ -36,5 +36,9 @@ def object_name(info: RequestInfo, query: Mapping[str, str], body: bytes = b"", 
 
 
 def sent_name(request: Request) -> str:
-    """Returns the `object_name` of a request whose body has been read."""
-    return object_name(request.info, request.query, request.body, request.headers.get("content-type", ""))
+    """Returns the `object_name` of a request whose body has been read, or else the generateName of a create."""
+    media_type = request.headers.get("content-type", "")
+    name = object_name(request.info, request.query, request.body, media_type)
+    if name or request.info.verb != "create":
+        return name
+    return str(find_metadata(request.body, media_type).get("generateName") or "")

@@ -11,6 +11,7 @@ or responds itself.
 
 from __future__ import annotations
 
+import asyncio
 from functools import partial
 from random import Random
 from typing import Unpack
@@ -19,7 +20,7 @@ from apiserver.errors import StatusError
 from apiserver.server.fault_injection.contents import read_body
 from apiserver.server.fault_injection.rejections import build_rejection
 from apiserver.server.fault_injection.rules import FaultAction, FaultMatch, FaultRule, RequestRule
-from apiserver.server.fault_injection.streams import CutBody
+from apiserver.server.fault_injection.streams import CutBody, lose
 from apiserver.server.fault_injection.watches import WatchFaults, WatchMatch
 from apiserver.server.http import Request, Response, Serve, error_response
 from apiserver.server.registry import Registry
@@ -42,7 +43,9 @@ class ApiFaults:
         self._random = Random(seed)
         self._were_used = False
         self._rules: tuple[RequestRule, ...] = ()
-        self._watches = WatchFaults(registry, clock)
+        self._fences: dict[FaultRule, asyncio.Event] = {}  # with an event that is set when the rule ends
+        self._fenced: dict[str, FaultRule] = {}  # by user
+        self.watches = WatchFaults(registry, clock)
 
     @property
     def are_active(self) -> bool:
@@ -52,11 +55,17 @@ class ApiFaults:
     @property
     def were_used(self) -> bool:
         """Whether any rule was added since the last `reject`, even one that has ended."""
-        return self._were_used or self._watches.were_used
+        return self._were_used or self.watches.were_used
 
     async def __call__(self, request: Request, serve: Serve) -> Response:
+        if self._fenced and (fence := self._fenced.get(request.user.name)) is not None:
+            request.faults.append("fenced")
+            return lose(Response(0, {}), self._fences[fence])
+        if request.info.verb == "list":
+            serve = partial(self.watches.serve_list, serve=serve)
         response = await (self._dispatch(request, serve, self._rules) if self._rules else serve(request))
-        return self._watches.wrap_response(request, response) if request.info.verb == "watch" else response
+        is_watch = request.info.verb == "watch" and not response.is_lost
+        return self.watches.wrap_response(request, response) if is_watch else response
 
     async def _dispatch(self, request: Request, serve: Serve, rules: tuple[RequestRule, ...]) -> Response:
         """Passes the request to the first rule that applies; the rule may pass it on to the rules after it."""
@@ -76,6 +85,12 @@ class ApiFaults:
 
     def _remove_rule(self, rule: FaultRule) -> None:
         self._rules = tuple(each for each in self._rules if each is not rule)
+
+    def _add_trigger(self, title: str, action: FaultAction, requests: FaultMatch) -> FaultRule:
+        """Adds a rule for the one request that starts a longer fault: the first that matches, or the `nth`."""
+        if "times" in requests:
+            raise ValueError(f"{title} starts at one request: leave out times")
+        return self._add(title, action, requests if "nth" in requests else {**requests, "times": 1})
 
     # ---- request faults ----
 
@@ -178,6 +193,65 @@ class ApiFaults:
 
         return self._add("cut", action, requests)
 
+    def lose_response(self, **requests: Unpack[FaultMatch]) -> FaultRule:
+        """Serves matching requests, but breaks the connection before any byte of the response is sent.
+
+        Use it to test that retries are idempotent. Unlike with `cut`, the client does not even see the status code.
+
+        Args:
+            **requests: The `FaultMatch` fields, which select the requests.
+
+        Returns:
+            The active rule. Use it as a context manager, or call its `end`.
+
+        Raises:
+            ValueError: An argument is invalid.
+        """
+
+        async def action(rule: RequestRule, request: Request, serve: Serve) -> Response:
+            return lose(await serve(request))
+
+        return self._add("lose_response", action, requests)
+
+    def fence(self, **requests: Unpack[FaultMatch]) -> FaultRule:
+        """Serves one request without responding, and then serves no further request of its user.
+
+        Use it to test a crash at an exact point: wait for the rule, and then kill the client. To the cluster, the client
+        has died right after this request, however long the kill takes. Its requests hang until the rule ends; then their
+        connections break, and they are never served. Requests that were already being served are completed.
+
+        Args:
+            **requests: The `FaultMatch` fields, which select the request: the first that matches, or the `nth`. `user`
+                is required. If it has a wildcard, only the user of that request is fenced.
+
+        Returns:
+            The active rule, which has one hit once the request has been served. Use it as a context manager, or call
+            its `end`.
+
+        Raises:
+            ValueError: An argument is invalid.
+        """
+        if not requests.get("user"):
+            raise ValueError("fence needs user=: the name with which the client authenticates")
+        ended = asyncio.Event()
+
+        async def action(trigger: RequestRule, request: Request, serve: Serve) -> Response:
+            self._fenced[request.user.name] = fence
+            try:
+                return lose(await serve(request), ended)
+            finally:
+                fence.hit()
+
+        trigger = self._add_trigger("fence", action, requests)
+        fence = FaultRule("fence", trigger.matcher, self._remove_fence)
+        fence.trigger = trigger
+        self._fences[fence] = ended
+        return fence
+
+    def _remove_fence(self, fence: FaultRule) -> None:
+        self._fenced = {user: each for user, each in self._fenced.items() if each is not fence}
+        self._fences.pop(fence).set()
+
     # ---- watch faults ----
 
     def drop_watches(self, **watches: Unpack[WatchMatch]) -> FaultRule:
@@ -194,7 +268,7 @@ class ApiFaults:
         Raises:
             ValueError: An argument is invalid.
         """
-        return self._watches.drop(**watches)
+        return self.watches.drop(**watches)
 
     async def expire_watches(self, **watches: Unpack[WatchMatch]) -> FaultRule:
         """Expires every resourceVersion up to now for matching watches, as a compaction does.
@@ -211,7 +285,7 @@ class ApiFaults:
         Raises:
             ValueError: An argument is invalid.
         """
-        return await self._watches.expire(**watches)
+        return await self.watches.expire(**watches)
 
     def delay_watches(self, seconds: float, **watches: Unpack[WatchMatch]) -> FaultRule:
         """Delays each event of matching watches.
@@ -230,14 +304,16 @@ class ApiFaults:
             ValueError: An argument is invalid.
         """
         _check_delay(seconds)
-        return self._watches.hold(f"delay_watches {seconds:g}", seconds, **watches)
+        return self.watches.hold(self.watches.add(f"delay_watches {seconds:g}", watches), seconds)
 
-    def hold_events(self, **watches: Unpack[WatchMatch]) -> FaultRule:
+    def hold_events(self, *, after: FaultMatch | None = None, **watches: Unpack[WatchMatch]) -> FaultRule:
         """Holds back the events of matching watches until the rule ends, and then sends them all, in order.
 
         Use it to test a controller with a stale informer cache.
 
         Args:
+            after: The request with which the fault starts, such as `{"verb": "create", "resource": "pods", "nth": 2}`.
+                Its own event is held back too. By default, the fault starts at once.
             **watches: The `WatchMatch` fields, which select the watches.
 
         Returns:
@@ -246,13 +322,45 @@ class ApiFaults:
         Raises:
             ValueError: An argument is invalid.
         """
-        return self._watches.hold("hold_events", None, **watches)
+        held = self.watches.add("hold_events", watches)
+        if after is None:
+            return self.watches.hold(held)
+
+        async def action(trigger: RequestRule, request: Request, serve: Serve) -> Response:
+            self.watches.hold(held)
+            return await serve(request)
+
+        held.trigger = self._add_trigger("hold_events", action, after)
+        return held
+
+    def lag(self, resource_version: int | str, **watches: Unpack[WatchMatch]) -> FaultRule:
+        """Shows clients an older state, as an API server does whose watch cache lags behind.
+
+        Use it to test a controller that restarts and first sees objects that it has already changed or deleted. As in
+        Kubernetes, only lists with `resourceVersion=0` can be stale, with which client-go's informers start. The watches
+        that follow these lists receive their events when the rule ends.
+
+        Args:
+            resource_version: The resourceVersion of the older state. Any object's resourceVersion names a state of the
+                whole cluster. If it has been compacted, the lists fail with 410.
+            **watches: The `WatchMatch` fields, which select the lists and watches.
+
+        Returns:
+            The active rule, whose `hits` counts stale lists and held events. Use it as a context manager, or call its
+            `end`.
+
+        Raises:
+            ValueError: An argument is invalid.
+        """
+        if not str(resource_version).isdecimal() or not int(resource_version):
+            raise ValueError(f"resource_version {resource_version!r}: it must be a whole number, at least 1")
+        return self.watches.lag(int(resource_version), **watches)
 
     def clear(self) -> None:
         """Ends all fault rules. Delayed and hanging requests are then served."""
-        for rule in self._rules:
+        for rule in (*self._rules, *self._fences):
             rule.end()
-        self._watches.clear()
+        self.watches.clear()
 
     def reject(self) -> None:
         """Ends all rules and fails the waiting requests, which could otherwise change the state of the next test.
@@ -261,9 +369,9 @@ class ApiFaults:
         """
         for rule in self._rules:
             rule.reject()
-        self._watches.clear()
+        self.clear()
         self._random.seed(self._seed)
-        self._were_used = self._watches.were_used = False
+        self._were_used = self.watches.were_used = False
 
 
 def _check_delay(seconds: float) -> None:

@@ -7,14 +7,12 @@ from functools import partial
 from http import HTTPStatus
 from typing import Protocol
 
+from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES, ClientActivity
 from apiserver.server.fault_injection.faults import ApiFaults
 from apiserver.server.fault_injection.request_log import RequestLog
-from apiserver.server.http import Interceptor, Request, Response, Serve
+from apiserver.server.http import Interceptor, Request, Response, Serve, identify
 from apiserver.server.registry import Registry
 from kvcluster.timing.timers import TimerClock
-
-STARTUP_RESOURCES = ("events", "leases")
-"""The resources that components write whenever they start, even if they have no work."""
 
 
 class InterceptableServer(Protocol):
@@ -55,6 +53,7 @@ class ApiFaultInjector:
         self._on_delete = on_delete
         self._has_activity = False
         self._clients_in_flight = 0
+        self._tracked: dict[str, ClientActivity] = {}  # by user
         server.interceptor = self
 
     async def __call__(self, request: Request, serve: Serve) -> Response:
@@ -67,10 +66,17 @@ class ApiFaultInjector:
             return response
         self._clients_in_flight += 1
         try:
-            return await self.requests(request, serve)
+            activity = self._tracked.get((await identify(request)).name)
+            return await self.requests(request, serve if activity is None else partial(activity, serve=serve))
         finally:
             self._clients_in_flight -= 1
             self._has_activity = True
+
+    def track(self, user: str) -> ClientActivity:
+        """Tracks the requests and watches that a user starts from now on, until `restart`."""
+        if user not in self._tracked:
+            self._tracked[user] = ClientActivity(user, self._server.registry, self.faults.watches)
+        return self._tracked[user]
 
     @property
     def has_activity(self) -> bool:
@@ -78,8 +84,9 @@ class ApiFaultInjector:
         return self._has_activity or self._clients_in_flight > 0 or self.faults.were_used
 
     def restart(self) -> None:
-        """Ends all faults as `ApiFaults.reject` does, and clears `has_activity`."""
+        """Ends all faults as `ApiFaults.reject` does, stops tracking users, and clears `has_activity`."""
         self.faults.reject()
+        self._tracked.clear()
         self._has_activity = False
 
     def detach(self) -> None:
@@ -91,4 +98,4 @@ class ApiFaultInjector:
 def _is_startup(request: Request, response: Response) -> bool:
     """Returns whether a component without work sends such a request. Nodes try to create objects that exist already."""
     is_duplicate = request.info.verb == "create" and response.status == HTTPStatus.CONFLICT
-    return request.method == "GET" or request.info.resource in STARTUP_RESOURCES or is_duplicate
+    return request.method == "GET" or request.info.resource in ROUTINE_RESOURCES or is_duplicate

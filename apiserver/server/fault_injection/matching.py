@@ -5,6 +5,7 @@
     resource="deploy"                                  a resource has all the names that kubectl accepts
     resource="widgets.example.com", name="blue-*"      `*` is a wildcard in every field
     user_agent="my-operator"                           the client my-operator, in any version
+    user="system:serviceaccount:shop:*"                the clients that authenticate as these users
 
 As in RBAC rules, "pods" does not cover "pods/status", and "pods/*" covers pods and all their subresources. A matcher without
 fields covers every request, including those for discovery and /version, which name no resource.
@@ -20,7 +21,8 @@ from difflib import get_close_matches
 from typing import Literal, TypedDict, get_args
 
 from apiserver.objects.kinds import Catalog
-from apiserver.server.http import RequestInfo
+from apiserver.server.fault_injection.contents import sent_name
+from apiserver.server.http import Request, RequestInfo
 
 Verb = Literal["get", "list", "watch", "create", "update", "patch", "delete", "deletecollection"]
 VERBS = get_args(Verb)
@@ -43,9 +45,11 @@ class Match(TypedDict, total=False):
     namespace: str
     """The namespace of the object."""
     name: str
-    """The name of the object."""
+    """The name of the object. A fault for a create without a name is matched against its generateName."""
     user_agent: str
     """The client's User-Agent, with or without its version."""
+    user: str
+    """The name of the authenticated user, such as "system:serviceaccount:shop:operator"."""
 
 
 def is_own(user_agent: str) -> bool:
@@ -56,7 +60,9 @@ def is_own(user_agent: str) -> bool:
 class RequestMatcher:
     """A compiled `Match`. Raises ValueError for an unknown verb, and for a resource that is not served."""
 
-    __slots__ = ("description", "names_objects", "_agent", "_name", "_namespace", "_resource", "_subresource", "_verb")
+    __slots__ = (
+        "description", "names_objects", "_agent", "_name", "_namespace", "_resource", "_subresource", "_user", "_verb",
+    )  # fmt: skip
 
     def __init__(
         self,
@@ -68,6 +74,7 @@ class RequestMatcher:
         namespace: str = "",
         name: str = "",
         user_agent: str = "",
+        user: str = "",
     ) -> None:
         plural, _, suffix = resource.partition("/")
         if suffix and subresource:
@@ -80,7 +87,7 @@ class RequestMatcher:
             plural = _find_plural(plural, catalog)
         fields = {
             "verb": verb, "resource": resource, "subresource": subresource, "namespace": namespace, "name": name,
-            "user_agent": user_agent,
+            "user_agent": user_agent, "user": user,
         }  # fmt: skip
         self.description = ", ".join(f"{field}={value!r}" for field, value in fields.items() if value) or "any request"
         self.names_objects = bool(name)
@@ -91,8 +98,9 @@ class RequestMatcher:
         self._namespace = _compile(namespace)
         self._name = _compile(name)
         self._agent = _compile(user_agent)
+        self._user = _compile(user)
 
-    def covers(self, info: RequestInfo, user_agent: str, read_name: Callable[[], str]) -> bool:
+    def covers(self, info: RequestInfo, user: str, user_agent: str, read_name: Callable[[], str]) -> bool:
         """Returns whether a request matches.
 
         `read_name` returns the object's name. It is called lazily, since it may decode a body.
@@ -101,6 +109,8 @@ class RequestMatcher:
             if is_own(user_agent):
                 return False
         elif not self._agent(user_agent) and not self._agent(user_agent.partition("/")[0]):
+            return False
+        if self._user is not None and not self._user(user):
             return False
         if self._verb is not None and not (info.version and self._verb(info.verb)):
             return False
@@ -116,6 +126,11 @@ class RequestMatcher:
         if self._namespace is not None and not self._namespace(info.namespace):
             return False
         return self._name is None or self._name(read_name())
+
+    def covers_request(self, request: Request) -> bool:
+        """Returns whether a request matches. If `names_objects` is true, the body of a create must have been read."""
+        agent = request.headers.get("user-agent", "")
+        return self.covers(request.info, request.user.name, agent, lambda: sent_name(request))
 
 
 def _compile(pattern: str) -> Callable[[str], bool] | None:

@@ -104,7 +104,7 @@ class LoggedRequest:
         Returns:
             Whether the matcher selects this request.
         """
-        return matcher.covers(self.info, self.user_agent, lambda: self.name)
+        return matcher.covers(self.info, self.user, self.user_agent, lambda: self.name)
 
     @property
     def written(self) -> dict[str, Any]:

@@ -15,7 +15,7 @@ from typing import Self, Unpack
 
 from apiserver.errors import service_unavailable
 from apiserver.objects.kinds import Catalog
-from apiserver.server.fault_injection.contents import read_body, sent_name
+from apiserver.server.fault_injection.contents import read_body
 from apiserver.server.fault_injection.matching import Match, RequestMatcher
 from apiserver.server.http import Request, Response, Serve
 from kvcluster.timing.timers import TimerClock
@@ -42,11 +42,13 @@ class FaultRule:
     Attributes:
         hits: The number of requests that the rule has applied to; for delayed watches, the number of events.
         is_over: Whether the rule has ended.
+        trigger: The rule for the request that starts this fault; None if the fault starts at once.
     """
 
     def __init__(self, title: str, matcher: RequestMatcher, on_end: Callable[[FaultRule], object]) -> None:
         self.hits = 0
         self.is_over = False
+        self.trigger: FaultRule | None = None
         self.title = title
         self.matcher = matcher
         self._on_end = on_end
@@ -78,6 +80,8 @@ class FaultRule:
         """Ends the fault, and releases the requests or events that it holds. This method is idempotent."""
         if not self.is_over:
             self.is_over = True
+            if self.trigger is not None:
+                self.trigger.end()
             self._on_end(self)
 
     def __enter__(self) -> Self:
@@ -147,8 +151,7 @@ class RequestRule(FaultRule):
             await read_body(request)
         if self.is_over or self._is_exhausted:
             return False
-        agent = request.headers.get("user-agent", "")
-        if not self.matcher.covers(request.info, agent, lambda: sent_name(request)):
+        if not self.matcher.covers_request(request):
             return False
         self._matched += 1
         if self._nth is not None and self._matched != self._nth:

@@ -1,7 +1,8 @@
-"""Response body streams that a fault cuts, delays or terminates."""
+"""Response body streams that a fault cuts, loses, delays or terminates."""
 
 from __future__ import annotations
 
+import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Callable
 
@@ -37,6 +38,51 @@ class CutBody:
             self._response.stream.close()
 
 
+class LostBody:
+    """The BodyStream of a response that is never sent. The connection breaks at once, or when `until` is set."""
+
+    def __init__(self, until: asyncio.Event | None) -> None:
+        self._until = until
+
+    async def initial(self) -> AsyncIterator[EncodedLines]:
+        if self._until is not None:
+            await self._until.wait()
+        yield EncodedLines(0, b"", 0)
+
+    def attach(self, sink: StreamSink) -> None:
+        sink.abort()
+
+    def close(self) -> None:
+        """Does nothing: the stream holds no resources."""
+
+
+def lose(response: Response, until: asyncio.Event | None = None) -> Response:
+    """Returns a response that the request log records, but the client never receives. See LostBody for `until`."""
+    if response.stream is not None:
+        response.stream.close()
+    if response.tunnel is not None:
+        response.tunnel.writer.close()
+    return response._replace(stream=LostBody(until), tunnel=None, is_upgradable=False, is_lost=True)
+
+
+class ReportingSink:
+    """A StreamSink that passes everything on to another StreamSink, and calls `report` for each delivery."""
+
+    def __init__(self, sink: StreamSink, report: Callable[[], None]) -> None:
+        self._sink = sink
+        self._report = report
+
+    def deliver(self, lines: EncodedLines) -> bool:
+        self._report()
+        return self._sink.deliver(lines)
+
+    def finish(self) -> None:
+        self._sink.finish()
+
+    def abort(self) -> None:
+        self._sink.abort()
+
+
 class DelayingSink:
     """A StreamSink that delays events, then passes them on to another StreamSink, in order.
 
@@ -53,6 +99,10 @@ class DelayingSink:
         self._held: deque[EncodedLines | None] = deque()  # None stands for the end of the stream
         self._bytes = 0
         self._timers: deque[TimerHandle] = deque()
+
+    @property
+    def has_events(self) -> bool:
+        return bool(self._held)
 
     def deliver(self, lines: EncodedLines) -> bool:
         if self._bytes + len(lines.data) > MAX_HELD_BYTES:
@@ -105,13 +155,14 @@ class DelayingSink:
 class WatchBody:
     """The BodyStream of a watch that faults can terminate or delay. Without a fault, events go directly to the client.
 
-    `on_close` is called when the watch closes.
+    `on_close` is called when the watch closes. `on_delivery`, if set before `attach`, is called when events are sent.
     """
 
     def __init__(
         self, request: Request, response: Response, stream: BodyStream, on_close: Callable[[WatchBody], None]
     ) -> None:
         self.request = request
+        self.on_delivery: Callable[[], None] | None = None
         media = PROTOBUF if response.headers.get("Content-Type", "").startswith(PROTOBUF) else "application/json"
         self._format = ResponseFormat(media=media)
         self._stream = stream
@@ -121,11 +172,16 @@ class WatchBody:
         self._held: DelayingSink | None = None
         self._terminate: Callable[[StreamSink], None] | None = None
 
+    @property
+    def has_held_events(self) -> bool:
+        """Whether a fault is holding back events of this watch."""
+        return self._held is not None and self._held.has_events
+
     def initial(self) -> AsyncIterator[EncodedLines]:
         return self._stream.initial()
 
     def attach(self, sink: StreamSink) -> None:
-        self._sink = sink
+        self._sink = sink if self.on_delivery is None else ReportingSink(sink, self.on_delivery)
         if self._terminate is None:
             self._connect()
         else:

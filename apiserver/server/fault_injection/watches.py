@@ -1,4 +1,4 @@
-"""Fault injection for watches: dropped connections, expired resourceVersions and delayed events.
+"""Fault injection for watches: dropped connections, expired resourceVersions, delayed events and a lagging server.
 
 A fault applies to open watches, and to watches that start while it lasts. It selects watches by their URL, so a fault
 for one namespace does not apply to a watch of all namespaces. If several faults delay the same watch, the oldest one
@@ -7,15 +7,14 @@ wins.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Iterator
 from typing import TypedDict, Unpack
 
 from apiserver.errors import expired
-from apiserver.server.fault_injection.contents import object_name
 from apiserver.server.fault_injection.matching import RequestMatcher
 from apiserver.server.fault_injection.rules import FaultRule
 from apiserver.server.fault_injection.streams import DelayingSink, WatchBody
-from apiserver.server.http import Request, Response, StreamSink
+from apiserver.server.http import EXACT, Request, Response, Serve, StreamSink
 from apiserver.server.registry import Registry
 from kvcluster.timing.timers import TimerClock
 
@@ -34,6 +33,8 @@ class WatchMatch(TypedDict, total=False):
     """The name of the object, for watches of a single object."""
     user_agent: str
     """The client's User-Agent, with or without its version."""
+    user: str
+    """The name of the authenticated user, such as "system:serviceaccount:shop:operator"."""
 
 
 class WatchFaults:
@@ -43,7 +44,13 @@ class WatchFaults:
         self._running: dict[WatchBody, None] = {}
         self._holding: dict[FaultRule, float | None] = {}  # with the delay in seconds
         self._expired: dict[FaultRule, int] = {}  # with the oldest resourceVersion that is still valid
+        self._lagging: dict[FaultRule, tuple[RequestMatcher, int]] = {}  # with its lists, and their resourceVersion
+        self._rules: dict[FaultRule, None] = {}
         self.were_used = False
+
+    def __iter__(self) -> Iterator[WatchBody]:
+        """Iterates over the open watches."""
+        return iter(self._running)
 
     def wrap_response(self, request: Request, response: Response) -> Response:
         """Wraps the response to a watch, so that faults can terminate or delay it."""
@@ -64,27 +71,39 @@ class WatchFaults:
     def _untrack(self, watch: WatchBody) -> None:
         self._running.pop(watch, None)
 
-    def _rule(self, title: str, match: WatchMatch, on_end: Callable[[FaultRule], object]) -> FaultRule:
+    def add(self, title: str, match: WatchMatch) -> FaultRule:
+        """Returns a new rule, which has no effect yet."""
+        rule = FaultRule(title, RequestMatcher(self._registry.catalog, verb="watch", **match), self._remove)
+        self._rules[rule] = None
         self.were_used = True
-        return FaultRule(title, RequestMatcher(self._registry.catalog, verb="watch", **match), on_end)
+        return rule
+
+    def _remove(self, rule: FaultRule) -> None:
+        held = [watch for watch in self._running if self._find_hold(watch) is rule]
+        for rules in (self._rules, self._holding, self._expired, self._lagging):
+            rules.pop(rule, None)
+        for watch in held:
+            self._hold(watch)
 
     def clear(self) -> None:
-        for rule in (*self._holding, *self._expired):
+        for rule in list(self._rules):
             rule.end()
 
     # ---- terminating watches ----
 
     def drop(self, **match: Unpack[WatchMatch]) -> FaultRule:
-        rule = self._rule("drop_watches", match, lambda rule: None)
+        rule = self.add("drop_watches", match)
         for watch in self._matching(rule):
             watch.cut()
         rule.end()
         return rule
 
     async def expire(self, **match: Unpack[WatchMatch]) -> FaultRule:
-        rule = self._rule("expire_watches", match, lambda rule: self._expired.pop(rule, None))
+        rule = self.add("expire_watches", match)
         # Bump the revision, so that every existing resourceVersion is too old, while a new list gets a valid one.
         oldest = await self._registry.raise_revision()
+        if rule.is_over:
+            return rule
         self._expired[rule] = oldest
         for watch in self._matching(rule):
             watch.fail(expired("The resourceVersion for the provided watch is too old."))
@@ -99,23 +118,19 @@ class WatchFaults:
 
     # ---- delays ----
 
-    def hold(self, title: str, delay_s: float | None, **match: Unpack[WatchMatch]) -> FaultRule:
-        """Delays the events of matching watches; if `delay_s` is None, until the rule ends."""
-        rule = self._rule(title, match, self._release)
+    def hold(self, rule: FaultRule, delay_s: float | None = None) -> FaultRule:
+        """Delays the events of the rule's watches from now on; if `delay_s` is None, until the rule ends."""
         self._holding[rule] = delay_s
         for watch in self._running:
             if self._find_hold(watch) is rule:
                 self._hold(watch)
         return rule
 
-    def _release(self, rule: FaultRule) -> None:
-        held = [watch for watch in self._running if self._find_hold(watch) is rule]
-        del self._holding[rule]
-        for watch in held:
-            self._hold(watch)
-
     def _find_hold(self, watch: WatchBody) -> FaultRule | None:
-        return next((rule for rule in self._holding if _covers(rule, watch)), None)
+        for rule in self._holding:
+            if _covers(rule, watch) and (rule not in self._lagging or self._follows_old_list(rule, watch)):
+                return rule
+        return None
 
     def _hold(self, watch: WatchBody) -> None:
         rule = self._find_hold(watch)
@@ -129,12 +144,42 @@ class WatchFaults:
 
         watch.hold(hold)
 
+    # ---- a lagging server ----
+
+    def lag(self, revision: int, **match: Unpack[WatchMatch]) -> FaultRule:
+        """Serves the lists that accept any resourceVersion at `revision`, and holds the watches that follow them."""
+        rule = self.add("lag", match)
+        self._lagging[rule] = RequestMatcher(self._registry.catalog, verb="list", **match), revision
+        return self.hold(rule)
+
+    def _follows_old_list(self, rule: FaultRule, watch: WatchBody) -> bool:
+        _, revision = self._lagging[rule]
+        return _first_revision(watch.request) == revision
+
+    async def serve_list(self, request: Request, serve: Serve) -> Response:
+        """Serves a list, from an older state if a `lag` rule applies to it."""
+        query = request.query
+        if query.get("resourceVersion") == "0" and not query.get("continue"):
+            for rule, (lists, revision) in self._lagging.items():
+                if lists.covers_request(request):
+                    rule.hit()
+                    request.faults.append(rule.title)
+                    # resourceVersion 0 ignores the limit.
+                    request.query = {
+                        **query,
+                        "resourceVersion": str(revision),
+                        "resourceVersionMatch": EXACT,
+                        "limit": "",
+                    }
+                    break
+        try:
+            return await serve(request)
+        finally:
+            request.query = query
+
 
 def _covers(rule: FaultRule, watch: WatchBody) -> bool:
-    request = watch.request
-    return rule.matcher.covers(
-        request.info, request.headers.get("user-agent", ""), lambda: object_name(request.info, request.query)
-    )
+    return rule.matcher.covers_request(watch.request)
 
 
 def _first_revision(request: Request) -> int:

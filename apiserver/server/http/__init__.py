@@ -29,7 +29,7 @@ Upstream: apiserver/pkg/endpoints.
 
 from typing import TYPE_CHECKING
 
-from apiserver.server.http.access import authorization_request, authorize, selected
+from apiserver.server.http.access import authorization_request, authorize, identify, selected
 from apiserver.server.http.bodies import (
     patch_options,
     patch_type,
@@ -45,7 +45,7 @@ from apiserver.server.http.in_flight import InFlight
 from apiserver.server.http.media import PROTOBUF, ResponseFormat
 from apiserver.server.http.objects import Handlers
 from apiserver.server.http.pipeline import Extension, Interceptor, Pipeline, Serve
-from apiserver.server.http.query import parse_bool, parse_number, parse_selection
+from apiserver.server.http.query import EXACT, parse_bool, parse_number, parse_selection
 from apiserver.server.http.requests import OTHER_VERB, Request, RequestInfo, RequestTarget, request_timeout_s
 from apiserver.server.http.responses import (
     LIST_FORMS,

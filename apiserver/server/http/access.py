@@ -19,6 +19,7 @@ from apiserver.server.auth import (
     UNSECURED_USER,
     AuthChain,
     AuthorizationRequest,
+    User,
     impersonate,
     is_superuser,
     rejection,
@@ -44,11 +45,27 @@ async def authenticate_and_authorize(request: Request, auth: AuthChain) -> None:
         _check_user(request, auth)
 
 
+async def identify(request: Request) -> User:
+    """Authenticates a request ahead of the pipeline, for middleware. Returns the user before impersonation.
+
+    The name is empty if the credentials or the origin are invalid, for which the pipeline rejects the request later.
+    """
+    if request.user is ANONYMOUS_USER:
+        try:
+            _check_request_origin(request)
+            request.user = await request.auth.authenticator.authenticate(
+                request.headers, request.certificate, request.warnings.append
+            )
+        except StatusError:
+            return User("")
+    return request.user
+
+
 def try_authenticate_and_authorize(request: Request, auth: AuthChain) -> bool:
     """Works like `authenticate_and_authorize`, but returns False if a token needs asynchronous verification."""
     request.auth = auth
-    if request.user is ANONYMOUS_USER:  # otherwise an in-process caller has already set the user
-        check_origin(request.headers, is_open=auth.is_open, may_be_sandboxed=has_key(request.info))
+    if request.user is ANONYMOUS_USER:  # otherwise an in-process caller or `identify` has already set the user
+        _check_request_origin(request)
         user = auth.authenticator.find_user(request.headers, request.certificate)
         if user is None:
             return False
@@ -113,6 +130,10 @@ def selected(query: Mapping[str, str], field: str) -> str:
 MAX_HOST_CHARS = 300
 """The length to which the Host header is truncated before it becomes a cache key. Any valid host and port fit."""
 LOCAL_SUFFIXES = (".localhost", ".local", ".internal", ".svc", ".test", ".localdomain", ".lan")
+
+
+def _check_request_origin(request: Request) -> None:
+    check_origin(request.headers, is_open=request.auth.is_open, may_be_sandboxed=has_key(request.info))
 
 
 def check_origin(headers: Mapping[str, str], *, is_open: bool = True, may_be_sandboxed: bool = False) -> None:

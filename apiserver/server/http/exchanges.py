@@ -179,6 +179,9 @@ class Exchange:
         keep_alive = not self._message.should_close and not self._shared.is_stopping and response.status != 413
         try:
             if response.stream is not None:
+                if response.is_lost:
+                    await self._abort_after(response.stream)
+                    return False
                 if not is_head:
                     return await self._send_stream(response, response.stream, keep_alive=keep_alive)
                 response.stream.close()
@@ -241,6 +244,13 @@ class Exchange:
         except (TimeoutError, web.RequestPayloadError):
             pass
         return self._content.is_eof()
+
+    async def _abort_after(self, stream: BodyStream) -> None:
+        """Waits for the stream of a lost response, and breaks the connection."""
+        async for _ in stream.initial():
+            pass
+        if self._connection.transport is not None:
+            self._connection.transport.abort()
 
     async def _send_stream(self, response: Response, stream: BodyStream, *, keep_alive: bool) -> bool:
         is_chunked = self._message.version >= (1, 1)

@@ -110,6 +110,7 @@ class Pipeline:
         self._routes: dict[tuple[str | bool, ...], tuple[Resource, Handler, dict[Variant, Series]]] = {}
 
     async def handle(self, request: Request) -> Response:
+        request.auth = self._auth
         intercept = self.interceptor
         serve = self._handle if self.auditor is None else self._audit
         token = CURRENT_FEATURES.set(self.registry.features)  # an in-process client calls this in its own task
@@ -145,7 +146,6 @@ class Pipeline:
 
     async def _audit(self, request: Request) -> Response:
         assert self.auditor is not None
-        request.auth = self._auth
         return await self.auditor(request, self._handle)
 
     async def _handle(self, request: Request) -> Response:

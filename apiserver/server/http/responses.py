@@ -125,6 +125,7 @@ class Response(NamedTuple):
         rest: The remainder of the body, which several responses may share without copying.
         tunnel: The upstream connection after status 101.
         is_upgradable: Whether a client that requests a WebSocket receives the body as messages.
+        is_lost: Whether a fault suppresses the response. Nothing is sent, and the connection breaks after `stream.initial`.
     """
 
     status: int
@@ -135,6 +136,7 @@ class Response(NamedTuple):
     rest: bytes = b""
     tunnel: Tunnel | None = None
     is_upgradable: bool = False
+    is_lost: bool = False
 
     @property
     def whole_body(self) -> bytes:

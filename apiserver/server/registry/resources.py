@@ -269,6 +269,10 @@ class ServedResources:
             if result is not None and prefix in self._caches:  # ignores custom resources that were removed meanwhile
                 raise result
 
+    async def catch_up(self) -> None:
+        """Waits until the watch caches have received every change that the store has now."""
+        await self._store_watch.catch_up()
+
     async def raise_revision(self) -> int:
         """Increases the store's revision without changing an object.
 

@@ -1,0 +1,104 @@
+"""Tracks the activity of one client: whether it is idle, and which Leases it holds.
+
+    activity = injector.track("system:serviceaccount:shop:operator")
+    if await activity.idle_s() > 0.1:
+        ...                              # it has received every event, and has been quiet for 100 ms
+    await activity.release_leases()      # after it was killed: its successor becomes the leader at once
+
+Durations are in real time, because the client is another process.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from time import monotonic
+
+from apiserver.errors import StatusError
+from apiserver.objects.meta import Object
+from apiserver.server.fault_injection.contents import sent_name
+from apiserver.server.fault_injection.streams import WatchBody
+from apiserver.server.fault_injection.watches import WatchFaults
+from apiserver.server.http import Request, Response, Serve
+from apiserver.server.registry import Registry, Write, edited
+
+ROUTINE_RESOURCES = ("events", "leases")
+"""The resources that clients write even if they have no work."""
+LEASE_GROUP = "coordination.k8s.io"
+
+
+class ClientActivity:
+    """An Interceptor for the requests of one user. Requests and watch events for ROUTINE_RESOURCES are no activity.
+
+    Attributes:
+        user: The name of the user.
+        requests: The number of requests that have arrived, including those for ROUTINE_RESOURCES.
+    """
+
+    def __init__(self, user: str, registry: Registry, watches: WatchFaults) -> None:
+        self.user = user
+        self.requests = 0
+        self._registry = registry
+        self._watches = watches
+        self._in_flight = 0
+        self._active_s = self._changed_s = monotonic()
+        self._leases: dict[tuple[str, str], None] = {}  # the namespaces and names of those that the user has written
+
+    async def __call__(self, request: Request, serve: Serve) -> Response:
+        self.requests += 1
+        info = request.info
+        if info.resource in ROUTINE_RESOURCES:
+            response = await serve(request)
+            if info.group == LEASE_GROUP and request.method != "GET" and 200 <= response.status < 300:
+                self._leases[info.namespace, sent_name(request)] = None
+            return response
+        self._in_flight += 1
+        try:
+            response = await serve(request)
+        finally:
+            self._in_flight -= 1
+            self._active_s = monotonic()
+            if request.method != "GET":
+                self._note_change()
+        if isinstance(response.stream, WatchBody):
+            response.stream.on_delivery = self._note_change
+        return response
+
+    def _note_change(self) -> None:
+        self._active_s = self._changed_s = monotonic()
+
+    @property
+    def watches(self) -> list[WatchBody]:
+        """The user's open watches."""
+        return [watch for watch in self._watches if watch.request.user.name == self.user]
+
+    @property
+    def has_held_events(self) -> bool:
+        """Whether a fault is holding back events from the user."""
+        return any(watch.has_held_events for watch in self.watches)
+
+    async def idle_s(self, *, ignore_reads: bool = False) -> float:
+        """Returns the seconds since the user's last request or watch event; 0 while a request is in flight.
+
+        The events of all earlier writes are sent first, except those that a fault holds back (`has_held_events`). With
+        `ignore_reads`, only writes and events count: a client that polls never stops reading.
+        """
+        await self._registry.catch_up()
+        if self._in_flight:
+            return 0.0
+        return monotonic() - (self._changed_s if ignore_reads else self._active_s)
+
+    async def release_leases(self) -> None:
+        """Clears the holder of the Leases that the user has written, as a leader does that shuts down gracefully.
+
+        The next candidate then need not wait for the lease duration. Call it after the user's process has exited.
+        """
+        resource = self._registry.catalog.find(LEASE_GROUP, "v1", "leases")
+        assert resource is not None
+        leases, self._leases = self._leases, {}
+        for namespace, name in leases:
+            with suppress(StatusError):  # the Lease was deleted
+                await self._registry.update(Write(resource, namespace, name, edited(_release), is_internal=True))
+
+
+def _release(lease: Object) -> None:
+    lease.setdefault("spec", {}).update(holderIdentity="", leaseDurationSeconds=1)

@@ -58,7 +58,7 @@ async def test_clear_ends_every_rule(client: Client, faults: ApiFaults):
     [
         (400, "BadRequest", "the server rejected our request for an unknown reason"),
         (401, "Unauthorized", "Unauthorized"),
-        (403, "Forbidden", 'configmaps "a" is forbidden: User "system:anonymous" cannot update resource "configmaps"'),
+        (403, "Forbidden", 'configmaps "a" is forbidden: User "system:unsecured" cannot update resource "configmaps"'),
         (404, "NotFound", 'configmaps "a" not found'),
         (
             409,

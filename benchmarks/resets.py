@@ -24,26 +24,29 @@ from benchmarks.pipeline_crd import make_crd
 
 ROOT = Path(__file__).parent.parent
 CRDS = 10
+MORE_EMPTY_TESTS = 10
+"""Empty tests run this many times as often, so that their cost includes the restore that is due every half second."""
 SUITE = """
 import json, os, time
 import pytest
 
-WARM_UP, TESTS = 3, int(os.environ["TESTS"])
+WARM_UP, TESTS, EMPTY_TESTS = 3, int(os.environ["TESTS"]), int(os.environ["EMPTY_TESTS"])
 repeated = pytest.mark.parametrize("number", range(WARM_UP + TESTS))
+repeated_empty = pytest.mark.parametrize("number", range(WARM_UP + EMPTY_TESTS))
 with_crds = pytest.mark.kube(apply=["crds"])
 began_s, cpu_ms = {}, {}
 
-def record(kind, number):
+def record(kind, number, count=TESTS):
     if number == WARM_UP - 1:
         began_s[kind] = time.process_time()
-    elif number == WARM_UP + TESTS - 1:
-        cpu_ms[kind] = (time.process_time() - began_s[kind]) / TESTS * 1e3
+    elif number == WARM_UP + count - 1:
+        cpu_ms[kind] = (time.process_time() - began_s[kind]) / count * 1e3
         with open("cpu_ms.json", "w") as file:
             json.dump(cpu_ms, file)
 
-@repeated
+@repeated_empty
 def test_empty(kube, number):
-    record("empty", number)
+    record("empty", number, EMPTY_TESTS)
 
 @repeated
 def test_write(kube, number):
@@ -57,9 +60,9 @@ def test_web(kube, number):
     record("web", number)
 
 @with_crds
-@repeated
+@repeated_empty
 def test_crds(kube, number):
-    record("crds", number)
+    record("crds", number, EMPTY_TESTS)
 
 @with_crds
 @repeated
@@ -108,6 +111,7 @@ def measure(suite: Path, packages: Path, tests: int) -> dict[str, float]:
         **os.environ,
         "PYTHONPATH": str(packages),
         "TESTS": str(tests),
+        "EMPTY_TESTS": str(tests * MORE_EMPTY_TESTS if packages == ROOT else tests),
         "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
     }
     selection = [] if packages == ROOT else ["-k", "not crds"]

@@ -10,8 +10,6 @@ Upstream: pkg/controller/endpointslice and k8s.io/endpointslice/trafficdist.
 
 from __future__ import annotations
 
-import copy
-
 from apiserver.client import Client, Informer, Object, Objects, WorkQueue, is_deleting, key_of
 from apiserver.controllers.backends import (
     Backend,
@@ -30,6 +28,7 @@ from apiserver.controllers.pods import batch_period_s, watch_members
 from apiserver.controllers.rollout import template_hash
 from apiserver.controllers.zone_hints import ZONE, ZoneHints, wants_zone_hints
 from apiserver.errors import StatusError
+from apiserver.objects.meta import deep_copy
 from apiserver.objects.placement import is_headless
 
 SLICES = "discovery.k8s.io/v1/endpointslices"
@@ -209,7 +208,7 @@ async def _write(client: Client, current: Object | None, built: Object, trigger_
             metadata = built["metadata"]
             await _write(client, await client.get(SLICES, metadata["name"], metadata["namespace"]), built, trigger_time)
         return
-    updated = copy.deepcopy(current)
+    updated = deep_copy(current)
     for field in ("endpoints", "ports"):
         if built[field] or current.get(field):  # empty and absent are the same
             updated[field] = built[field]

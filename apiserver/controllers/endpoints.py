@@ -9,8 +9,6 @@ Upstream: pkg/controller/endpoint.
 
 from __future__ import annotations
 
-import copy
-
 from apiserver.client import Object, Objects, is_deleting, split_key
 from apiserver.controllers.backends import (
     Backend,
@@ -25,6 +23,7 @@ from apiserver.controllers.endpoint_slice import HEADLESS, build_port, watch_pod
 from apiserver.controllers.pod_control import ignoring_termination
 from apiserver.controllers.pods import without_zeros
 from apiserver.errors import ignoring
+from apiserver.objects.meta import deep_copy
 from apiserver.objects.placement import is_headless
 
 ENDPOINTS = "endpoints"
@@ -66,7 +65,7 @@ class EndpointsController(Controller):
                     await self._client.create(ENDPOINTS, built)
                     return
                 current = await self._client.get(ENDPOINTS, name, namespace)
-            updated = copy.deepcopy(current)
+            updated = deep_copy(current)
             updated["metadata"]["labels"] = built["metadata"]["labels"]
             before = current["metadata"].get("annotations") or {}
             annotations = {name: value for name, value in before.items() if name != OVER_CAPACITY}

@@ -135,10 +135,14 @@ class ConfigurationWatches:
 
     def add_admission(self, plural: str, configure: OnChange) -> None:
         """Adds a watch of objects that determine which writes admission plugins apply to."""
+        was_empty = False
 
         def on_change(objects: list[Object]) -> None:
-            configure(objects)
-            self._registry.renew_admission()
+            nonlocal was_empty
+            if objects or not was_empty:  # most relists, such as those after a reset, find no objects again
+                was_empty = not objects
+                configure(objects)
+                self._registry.renew_admission()
 
         self.add("admissionregistration.k8s.io", plural, on_change)
 

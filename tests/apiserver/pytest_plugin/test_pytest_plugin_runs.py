@@ -120,13 +120,21 @@ def test_a_file_that_changes(request, name):
     (published,) = request.getfixturevalue("kube").list("resourceslices")
     assert published["spec"]["devices"] == [{"name": name}]
 
+@pytest.mark.kube(apply=[DEVICES.with_name("manifests")], nodes=0)
+@pytest.mark.parametrize("name", ["a", "bb"])
+def test_a_directory_that_changes(request, name):
+    DEVICES.with_name("manifests").mkdir(exist_ok=True)
+    manifest = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}}
+    (DEVICES.with_name("manifests") / "secret.json").write_text(json.dumps(manifest))
+    assert [each["metadata"]["name"] for each in request.getfixturevalue("kube").list("secrets")] == [name]
+
 @pytest.mark.parametrize("seed", [pytest.param(seed, marks=pytest.mark.etcd(seed=seed)) for seed in (5, 6, 5)])
 def test_equal_arguments(etcd, seed):
     clusters.append(etcd)
     assert [each is etcd for each in clusters] in ([True], [False, True], [True, False, True])
 """
     report = run_pytest(tmp_path, suite, "-p", "no:randomly")
-    assert "9 passed" in report, report
+    assert "11 passed" in report, report
 
 
 def test_the_report_of_a_failed_test_fits_on_a_screen(tmp_path: Path):

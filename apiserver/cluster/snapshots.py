@@ -33,6 +33,8 @@ class ClusterSnapshot(NamedTuple):
 
     Example:
 
+        from apiserver import AsyncLocalCluster
+
         async with AsyncLocalCluster(nodes=0) as cluster:
             empty = await cluster.snapshot()
             ...  # create objects

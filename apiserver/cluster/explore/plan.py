@@ -1,0 +1,162 @@
+"""Finds the points in the reference runs, and plans one run for each fault that can happen at each point."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from difflib import get_close_matches
+from fnmatch import fnmatchcase
+from typing import Any, NamedTuple
+
+from apiserver.cluster.explore.results import ExplorationError, FaultKind, PlannedFault, Point, Step
+from apiserver.server.fault_injection import LoggedRequest
+
+WRITES = ("create", "update", "patch", "delete", "deletecollection")
+ROUTINE_RESOURCES = ("events", "leases")
+"""The resources whose requests are no points: Events only inform, and Leases are renewed periodically."""
+REVIEW_GROUPS = ("authentication.k8s.io", "authorization.k8s.io")
+"""The API groups whose creates are questions, and store nothing."""
+
+
+class Trace(NamedTuple):
+    """What happened in one reference run.
+
+    Attributes:
+        requests: The requests of all clients and components, oldest first.
+        is_operator: Whether a request is one of the operator.
+        steps: The steps of the scenario.
+    """
+
+    requests: Sequence[LoggedRequest]
+    is_operator: Callable[[LoggedRequest], bool]
+    steps: Sequence[Step] = ()
+
+
+def is_write(request: LoggedRequest) -> bool:
+    """Returns whether a request tries to change the state that runs are compared by."""
+    return (
+        request.verb in WRITES
+        and request.resource not in ("", *ROUTINE_RESOURCES)
+        and request.group not in REVIEW_GROUPS
+        and "dryRun" not in request.query
+    )
+
+
+class ChangeFilter:
+    """Tells the writes that changed an object from those that failed or had no effect. Pass it each request once."""
+
+    def __init__(self) -> None:
+        self._versions: set[str] = set()
+
+    def __call__(self, request: LoggedRequest) -> bool:
+        if not is_write(request) or not 200 <= request.status < 300:
+            return False
+        version = request.written.get("resourceVersion", "")
+        is_new = request.verb == "delete" or version not in self._versions
+        self._versions.add(version)
+        return is_new
+
+
+def plan_faults(traces: Sequence[Trace], kinds: Collection[FaultKind]) -> list[PlannedFault]:
+    """Returns the faults of these kinds at the points and steps of all traces, each once."""
+    name_of = _generalize_names(traces)
+    faults = [fault for trace in traces for fault in (*_plan_points(trace, name_of), *_plan_steps(trace))]
+    return list({fault.id: fault for fault in faults if fault.kind in kinds}.values())
+
+
+def select_faults(faults: Sequence[PlannedFault], ids: Iterable[str]) -> list[PlannedFault]:
+    """Returns the faults with these ids. Raises ExplorationError for an id that cannot belong to this scenario.
+
+    The occurrence of a point need not be in the plan, since other reference runs may have had more requests.
+    """
+    planned = {fault.id: fault for fault in faults}
+    selected = []
+    for wanted in ids:
+        variants = (each for fault in faults for each in _vary(fault, wanted))
+        found = planned.get(wanted) or next((each for each in variants if each.id == wanted), None)
+        if found is None:
+            hint = "".join(f"; did you mean {each}?" for each in get_close_matches(wanted, planned, n=1))
+            raise ExplorationError(f"this scenario has no run with the id {wanted}{hint}")
+        selected.append(found)
+    return selected
+
+
+def _vary(fault: PlannedFault, wanted: str) -> Iterator[PlannedFault]:
+    """Yields the faults at other occurrences of the same write that an id could name."""
+    fields = wanted.split(":")
+    if isinstance(fault.at, Point):
+        for occurrence in (int(each) for each in fields[-2:] if each.isdecimal() and int(each)):
+            at = fault.at._replace(occurrence=occurrence)
+            yield fault._replace(at=at, held=fields[-1] if fault.held else "")
+
+
+def _generalize_names(traces: Sequence[Trace]) -> Callable[[LoggedRequest], str]:
+    """Returns a function that names the object of a request by a pattern that also holds in other runs."""
+    prefixes = {
+        each.name: prefix
+        for trace in traces
+        for each in trace.requests
+        if each.verb == "create" and (prefix := each.written.get("generateName"))
+        if each.name.startswith(prefix)
+    }
+    stable = set.intersection(*({each.name for each in trace.requests} for trace in traces)) - {""}
+
+    def name_of(request: LoggedRequest) -> str:
+        name = request.name
+        if name in prefixes:
+            return f"{prefixes[name]}*"
+        return name if name in stable else "*"
+
+    return name_of
+
+
+def _plan_points(trace: Trace, name_of: Callable[[LoggedRequest], str]) -> Iterator[PlannedFault]:
+    watched = {each.resource for each in trace.requests if each.verb == "watch" and trace.is_operator(each)}
+    is_change = ChangeFilter()
+    names: dict[tuple[str, str], list[str]] = {}
+    ineffective: set[tuple[str, str, str]] = set()
+    point = None
+    for request in trace.requests:
+        has_changed = is_change(request)
+        if request.verb in WRITES and trace.is_operator(request):
+            resource = "/".join(filter(None, (request.resource, request.subresource)))
+            earlier = names.setdefault((request.verb, resource), [])
+            earlier.append(request.name)
+            pattern = name_of(request)
+            key = request.verb, resource, pattern
+            # An operator that polls repeats writes without effect; one of each is enough.
+            if is_write(request) and (has_changed or key not in ineffective):
+                if not has_changed:
+                    ineffective.add(key)
+                point = Point(*key, sum(fnmatchcase(name, pattern) for name in earlier))
+                yield from (PlannedFault(kind, point) for kind in _find_kinds(request, has_changed))
+        # Holding events back from an earlier point on would hold the same events.
+        if point is not None and has_changed and request.resource in watched:
+            yield PlannedFault("stale-cache", point, request.resource)
+
+
+def _find_kinds(request: LoggedRequest, has_changed: bool) -> Iterator[FaultKind]:
+    yield from ("kill", "lost-response", "500", "429")
+    if request.verb == "update" or (request.verb != "create" and _has_precondition(request)):
+        yield "409"
+    if has_changed:
+        yield "stale-restart"
+
+
+def _has_precondition(request: LoggedRequest) -> bool:
+    """Returns whether a patch or a delete names a resourceVersion. A UID conflicts only if the object was replaced."""
+    try:
+        body: Any = request.json()
+    except (LookupError, ValueError):
+        return False
+    if isinstance(body, list):  # a failed "test" has status 422
+        return any(each.get("path") == "/metadata/resourceVersion" and each.get("op") != "test" for each in body)
+    conditions = isinstance(body, dict) and body.get("metadata" if request.verb == "patch" else "preconditions")
+    return isinstance(conditions, dict) and bool(conditions.get("resourceVersion"))
+
+
+def _plan_steps(trace: Trace) -> Iterator[PlannedFault]:
+    has_watches = any(each.verb == "watch" and trace.is_operator(each) for each in trace.requests)
+    for step in trace.steps:
+        yield PlannedFault("down", step)
+        if has_watches:
+            yield PlannedFault("expired", step)

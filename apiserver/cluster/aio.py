@@ -406,7 +406,7 @@ class AsyncLocalCluster:
             tick_ms=tick_ms,
             election_ticks=election_ticks,
             time=self._virtual_clock or "real",
-            seed=self._settings.seed,
+            seed=self._settings.seed or 0,  # with the same member IDs, a copy of the cluster can restore its snapshots
             tune_gc=self._tune_gc,
         )
         await self._store.start()

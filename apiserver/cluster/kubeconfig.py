@@ -12,6 +12,8 @@ from kvcluster.process.private_dir import is_locked, try_lock, write_private_fil
 from kvcluster.process.user_files import read_file
 
 NAME = "kvcluster"
+IN_CLUSTER_VARIABLES = ("KUBERNETES_SERVICE_HOST", "KUBERNETES_SERVICE_PORT")
+"""The in-cluster variables. If they are set, clients assume that they run in a pod, and use that pod's cluster."""
 
 
 def build_kubeconfig(url: str, credentials: Credentials = Credentials()) -> dict[str, Any]:

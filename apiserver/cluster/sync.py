@@ -9,15 +9,15 @@ from __future__ import annotations
 import asyncio
 import os
 import sys
-from collections.abc import Coroutine, Iterator, MutableMapping
+from collections.abc import Callable, Collection, Coroutine, Iterator, Mapping, MutableMapping, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from typing import Any, Protocol, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar, overload
 
 from apiserver.client import Client, Object
 from apiserver.cluster.aio import AsyncLocalCluster
 from apiserver.cluster.handles import Fault, Node, Pods, Requests
-from apiserver.cluster.kubeconfig import write_kubeconfig
+from apiserver.cluster.kubeconfig import IN_CLUSTER_VARIABLES, write_kubeconfig
 from apiserver.cluster.objects import ObjectCommands
 from apiserver.cluster.service_accounts import build_account_kubeconfig
 from apiserver.cluster.states import Until
@@ -28,8 +28,11 @@ from kvcluster.process.loop_thread import AsyncFacade, LoopCaller, LoopThread, S
 from kvcluster.process.private_dir import PrivateDir, write_private_file
 from kvcluster.timing.virtual_clock import Time, VirtualClock, build_clock
 
-IN_CLUSTER_VARIABLES = ("KUBERNETES_SERVICE_HOST", "KUBERNETES_SERVICE_PORT")
-"""The in-cluster variables. If they are set, clients assume that they run in a pod, and use that pod's cluster."""
+if TYPE_CHECKING:
+    from apiserver.cluster.explore.results import Exploration, FaultKind
+
+PATIENCE_S = 75.0
+"""The default patience of `explore`. kopf retries a failed handler after 60 s."""
 
 READ_AT_IMPORT = [
     f"{package}.config{module}"
@@ -121,6 +124,7 @@ class LocalCluster(SyncFacade[AsyncLocalCluster]):
         clock = build_clock(time)
         super().__init__(LoopThread("the cluster", clock.new_event_loop), AsyncLocalCluster(time=clock, **options))
         self._directory: PrivateDir | None = None
+        self._options = options
 
     async def _start(self) -> None:
         await self._inner.start()
@@ -277,6 +281,68 @@ class LocalCluster(SyncFacade[AsyncLocalCluster]):
     hold_events = blocking(ApiFaults.hold_events, of="fault_injector.faults", handle=Fault)
     lag = blocking(ApiFaults.lag, of="fault_injector.faults", handle=Fault)
     end_faults = blocking(ApiFaults.clear, of="fault_injector.faults")
+
+    def explore(
+        self,
+        scenario: Callable[[LocalCluster], object],
+        *,
+        operator: Sequence[str | os.PathLike[str]],
+        env: Mapping[str, str] | None = None,
+        faults: Collection[FaultKind] | None = None,
+        masks: Sequence[str] = (),
+        only: str | Sequence[str] = (),
+        jobs: int = 1,
+        patience: float = PATIENCE_S,
+        check: bool = True,
+    ) -> Exploration:
+        """Runs a scenario again and again, each time with one fault at another write of the operator.
+
+        Use it to find the bugs that appear when an operator crashes, loses a response or acts on a stale cache. Each run
+        must end in the same state as three runs without a fault. The runs take place on copies of this cluster in its
+        present state; the cluster itself is not changed.
+
+        Args:
+            scenario: A function that takes a cluster, changes objects and waits for the outcome. It must use only the
+                cluster that it receives, and may be called in several threads at once.
+            operator: The command, such as `["python", "operator.py"]`. KUBECONFIG names its credentials. `{kubeconfig}`
+                in an argument becomes that path, and each `{port}` a free port.
+            env: Additional environment variables of the operator, with the same placeholders.
+            faults: The kinds of faults to inject: "kill", "lost-response", "500", "429", "409", "stale-cache", "down",
+                "expired" and "stale-restart". The default is all.
+            masks: What is not compared, such as "configmap/scratch-*" or "site/*:status.attempts".
+            only: The id of a run to replay, or several, from a report. It overrides `faults`.
+            jobs: The number of runs that work at once. Runs that wait for a retry do not count.
+            patience: How long the operator may take to recover, in seconds of real time.
+            check: Whether an alarm raises AssertionError.
+
+        Returns:
+            All runs with their verdicts, and the alarms.
+
+        Raises:
+            AssertionError: There are alarms. The message is the report.
+            ExplorationError: The operator or the scenario fails without a fault, the runs without a fault disagree, a
+                port of the operator is in use, or an id is unknown.
+            TypeError: `scenario` is no plain function, or `operator` is no list.
+            ValueError: An argument is invalid, or the cluster has real nodes or an external store.
+        """
+        __tracebackhide__ = True  # pytest shows the report without this source
+        from apiserver.cluster.explore.explorer import explore  # noqa: PLC0415 - few tests explore
+        from apiserver.cluster.explore.report import format_report  # noqa: PLC0415 - few tests explore
+
+        result = explore(
+            self,
+            scenario,
+            operator=operator,
+            env=env,
+            faults=faults,
+            masks=masks,
+            only=only,
+            jobs=jobs,
+            patience=patience,
+        )
+        if check and result.alarms:
+            raise AssertionError(f"the operator fails under faults\n\n{format_report(result)}")
+        return result
 
     # -- time and state -------------------------------------------------------------------------------------------------
 

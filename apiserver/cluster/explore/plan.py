@@ -9,10 +9,9 @@ from typing import Any, NamedTuple
 
 from apiserver.cluster.explore.results import ExplorationError, FaultKind, PlannedFault, Point, Step
 from apiserver.server.fault_injection import LoggedRequest
+from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
 
 WRITES = ("create", "update", "patch", "delete", "deletecollection")
-ROUTINE_RESOURCES = ("events", "leases")
-"""The resources whose requests are no points: Events only inform, and Leases are renewed periodically."""
 REVIEW_GROUPS = ("authentication.k8s.io", "authorization.k8s.io")
 """The API groups whose creates are questions, and store nothing."""
 
@@ -56,7 +55,7 @@ class ChangeFilter:
         return is_new
 
 
-def plan_faults(traces: Sequence[Trace], kinds: Collection[FaultKind]) -> list[PlannedFault]:
+def plan_faults(traces: Sequence[Trace], kinds: Collection[str]) -> list[PlannedFault]:
     """Returns the faults of these kinds at the points and steps of all traces, each once."""
     name_of = _generalize_names(traces)
     faults = [fault for trace in traces for fault in (*_plan_points(trace, name_of), *_plan_steps(trace))]
@@ -110,7 +109,9 @@ def _generalize_names(traces: Sequence[Trace]) -> Callable[[LoggedRequest], str]
 
 
 def _plan_points(trace: Trace, name_of: Callable[[LoggedRequest], str]) -> Iterator[PlannedFault]:
-    watched = {each.resource for each in trace.requests if each.verb == "watch" and trace.is_operator(each)}
+    own = list(filter(trace.is_operator, trace.requests))
+    watched = {each.resource for each in own if each.verb == "watch"}
+    accepts_stale_reads = any(each.query.get("resourceVersion") == "0" for each in own)
     is_change = ChangeFilter()
     names: dict[tuple[str, str], list[str]] = {}
     ineffective: set[tuple[str, str, str]] = set()
@@ -118,28 +119,27 @@ def _plan_points(trace: Trace, name_of: Callable[[LoggedRequest], str]) -> Itera
     for request in trace.requests:
         has_changed = is_change(request)
         if request.verb in WRITES and trace.is_operator(request):
-            resource = "/".join(filter(None, (request.resource, request.subresource)))
-            earlier = names.setdefault((request.verb, resource), [])
+            earlier = names.setdefault((request.verb, request.resource_path), [])
             earlier.append(request.name)
             pattern = name_of(request)
-            key = request.verb, resource, pattern
+            key = request.verb, request.resource_path, pattern
             # An operator that polls repeats writes without effect; one of each is enough.
             if is_write(request) and (has_changed or key not in ineffective):
                 if not has_changed:
                     ineffective.add(key)
                 point = Point(*key, sum(fnmatchcase(name, pattern) for name in earlier))
-                yield from (PlannedFault(kind, point) for kind in _find_kinds(request, has_changed))
+                yield from (PlannedFault(kind, point) for kind in _find_kinds(request))
+                if has_changed and accepts_stale_reads:
+                    yield PlannedFault("stale-restart", point)
         # Holding events back from an earlier point on would hold the same events.
         if point is not None and has_changed and request.resource in watched:
             yield PlannedFault("stale-cache", point, request.resource)
 
 
-def _find_kinds(request: LoggedRequest, has_changed: bool) -> Iterator[FaultKind]:
+def _find_kinds(request: LoggedRequest) -> Iterator[FaultKind]:
     yield from ("kill", "lost-response", "500", "429")
     if request.verb == "update" or (request.verb != "create" and _has_precondition(request)):
         yield "409"
-    if has_changed:
-        yield "stale-restart"
 
 
 def _has_precondition(request: LoggedRequest) -> bool:

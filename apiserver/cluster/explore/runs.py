@@ -24,7 +24,6 @@ from apiserver.cluster.explore.plan import Trace
 from apiserver.cluster.explore.results import ExplorationError, PlannedFault, Run, Step, Verdict
 from apiserver.cluster.explore.scenario import READS, STEPS, WAITS, Call, Scenario, describe_error, start_scenario
 from apiserver.cluster.explore.supervisor import Supervisor
-from apiserver.cluster.objects import WAIT_S
 from apiserver.cluster.sync import LocalCluster
 from apiserver.errors import StatusError
 from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
@@ -263,7 +262,9 @@ class FaultRun(BaseRun):
                 self._recovering_since_s = self._operator.changed_s = monotonic()
         elif self.waiting_since_s is None:
             is_stalled = self._operator.has_connected and self._operator.unchanged_s > brief_s
-            if (is_stalled and await self._idle_s() > QUIET_S) or now_s - self._began_s > 3 * habits.duration_s + REWATCH_S:
+            if (
+                is_stalled and await self._idle_s() > QUIET_S
+            ) or now_s - self._began_s > 3 * habits.duration_s + REWATCH_S:
                 self.waiting_since_s = now_s
 
     async def _is_blocked(self, lasting_s: float) -> bool:
@@ -281,7 +282,7 @@ class FaultRun(BaseRun):
             timeout_s = max(call.options.get("timeout_s", 0), patience + self._habits.duration_s // 1)
             call = call._replace(options={**call.options, "timeout_s": timeout_s})
         if call.method in READS and self._injection.is_reached and isinstance(self._fault.at, Step):
-            while not await self._is_idle() and monotonic() < deadline_s:
+            while not await self._is_idle() and monotonic() < deadline_s:  # noqa: ASYNC110 - idle has no event
                 await asyncio.sleep(POLL_S)
         while True:
             try:
@@ -310,7 +311,10 @@ class FaultRun(BaseRun):
         while True:
             await self._poll()
             is_idle = await self._is_idle()
-            is_hot = not self._habits.is_polling and len(self._operator.own_requests) > 10 * self._habits.requests + HOT_REQUESTS
+            is_hot = (
+                not self._habits.is_polling
+                and len(self._operator.own_requests) > 10 * self._habits.requests + HOT_REQUESTS
+            )
             is_final = not self._injection.is_lasting and (is_hot or monotonic() > deadline_s)
             if not is_final and (not is_idle or compared_s == self._operator.changed_s):
                 continue

@@ -131,7 +131,7 @@ class RealCluster(LocalCluster):
     now_s = blocking(AsyncRealCluster.now_s)
     end_faults = blocking(AsyncRealCluster.end_faults)
 
-    fail = delay = hang = cut = lose_response = fence = _skips("fault injection")
+    fail = delay = hang = cut = lose_response = fence = explore = _skips("fault injection")
     drop_watches = expire_watches = delay_watches = hold_events = lag = _skips("fault injection")
     advance = settle = _skips("virtual time")
     node = add_node = pods = _skips("simulated pods and nodes")

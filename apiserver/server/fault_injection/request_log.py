@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Unpack
 
 from apiserver.objects.meta import format_local_time, format_micro_time
@@ -91,6 +91,11 @@ class LoggedRequest:
         return name if name or self.verb != "create" else str(self.written.get("name", ""))
 
     @property
+    def resource_path(self) -> str:
+        """The resource with its subresource, as in RBAC rules: "pods" or "pods/status"."""
+        return f"{self.resource}/{self.subresource}" if self.subresource else self.resource
+
+    @property
     def client(self) -> str:
         """The product in the user agent, without version and platform; the username if there is no user agent."""
         return self.user_agent.partition("/")[0] or self.user
@@ -148,10 +153,9 @@ class LoggedRequest:
     @property
     def cells(self) -> tuple[str, ...]:
         """The request's row in `RequestLog.tail`. It omits the bodies, which may be secret."""
-        resource = f"{self.resource}/{self.subresource}" if self.subresource else self.resource
         name = f"{self.namespace}/{self.name}" if self.namespace else self.name
         return (
-            format_local_time(self.time_s)[11:], self.client, self.verb, resource or self.path, name,
+            format_local_time(self.time_s)[11:], self.client, self.verb, self.resource_path or self.path, name,
             str(self.status or "none"), ", ".join(self.faults),
         )  # fmt: skip
 
@@ -176,9 +180,13 @@ class RequestLog:
         registry: The server's registry.
         clock: The clock for timestamps and durations.
         size: The number of requests that are kept.
+
+    Attributes:
+        on_request: A function that is called with each new entry, or None.
     """
 
     def __init__(self, registry: Registry, clock: Clock, size: int = MAX_REQUESTS) -> None:
+        self.on_request: Callable[[LoggedRequest], object] | None = None
         self._registry = registry
         self._clock = clock
         self._number = 0
@@ -214,6 +222,8 @@ class RequestLog:
                 oldest = self._with_bodies.popleft()
                 self._kept_bytes -= oldest.kept_bytes
                 oldest.drop_bodies()
+        if self.on_request is not None:
+            self.on_request(logged)
         self._has_grown.set()  # wakes the current waiters
         self._has_grown.clear()
 

@@ -1,0 +1,188 @@
+"""The course of an exploration: the reference runs, the plan, one run for each fault, and a second for each failure."""
+
+from __future__ import annotations
+
+import inspect
+import os
+from collections import deque
+from collections.abc import Callable, Collection, Mapping, Sequence
+from concurrent.futures import Future
+from math import inf
+from time import monotonic
+
+from apiserver.cluster.explore.comparison import ExpectedState, ReferencesDisagreeError
+from apiserver.cluster.explore.masks import Masks
+from apiserver.cluster.explore.plan import is_write, plan_faults, select_faults
+from apiserver.cluster.explore.pool import ClusterPool
+from apiserver.cluster.explore.results import (
+    FAILURES,
+    FAULT_KINDS,
+    Exploration,
+    ExplorationError,
+    FaultKind,
+    PlannedFault,
+    Run,
+)
+from apiserver.cluster.explore.runs import BaseRun, FaultRun, Habits, Reference, ReferenceRun, Subject
+from apiserver.cluster.explore.scenario import Scenario
+from apiserver.cluster.explore.supervisor import PortConflictError
+from apiserver.cluster.sync import LocalCluster
+
+REFERENCES = 3
+SUSPECT_S = 5.0
+"""Once a run has waited this long, its confirmation starts beside it, so that both share the time of the patience."""
+PORT_NOTE = (
+    "The operator listens on a fixed port, so runs waited one after the other. "
+    "Write {port} in its command to let them wait side by side."
+)
+
+Progress = Callable[[Run, int], object]
+"""Receives each run as soon as its verdict is final, and the number of planned runs."""
+
+
+def explore(
+    kube: LocalCluster,
+    scenario: Scenario,
+    *,
+    operator: Sequence[str | os.PathLike[str]],
+    env: Mapping[str, str] | None,
+    faults: Collection[FaultKind] | None,
+    masks: Sequence[str],
+    only: str | Sequence[str],
+    jobs: int,
+    patience: float,
+    on_progress: Progress = lambda run, total: None,
+) -> Exploration:
+    """Carries out an exploration. `LocalCluster.explore` documents the arguments and errors."""
+    began_s = monotonic()
+    subject = _check_subject(scenario, operator, env or {}, patience)
+    kinds, ids, checked_masks = _check_kinds(faults), _as_list(only), Masks(masks)
+    if not isinstance(jobs, int) or jobs < 1:
+        raise ValueError(f"jobs {jobs!r}: it must be a whole number, at least 1")
+    with ClusterPool(kube, jobs) as pool:
+        references = _run_references(pool, subject)
+        try:
+            expected = ExpectedState([each.state for each in references], checked_masks)
+        except ReferencesDisagreeError as error:
+            raise ExplorationError(str(error)) from None
+        plan = plan_faults([each.trace for each in references], FAULT_KINDS if ids else kinds)
+        plan = select_faults(plan, ids) if ids else plan
+        habits = Habits.merge([each.habits for each in references])
+        schedule = _Schedule(pool, lambda fault: FaultRun(pool.find_cluster(), subject, fault, expected, habits), jobs)
+        runs = schedule.run(plan, on_progress)
+    return Exploration([each.run for each in references], runs, monotonic() - began_s, schedule.notes)
+
+
+def _as_list(values: str | Collection[str]) -> list[str]:
+    return list(dict.fromkeys(filter(None, [values] if isinstance(values, str) else values)))
+
+
+def _check_subject(
+    scenario: Scenario, operator: Sequence[str | os.PathLike[str]], env: Mapping[str, str], patience: float
+) -> Subject:
+    if not callable(scenario) or inspect.iscoroutinefunction(scenario):
+        raise TypeError("the scenario must be a plain function that takes the cluster, and not a coroutine function")
+    if not isinstance(operator, list | tuple) or not operator:
+        raise TypeError(f'operator {operator!r}: expected a program and its arguments, such as ["python", "main.py"]')
+    if not isinstance(patience, int | float) or not 0 < patience < inf:
+        raise ValueError(f"patience {patience!r}: it must be a number of seconds above 0")
+    return Subject(scenario, [*map(str, operator)], {name: str(value) for name, value in env.items()}, patience)
+
+
+def _check_kinds(faults: Collection[FaultKind] | None) -> list[str]:
+    kinds = _as_list(FAULT_KINDS if faults is None else faults)
+    if not kinds or not set(kinds) <= set(FAULT_KINDS):
+        raise ValueError(f"faults {faults!r}: expected one or more of {', '.join(map(repr, FAULT_KINDS))}")
+    return kinds
+
+
+def _run_references(pool: ClusterPool, subject: Subject) -> list[Reference]:
+    references: list[Reference] = []
+    started = 0
+    while len(references) < REFERENCES:
+        while started < REFERENCES and pool.has_room:
+            pool.start(ReferenceRun(pool.find_cluster(), subject))
+            started += 1
+        references += [future.result() for _, future in pool.collect()]
+    if not any(is_write(request) for each in references for request in each.run.requests):
+        raise ExplorationError(
+            "the operator wrote nothing in the reference runs; the scenario must change objects that it manages, "
+            "through the cluster that it receives as its argument"
+        )
+    return references
+
+
+class _Case:
+    """The runs of one fault: the first, and the one that confirms its failure."""
+
+    def __init__(self, fault: PlannedFault) -> None:
+        self.fault = fault
+        self.running: list[BaseRun] = []
+        self.results: list[Run] = []
+
+    @property
+    def outcome(self) -> Run | None:
+        """The final result; None while a run is still needed."""
+        failures = [each for each in self.results if each.verdict in FAILURES]
+        if len(failures) == len(self.results):
+            return failures[0] if len(failures) > 1 else None
+        return failures[0]._replace(verdict="unconfirmed") if failures else self.results[0]
+
+    @property
+    def needs_run(self) -> bool:
+        """Whether a run should start now."""
+        if not self.running:
+            return True
+        waiting_since_s = self.running[0].waiting_since_s or inf
+        return len(self.running) + len(self.results) == 1 and monotonic() - waiting_since_s > SUSPECT_S
+
+
+class _Schedule:
+    """Distributes the runs with a fault over the jobs."""
+
+    def __init__(self, pool: ClusterPool, build_run: Callable[[PlannedFault], FaultRun], jobs: int) -> None:
+        self.notes: list[str] = []
+        self._pool = pool
+        self._build_run = build_run
+        self._jobs = jobs
+        self._begun: list[_Case] = []
+        self._alone: set[BaseRun] = set()
+
+    def run(self, plan: Sequence[PlannedFault], on_progress: Progress) -> list[Run]:
+        """Returns the final result for each fault."""
+        new = deque(map(_Case, plan))
+        outcomes: dict[PlannedFault, Run] = {}
+        while new or self._begun:
+            while self._pool.has_room and (case := self._choose(new)):
+                case.running.append(run := self._build_run(case.fault))
+                if not self._pool.max_waiting:
+                    self._alone.add(run)
+                self._pool.start(run)
+            for finished, future in self._pool.collect():
+                self._record(finished, future)
+            for case in list(self._begun):
+                if outcome := case.outcome:
+                    for unneeded in case.running:
+                        self._pool.cancel(unneeded)
+                    self._begun.remove(case)
+                    outcomes[case.fault] = outcome
+                    on_progress(outcome, len(plan))
+        return [outcomes[fault] for fault in plan]
+
+    def _choose(self, new: deque[_Case]) -> _Case | None:
+        """Returns the next case to run. New ones go first, since a run that is waiting may still pass meanwhile."""
+        if new:
+            self._begun.append(new.popleft())
+            return self._begun[-1]
+        return next((case for case in self._begun if case.needs_run), None)
+
+    def _record(self, run: BaseRun, future: Future[Run]) -> None:
+        case = next(each for each in self._begun if run in each.running)
+        case.running.remove(run)
+        try:
+            case.results.append(future.result())
+        except PortConflictError:
+            if self._jobs > 1 or run in self._alone:
+                raise
+            self._pool.max_waiting = 0  # a waiting operator holds the port; this case runs again later
+            self.notes = [PORT_NOTE]

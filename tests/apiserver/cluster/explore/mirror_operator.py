@@ -1,0 +1,69 @@
+"""A tiny operator for the tests of `explore`: it gives each ConfigMap in `default` that has a label two Secrets.
+
+It uses only the standard library, so that it starts fast. Each argument plants a bug, or changes its habits:
+
+    all-or-nothing  it takes the first Secret as proof that both exist
+    slow-retry      it waits for four seconds after an error
+    hot-loop        after an error, it reads the ConfigMap in an endless loop
+    exit-on-error   it exits after an error, and relies on its restart
+    port=N          it listens on this port
+"""
+
+import base64
+import http.client
+import json
+import os
+import socket
+import ssl
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+FLAGS = dict(argument.partition("=")[::2] for argument in sys.argv[1:])
+CONFIG = json.loads(Path(os.environ["KUBECONFIG"]).read_text())
+CLUSTER, USER = CONFIG["clusters"][0]["cluster"], CONFIG["users"][0]["user"]
+TLS = ssl.create_default_context(cadata=base64.b64decode(CLUSTER["certificate-authority-data"]).decode())
+with tempfile.NamedTemporaryFile() as pair:
+    pair.write(base64.b64decode(USER["client-certificate-data"]) + base64.b64decode(USER["client-key-data"]))
+    pair.flush()
+    TLS.load_cert_chain(pair.name)
+
+
+def send(method: str, path: str, body: dict | None = None) -> http.client.HTTPResponse:
+    connection = http.client.HTTPSConnection(CLUSTER["server"].removeprefix("https://"), context=TLS)
+    headers = {"Content-Type": "application/json"}
+    connection.request(method, f"/api/v1/namespaces/default/{path}", body and json.dumps(body), headers)
+    response = connection.getresponse()
+    if response.status in (429, 500):
+        raise OSError(f"status {response.status}")
+    return response
+
+
+def reconcile(name: str) -> None:
+    for suffix in ("a", "b"):
+        if send("GET", f"secrets/{name}-{suffix}").status == 404:
+            send("POST", "secrets", {"metadata": {"name": f"{name}-{suffix}"}})
+        elif "all-or-nothing" in FLAGS:
+            print(f"{name} is complete")
+            return
+
+
+def watch() -> None:
+    for line in send("GET", "configmaps?watch=true&labelSelector=mirror"):
+        event = json.loads(line)
+        if event["type"] == "ADDED":
+            reconcile(event["object"]["metadata"]["name"])
+
+
+if __name__ == "__main__":
+    listener = socket.create_server(("127.0.0.1", int(FLAGS.get("port", 0))))
+    while True:
+        try:
+            watch()
+        except OSError:
+            if "exit-on-error" in FLAGS:
+                raise
+            while "hot-loop" in FLAGS:
+                send("GET", "configmaps/blog")
+            time.sleep(4 if "slow-retry" in FLAGS else 0)

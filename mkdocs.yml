@@ -89,6 +89,7 @@ nav:
           - api/bench.md
           - api/raft.md
       - apiserver.md
+      - explore-reference.md
       - kube-apiserver-flags.md
       - admission.md
       - compatibility.md

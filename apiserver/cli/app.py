@@ -14,10 +14,10 @@ from apiserver.cli import images
 from apiserver.cli.options import RuntimeOptions, SchedulerOptions, UpOptions
 from apiserver.cli.serve_command import main_serve
 from apiserver.cli.serve_flags import ComponentOptions
-from apiserver.config import KUBERNETES_VERSION
+from apiserver.config import KUBERNETES_VERSION, PATIENCE_S
 from apiserver.features import DEFAULT_VERSION, KubernetesVersion
 from kvcluster.cli.typer_flags import add_version_flag, reject_blank, with_flags
-from kvcluster.configuration.settings import arguments_of
+from kvcluster.configuration.settings import arguments_of, split_list
 
 app = typer.Typer(
     no_args_is_help=True,
@@ -59,6 +59,13 @@ Devices = Annotated[
         metavar="PRESET|FILE",
         parser=reject_blank,
         help="Devices of every simulated node, as for `up`. Can be repeated.",
+    ),
+]
+Output = Annotated[Literal["text", "json", "junit"], typer.Option("--output", "-o", help="Format of the result.")]
+Controllers = Annotated[
+    str,
+    typer.Option(
+        "--controllers", help='Built-in controllers to run, separated by commas: "*" is all of them, "-NAME" disables one.'
     ),
 ]
 LogLevel = Annotated[str, typer.Option(help="Least severe messages to log: debug, info, warning or error.")]
@@ -215,9 +222,7 @@ def try_(
             metavar="NAMESPACE/NAME=URL", help="Address of the server behind a Service, for webhooks. Can be repeated."
         ),
     ] = [],  # noqa: B006
-    output: Annotated[
-        Literal["text", "json", "junit"], typer.Option("--output", "-o", help="Format of the result.")
-    ] = "text",
+    output: Output = "text",
     summary: Annotated[
         Path | None,
         typer.Option(envvar="GITHUB_STEP_SUMMARY", help="File to append the result to, in Markdown."),
@@ -234,6 +239,59 @@ def try_(
     from apiserver.cli.manifest_check import run_try
 
     raise typer.Exit(run_try(manifests, nodes, devices, service, output, summary, kubernetes_version))
+
+
+@app.command(context_settings={"allow_interspersed_args": False})
+def explore(
+    operator: Annotated[
+        list[str],
+        typer.Argument(
+            metavar="-- COMMAND...",
+            help="The operator. KUBECONFIG names its credentials; {kubeconfig} becomes that path, and {port} a free port.",
+        ),
+    ],
+    steps: Annotated[Path, typer.Option(metavar="FILE", help="The scenario: a YAML list of steps.")],
+    setup: Annotated[
+        list[Path],
+        typer.Option(
+            metavar="PATH", parser=reject_blank, help="Manifests that exist before each run, such as CRDs. Can be repeated."
+        ),
+    ] = [],  # noqa: B006
+    env: Annotated[
+        list[str],
+        typer.Option(metavar="NAME=VALUE", help="Variable for the operator, with the same placeholders. Can be repeated."),
+    ] = [],  # noqa: B006
+    faults: Annotated[
+        str, typer.Option(metavar="KINDS", help="Kinds of faults, separated by commas, such as kill,500. Default: all.")
+    ] = "",
+    mask: Annotated[
+        list[str],
+        typer.Option(metavar="KIND/NAME[:FIELD]", help="Objects or fields that are not compared. Can be repeated."),
+    ] = [],  # noqa: B006
+    only: Annotated[list[str], typer.Option(metavar="ID", help="Replay only this run. Can be repeated.")] = [],  # noqa: B006
+    jobs: Annotated[int, typer.Option("--jobs", "-j", min=1, help="Number of runs in parallel.")] = 1,
+    patience: Annotated[
+        float, typer.Option(metavar="SECONDS", help="How long the operator may take to recover from a fault.")
+    ] = PATIENCE_S,
+    rbac: Annotated[
+        Path | None, typer.Option(metavar="FILE", help="Write the smallest roles that allow all requests of the operator.")
+    ] = None,
+    output: Output = "text",
+    nodes: Annotated[int, typer.Option(min=0, max=5000, help="Number of simulated nodes.")] = 1,
+    controllers: Controllers = "*",
+    kubernetes_version: Annotated[KubernetesVersion, typer.Option(help="Kubernetes version to serve.")] = DEFAULT_VERSION,
+) -> None:
+    """Find the bugs of an operator: run a scenario again and again, with a fault at each of its writes.
+
+    Exit code 1 if there are alarms, 2 if the exploration could not run.
+    """
+    from apiserver.cli.explore.command import run_explore
+
+    code = run_explore(
+        steps, setup, nodes=nodes, controllers=controllers, version=kubernetes_version, env=env, output=output, rbac=rbac,
+        operator=operator, faults=split_list(faults) or None, masks=mask, only=only, jobs=jobs, patience=patience,
+    )  # fmt: skip
+    raise typer.Exit(code)
 
 
 ComponentNames = Annotated[
@@ -360,12 +418,7 @@ def simulate(
 @app.command()
 def controllers(
     kubeconfig: Kubeconfig,
-    only: Annotated[
-        str,
-        typer.Option(
-            "--controllers", help='Controllers to run, separated by commas: "*" is all of them, "-NAME" disables one.'
-        ),
-    ] = "*",
+    only: Controllers = "*",
     cloud: Annotated[
         str, typer.Option(help="Cloud provider for Services of type LoadBalancer: simulated, or none.")
     ] = "none",

@@ -1,0 +1,77 @@
+"""Runs `apiserver explore`."""
+
+from __future__ import annotations
+
+import signal
+import traceback
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+from apiserver.cli.clients import KNOWN_ERRORS
+from apiserver.cli.explore.formats import FORMATS
+from apiserver.cli.explore.steps import read_scenario
+from apiserver.cli.manifest_check import INVALID, NOT_RUN
+from apiserver.cli.running import fail
+from apiserver.client import ManifestError
+from apiserver.cluster import LocalCluster
+from apiserver.cluster.explore.rbac import format_roles
+from apiserver.cluster.explore.results import ExplorationError
+from apiserver.features import KubernetesVersion
+from kvcluster.cli.running import UsageError
+from kvcluster.configuration.settings import split_list
+from kvcluster.process.listening import allow_many_files
+from kvcluster.terminal import echo, log_to_terminal
+
+INTERRUPTED = 128 + signal.SIGINT
+
+
+def run_explore(
+    steps: Path,
+    setup: Sequence[Path],
+    *,
+    nodes: int,
+    controllers: str,
+    version: KubernetesVersion,
+    env: Sequence[str],
+    output: str,
+    rbac: Path | None,
+    **options: Any,
+) -> int:
+    """Runs an exploration and prints its result. Returns the exit code: 0, INVALID for alarms, NOT_RUN or INTERRUPTED.
+
+    Args:
+        setup: The manifests that exist before each run.
+        controllers: The built-in controllers to run, separated by commas.
+        env: The values of `--env`.
+        output: A key of FORMATS.
+        rbac: The file to write the roles to.
+        **options: The other arguments of `LocalCluster.explore`.
+    """
+    log_to_terminal("ERROR")
+    allow_many_files()
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    try:
+        scenario, variables = read_scenario(steps), dict(map(_parse_variable, env))
+        if rbac is not None and (rbac.is_dir() or not rbac.parent.is_dir()):
+            raise UsageError(f"--rbac {rbac}: expected a file in an existing directory")
+        with LocalCluster(nodes=nodes, version=version, apply=setup, controllers=split_list(controllers)) as kube:
+            exploration = kube.explore(scenario, env=variables, check=False, **options)
+        echo(FORMATS[output](exploration), flush=True)
+        if rbac is not None:
+            rbac.write_text(format_roles(exploration))
+    except KeyboardInterrupt:
+        return fail("interrupted", INTERRUPTED)
+    except (*KNOWN_ERRORS, ManifestError, ExplorationError, ValueError) as error:
+        return fail(str(error), NOT_RUN)
+    except Exception:  # unexpected, so print the traceback; exit code 1 would mean an alarm
+        traceback.print_exc()
+        return NOT_RUN
+    return INVALID if exploration.alarms else 0
+
+
+def _parse_variable(text: str) -> tuple[str, str]:
+    name, equals, value = text.partition("=")
+    if not name or not equals:
+        raise UsageError("--env: expected NAME=VALUE")
+    return name, value

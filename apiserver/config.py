@@ -19,6 +19,8 @@ KUBERNETES_VERSION = RELEASES[DEFAULT_VERSION]
 
 AUDIT_LOG_MB = 100
 """The default size at which the audit log is rotated."""
+PATIENCE_S = 75.0
+"""The default time that `explore` gives an operator to recover. kopf retries a failed handler after 60 s."""
 TOLERATION_SECONDS = 300
 """The default time for which a pod stays on a node that is not ready or unreachable."""
 

@@ -65,7 +65,8 @@ Output = Annotated[Literal["text", "json", "junit"], typer.Option("--output", "-
 Controllers = Annotated[
     str,
     typer.Option(
-        "--controllers", help='Built-in controllers to run, separated by commas: "*" is all of them, "-NAME" disables one.'
+        "--controllers",
+        help='Built-in controllers to run, separated by commas: "*" is all of them, "-NAME" disables one.',
     ),
 ]
 LogLevel = Annotated[str, typer.Option(help="Least severe messages to log: debug, info, warning or error.")]
@@ -254,12 +255,16 @@ def explore(
     setup: Annotated[
         list[Path],
         typer.Option(
-            metavar="PATH", parser=reject_blank, help="Manifests that exist before each run, such as CRDs. Can be repeated."
+            metavar="PATH",
+            parser=reject_blank,
+            help="Manifests that exist before each run, such as CRDs. Can be repeated.",
         ),
     ] = [],  # noqa: B006
     env: Annotated[
         list[str],
-        typer.Option(metavar="NAME=VALUE", help="Variable for the operator, with the same placeholders. Can be repeated."),
+        typer.Option(
+            metavar="NAME=VALUE", help="Variable for the operator, with the same placeholders. Can be repeated."
+        ),
     ] = [],  # noqa: B006
     faults: Annotated[
         str, typer.Option(metavar="KINDS", help="Kinds of faults, separated by commas, such as kill,500. Default: all.")
@@ -274,12 +279,15 @@ def explore(
         float, typer.Option(metavar="SECONDS", help="How long the operator may take to recover from a fault.")
     ] = PATIENCE_S,
     rbac: Annotated[
-        Path | None, typer.Option(metavar="FILE", help="Write the smallest roles that allow all requests of the operator.")
+        Path | None,
+        typer.Option(metavar="FILE", help="Write the smallest roles that allow all requests of the operator."),
     ] = None,
     output: Output = "text",
     nodes: Annotated[int, typer.Option(min=0, max=5000, help="Number of simulated nodes.")] = 1,
     controllers: Controllers = "*",
-    kubernetes_version: Annotated[KubernetesVersion, typer.Option(help="Kubernetes version to serve.")] = DEFAULT_VERSION,
+    kubernetes_version: Annotated[
+        KubernetesVersion, typer.Option(help="Kubernetes version to serve.")
+    ] = DEFAULT_VERSION,
 ) -> None:
     """Find the bugs of an operator: run a scenario again and again, with a fault at each of its writes.
 

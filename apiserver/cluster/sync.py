@@ -21,6 +21,7 @@ from apiserver.cluster.kubeconfig import IN_CLUSTER_VARIABLES, write_kubeconfig
 from apiserver.cluster.objects import ObjectCommands
 from apiserver.cluster.service_accounts import build_account_kubeconfig
 from apiserver.cluster.states import Until
+from apiserver.config import PATIENCE_S
 from apiserver.nodes.simulated import Fleet
 from apiserver.server.fault_injection import ApiFaults
 from kvcluster.configuration.arguments import with_arguments_of
@@ -30,9 +31,6 @@ from kvcluster.timing.virtual_clock import Time, VirtualClock, build_clock
 
 if TYPE_CHECKING:
     from apiserver.cluster.explore.results import Exploration, FaultKind
-
-PATIENCE_S = 75.0
-"""The default patience of `explore`. kopf retries a failed handler after 60 s."""
 
 READ_AT_IMPORT = [
     f"{package}.config{module}"

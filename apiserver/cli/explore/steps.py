@@ -93,6 +93,8 @@ def _parse_step(step: Any, directory: Path) -> Call:
     if method is None:
         raise ValueError(f"expected a map with one of the keys {', '.join(KEYS)}")
     types = {**KEYS[method], "namespace": _STRING}
+    if method == "wait" and "label_selector" not in step:
+        types[method] = _REFERENCE
     for key, value in step.items():
         if key not in types:
             raise ValueError(f'{method} has no key "{key}": expected {", ".join(list(types)[1:])}')

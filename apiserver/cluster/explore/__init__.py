@@ -14,6 +14,7 @@ masks             what is not compared: times, UIDs and addresses by rule, and t
 names             names without their random parts
 fields            flattens objects into fields that can be compared
 comparison        what the reference runs agree on, and how a run differs from it
+progress          the progress bar
 report            the alarms as text
 rbac              the smallest roles that allow the requests of all runs
 """

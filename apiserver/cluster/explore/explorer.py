@@ -14,6 +14,7 @@ from apiserver.cluster.explore.comparison import ExpectedState, ReferencesDisagr
 from apiserver.cluster.explore.masks import Masks
 from apiserver.cluster.explore.plan import is_write, plan_faults, select_faults
 from apiserver.cluster.explore.pool import ClusterPool
+from apiserver.cluster.explore.progress import Progress, show_progress
 from apiserver.cluster.explore.results import (
     FAILURES,
     FAULT_KINDS,
@@ -36,9 +37,6 @@ PORT_NOTE = (
     "Write {port} in its command to let them wait side by side."
 )
 
-Progress = Callable[[Run, int], object]
-"""Receives each run as soon as its verdict is final, and the number of planned runs."""
-
 
 def explore(
     kube: LocalCluster,
@@ -51,7 +49,6 @@ def explore(
     only: str | Sequence[str],
     jobs: int,
     patience: float,
-    on_progress: Progress = lambda run, total: None,
 ) -> Exploration:
     """Carries out an exploration. `LocalCluster.explore` documents the arguments and errors."""
     began_s = monotonic()
@@ -59,7 +56,7 @@ def explore(
     kinds, ids, checked_masks = _check_kinds(faults), _as_list(only), Masks(masks)
     if not isinstance(jobs, int) or jobs < 1:
         raise ValueError(f"jobs {jobs!r}: it must be a whole number, at least 1")
-    with ClusterPool(kube, jobs) as pool:
+    with show_progress() as on_progress, ClusterPool(kube, jobs) as pool:
         references = _run_references(pool, subject)
         try:
             expected = ExpectedState([each.state for each in references], checked_masks)
@@ -166,7 +163,8 @@ class _Schedule:
                         self._pool.cancel(unneeded)
                     self._begun.remove(case)
                     outcomes[case.fault] = outcome
-                    on_progress(outcome, len(plan))
+            waiting = sum(any(run.waiting_since_s for run in case.running) for case in self._begun)
+            on_progress(outcomes.values(), len(plan), waiting)
         return [outcomes[fault] for fault in plan]
 
     def _choose(self, new: deque[_Case]) -> _Case | None:

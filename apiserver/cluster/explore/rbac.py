@@ -53,7 +53,7 @@ def _find_permissions(request: LoggedRequest) -> Iterator[Permission]:
         if not PUBLIC_PATHS.fullmatch(request.path):
             yield "", request.path, request.verb
     elif request.resource not in PUBLIC_RESOURCES:
-        resource = f"{request.resource}/{request.subresource}".rstrip("/")
+        resource = request.resource_path
         yield request.group, resource, request.verb
         if request.verb in ("patch", "update") and request.status == 201:  # as by a server-side apply
             yield request.group, resource, "create"

@@ -8,6 +8,7 @@ from fnmatch import fnmatchcase
 
 from apiserver.cluster.explore.results import FAILURES, Alarm, Exploration, Point, Run, Verdict
 from apiserver.server.fault_injection import LoggedRequest
+from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
 from kvcluster.terminal import sanitize
 
 MAX_DIFFERENCES = 10
@@ -88,15 +89,14 @@ def _find_focus(run: Run) -> LoggedRequest | None:
     matching = [
         each
         for each in run.requests
-        if each.verb == verb and f"{each.resource}/{each.subresource}".rstrip("/") == resource
-        if fnmatchcase(each.name, name)
+        if each.verb == verb and each.resource_path == resource and fnmatchcase(each.name, name)
     ]
     return matching[occurrence - 1] if len(matching) >= occurrence else None
 
 
 def _is_informative(request: LoggedRequest) -> bool:
     """Returns false for discovery, Events, Leases and informers, whose requests would crowd out the others."""
-    return request.resource not in ("", "events", "leases") and request.verb not in ("list", "watch")
+    return request.resource not in ("", *ROUTINE_RESOURCES) and request.verb not in ("list", "watch")
 
 
 def _list_runs(runs: Sequence[Run]) -> list[str]:

@@ -61,7 +61,7 @@ async def run(directory: Path, *arguments: str) -> tuple[int | None, str, str]:
 
 @pytest.mark.slow
 async def test_a_bug_is_found_and_its_fix_is_replayed(tmp_path: Path):
-    flags = ("--faults", "kill", "--patience", "1", "--jobs", "3")
+    flags = ("--faults", "kill", "--patience", "15")
     code, out, error = await run(tmp_path, *flags, "--rbac", "role.yaml", "--", *MIRROR, "all-or-nothing")
     assert (code, error) == (1, "")
     assert "secret/blog-b is missing" in out

@@ -13,6 +13,7 @@ end_state         records the objects at the end of a run, and how often each wa
 masks             what is not compared: times, UIDs and addresses by rule, and the user's masks
 names             names without their random parts
 fields            flattens objects into fields that can be compared
+copies            the fields that repeat a random value, such as a password
 comparison        what the reference runs agree on, and how a run differs from it
 progress          the progress bar
 report            the alarms as text

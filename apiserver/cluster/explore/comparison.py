@@ -5,29 +5,27 @@
     expected.extra_writes(state)    # ["pod/shop-1 was deleted twice instead of once"]
 
 Only what all references agree on is expected. A field whose value varies between them, such as a random password, must
-still exist, and must still equal the fields that it equals in every reference.
+still exist, and must still match its copies.
 """
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections import Counter
+from collections.abc import Collection, Iterable, Sequence
 from functools import reduce
 from operator import and_
 from typing import NamedTuple
 
+from apiserver.cluster.explore.copies import find_copies
 from apiserver.cluster.explore.end_state import EndState, ObjectName, is_secret
 from apiserver.cluster.explore.fields import OUTDATED, Field, FlatState
-from apiserver.cluster.explore.masks import ADDRESS, Masks, mask_times
+from apiserver.cluster.explore.masks import Masks
 from apiserver.cluster.explore.names import learn_patterns
 from apiserver.diagnosis.differences import truncate
 
-MIN_RANDOM_CHARS = 8
-"""Shorter values may be equal by chance, so they are not taken for copies of each other."""
 DELETION = "metadata.deletionTimestamp"
-
-Location = tuple[ObjectName, str]
-"""A group of objects, and the path of a field."""
+DERIVED_KINDS = ("ReplicaSet", "Pod", "Endpoints", "EndpointSlice", "IPAddress")
+"""The kinds whose differences are listed last, because they often only follow from others."""
 
 
 class ReferencesDisagreeError(ValueError):
@@ -85,19 +83,19 @@ class ExpectedState:
                     f"the reference runs disagree: they end with {', '.join(map(str, counts))} of {name}; "
                     f'let the scenario wait for its outcome, or add the mask "{name.kind.lower()}/{name.name}"'
                 )
-        self._copies = self._find_copies()
+        self._copies = find_copies(self._references, self._written)
 
     def differences(self, state: EndState) -> list[str]:
         """Returns a sentence for each way in which a state is wrong. None contains the value of a Secret."""
         run = FlatState(state, self._patterns, self._masks)
-        objects, fields = [], []
-        for name in sorted(self._written | run.written):
+        lines = [str(copy) for copy in self._copies if copy.is_broken(run)]
+        for name in sorted(self._written | run.written, key=_order):
             expected, found = (len(each.groups.get(name, ())) for each in (self._references[0], run))
             if expected != found:
-                objects.append(self._describe_count(name, run, expected, found))
+                lines.append(self._describe_count(name, run, expected, found))
             elif found:
-                fields += self._compare_fields(name, run)
-        return [*objects, *fields, *self._compare_copies(run)]
+                lines += self._compare_fields(name, run)
+        return lines
 
     def extra_writes(self, state: EndState) -> list[str]:
         """Returns a sentence for each object that was created or deleted more often than in the references.
@@ -107,13 +105,16 @@ class ExpectedState:
         """
         run = FlatState(state, self._patterns, self._masks)
         lines = []
-        for name in sorted(run.written):
+        for name in sorted(run.written, key=_order):
             for verb, found, usual in (
                 ("deleted", run.deletes[name], {each.deletes[name] for each in self._references}),
                 ("created", run.creates[name], {each.creates[name] for each in self._references}),
             ):
                 if len(usual) == 1 and found > (expected := usual.pop()):
-                    lines.append(f"{name} was {verb} {_times(found)} instead of {_times(expected)}")
+                    how = (
+                        f" {_times(found)} instead of {_times(expected)}" if expected else ", but should not have been"
+                    )
+                    lines.append(f"{name} was {verb}{how}")
         return lines
 
     def _describe_count(self, name: ObjectName, run: FlatState, expected: int, found: int) -> str:
@@ -144,7 +145,7 @@ class ExpectedState:
         varying = {len(fields) - fixed.total() for fields in runs}
         return _Values(fixed, varying.pop() if len(varying) == 1 else None)
 
-    def _compare_fields(self, name: ObjectName, run: FlatState) -> Iterator[str]:
+    def _compare_fields(self, name: ObjectName, run: FlatState) -> list[str]:
         group, fields = self._expect(name), run.fields(name)
         usual = {path for path, values in group.values.items() if values.fixed or values.varying}
         lines = []
@@ -164,7 +165,7 @@ class ExpectedState:
                 lines.append(f"{name}: {path} {'has another value' if path in usual else 'is set, but should not be'}")
             else:
                 lines.append(f"{name}: {path.removesuffix('[]')} {_describe_values(expected, found)}")
-        yield from dict.fromkeys(lines)
+        return list(dict.fromkeys(lines))
 
     def _is_secret(self, name: ObjectName, path: str, run: FlatState) -> bool:
         """Returns whether a field is content of a Secret, or contains a copy of such content in any run."""
@@ -177,37 +178,13 @@ class ExpectedState:
         ]
         return any(each.state.redact(value) != value for each, value in values)
 
-    def _find_copies(self) -> list[list[Location]]:
-        """Returns the sets of fields that share one value, which is different in each reference."""
-        by_values = defaultdict(list)
-        for name in sorted(self._written):
-            runs = [each.fields(name) for each in self._references]
-            for path in runs[0]:
-                values = tuple(_random_value(run.get(path, ())) for run in runs)
-                if all(values) and len(set(values)) == len(runs) > 1:
-                    by_values[values].append((name, path))
-        return [locations for locations in by_values.values() if len(locations) > 1]
 
-    def _compare_copies(self, run: FlatState) -> Iterator[str]:
-        for locations in self._copies:
-            (source, source_path), *copies = sorted(locations, key=lambda each: each[0].kind != "Secret")
-            original = _random_value(run.fields(source).get(source_path, ()))
-            for name, path in copies:
-                copy = _random_value(run.fields(name).get(path, ()))
-                if original and copy and copy != original:
-                    yield f"{name}: {path} differs from {source_path} of {source}"
+def _order(name: ObjectName) -> tuple[bool, ObjectName]:
+    return name.kind in DERIVED_KINDS, name
 
 
 def _count_values(fields: Iterable[Field]) -> Counter[str]:
     return Counter(field.value for field in fields)
-
-
-def _random_value(fields: Sequence[Field]) -> str:
-    """Returns the value of a single field if it may be a random string, such as a password; otherwise ""."""
-    value = fields[0].original if len(fields) == 1 else None
-    if not isinstance(value, str) or len(value) < MIN_RANDOM_CHARS:
-        return ""
-    return value if mask_times(value) == value and not ADDRESS.search(value) else ""
 
 
 def _prefixes(path: str) -> list[str]:
@@ -247,4 +224,4 @@ def _describe_values(expected: _Values, found: Counter[str]) -> str:
 
 
 def _times(count: int) -> str:
-    return {0: "never", 1: "once", 2: "twice"}.get(count, f"{count} times")
+    return {1: "once", 2: "twice"}.get(count, f"{count} times")

@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 
 from apiserver.client import Object
 from apiserver.cluster.explore.end_state import EndState, ObjectName, decode_secret, is_secret
-from apiserver.cluster.explore.masks import ADDRESS, IGNORED_FIELDS, UID, Masks, mask_credentials, mask_times
+from apiserver.cluster.explore.masks import ADDRESS, UID, Masks, is_ignored, mask_credentials, mask_times
 from apiserver.cluster.explore.names import NamePatterns, StableNames
 from apiserver.diagnosis.differences import join_path
 
@@ -54,6 +54,7 @@ class FlatState:
     def __init__(self, state: EndState, patterns: NamePatterns, masks: Masks) -> None:
         self.state = state
         self._masks = masks
+        self._fields: dict[ObjectName, dict[str, list[Field]]] = {}
         self._names = StableNames(state, patterns)
         stable = {name: self._names.of(name) for name, _ in state.all_objects()}
         kept = {name: each for name, each in stable.items() if not (masks.covers(name) or masks.covers(each))}
@@ -64,13 +65,20 @@ class FlatState:
         self._owners = {obj["metadata"].get("uid"): f"a deleted {stable[name]}" for name, obj in state.deleted}
         for name, obj in state.objects.items():
             self._owners.update(dict.fromkeys([obj["metadata"].get("uid"), *_addresses(obj)], str(stable[name])))
-            if name in kept and not _is_rollout_history(obj):
+            if name in kept and _is_terminating_pod(obj):
+                self.deletes[kept[name]] += 1
+            elif name in kept and not _is_rollout_history(obj):
                 self.groups.setdefault(kept[name], []).append(obj)
         nodes = "|".join(re.escape(name.name) for name in state.objects if name.kind == "Node")
         self._nodes = re.compile(rf"(?<![\w-])(?:{nodes})(?![\w-])") if nodes else None
 
     def fields(self, name: ObjectName) -> dict[str, list[Field]]:
         """Returns the fields of all objects in a group, by path."""
+        if name not in self._fields:
+            self._fields[name] = self._read_fields(name)
+        return self._fields[name]
+
+    def _read_fields(self, name: ObjectName) -> dict[str, list[Field]]:
         found = defaultdict(list)
         for obj in self.groups.get(name, ()):
             if is_secret(obj):
@@ -87,7 +95,7 @@ class FlatState:
 
     def _flatten(self, value: Any, path: str) -> Iterator[tuple[str, Any]]:
         """Yields the path and the value of each scalar. Null counts as absent."""
-        if IGNORED_FIELDS.fullmatch(path):
+        if is_ignored(path):
             return
         if isinstance(value, dict):
             for key, each in value.items():
@@ -115,7 +123,7 @@ class FlatState:
 
     def _describe(self, what: str, value: str) -> str:
         owner = self._owners.get(value)
-        return f"<{what}>" if owner is None or "node/" in owner else f"<{what} of {owner}>"
+        return f"<{what}>" if owner is None else f"<{what} of {owner}>"
 
 
 def _addresses(obj: Object) -> list[str]:
@@ -126,6 +134,13 @@ def _addresses(obj: Object) -> list[str]:
     if obj["kind"] == "Pod" and status.get("phase") == "Running" and not spec.get("hostNetwork"):
         return [each["ip"] for each in status.get("podIPs") or ()]
     return spec.get("clusterIPs") or [] if obj["kind"] == "Service" else []
+
+
+def _is_terminating_pod(obj: Object) -> bool:
+    """Returns whether a pod only waits for its grace period. It counts as deleted, since runs last differently long."""
+    return bool(
+        obj["kind"] == "Pod" and "deletionTimestamp" in obj["metadata"] and not obj["metadata"].get("finalizers")
+    )
 
 
 def _is_rollout_history(obj: Object) -> bool:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Iterable
+from functools import lru_cache
 from typing import NamedTuple
 
 from apiserver.cluster.explore.end_state import ObjectName
@@ -17,7 +18,7 @@ IGNORED_FIELDS = re.compile(
     r"""
     apiVersion | kind | metadata\.(name|generateName|namespace|uid|managedFields|deletionGracePeriodSeconds)
     # These count writes or rollouts, of which a run with a fault may have more or fewer.
-    | .*(?i:resource[-_]?version)\]? | .*[a-z]Generation(?<!observedGeneration) | .*[./]generation\]?
+    | .*(?i:resource[-_]?version)\]? | .*[a-z]Generation(?<!observedGeneration) | .*[-./]generation\]?
     | metadata\.annotations\[deployment\.kubernetes\.io/revision(-history)?\] | status\.collisionCount
     # These depend on the order of the writes, or on the process that made them.
     | metadata\.annotations\[(
@@ -51,6 +52,12 @@ _NEAR_S = 400 * 86_400
 _PEM = re.compile(r"-----BEGIN ([A-Z ]+)-----[^-]+-----END \1-----")
 _TOKEN_VOLUME = re.compile(r"(?<=kube-api-access-)\w{5}")
 _MASK = re.compile(r"(?:(?P<kind>[\w*-]+)(?:/(?P<name>[^\s:/]+)(?::|$)|:))?(?P<field>(?:[\w*-]+|\.|\[[^\]]*\])*)")
+
+
+@lru_cache(maxsize=4096)
+def is_ignored(path: str) -> bool:
+    """Returns whether a field is one of IGNORED_FIELDS."""
+    return IGNORED_FIELDS.fullmatch(path) is not None
 
 
 def mask_times(text: str, placeholder: str = "<time>") -> str:

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import time
 import uuid
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -13,10 +15,10 @@ import pytest
 from apiserver.client import Object
 from apiserver.cluster import AsyncLocalCluster
 from apiserver.cluster.explore.comparison import ExpectedState, ReferencesDisagreeError
-from apiserver.cluster.explore.end_state import EndState, StateRecorder
+from apiserver.cluster.explore.end_state import EndState, ObjectName, StateRecorder
 from apiserver.cluster.explore.masks import Masks
 from kvcluster.timing.virtual_clock import VirtualClock
-from tests.builders import config_map, deployment, job, pod, service
+from tests.builders import config_map, deployment, job, node, pod, service
 
 Action = Object | str
 """An object to apply, or the name of one to delete."""
@@ -69,6 +71,13 @@ def site(metadata: Object | None = None, **status: Any) -> Object:
     return {"apiVersion": "example.com/v1", "kind": "Site", "metadata": metadata, "status": status}
 
 
+def state_with(obj: Object) -> EndState:
+    """Builds the state of a run that has written one Site, on a cluster with two nodes. It is faster than `play`."""
+    name = ObjectName("Site", "default", "blog")
+    nodes = {ObjectName("Node", "", each): node(each) for each in ("node-0", "node-1")}
+    return EndState({name: obj | {"metadata": {"name": "blog", "generation": 1}}, **nodes}, written={name})
+
+
 def secret(**data: str) -> Object:
     return {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "login"}, "stringData": data}
 
@@ -91,6 +100,7 @@ def test_generated_names_hashes_uids_times_and_addresses_need_no_second_referenc
     assert expected.differences(state) == expected.extra_writes(state) == []
 
 
+@pytest.mark.slow
 def test_a_skipped_rollout_is_correct_but_an_extra_one_is_not(play: Play):
     one, two = play(web("2")), play(web("1"), web("2"))
     assert ExpectedState([two]).differences(one) == ExpectedState([two]).extra_writes(one) == []
@@ -119,9 +129,17 @@ def test_an_object_that_is_replaced_leaves_only_extra_writes(play: Play):
     expected, state = ExpectedState([play(config_map())]), play(config_map(), "configmap/c", config_map())
     assert expected.differences(state) == []
     assert expected.extra_writes(state) == [
-        "configmap/c was deleted once instead of never",
+        "configmap/c was deleted, but should not have been",
         "configmap/c was created twice instead of once",
     ]
+
+
+def test_a_pod_in_its_grace_period_counts_as_deleted(play: Play):
+    gone = play(pod("p"), "pod/p")
+    ((name, last),) = gone.deleted
+    terminating = replace(gone, objects={**gone.objects, name: last}, deleted=[])
+    expected = ExpectedState([terminating])
+    assert expected.differences(gone) == expected.extra_writes(gone) == []
 
 
 def test_a_change_of_an_object_that_the_references_do_not_write(play: Play):
@@ -158,8 +176,8 @@ def ready(status: str, **fields: Any) -> Object:
         ({"on": "node-0", "ip": "fd00:10:20::1"}, {"on": "node-1", "ip": "fd00:10:20::2"}, None),
     ],
 )  # fmt: skip
-def test_fields(play: Play, usual: Object, found: Object, difference: str | None):
-    differences = ExpectedState([play(site(**usual))]).differences(play(site(**found)))
+def test_fields(usual: Object, found: Object, difference: str | None):
+    differences = ExpectedState([state_with(site(**usual))]).differences(state_with(site(**found)))
     assert differences == ([f"site/blog: {difference}"] if difference else [])
 
 
@@ -192,16 +210,18 @@ def test_random_names_and_keys_are_learned_from_the_references(play: Play):
     ]
 
 
-def test_a_random_password_must_exist_and_equal_its_copies(play: Play):
-    def run(password: str, copy: str = "") -> EndState:
-        return play(secret(password=password), config_map(password=copy or password))
+def test_a_random_password_must_exist_and_match_its_copies(play: Play):
+    def run(password: str, old: str = "") -> EndState:
+        checksum = hashlib.sha256((old or password).encode()).hexdigest()
+        return play(secret(password=password), config_map(url=f"db://ada:{old or password}@db", checksum=checksum))
 
-    expected = ExpectedState([run(random_word()) for _ in range(3)])
+    expected = ExpectedState([run(random_word()), run(random_word())])
     assert expected.differences(run(random_word())) == []
-    assert expected.differences(run(random_word(), random_word())) == [
-        "configmap/c: data.password differs from data.password of secret/login"
+    assert sorted(expected.differences(run(random_word(), random_word()))) == [
+        "configmap/c: data.checksum does not match data.password of secret/login",
+        "configmap/c: data.url does not match data.password of secret/login",
     ]
-    assert expected.differences(play(secret(), config_map(password="a"))) == ["secret/login: data is missing"]
+    assert expected.differences(play(secret(), config_map(url="a", checksum="b"))) == ["secret/login: data is missing"]
 
 
 def test_secret_values_are_never_shown(play: Play):
@@ -223,9 +243,9 @@ def test_secret_values_are_never_shown(play: Play):
     [("site/blog", 0), ("sites/b*", 0), ("Site:status", 0), ("site/*:status.tries", 1), ("status.*.a", 1),
      ("status.tr", 2), ("pod/*", 2)],
 )  # fmt: skip
-def test_masks_of_the_user(play: Play, mask: str, count: int):
-    expected = ExpectedState([play(site(size=1, tries={"a": 1}))], Masks([mask]))
-    assert len(expected.differences(play(site(size=2, tries={"a": 2})))) == count
+def test_masks_of_the_user(mask: str, count: int):
+    expected = ExpectedState([state_with(site(size=1, tries={"a": 1}))], Masks([mask]))
+    assert len(expected.differences(state_with(site(size=2, tries={"a": 2})))) == count
 
 
 @pytest.mark.parametrize("mask", ["", "site/", "site:", "status.a b", "status[", 3])

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from difflib import get_close_matches
 from fnmatch import fnmatchcase
 from typing import Any, NamedTuple
@@ -57,8 +58,8 @@ class ChangeFilter:
 
 def plan_faults(traces: Sequence[Trace], kinds: Collection[str]) -> list[PlannedFault]:
     """Returns the faults of these kinds at the points and steps of all traces, each once."""
-    name_of = _generalize_names(traces)
-    faults = [fault for trace in traces for fault in (*_plan_points(trace, name_of), *_plan_steps(trace))]
+    points = find_points(traces)
+    faults = [fault for trace in traces for fault in (*_plan_writes(trace, points), *_plan_steps(trace))]
     return list({fault.id: fault for fault in faults if fault.kind in kinds}.values())
 
 
@@ -108,32 +109,42 @@ def _generalize_names(traces: Sequence[Trace]) -> Callable[[LoggedRequest], str]
     return name_of
 
 
-def _plan_points(trace: Trace, name_of: Callable[[LoggedRequest], str]) -> Iterator[PlannedFault]:
+def find_points(traces: Sequence[Trace]) -> dict[LoggedRequest, Point]:
+    """Returns the point of each request of the operator, reads included, except those for Events and Leases."""
+    name_of = _generalize_names(traces)
+    points = {}
+    for trace in traces:
+        names: defaultdict[tuple[str, str], Counter[str]] = defaultdict(Counter)
+        for request in filter(trace.is_operator, trace.requests):
+            if request.resource not in ("", *ROUTINE_RESOURCES):
+                so_far, pattern = names[request.verb, request.resource_path], name_of(request)
+                so_far[request.name] += 1
+                occurrence = sum(count for name, count in so_far.items() if fnmatchcase(name, pattern))
+                points[request] = Point(request.verb, request.resource_path, pattern, occurrence)
+    return points
+
+
+def _plan_writes(trace: Trace, points: Mapping[LoggedRequest, Point]) -> Iterator[PlannedFault]:
     own = list(filter(trace.is_operator, trace.requests))
     watched = {each.resource for each in own if each.verb == "watch"}
     accepts_stale_reads = any(each.query.get("resourceVersion") == "0" for each in own)
     is_change = ChangeFilter()
-    names: dict[tuple[str, str], list[str]] = {}
     ineffective: set[tuple[str, str, str]] = set()
-    point = None
+    latest = None
     for request in trace.requests:
         has_changed = is_change(request)
-        if request.verb in WRITES and trace.is_operator(request):
-            earlier = names.setdefault((request.verb, request.resource_path), [])
-            earlier.append(request.name)
-            pattern = name_of(request)
-            key = request.verb, request.resource_path, pattern
-            # An operator that polls repeats writes without effect; one of each is enough.
-            if is_write(request) and (has_changed or key not in ineffective):
-                if not has_changed:
-                    ineffective.add(key)
-                point = Point(*key, sum(fnmatchcase(name, pattern) for name in earlier))
-                yield from (PlannedFault(kind, point) for kind in _find_kinds(request))
-                if has_changed and accepts_stale_reads:
-                    yield PlannedFault("stale-restart", point)
+        point = points.get(request)
+        # An operator that polls repeats writes without effect; one of each is enough.
+        if point is not None and is_write(request) and (has_changed or point[:3] not in ineffective):
+            latest = point
+            yield from (PlannedFault(kind, point) for kind in _find_kinds(request))
+            if not has_changed:
+                ineffective.add(point[:3])
+            elif accepts_stale_reads:
+                yield PlannedFault("stale-restart", point)
         # Holding events back from an earlier point on would hold the same events.
-        if point is not None and has_changed and request.resource in watched:
-            yield PlannedFault("stale-cache", point, request.resource)
+        if latest is not None and has_changed and request.resource in watched:
+            yield PlannedFault("stale-cache", latest, request.resource)
 
 
 def _find_kinds(request: LoggedRequest) -> Iterator[FaultKind]:

@@ -189,7 +189,7 @@ class ReferenceRun(BaseRun):
             operator = self._operator
             await self._connect()
             await self._settle(SETTLED_S / 2)
-            watched, self._pause_s = operator.watched, 0.0
+            watched, self._pause_s, operator.changed_s = operator.watched, 0.0, monotonic()
             if error := await self._play():
                 raise ExplorationError(f"the scenario fails without a fault: {describe_error(error)}") from error
             pause_s = self._pause_s

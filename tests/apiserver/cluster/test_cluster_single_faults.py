@@ -5,23 +5,29 @@ gets no response, or all watches break or expire while it is in flight.
 
 The cluster also converges to the same state after an outage: a component or the store is down for one or for ten
 minutes (outages.py), beginning at one of the points where the scenario waits, or after its goal.
+
+The points and the comparison of states are those of `explore`. These scenarios advance a manual clock by up to half an
+hour, so the components run in the cluster's event loop; the last test runs the controllers as a subprocess.
 """
 
 from __future__ import annotations
 
 import asyncio
-import json
-import re
-from collections import Counter
+import sys
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from itertools import product
 from random import Random
 from typing import Any, NamedTuple
 
 import pytest
 
-from apiserver.cluster import AsyncLocalCluster
+from apiserver.cluster import AsyncLocalCluster, LocalCluster
+from apiserver.cluster.explore.comparison import ExpectedState
+from apiserver.cluster.explore.end_state import EndState, StateRecorder
+from apiserver.cluster.explore.injections import match_point
+from apiserver.cluster.explore.plan import Trace, find_points
+from apiserver.cluster.explore.results import Point
 from apiserver.server.fault_injection import ApiFaults, FaultRule
 from kvcluster.timing.virtual_clock import VirtualClock
 from tests.apiserver.cluster.outages import OUTAGES
@@ -52,23 +58,11 @@ OUTAGES_S = (60.0, 600.0)
 RECOVERY_S = 90.0
 """How long the cluster may need to recover from an outage. Informers back off for up to a minute."""
 
-VOLATILE = re.compile(
-    r"metadata\.(managedFields|.*[gG]eneration|labels\.topology).*"
-    r"|.*(uid|UID|I[DP]s?|[gG]eneration|resourceVersion|nodeName|selected-node|Statuses\.resourceClaimName|\.ip|Time(stamp)?)"
+STATEFUL_SET = (
+    DEPLOYMENT.replace("Deployment", "StatefulSet")
+    .replace("{name: web}", "{name: db}")
+    .replace("replicas: 3", "replicas: 1")
 )
-"""Fields that differ in every run."""
-GENERATED = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}|\b\d{8}\b|\d{4}-\d\d-\d\dT[\d:.]+Z")
-"""Substrings that differ in every run: UIDs and times."""
-IGNORED = ("/registry/events/", "/registry/leases/", "/registry/masterleases/")
-
-
-class Spot(NamedTuple):
-    """An injection point: the nth request with this verb and resource from a user agent."""
-
-    user_agent: str
-    verb: str
-    resource: str
-    nth: int
 
 
 class Outcome(NamedTuple):
@@ -76,56 +70,21 @@ class Outcome(NamedTuple):
 
     Attributes:
         time_s: The time until the goal was reached.
-        fields: The fields of all remaining objects, such as "pods web-* status.phase=Running".
+        state: The objects at the end.
     """
 
     time_s: float
-    fields: Counter[str]
+    state: EndState
 
 
-def leaves(value: Any, path: str = "") -> Iterator[str]:
-    """Flattens a value into its fields, ignoring the order of lists."""
-    if isinstance(value, dict):
-        for name, each in value.items():
-            yield from leaves(each, f"{path}.{name}" if path else name)
-    elif isinstance(value, list):
-        for each in value:
-            yield from leaves(each, path)
-    elif not VOLATILE.fullmatch(path):
-        yield f"{path}={value}"
+def list_points(cluster: AsyncLocalCluster) -> list[Point]:
+    """Returns the points of the components in the last run."""
+    trace = Trace(cluster.fault_injector.requests.filter(user_agent=OWN), lambda request: True)
+    return list(find_points([trace]).values())
 
 
-def read_fields(cluster: AsyncLocalCluster) -> Counter[str]:
-    found: Counter[str] = Counter()
-    for kv in cluster.store.member(0).store.range(b"/registry/", b"/registry0").kvs:
-        key = kv.key.decode()
-        if key.startswith(IGNORED) or not kv.value.startswith(b"{"):
-            continue
-        obj = json.loads(kv.value)
-        metadata = obj["metadata"]
-        if "generateName" in metadata:
-            metadata["name"] = f"{metadata['generateName']}*"
-        about = f"{key.split('/')[2]} {metadata['name']}"
-        found.update(GENERATED.sub("*", f"{about} {field}") for field in leaves(obj))
-    return found
-
-
-def find_spots(cluster: AsyncLocalCluster) -> list[Spot]:
-    """The requests of the last run, except for Events, which are only informational, and Leases, which are periodic."""
-    count: Counter[tuple[str, str, str]] = Counter()
-    found = []
-    for each in cluster.fault_injector.requests.filter(user_agent=OWN):
-        resource = f"{each.resource}/{each.subresource}" if each.subresource else each.resource
-        if resource not in ("", "events", "leases"):
-            key = each.client, each.verb, resource
-            count[key] += 1
-            found.append(Spot(*key, count[key]))
-    return found
-
-
-def inject(faults: ApiFaults, fault: str, spot: Spot) -> FaultRule:
-    # The wildcard allows resources of CRDs that do not exist yet.
-    match: Any = {"user_agent": spot.user_agent, "verb": spot.verb, "resource": f"{spot.resource}*", "nth": spot.nth}
+def inject(faults: ApiFaults, fault: str, point: Point, user_agent: str) -> FaultRule:
+    match: Any = {**match_point(point), "user_agent": user_agent}
     if fault == "rejected":
         return faults.fail(500, **match)
     if fault == "cut":
@@ -134,7 +93,7 @@ def inject(faults: ApiFaults, fault: str, spot: Spot) -> FaultRule:
 
 
 @asynccontextmanager
-async def broken(faults: ApiFaults, fault: str, spot: Spot) -> AsyncIterator[None]:
+async def broken(faults: ApiFaults, fault: str, point: Point, user_agent: str = OWN) -> AsyncIterator[None]:
     async def end_watches() -> None:
         await rule.wait(timeout_s=600)
         if fault == "watches break":
@@ -142,7 +101,7 @@ async def broken(faults: ApiFaults, fault: str, spot: Spot) -> AsyncIterator[Non
         elif fault == "watches expire":
             (await faults.expire_watches(user_agent=OWN)).end()
 
-    with inject(faults, fault, spot) as rule:
+    with inject(faults, fault, point, user_agent) as rule:
         ending = asyncio.create_task(end_watches())
         yield
         ending.cancel()
@@ -154,36 +113,34 @@ async def reset(cluster: AsyncLocalCluster) -> None:
     cluster.fault_injector.requests.clear()
 
 
-async def run(cluster: AsyncLocalCluster, scenario: Scenario, fault: str = "", spot: Spot | None = None) -> Outcome:
+async def run(cluster: AsyncLocalCluster, scenario: Scenario, *fault: Any) -> Outcome:
+    """Runs a scenario. `fault` has the arguments of `broken`, or is empty."""
     await reset(cluster)
     world = World(cluster)
-    if spot is None:
-        await scenario(world)
-    else:
-        async with broken(cluster.fault_injector.faults, fault, spot):
+    async with StateRecorder(cluster) as recorder:
+        async with broken(cluster.fault_injector.faults, *fault) if fault else nullcontext():
             await scenario(world)
-    time_s = world.passed_s
-    await cluster.clock.advance(REPAIR_S)
-    return Outcome(time_s, read_fields(cluster))
+        time_s = world.passed_s
+        await cluster.clock.advance(REPAIR_S)
+        return Outcome(time_s, await recorder.read())
 
 
 async def find_difference(
-    cluster: AsyncLocalCluster, scenario: Scenario, usual: Outcome, fault: str, spot: Spot
+    cluster: AsyncLocalCluster, scenario: Scenario, usual: Outcome, fault: str, point: Point, user_agent: str = OWN
 ) -> str:
     """Returns how a fault has changed the outcome; "" if it has not."""
     try:
-        found = await run(cluster, scenario, fault, spot)
+        found = await run(cluster, scenario, fault, point, user_agent)
     except AssertionError as error:
         return str(error)
     late_s = found.time_s - usual.time_s - (DELAY_S if fault == "delayed" else 0)
     if late_s > LATE_S + RETRY_S.get(scenario, 0):
         return f"it took {found.time_s:g} s instead of {usual.time_s:g} s"
-    return compare_fields(usual.fields, found.fields)
+    return compare_states(usual, found)
 
 
-def compare_fields(usual: Counter[str], found: Counter[str]) -> str:
-    lines = [f"- {line}" for line in usual - found] + [f"+ {line}" for line in found - usual]
-    return "\n    ".join(sorted(lines, key=lambda line: line[2:])[:20])
+def compare_states(usual: Outcome, found: Outcome) -> str:
+    return "\n    ".join(ExpectedState([usual.state]).differences(found.state)[:20])
 
 
 class LongFault(NamedTuple):
@@ -207,11 +164,12 @@ class InterruptedWorld(World):
         await super().until(what, holds)
 
     async def play(self, scenario: Scenario) -> Outcome:
-        await scenario(self)
-        await self._interrupt()
-        time_s = self.passed_s
-        await self.cluster.clock.advance(RECOVERY_S)
-        return Outcome(time_s, read_fields(self.cluster))
+        async with StateRecorder(self.cluster) as recorder:
+            await scenario(self)
+            await self._interrupt()
+            time_s = self.passed_s
+            await self.cluster.clock.advance(RECOVERY_S)
+            return Outcome(time_s, await recorder.read())
 
     async def _interrupt(self) -> None:
         self.waits += 1
@@ -230,7 +188,7 @@ async def find_damage(cluster: AsyncLocalCluster, scenario: Scenario, usual: Out
     late_s = found.time_s - usual.time_s - fault.duration_s
     if late_s > RECOVERY_S:
         return f"the recovery took {late_s:g} s"
-    return compare_fields(usual.fields, found.fields)
+    return compare_states(usual, found)
 
 
 @pytest.fixture(scope="module")
@@ -264,12 +222,12 @@ def test_one_fault_changes_neither_the_final_state_nor_the_time(
 ):
     async def compare() -> list[str]:
         usual = await run(cluster, scenario)
-        cases = [(fault, spot) for spot in find_spots(cluster) for fault in FAULTS]
+        cases = [(fault, point) for point in list_points(cluster) for fault in FAULTS]
         chosen = cases if count is None else Random(scenario.__name__).sample(cases, count)
         return [
-            f"{fault}: {' '.join(map(str, spot))}: {difference}"
-            for fault, spot in chosen
-            if (difference := await find_difference(cluster, scenario, usual, fault, spot))
+            f"{fault}: {point}: {difference}"
+            for fault, point in chosen
+            if (difference := await find_difference(cluster, scenario, usual, fault, point))
         ]
 
     differences = runner.run(compare())
@@ -302,13 +260,19 @@ def test_no_outage_changes_the_final_state(
 
 
 @pytest.mark.parametrize(
-    "spot", [Spot("kubelet", "patch", "pods/status", 9), Spot("kube-controller-manager", "update", "jobs/status", 9)]
+    ("user_agent", "point"),
+    [
+        ("kubelet", Point("patch", "pods/status", "*", 9)),
+        ("kube-controller-manager", Point("update", "jobs/status", "*", 9)),
+    ],
 )
-def test_a_stale_job_in_the_cache_creates_no_extra_pod(runner: asyncio.Runner, cluster: AsyncLocalCluster, spot: Spot):
+def test_a_stale_job_in_the_cache_creates_no_extra_pod(
+    runner: asyncio.Runner, cluster: AsyncLocalCluster, user_agent: str, point: Point
+):
     """After the watches have expired, the informer of pods can recover before that of Jobs."""
 
     async def compare() -> str:
-        return await find_difference(cluster, devices, await run(cluster, devices), "watches expire", spot)
+        return await find_difference(cluster, devices, await run(cluster, devices), "watches expire", point, user_agent)
 
     assert runner.run(compare()) == ""
 
@@ -317,8 +281,10 @@ def test_a_rejected_taint_is_retried_without_waiting_for_the_rate_limit(
     runner: asyncio.Runner, cluster: AsyncLocalCluster
 ):
     async def compare() -> str:
-        spot = Spot("kube-controller-manager", "patch", "nodes", 3)
-        return await find_difference(cluster, lost_node, await run(cluster, lost_node), "rejected", spot)
+        point = Point("patch", "nodes", "*", 3)
+        return await find_difference(
+            cluster, lost_node, await run(cluster, lost_node), "rejected", point, "kube-controller-manager"
+        )
 
     assert runner.run(compare()) == ""
 
@@ -384,3 +350,24 @@ def test_controllers_resume_soon_however_long_their_backoff_has_grown(
         assert running(3)(await cluster.objects.list("pods"))
 
     runner.run(check())
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(3600)
+def test_the_controllers_pass_an_exploration_as_a_subprocess():
+    def scenario(kube: LocalCluster) -> None:
+        kube.apply(STATEFUL_SET)
+        kube.wait("pod/db-0", "Ready")
+        kube.scale("statefulset/db", 0)
+        kube.wait("pod/db-0", "deleted")
+
+    command = [
+        sys.executable,
+        "-m",
+        "apiserver",
+        "controllers",
+        "--kubeconfig={kubeconfig}",
+        "--controllers=statefulset",
+    ]
+    with LocalCluster(controllers=["*", "-statefulset"]) as kube:
+        kube.explore(scenario, operator=command, jobs=2)

@@ -3,7 +3,7 @@
 It uses only the standard library, so that it starts fast. Each argument plants a bug, or changes its habits:
 
     all-or-nothing  it takes the first Secret as proof that both exist
-    slow-retry      it waits for four seconds after an error
+    slow-retry      it waits for eight seconds after an error
     hot-loop        after an error, it reads the ConfigMap in an endless loop
     exit-on-error   it exits after an error, and relies on its restart
     port=N          it listens on this port
@@ -66,4 +66,4 @@ if __name__ == "__main__":
                 raise
             while "hot-loop" in FLAGS:
                 send("GET", "configmaps/blog")
-            time.sleep(4 if "slow-retry" in FLAGS else 0)
+            time.sleep(8 if "slow-retry" in FLAGS else 0)

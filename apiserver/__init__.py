@@ -18,6 +18,7 @@ from kvcluster.lazy import lazy_getattr
 if TYPE_CHECKING:  # Declares the lazily imported names for type checkers and editors.
     from apiserver.client import Client
     from apiserver.cluster import AsyncLocalCluster, ClusterSnapshot, LocalCluster, ObjectCommands
+    from apiserver.cluster.explore.results import Alarm, Exploration, ExplorationError, PlannedFault, Point, Run, Step
     from apiserver.cluster.handles import Device, Fault, Node, Pods, Requests, Rule
     from apiserver.cluster.sync import AwaitableLocalCluster
     from apiserver.cluster.webhooks import WebhookEndpoint
@@ -35,6 +36,7 @@ else:
 
 __all__ = [
     "AccessConfig",
+    "Alarm",
     "ApiServerConfig",
     "ArchiveError",
     "AsyncLocalCluster",
@@ -45,6 +47,8 @@ __all__ = [
     "ClusterSnapshot",
     "Credentials",
     "Device",
+    "Exploration",
+    "ExplorationError",
     "Fault",
     "FaultMatch",
     "History",
@@ -54,10 +58,14 @@ __all__ = [
     "Match",
     "Node",
     "ObjectCommands",
+    "PlannedFault",
     "Pods",
+    "Point",
     "Requests",
     "Rule",
+    "Run",
     "StatusError",
+    "Step",
     "User",
     "WatchMatch",
     "WebhookEndpoint",

@@ -105,8 +105,8 @@ def _read_thread_states(pid: int) -> Iterator[str]:
     with suppress(OSError):  # threads and processes can exit at any moment
         for thread in os.listdir(f"/proc/{pid}/task"):
             yield Path(f"/proc/{pid}/task/{thread}/stat").read_bytes().rpartition(b") ")[2][:1].decode() or "X"
-            for child in Path(f"/proc/{pid}/task/{thread}/children").read_text().split():
-                yield from _read_thread_states(int(child))
+        for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split():
+            yield from _read_thread_states(int(child))
 
 
 def read_last_lines(log: Path) -> list[str]:

@@ -13,7 +13,7 @@ import inspect
 from collections import Counter
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
-from math import inf
+from math import ceil, inf
 from time import monotonic
 from typing import Any, NamedTuple
 
@@ -37,12 +37,12 @@ SETTLED_S = 1.0
 """The same for a reference run, which does not know what to wait for."""
 BRIEF_S = 2.5
 """A run in which nothing has changed for this long, besides the pauses of the references, is waiting for a timer."""
-CONNECT_S = 30.0
-"""How long an operator may take until its first request, unless the patience is longer."""
-REWATCH_S = 10.0
-"""How long a run whose state is right waits for the operator to open its watches again."""
-POLLING_ROUNDS = 3
-"""An operator that has repeated a request this often without changing anything has nothing left to do."""
+REACTION_S = 2.0
+"""How long the operator gets to react to a lost response. The state may be right until it retries."""
+START_S = 30.0
+"""How long an operator may take until its first request."""
+UNWATCHED_S = 10.0
+"""How long an operator that lacks watches may sleep before it looks again."""
 HOT_REQUESTS = 500
 """A run is in a hot loop once it has this many requests more than ten times those of a reference."""
 
@@ -132,22 +132,22 @@ class BaseRun:
         await self._injection.poll()
         await self._operator.check(may_exit=self._fault is not None)
 
-    async def _connect(self) -> None:
-        limit_s = max(CONNECT_S, self._subject.patience) if self._fault else CONNECT_S
-        while not self._operator.has_connected:
-            await self._poll()
-            if monotonic() - self._began_s > limit_s and not self._operator.own_requests:
-                raise ExplorationError(
-                    f"the operator sent no request within {limit_s:g} s; it must use the kubeconfig that is named by "
-                    "$KUBECONFIG, or by {kubeconfig} in its command"
-                )
-
     async def _play(self) -> BaseException | None:
-        """Runs the scenario, and returns its error."""
+        """Runs the scenario until it ends or is stuck, and returns its error."""
         outcome = start_scenario(self._subject.scenario, self.kube, self._intercept)
         while not outcome.done():
+            if self._is_stuck():
+                return TimeoutError("the scenario does not finish")
             await self._poll()
         return outcome.result()
+
+    def _is_stuck(self) -> bool:
+        """Returns whether the scenario waits in a loop of its own, although nothing changes any more."""
+        return not self._calls and self._operator.unchanged_s > self._subject.patience + START_S
+
+    async def _is_quiet(self, quiet_s: float) -> bool:
+        """Returns whether the operator does nothing. Without a watch, it may only be sleeping between two polls."""
+        return await self._operator.idle_s() >= (quiet_s if self._operator.watched else UNWATCHED_S)
 
     async def _intercept(self, call: Call) -> Any:
         if self._is_over:
@@ -169,10 +169,11 @@ class BaseRun:
         result = call.invoke(**call.options)
         return await result if inspect.isawaitable(result) else result
 
-    def _count_requests(self) -> Counter[str]:
-        """Counts the operator's requests since the start, such as "update sites/status"."""
+    def _find_frequent_request(self) -> str:
+        """Returns the request that the operator has sent most often, such as "update sites/status"."""
         requests = (each for each in self._operator.own_requests if each.resource not in ROUTINE_RESOURCES)
-        return Counter(f"{each.verb} {each.resource_path or each.path}" for each in requests)
+        counts = Counter(f"{each.verb} {each.resource_path or each.path}" for each in requests)
+        return max(counts, key=counts.__getitem__, default="none")
 
     def _finish(self, state: EndState, verdict: Verdict, differences: Sequence[str] = ()) -> Run:
         differences, log = ([*map(state.redact, lines)] for lines in (differences, self._operator.read_log()))
@@ -182,18 +183,20 @@ class BaseRun:
 class ReferenceRun(BaseRun):
     """A run without a fault."""
 
+    _pause_s = 0.0
+
     async def execute(self) -> Reference:
         """Carries out the run. Raises ExplorationError if the operator or the scenario fails."""
-        self._pause_s = 0.0
         async with self._running():
             operator = self._operator
             await self._connect()
             await self._settle(SETTLED_S / 2)
-            watched, self._pause_s, operator.changed_s = operator.watched, 0.0, monotonic()
+            watched, self._pause_s = operator.watched, 0.0
+            operator.note_change()
             if error := await self._play():
                 raise ExplorationError(f"the scenario fails without a fault: {describe_error(error)}") from error
             pause_s = self._pause_s
-            is_polling = await self._settle(SETTLED_S)
+            is_polling = await self._settle(min(SETTLED_S + pause_s, UNWATCHED_S))
             state = await self._recorder.read()
             run = self._finish(state, "passed")
             habits = Habits(watched, is_polling, len(run.requests), run.duration_s, pause_s)
@@ -203,30 +206,36 @@ class ReferenceRun(BaseRun):
         await super()._poll()
         self._pause_s = max(self._pause_s, self._operator.unchanged_s)
 
+    async def _connect(self) -> None:
+        while not self._operator.has_connected:
+            if monotonic() - self._began_s > START_S:
+                raise ExplorationError(
+                    f"the operator sent no request within {START_S:g} s; it must use the kubeconfig that is named by "
+                    "$KUBECONFIG, or by {kubeconfig} in its command"
+                )
+            await self._poll()
+        self._operator.note_change()
+
     async def _settle(self, quiet_s: float) -> bool:
         """Waits until the operator has nothing left to do. Returns whether it polls."""
-        operator = self._operator
-        limit_s = max(CONNECT_S, self._subject.patience)
-        deadline_s, changed_s, first = monotonic() + limit_s, -inf, 0
+        limit_s = max(START_S, self._subject.patience)
+        deadline_s = monotonic() + limit_s
         while monotonic() < deadline_s:
             await self._poll()
-            if changed_s != operator.changed_s:
-                changed_s, first = operator.changed_s, len(operator.own_requests)
-            # Without a watch, a quiet operator may only be sleeping before it looks again.
-            if await operator.idle_s() >= (quiet_s if operator.watched else REWATCH_S):
+            if await self._is_quiet(quiet_s):
                 return False
-            since = operator.own_requests[first:]
-            rounds = Counter((each.method, each.path) for each in since if each.resource not in ("", "leases"))
-            if max(rounds.values(), default=0) >= POLLING_ROUNDS and operator.unchanged_s >= 2 * quiet_s:
+            if self._operator.is_repeating and self._operator.unchanged_s >= 2 * quiet_s:
                 return True
-        [(request, _)] = self._count_requests().most_common(1) or [("none", 0)]
         raise ExplorationError(
-            f"without a fault, objects still change after {limit_s:g} s; the operator's most frequent request: {request}"
+            f"without a fault, objects still change after {limit_s:g} s; "
+            f"the operator's most frequent request is: {self._find_frequent_request()}"
         )
 
 
 class FaultRun(BaseRun):
     """A run with one fault, which is judged by the references."""
+
+    _fault: PlannedFault
 
     def __init__(
         self, kube: LocalCluster, subject: Subject, fault: PlannedFault, expected: ExpectedState, habits: Habits
@@ -234,55 +243,43 @@ class FaultRun(BaseRun):
         super().__init__(kube, subject, fault)
         self._expected = expected
         self._habits = habits
-        self._lasting_since_s = self._recovering_since_s = inf
+        self._max_lasting_s = habits.duration_s + BRIEF_S
+        self._lasting_since_s = inf
+        self._excused_requests = 0  # those until the end of a lasting fault, which may cause any number of retries
 
     async def execute(self) -> Run:
         """Carries out the run, and returns it with its verdict."""
         async with self._running():
-            await self._connect()
-            while not self._is_ready():
+            while not self._is_ready() and monotonic() - self._began_s < START_S + self._habits.duration_s:
                 await self._poll()
-            if error := await self._play():
+            error = await self._play()
+            if error is not None and not self._is_hot():
                 return self._judge(await self._recorder.read(), "scenario failed", [describe_error(error)])
-            if self._fault is not None and self._fault.kind == "stale-restart":
+            if self._fault.kind == "stale-restart":
                 await self._await_verdict()
                 await self._injection.after_scenario()
             return await self._await_verdict()
 
-    # ---- the fault ----
-
     async def _poll(self) -> None:
         await super()._poll()
-        now_s, habits = monotonic(), self._habits
-        brief_s = BRIEF_S + 2 * habits.pause_s
+        now_s = monotonic()
         if self._injection.is_lasting:
             self._lasting_since_s = min(self._lasting_since_s, now_s)
+            self._excused_requests = len(self._operator.own_requests)
             if await self._is_blocked(now_s - self._lasting_since_s):
                 await self._injection.end()
-                self._recovering_since_s = self._operator.changed_s = monotonic()
-        elif self.waiting_since_s is None:
-            is_stalled = self._operator.has_connected and self._operator.unchanged_s > brief_s
-            if (
-                is_stalled and await self._idle_s() > QUIET_S
-            ) or now_s - self._began_s > 3 * habits.duration_s + REWATCH_S:
-                self.waiting_since_s = now_s
-
-    async def _is_blocked(self, lasting_s: float) -> bool:
-        """Returns whether a lasting fault must end. An operator that retries because of it never becomes idle."""
-        if lasting_s > self._habits.duration_s + BRIEF_S:
-            return True
-        is_down = self._fault is not None and self._fault.kind == "down"
-        return (is_down or self._is_ready()) and min(lasting_s, await self._idle_s()) >= QUIET_S
+                self._operator.note_change()
+        elif self.waiting_since_s is None and await self._is_late():
+            self.waiting_since_s = now_s
 
     async def _invoke(self, call: Call) -> Any:
         """Carries out a call of the scenario so that it does not fail only because the operator is late."""
-        patience = self._subject.patience
-        deadline_s = monotonic() + patience
+        timeout_s = ceil(self._subject.patience + self._max_lasting_s)
+        deadline_s = monotonic() + timeout_s
         if call.method in WAITS:
-            timeout_s = max(call.options.get("timeout_s", 0), patience + self._habits.duration_s // 1)
-            call = call._replace(options={**call.options, "timeout_s": timeout_s})
+            call.options["timeout_s"] = max(call.options.get("timeout_s", 0), timeout_s)
         if call.method in READS and self._injection.is_reached and isinstance(self._fault.at, Step):
-            while not await self._is_idle() and monotonic() < deadline_s:  # noqa: ASYNC110 - idle has no event
+            while not await self._is_done() and monotonic() < deadline_s:  # noqa: ASYNC110 - there is no such event
                 await asyncio.sleep(POLL_S)
         while True:
             try:
@@ -292,36 +289,64 @@ class FaultRun(BaseRun):
                     raise
             await asyncio.sleep(QUIET_S)
 
-    # ---- the verdict ----
+    # ---- what the operator is doing ----
 
     def _is_ready(self) -> bool:
         """Returns whether the operator has connected and opened its watches, or has had enough time for them."""
         operator = self._operator
-        return operator.has_connected and (operator.watched >= self._habits.watched or operator.unchanged_s > REWATCH_S)
-
-    async def _idle_s(self) -> float:
-        return self._operator.unchanged_s if self._habits.is_polling else await self._operator.idle_s()
+        has_watches = operator.watched >= self._habits.watched or operator.unchanged_s > UNWATCHED_S
+        return operator.has_connected and has_watches
 
     async def _is_idle(self) -> bool:
-        return not self._injection.is_lasting and self._is_ready() and await self._idle_s() >= QUIET_S
+        operator = self._operator
+        if not self._is_ready() or operator.unchanged_s < QUIET_S:
+            return False
+        if self._habits.is_polling:
+            return operator.is_repeating or await self._is_quiet(SETTLED_S + self._habits.pause_s)
+        may_retry = self._fault.kind == "lost-response" and any(each.faults for each in operator.own_requests[-1:])
+        return await operator.idle_s() >= (REACTION_S if may_retry else QUIET_S)
+
+    async def _is_done(self) -> bool:
+        return not self._injection.is_lasting and await self._is_idle()
+
+    async def _is_blocked(self, lasting_s: float) -> bool:
+        """Returns whether a lasting fault must end. An operator that retries because of it never becomes idle."""
+        if lasting_s < QUIET_S:
+            return False
+        is_idle = self._operator.unchanged_s >= QUIET_S if self._fault.kind == "down" else await self._is_idle()
+        return is_idle or lasting_s > self._max_lasting_s
+
+    async def _is_late(self) -> bool:
+        if monotonic() - self._began_s > 3 * self._habits.duration_s + UNWATCHED_S:
+            return True
+        return self._operator.unchanged_s > BRIEF_S + 2 * self._habits.pause_s and await self._is_idle()
+
+    def _is_hot(self) -> bool:
+        requests = len(self._operator.own_requests) - self._excused_requests
+        return not self._habits.is_polling and requests > 10 * self._habits.requests + HOT_REQUESTS
+
+    def _is_stuck(self) -> bool:
+        return self._is_hot() or super()._is_stuck()
+
+    # ---- the verdict ----
 
     async def _await_verdict(self) -> Run:
-        deadline_s = monotonic() + self._subject.patience
+        """Waits until the state is right and the operator is idle, or until the patience has run out."""
+        began_s = recovering_s = monotonic()
         compared_s = -inf
         while True:
             await self._poll()
-            is_idle = await self._is_idle()
-            is_hot = (
-                not self._habits.is_polling
-                and len(self._operator.own_requests) > 10 * self._habits.requests + HOT_REQUESTS
-            )
-            is_final = not self._injection.is_lasting and (is_hot or monotonic() > deadline_s)
-            if not is_final and (not is_idle or compared_s == self._operator.changed_s):
+            now_s, is_hot, is_done = monotonic(), self._is_hot(), await self._is_done()
+            if self._injection.is_lasting or (not self._is_ready() and now_s - began_s < START_S):
+                recovering_s = now_s  # the patience begins when the fault is over and the operator is running
+            # A wrong state is judged at an idle moment, so that a periodic resync does not change the verdict.
+            is_final = is_hot or now_s - recovering_s > self._subject.patience + (0 if is_done else UNWATCHED_S)
+            if not is_final and (not is_done or compared_s == self._operator.changed_s):
                 continue
             compared_s = self._operator.changed_s
             state = await self._recorder.read()
             differences, extra = self._expected.differences(state), self._expected.extra_writes(state)
-            if not is_idle:
+            if is_hot or not is_done:
                 return self._judge(state, "never idle", [self._describe_activity(), *differences])
             if not differences:
                 return self._judge(state, "extra creates or deletes" if extra else "passed", extra)
@@ -331,8 +356,9 @@ class FaultRun(BaseRun):
     def _describe_activity(self) -> str:
         if self._operator.exits > 1:
             return "the operator keeps exiting"
-        [(request, _)] = self._count_requests().most_common(1)
-        return f"the operator keeps sending: {request}"
+        if not self._operator.has_connected:
+            return "the operator sends no request after its restart"
+        return f"the operator keeps sending: {self._find_frequent_request()}"
 
     def _judge(self, state: EndState, verdict: Verdict, differences: Sequence[str]) -> Run:
         if not self._injection.is_reached:

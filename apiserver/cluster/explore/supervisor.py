@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import re
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from time import monotonic
@@ -27,6 +28,8 @@ MAX_PORT_RETRIES = 3
 """How often an operator with `{port}` is restarted because another process has taken its port."""
 MAX_COMPUTING_S = 5.0
 """An operator that computes for this long without a request counts as idle. It may be waiting in a busy loop."""
+POLLING_ROUNDS = 3
+"""An operator that has repeated a request this often without changing anything has nothing left to do."""
 PORT_IN_USE = re.compile(r"address (already )?in use|EADDRINUSE", re.IGNORECASE)
 
 _run_numbers = itertools.count(1)
@@ -44,8 +47,7 @@ class Supervisor:
         requests: The requests of all clients and components since the start of the run.
         own_requests: Those of the operator.
         exits: How often the operator has exited by itself.
-        changed_s: When an object last changed, by `time.monotonic`.
-        started_s: When the newest process was started, by `time.monotonic`.
+        changed_s: When `note_change` was last called, by `time.monotonic`.
     """
 
     def __init__(self, cluster: AsyncLocalCluster, command: Sequence[str], env: Mapping[str, str]) -> None:
@@ -54,10 +56,11 @@ class Supervisor:
         self.requests: list[LoggedRequest] = []
         self.own_requests: list[LoggedRequest] = []
         self.exits = 0
-        self.changed_s = self.started_s = self._computed_s = monotonic()
+        self.changed_s = self._computed_s = monotonic()
         self._cluster = cluster
         self._command = command
         self._env = env
+        self._repeats: Counter[tuple[str, str]] = Counter()
         self._is_change = ChangeFilter()
         self._process_numbers = itertools.count(1)
         self._process: OperatorProcess | None = None
@@ -83,17 +86,26 @@ class Supervisor:
         self.requests.append(request)
         if self.is_operator(request):
             self.own_requests.append(request)
+            if request.resource not in ("", *ROUTINE_RESOURCES):
+                self._repeats[request.verb, request.path] += 1
         if self._is_change(request):
-            self.changed_s = monotonic()
+            self.note_change()
+
+    def note_change(self) -> None:
+        """Records that the operator may have new work: an object has changed, it has started, or a fault has ended."""
+        self.changed_s = monotonic()
+        self._repeats.clear()
 
     def start(self) -> None:
-        """Starts a new process of the operator."""
+        """Starts a new process of the operator, unless one is running."""
+        if self._process is not None:
+            return
         user = f"{self._prefix}{next(self._process_numbers)}"
         self._activity = self._cluster.fault_injector.track(user)
         kubeconfig = self._cluster.kubeconfig(user, [MASTERS])
         self._process = OperatorProcess(self._command, self._env, kubeconfig, Path(self._directory.name), self._log)
-        self.started_s = monotonic()
         self._restart_s = None
+        self.note_change()
 
     async def kill(self) -> None:
         """Kills the operator, and releases its Leases. It stays down until `start`."""
@@ -127,7 +139,7 @@ class Supervisor:
             when = "without a fault" if self.has_connected else "before its first request"
             raise ExplorationError(f"the operator exited with code {code} {when}: {(lines or ['no output'])[-1]}")
         await self.kill()
-        self._restart_s = monotonic() + min(0.1 * (2**self.exits - 1), MAX_BACKOFF_S)
+        self._restart_s = monotonic() + min(0.1 * (2 ** min(self.exits, 10) - 1), MAX_BACKOFF_S)
         self.exits += 1
 
     def read_log(self) -> list[str]:
@@ -147,8 +159,13 @@ class Supervisor:
 
     @property
     def unchanged_s(self) -> float:
-        """The seconds since an object has changed or the operator was started."""
-        return monotonic() - max(self.changed_s, self.started_s)
+        """The seconds since `changed_s`."""
+        return monotonic() - self.changed_s
+
+    @property
+    def is_repeating(self) -> bool:
+        """Whether the operator has been polling since `changed_s`."""
+        return max(self._repeats.values(), default=0) >= POLLING_ROUNDS
 
     async def idle_s(self) -> float:
         """Returns the seconds for which the cluster has not changed and the operator has done nothing.
@@ -158,9 +175,8 @@ class Supervisor:
         if self._activity is None:
             return self.unchanged_s
         quiet_s = min(await self._activity.idle_s(), self.unchanged_s)
-        return quiet_s if quiet_s > MAX_COMPUTING_S else min(quiet_s, self._resting_s())
-
-    def _resting_s(self) -> float:
+        if quiet_s > MAX_COMPUTING_S:
+            return quiet_s
         if self._process is not None and self._process.is_computing:
             self._computed_s = monotonic()
-        return monotonic() - self._computed_s
+        return min(quiet_s, monotonic() - self._computed_s)

@@ -10,7 +10,7 @@
 As in RBAC rules, "pods" does not cover "pods/status", and "pods/*" covers pods and all their subresources. A matcher without
 fields covers every request, including those for discovery and /version, which name no resource.
 
-The cluster's own scheduler, controllers and nodes are covered only if `user_agent` names them.
+The cluster's own scheduler, controllers and nodes are covered only if `user_agent` or `user` names them.
 """
 
 from __future__ import annotations
@@ -106,7 +106,7 @@ class RequestMatcher:
         `read_name` returns the object's name. It is called lazily, since it may decode a body.
         """
         if self._agent is None:
-            if is_own(user_agent):
+            if self._user is None and is_own(user_agent):
                 return False
         elif not self._agent(user_agent) and not self._agent(user_agent.partition("/")[0]):
             return False

@@ -11,8 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from apiserver import LocalCluster
-from apiserver.cluster.explore.results import Exploration, ExplorationError
+from apiserver import Exploration, ExplorationError, LocalCluster
 from tests.waiting import WAIT_S
 
 slow = pytest.mark.slow

@@ -297,7 +297,8 @@ class LocalCluster(SyncFacade[AsyncLocalCluster]):
 
         Use it to find the bugs that appear when an operator crashes, loses a response or acts on a stale cache. Each run
         must end in the same state as three runs without a fault. The runs take place on copies of this cluster in its
-        present state; the cluster itself is not changed.
+        present state; the cluster itself is not changed. The copies have its objects, but not its faults, pod rules or
+        routes of `service`: set those in the scenario.
 
         Args:
             scenario: A function that takes a cluster, changes objects and waits for the outcome. It must use only the

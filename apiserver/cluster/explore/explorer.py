@@ -28,6 +28,7 @@ from apiserver.cluster.explore.runs import BaseRun, FaultRun, Habits, Reference,
 from apiserver.cluster.explore.scenario import Scenario
 from apiserver.cluster.explore.supervisor import PortConflictError
 from apiserver.cluster.sync import LocalCluster
+from kvcluster.process.loop_thread import AsyncFacade
 
 REFERENCES = 3
 SUSPECT_S = 5.0
@@ -51,6 +52,8 @@ def explore(
     patience: float,
 ) -> Exploration:
     """Carries out an exploration. `LocalCluster.explore` documents the arguments and errors."""
+    if isinstance(kube, AsyncFacade):
+        raise TypeError("explore has no awaitable form; call kube.explore")
     began_s = monotonic()
     subject = _check_subject(scenario, operator, env or {}, patience)
     kinds, ids, checked_masks = _check_kinds(faults), _as_list(only), Masks(masks)

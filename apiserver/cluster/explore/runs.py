@@ -39,6 +39,8 @@ BRIEF_S = 2.5
 """A run in which nothing has changed for this long, besides the pauses of the references, is waiting for a timer."""
 REACTION_S = 2.0
 """How long the operator gets to react to a lost response. The state may be right until it retries."""
+REQUEUE_S = 1.2
+"""How long a cache stays stale after the last change. Many operators reconcile again after a second, without an event."""
 START_S = 30.0
 """How long an operator may take until its first request."""
 UNWATCHED_S = 10.0
@@ -311,15 +313,19 @@ class FaultRun(BaseRun):
 
     async def _is_blocked(self, lasting_s: float) -> bool:
         """Returns whether a lasting fault must end. An operator that retries because of it never becomes idle."""
-        if lasting_s < QUIET_S:
+        if lasting_s > self._max_lasting_s:
+            return True
+        if min(lasting_s, self._operator.unchanged_s) < (REQUEUE_S if self._fault.kind == "stale-cache" else QUIET_S):
             return False
-        is_idle = self._operator.unchanged_s >= QUIET_S if self._fault.kind == "down" else await self._is_idle()
-        return is_idle or lasting_s > self._max_lasting_s
+        return self._fault.kind == "down" or await self._is_idle()
 
     async def _is_late(self) -> bool:
         if monotonic() - self._began_s > 3 * self._habits.duration_s + UNWATCHED_S:
             return True
-        return self._operator.unchanged_s > BRIEF_S + 2 * self._habits.pause_s and await self._is_idle()
+        operator = self._operator
+        if not operator.has_connected or operator.unchanged_s < BRIEF_S + 2 * self._habits.pause_s:
+            return False
+        return operator.is_repeating if self._habits.is_polling else await operator.idle_s() >= QUIET_S
 
     def _is_hot(self) -> bool:
         requests = len(self._operator.own_requests) - self._excused_requests

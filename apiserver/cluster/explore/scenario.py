@@ -18,7 +18,7 @@ Scenario = Callable[[LocalCluster], object]
 
 STEPS = ("apply", "create", "patch", "set_status", "scale", "delete")
 WAITS = ("wait", "delete")
-READS = ("get", "list", "logs", "events", "dump", "why")
+READS = ("get", "list", "logs", "events", "dump", "why", "settle")
 
 _environment_lock = threading.RLock()
 

@@ -95,7 +95,7 @@ def _generalize_names(traces: Sequence[Trace]) -> Callable[[LoggedRequest], str]
         each.name: prefix
         for trace in traces
         for each in trace.requests
-        if each.verb == "create" and (prefix := each.written.get("generateName"))
+        if each.has_generated_name and (prefix := each.written.get("generateName"))
         if each.name.startswith(prefix)
     }
     stable = set.intersection(*({each.name for each in trace.requests} for trace in traces)) - {""}

@@ -42,7 +42,7 @@ REACTION_S = 2.0
 REQUEUE_S = 1.2
 """How long a cache stays stale after the last change. Many operators reconcile again after a second, without an event."""
 START_S = 30.0
-"""How long an operator may take until its first request."""
+"""How long an operator may take until its first request. One that still waits for a CPU also gets the patience."""
 UNWATCHED_S = 10.0
 """How long an operator that lacks watches may sleep before it looks again."""
 HOT_REQUESTS = 500
@@ -210,9 +210,10 @@ class ReferenceRun(BaseRun):
 
     async def _connect(self) -> None:
         while not self._operator.has_connected:
-            if monotonic() - self._began_s > START_S:
+            limit_s = START_S + (self._subject.patience if self._operator.is_computing else 0)
+            if (waited_s := monotonic() - self._began_s) > limit_s:
                 raise ExplorationError(
-                    f"the operator sent no request within {START_S:g} s; it must use the kubeconfig that is named by "
+                    f"the operator sent no request within {waited_s:.0f} s; it must use the kubeconfig that is named by "
                     "$KUBECONFIG, or by {kubeconfig} in its command"
                 )
             await self._poll()

@@ -152,6 +152,11 @@ class Supervisor:
         return self._activity is not None and self._activity.requests > 0
 
     @property
+    def is_computing(self) -> bool:
+        """Whether the operator uses a CPU or waits for one."""
+        return self._process is not None and self._process.is_computing
+
+    @property
     def watched(self) -> frozenset[str]:
         """The resources that the operator is watching."""
         watches = () if self._activity is None else self._activity.watches
@@ -177,6 +182,6 @@ class Supervisor:
         quiet_s = min(await self._activity.idle_s(), self.unchanged_s)
         if quiet_s > MAX_COMPUTING_S:
             return quiet_s
-        if self._process is not None and self._process.is_computing:
+        if self.is_computing:
             self._computed_s = monotonic()
         return min(quiet_s, monotonic() - self._computed_s)

@@ -87,8 +87,16 @@ class LoggedRequest:
     @property
     def name(self) -> str:
         """The name of the object. For a create, it is the name in the body, or the one that the server generated."""
-        name = object_name(self.info, self.query, self._body or b"", self._media_type)
-        return name if name or self.verb != "create" else str(self.written.get("name", ""))
+        return self._sent_name or (str(self.written.get("name", "")) if self.verb == "create" else "")
+
+    @property
+    def has_generated_name(self) -> bool:
+        """Whether this is a create that leaves the name to the server. generateName has no effect beside a name."""
+        return self.verb == "create" and not self._sent_name
+
+    @property
+    def _sent_name(self) -> str:
+        return object_name(self.info, self.query, self._body or b"", self._media_type)
 
     @property
     def resource_path(self) -> str:

@@ -99,6 +99,12 @@ async def test_a_lost_response_has_no_status_line(server: ApiServer, faults: Api
     assert (logged.status, logged.faults) == (201, ["lose_response"])
 
 
+async def test_a_name_beside_a_generate_name_is_not_generated(tester: Client, requests: RequestLog):
+    for metadata in ({"generateName": "db-"}, {"generateName": "db-", "name": "db-0"}):
+        await tester.create(CONFIG_MAPS, {"metadata": {"namespace": "default", **metadata}})
+    assert [each.has_generated_name for each in requests.filter(verb="create", name="db-*")] == [True, False]
+
+
 async def test_a_fence_commits_one_write_and_nothing_after_it(
     log_in: Callable[[str], Client], operator: Client, faults: ApiFaults, requests: RequestLog
 ):

@@ -171,7 +171,7 @@ class WorkQueue(Generic[Key]):
             handle: Processes one key. If it raises, the key is retried with backoff.
             report: Called with the key and the exception of each failure.
         """
-        started = 0
+        started = 1  # the calling task is the first worker
 
         def ensure_idle_worker() -> None:
             nonlocal started
@@ -180,7 +180,7 @@ class WorkQueue(Generic[Key]):
                 group.create_task(self._work(handle, report, ensure_idle_worker))
 
         async with asyncio.TaskGroup() as group:
-            ensure_idle_worker()
+            await self._work(handle, report, ensure_idle_worker)
 
     async def _work(
         self,

@@ -10,14 +10,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 
 from apiserver.errors import StatusError
 from apiserver.objects.kinds import Resource
 from apiserver.objects.meta import Object
 from apiserver.server.registry import Allocator, Registry, Reservation
-from apiserver.server.storage import EncodedLines, WatchCache
+from apiserver.server.storage import EncodedLines, Stored, WatchCache
 from kvcluster.errors import KvClusterError
 from kvcluster.process.tasks import cancel_tasks
 
@@ -39,6 +39,7 @@ class ConfigurationWatch:
         self._registry = registry
         self._on_change = on_change
         self._seen: tuple[int, int] | None = None
+        self._items: dict[bytes, Stored] = {}  # by key, as last passed to `on_change`
         self._changed = asyncio.Event()
         self._is_closed = False
         self._task: asyncio.Task[None] | None = None
@@ -74,10 +75,20 @@ class ConfigurationWatch:
         if state == self._seen or not cache.is_listed:
             return
         self._seen = state
+        items = cache.page().items
         try:
-            self._on_change([stored.obj for stored in cache.page().items])
+            self._reuse_decoded(items)
+            self._on_change([stored.obj for stored in items])
         except Exception:  # a newer server may have accepted an object that this server cannot use
             log.exception("%s cannot be used", self.resource.plural)
+
+    def _reuse_decoded(self, items: Sequence[Stored]) -> None:
+        """Gives relisted objects the decoded form of their equals from before. Decoding a large CRD is slow."""
+        for stored in items:
+            old = self._items.get(stored.key, stored)
+            if old is not stored and old.revision == stored.revision and old.value == stored.value:
+                stored.set_decoded(old.obj)
+        self._items = {stored.key: stored for stored in items}
 
     def _on_event(self, lines: EncodedLines) -> bool:
         self._changed.set()

@@ -171,7 +171,7 @@ class WatchCache:
                 raise
             if generation == self.store_watch.generation and self.store_watch.is_open:
                 break
-        self._objects = SortedDict((stored.key, stored) for stored in items)
+        self._objects.update((stored.key, stored) for stored in items)  # an unlisted cache is empty
         self._listed_revision = self._oldest = self.changed_revision = revision
         self.listings += 1
         held, self._held = self._held, None
@@ -198,7 +198,7 @@ class WatchCache:
     def _clear(self) -> None:
         for stored in self._objects.values():
             stored.drop_views()
-        self._objects = SortedDict()
+        self._objects.clear()
         while self._ring:
             self._evict_oldest()
         self._written.clear()

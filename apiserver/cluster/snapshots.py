@@ -1,6 +1,6 @@
 """Snapshots of an AsyncLocalCluster, and the reset to its baseline.
 
-    restore:  stop the components ─▶ end the faults ─▶ restore the store ─▶ relist ─▶ build new components
+    restore:  stop the components ─▶ end faults and writes ─▶ restore the store ─▶ relist ─▶ build new components
 
 All objects are in the store, and everything else is in components that a restore discards. A reset is therefore
 either a whole restore or, if the cluster is still as the previous reset left it, nothing (docs/decisions/0023).
@@ -127,6 +127,7 @@ class ClusterSnapshots:
         await components.supervisor.stop()
         if injector is not None:
             injector.restart()
+        await server.drain_writes(0.0)  # a write continues without its client, and would change the restored store
         async with server.custom_resources.suspended():
             await self._store.snapshots.restore(snapshot.store)
             server.registry.identities.restore(snapshot.identities)

@@ -173,9 +173,10 @@ class InProcessTransport:
             return
         try:
             cache = await registry.cache(resource)
+            is_current = not len(cache) and await cache.store_watch.catch_up()  # an initial list is a consistent read
         except (StatusError, KvClusterError, OSError, TimeoutError):
             return  # the caller's list request reports the error
-        if len(cache):
+        if not is_current or not cache.is_listed or len(cache):
             return
         changed = asyncio.Event()
 

@@ -323,6 +323,11 @@ class ApiServer:
             return set()
         return await renew_leases(self.registry, namespace, names, LOOPBACK_USER.name, user_agent)
 
+    async def drain_writes(self, grace_s: float) -> None:
+        """Waits up to `grace_s` seconds for the writes in flight, then aborts them. Their clients get 503."""
+        if self._pipeline is not None:
+            await self._pipeline.drain_writes(grace_s)
+
     async def stop(self) -> None:
         """Terminates watches and closes connections. It is idempotent, and safe to call after a failed start."""
         tasks, self._background_tasks = self._background_tasks, []
@@ -331,8 +336,7 @@ class ApiServer:
         if self._listener is not None:
             self._listener.close()
             self._listener = None
-        if self._pipeline is not None:
-            await self._pipeline.stop(SHUTDOWN_S)
+        await self.drain_writes(SHUTDOWN_S)
         await self._watches.stop()
         await self.webhooks.close()
         if self._aggregator is not None:

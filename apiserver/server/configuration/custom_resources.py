@@ -58,8 +58,8 @@ class CustomResources:
         self._watch = ConfigurationWatch(registry, self._resource, self._on_change)
         self._crds: list[Object] = []
         self._declared: dict[str, tuple[Any, list[Resource]]] = {}  # by uid: (their inputs, the resources)
-        # By uid: (generation, condition NonStructuralSchema).
-        self._structural: dict[str, tuple[int, Object | None]] = {}
+        # By uid: (spec, condition NonStructuralSchema).
+        self._structural: dict[str, tuple[Object, Object | None]] = {}
         self._published: dict[str, str] = {}  # by uid: the resourceVersion that is served
         self._settled: dict[str, str] = {}  # by uid: the resourceVersion whose status is complete
         self._changed = asyncio.Event()
@@ -86,6 +86,9 @@ class CustomResources:
         await self._stop_tasks()
         try:
             yield
+            # With a seed, different CRDs in two snapshots can have the same UID and resourceVersion.
+            self._published.clear()
+            self._settled.clear()
             await self._watch.refresh()
             with using_features(self._registry.features):
                 if await self._publish(self._crds):
@@ -176,11 +179,11 @@ class CustomResources:
         return statuses
 
     def _structural_condition(self, crd: Object) -> Object | None:
-        """Returns the NonStructuralSchema condition, cached per generation because a large schema is slow to check."""
-        uid, generation = crd["metadata"]["uid"], crd["metadata"].get("generation", 0)
+        """Returns the NonStructuralSchema condition, cached per spec because a large schema is slow to check."""
+        uid, spec = crd["metadata"]["uid"], crd["spec"]
         known = self._structural.get(uid)
-        if known is None or known[0] != generation:
-            known = self._structural[uid] = (generation, structural_condition(crd))
+        if known is None or known[0] != spec:
+            known = self._structural[uid] = (spec, structural_condition(crd))
         return known[1]
 
     async def _write_status(self, crd: Object, status: Object) -> None:

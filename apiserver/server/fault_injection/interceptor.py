@@ -74,13 +74,17 @@ class ApiFaultInjector:
 
     def track(self, user: str) -> ClientActivity:
         """Tracks the requests and watches that a user starts from now on, until `restart`."""
+        self._has_activity = True
         if user not in self._tracked:
             self._tracked[user] = ClientActivity(user, self._server.registry, self.faults.watches)
         return self._tracked[user]
 
     @property
     def has_activity(self) -> bool:
-        """Whether a client has sent a request, a fault was injected, or a component has done work since `restart`."""
+        """Whether a client has sent a request or was tracked, a fault was injected, or a component has done work.
+
+        `restart` clears it.
+        """
         return self._has_activity or self._clients_in_flight > 0 or self.faults.were_used
 
     def restart(self) -> None:

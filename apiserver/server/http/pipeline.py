@@ -18,7 +18,7 @@ from collections.abc import Awaitable, Callable
 from time import perf_counter
 from typing import Protocol
 
-from apiserver.errors import no_such_resource, too_large
+from apiserver.errors import no_such_resource, service_unavailable, too_large
 from apiserver.features import CURRENT_FEATURES
 from apiserver.objects.kinds import Catalog, Resource
 from apiserver.objects.meta import MAX_BODY_BYTES
@@ -193,10 +193,10 @@ class Pipeline:
         finally:
             del self._writes[result]
             if not result.done():
-                result.cancel()
+                result.set_result(error_response(service_unavailable("the write was aborted")))
 
-    async def stop(self, grace_s: float) -> None:
-        """Waits up to `grace_s` seconds for writes that are not finished, then cancels them."""
+    async def drain_writes(self, grace_s: float) -> None:
+        """Waits up to `grace_s` seconds for the writes in flight, then aborts them. Their clients get 503."""
         if self._writes:
             _, late = await asyncio.wait(self._writes.values(), timeout=grace_s)
             await cancel_tasks(late)

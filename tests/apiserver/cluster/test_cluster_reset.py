@@ -12,8 +12,10 @@ import pytest
 
 from apiserver import AsyncLocalCluster, LocalCluster
 from apiserver.client import ManifestError
+from apiserver.cluster.snapshots import ClusterSnapshot
 from apiserver.controllers import Controller, ControllerContext
 from apiserver.errors import StatusError
+from apiserver.objects.meta import deep_copy
 from kvcluster.timing.virtual_clock import VirtualClock
 from tests.builders import config_map, deployment, pod
 
@@ -114,6 +116,7 @@ USES: dict[str, Callable[[LocalCluster], Any]] = {
     "pod rule": lambda kube: kube.pods("app=other").crash_loop(),
     "time": lambda kube: kube.advance(0.001),
     "paused component": lambda kube: kube._inner.components.pause_one("scheduler"),
+    "tracked user": lambda kube: kube._inner.fault_injector.track("operator"),
     "new baseline": lambda kube: kube.set_baseline(),
 }
 
@@ -176,3 +179,39 @@ def test_a_controller_watches_an_empty_resource_only_after_its_first_change():
         kube.settle()
         assert seen == ["added", "deleted"]
         assert kube.requests.count(verb="watch", user_agent="kube-controller-manager") == 1
+
+
+async def test_a_write_in_flight_does_not_outlive_a_reset(monkeypatch: pytest.MonkeyPatch):
+    async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None) as cluster:
+        await cluster.set_baseline()
+        registry, has_arrived, may_continue = cluster._api_server.registry, asyncio.Event(), asyncio.Event()
+        create = registry.create
+
+        async def create_slowly(*arguments: Any) -> Any:  # like a slow admission webhook
+            has_arrived.set()
+            await may_continue.wait()
+            return await create(*arguments)
+
+        monkeypatch.setattr(registry, "create", create_slowly)
+        write = asyncio.create_task(cluster.objects.create(config_map("late")))
+        await has_arrived.wait()
+        await cluster.reset()
+        may_continue.set()
+        with pytest.raises(StatusError, match="the write was aborted"):
+            await write
+        assert not await cluster.objects.list("configmaps", namespace="default")
+
+
+def test_a_restore_serves_the_schema_of_its_snapshot_if_uid_and_resource_version_are_equal():
+    def build_snapshot(size_type: str) -> ClusterSnapshot:
+        kube.reset()
+        crd = deep_copy(CRD)
+        crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"] = {"size": {"type": size_type}}
+        kube.apply(crd)
+        kube.settle()
+        return kube.snapshot()
+
+    with LocalCluster(nodes=0, controllers=None, scheduler=None, seed=1, time="manual") as kube:
+        with_integer, _ = build_snapshot("integer"), build_snapshot("string")
+        kube.restore(with_integer)
+        assert kube.apply({**SITE, "size": 1})[0]["size"] == 1

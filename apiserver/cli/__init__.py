@@ -10,7 +10,8 @@
     image, kubeconfig                       manage container images; issue a kubeconfig for a user
 
 app.py defines the commands and their flags. Each command imports its implementation lazily. An invalid flag gives exit
-code 2 and a failure gives 1, each with a one-line error message. Ctrl-C and SIGTERM stop a command with exit code 0.
+code 2 and a failure gives 1, each with a one-line error message. Ctrl-C and SIGTERM stop a command with exit code 0;
+only an interrupted `explore` exits with 130, so that it does not pass in CI.
 
 `serve` bypasses typer: it takes kube-apiserver's flags in Go's notation (serve_flags.py), and must start fast.
 """

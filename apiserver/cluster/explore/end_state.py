@@ -72,8 +72,12 @@ class EndState:
         yield from self.objects.items()
 
     def redact(self, text: str) -> str:
-        """Replaces the values of this run's Secrets in a string. A short value must be a whole word."""
-        for secret in sorted((each for each in self.secrets if each in text), key=len, reverse=True):
+        """Replaces the values of this run's Secrets in a string. A short value must be a whole word.
+
+        A value that is also the name of an object, as the name of a database often is, is no secret and stays.
+        """
+        names = {name.name for name, _ in self.all_objects()}
+        for secret in sorted((each for each in self.secrets - names if each in text), key=len, reverse=True):
             pattern = re.escape(secret)
             text = re.sub(pattern if len(secret) >= LONG_SECRET_CHARS else rf"(?<!\w){pattern}(?!\w)", REDACTED, text)
         return text

@@ -226,7 +226,9 @@ def test_a_random_password_must_exist_and_match_its_copies(play: Play):
 
 def test_secret_values_are_never_shown(play: Play):
     def run(password: str) -> EndState:
-        return play(secret(password=password, pin=password[-1]), config_map(url=f"db://ada:{password}@db"))
+        return play(
+            secret(password=password, pin=password[-1], user="login"), config_map(url=f"db://ada:{password}@db")
+        )
 
     state = run("swordfish")
     assert ExpectedState([run("open sesame")]).differences(state) == [
@@ -234,7 +236,7 @@ def test_secret_values_are_never_shown(play: Play):
         "secret/login: data.password has another value",
         "secret/login: data.pin has another value",
     ]
-    assert state.redact("sent swordfish as c3dvcmRmaXNo") == "sent <secret> as <secret>"
+    assert state.redact("login: sent swordfish as c3dvcmRmaXNo") == "login: sent <secret> as <secret>"
     assert "c3dvcmRmaXNo" not in repr(state)
 
 

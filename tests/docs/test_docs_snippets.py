@@ -147,7 +147,7 @@ def commands() -> list[tuple[str, str]]:
         for line in page.read_text().splitlines():
             match = COMMAND.match(line)
             if match:
-                flags = re.findall(r"--[a-z][a-z-]*", match[2])
+                flags = re.findall(r"--[a-z][a-z-]*", match[2].partition(" -- ")[0])  # another command may follow
                 found.update((match[1], flag) for flag in flags or [""])
     return sorted(found)
 

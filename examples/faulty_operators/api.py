@@ -12,6 +12,7 @@ from base64 import b64decode
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from http.client import HTTPResponse, HTTPSConnection
+from tempfile import NamedTemporaryFile
 from typing import Any
 
 import yaml
@@ -38,15 +39,17 @@ def ignoring(*codes: int) -> Iterator[None]:
 
 
 class Api:
-    """Sends requests to the server in $KUBECONFIG, over HTTPS and with a bearer token."""
+    """Sends requests to the server in $KUBECONFIG, over HTTPS and with a client certificate."""
 
     def __init__(self) -> None:
         with open(os.environ["KUBECONFIG"]) as file:
             config = yaml.safe_load(file)
-        cluster = config["clusters"][0]["cluster"]
+        cluster, user = config["clusters"][0]["cluster"], config["users"][0]["user"]
         self._host = cluster["server"].removeprefix("https://")
         self._tls = ssl.create_default_context(cadata=b64decode(cluster["certificate-authority-data"]).decode())
-        self._token = config["users"][0]["user"]["token"]
+        with NamedTemporaryFile(buffering=0) as pem:  # ssl loads a key only from a file
+            pem.write(b64decode(user["client-certificate-data"]) + b64decode(user["client-key-data"]))
+            self._tls.load_cert_chain(pem.name)
 
     def get(self, resource: str, name: str) -> Object | None:
         """Returns the current state of an object, or None if it does not exist."""
@@ -97,7 +100,7 @@ class Api:
     def _open(self, method: str, path: str, body: Object | None = None) -> Iterator[HTTPResponse]:
         prefix = "/apis/example.com/v1" if path.startswith("sites") else "/api/v1"
         media_type = "application/merge-patch+json" if method == "PATCH" else "application/json"
-        headers = {"Authorization": f"Bearer {self._token}", "Content-Type": media_type}
+        headers = {"Content-Type": media_type}
         with closing(HTTPSConnection(self._host, context=self._tls)) as connection:
             connection.request(method, f"{prefix}/namespaces/default/{path}", body and json.dumps(body), headers)
             response = connection.getresponse()

@@ -14,7 +14,7 @@ TEST_STAMP := $(VENV)/.installed-test
 # Python keeps its bytecode, whatever the shell says: tests start hundreds of Python processes.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help up demo test fast test-fast slow lint proto kinds bench bench-crds bench-envtest bench-growth bench-resets bench-scale bench-tests sim torture conformance compatibility pictures docs fuzz differential decisions dist clean
+.PHONY: help up demo test fast test-fast slow repeat lint proto kinds bench bench-crds bench-envtest bench-explore bench-growth bench-resets bench-scale bench-tests sim torture conformance compatibility pictures docs fuzz differential decisions dist clean
 
 help:  ## Show the targets
 	@awk -F':.*## ' '/^[a-z-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -65,6 +65,9 @@ slow: $(TEST_STAMP) $(if $(ARGS),,test-fast)  ## Run what `make test` leaves out
 	@$(BIN)/python tools/binaries kubeadm kubelet kube-proxy kube-apiserver kube-controller-manager kube-scheduler || true  # or tests skip
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest -m slow $(or $(ARGS),-n auto --dist worksteal)
 
+repeat: $(TEST_STAMP)  ## Explore each corrected example operator ten times, and replay each bug ten times
+	cd examples && $(CURDIR)/$(BIN)/python -m pytest faulty_operators -m repeated $(or $(ARGS),-n auto)
+
 lint: $(TEST_STAMP) docs  ## Check style, types, layers, vocabulary, the public API and the documentation
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
@@ -95,6 +98,9 @@ bench-crds: $(TEST_STAMP)  ## Measure custom resources against kube-apiserver in
 bench-envtest: $(TEST_STAMP)  ## Measure the start and stop of `apiserver envtest` against the real binaries in paired runs (PAIRS=5)
 	@$(BIN)/python tools/binaries kube-apiserver
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks.envtest $(PAIRS)
+
+bench-explore: $(TEST_STAMP)  ## Measure a run of kube.explore against an ordinary test, and two jobs against one (PAIRS=3)
+	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks.explore $(PAIRS)
 
 bench-growth: $(TEST_STAMP)  ## Measure how costs grow with keys and watchers, and draw docs/growth.png
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks.growth

@@ -16,3 +16,9 @@ EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
 def test_the_examples_pass(options: list[str]):
     run = subprocess.run([*RUN_PYTEST, *options], cwd=EXAMPLES, capture_output=True, text=True)
     assert run.returncode == 0, run.stdout + run.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(1800)
+def test_the_slow_examples_pass():
+    test_the_examples_pass(["-m", "slow"])

@@ -1,6 +1,6 @@
 """A minimal Kubernetes client for the namespace "default". It never retries.
 
-An exploration starts its operator once or twice for each run. This client loads several times as fast as a complete one.
+An exploration starts its operator once or twice for each run. This client loads faster than a complete one.
 """
 
 from __future__ import annotations

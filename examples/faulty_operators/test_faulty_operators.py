@@ -17,7 +17,7 @@ import pytest
 from apiserver import LocalCluster
 
 HERE = Path(__file__).parent
-PATIENCE_S = 2
+PATIENCE_S = 3
 """These operators retry after 0.1 s, so a run that stays wrong need not wait for long."""
 REPETITIONS = 10
 

@@ -43,7 +43,7 @@ def run_tests(directory: Path, *snippets: str) -> str:
 def assert_shows_report(page: str, output: str) -> None:
     """Checks that the output has each line of the page's report, apart from times and the widths of columns."""
     [report] = blocks(page, "text")
-    shown, printed = (re.sub(r" +", " ", re.sub(r"[\d:]{8}\.\d+|in \d+ s.*", "", text)) for text in (report, output))
+    shown, printed = (re.sub(r" +", " ", re.sub(r"[\d:]{8}\.\d+", "", text)) for text in (report, output))
     assert [line for line in shown.splitlines() if line.strip() not in printed] == [], output
 
 

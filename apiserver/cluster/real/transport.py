@@ -15,7 +15,7 @@ from typing import NamedTuple, NoReturn
 
 import orjson
 
-from apiserver.client import HttpTransport, LineStream, ResourceName, TransportResponse, load_kubeconfig
+from apiserver.client import HttpTransport, LineStream, Object, ResourceName, TransportResponse, load_kubeconfig
 from apiserver.client.transport import Pairs
 from apiserver.errors import ServerUnreachableError
 from kvcluster.kubeconfig import KubeconfigError
@@ -29,6 +29,12 @@ _OBJECT_OR_COLLECTION = re.compile(
     r"/(?:api|apis/(?P<group>[^/]+))/(?P<version>[^/]+)(?:/namespaces/(?P<namespace>[^/]+))?/(?P<plural>[^/]+)(?:/[^/]+)?"
 )
 """Matches no subresource: a TokenRequest, for example, has status 201 although it creates no object."""
+_OBJECT_OR_SUBRESOURCE = re.compile(
+    r"(?P<object>/(?:api|apis/[^/]+)/[^/]+(?:/namespaces/(?P<namespace>[^/]+))?/[^/]+/[^/]+)(?:/(?P<subresource>.+))?"
+)
+"""A collection in a namespace matches as a subresource of that namespace."""
+_CHANGING_POSTS = ("binding", "eviction")
+"""The subresources for which a POST changes the object."""
 
 
 class Created(NamedTuple):
@@ -74,6 +80,13 @@ def _hiding_credentials() -> Iterator[None]:
         raise type(error)(str(error)) from None
 
 
+def _read_content(response: TransportResponse) -> Object:
+    """Returns the object of a response, without the metadata that an apply of the same values changes."""
+    obj = orjson.loads(response.body)
+    metadata = {k: v for k, v in obj["metadata"].items() if k not in ("managedFields", "resourceVersion")}
+    return {**obj, "metadata": metadata}
+
+
 class KubeconfigTransport:
     """Connects with a kubeconfig file, and loads it again after status 401: the token of an exec plugin expires."""
 
@@ -105,7 +118,7 @@ class KubeconfigTransport:
 
 
 class ScopedTransport(KubeconfigTransport):
-    """Replaces the namespace "default", records what is created, and deletes nothing that its scope does not own."""
+    """Replaces the namespace "default", records what is created, and changes nothing that the tests do not own."""
 
     def __init__(self, kubeconfig: Path, scope: Scope) -> None:
         super().__init__(kubeconfig)
@@ -121,6 +134,8 @@ class ScopedTransport(KubeconfigTransport):
             return await self._delete(path, query, headers, body)
         if method not in ("POST", "PUT", "PATCH"):
             return await super().request(method, path, query=query, headers=headers, body=body)
+        if answer := await self._protect_others(method, path, query, headers, body):
+            return answer
         write = asyncio.create_task(self._write(method, path, query, headers, body))
         self._writes.add(write)
         write.add_done_callback(self._writes.discard)
@@ -145,6 +160,35 @@ class ScopedTransport(KubeconfigTransport):
         if obj["metadata"].get(field) == "default":
             obj["metadata"][field] = self._scope.namespace
         return orjson.dumps(obj)
+
+    async def _protect_others(
+        self, method: str, path: str, query: Pairs, headers: Pairs, body: bytes
+    ) -> TransportResponse | None:
+        """Skips the test if a write would change an object of other users. Returns None if the write may be sent.
+
+        A write that would fail or change nothing, such as an apply of a CRD that is installed, is answered without it.
+        """
+        target = _OBJECT_OR_SUBRESOURCE.fullmatch(path)
+        if target is None or "dryRun" in dict(query):
+            return None
+        if method == "POST" and target["subresource"] not in _CHANGING_POSTS:
+            return None
+        inventory = self._scope.inventory.copy()
+        if any(each.resource == NAMESPACES and each.name == target["namespace"] for each in inventory.values()):
+            return None
+        found = await super().request("GET", target["object"])
+        if found.status != HTTPStatus.OK:
+            return None if found.status == HTTPStatus.NOT_FOUND else found
+        if orjson.loads(found.body)["metadata"].get("uid") in inventory:
+            return None
+        if not target["subresource"]:
+            trial = await super().request(method, path, query=[*query, ("dryRun", "All")], headers=headers, body=body)
+            if trial.status >= HTTPStatus.BAD_REQUEST:
+                return trial
+            if _read_content(trial) == _read_content(found):
+                return found
+        reason = f"the test changes {target['object']}, which it has not created; this needs the fake cluster"
+        return self._scope.skip(reason)
 
     async def _write(self, method: str, path: str, query: Pairs, headers: Pairs, body: bytes) -> TransportResponse:
         """Sends a write. Only status 201 proves that it has created the object; an apply over an existing one has 200."""

@@ -124,6 +124,39 @@ async def test_collection(kube):
     assert kube.get("clusterrole/replaced")
 
 
+def test_objects_of_other_clients_are_not_changed(kube, tmp_path: Path):
+    suite = """
+LABEL = {"metadata": {"labels": {"a": "b"}}}
+
+def test_unchanged_or_own(kube):
+    assert kube.apply(role("theirs"))[0] == kube.get("clusterrole/theirs")
+    kube.apply(role("ours"))
+    kube.patch("clusterrole/ours", LABEL)
+    kube.apply(role("ours") | {"metadata": {"name": "ours", "labels": {"c": "d"}}})
+    kube.patch("namespace/default", LABEL)
+    with kube.env(service_account="theirs/default"): pass
+
+def test_apply(kube): kube.apply(build("ConfigMap", "settings") | {"data": {"a": "b"}}, namespace="theirs")
+def test_patch(kube): kube.patch("clusterrole/theirs", LABEL)
+def test_status(kube): kube.set_status("namespace/theirs", {"conditions": [{"type": "A", "status": "True"}]})
+def test_scale(kube): kube.scale("replicationcontroller/web", 0, namespace="theirs")
+
+async def test_evict(kube):
+    async with kube.client() as client:
+        await client.evict(kube.list("pods", namespace="theirs")[0]["metadata"]["name"], "theirs")
+"""
+    template = {"metadata": {"labels": {"app": "web"}}, "spec": {"containers": [{"name": "web", "image": "nginx"}]}}
+    controller = {"apiVersion": "v1", "kind": "ReplicationController", "metadata": {"name": "web"}}
+    kube.apply(THEIRS)
+    kube.apply(controller | {"spec": {"template": template}}, namespace="theirs")
+    kube.settle()
+    resources = ("namespaces", "clusterroles", "configmaps", "replicationcontrollers", "pods")
+    before = [kube.list(name) for name in resources]
+    report = run_on(kube, tmp_path, suite)
+    assert "1 passed, 5 skipped" in report and "clusterroles/theirs, which it has not created" in report, report
+    assert [kube.list(name) for name in resources] == before
+
+
 def test_an_object_is_deleted_although_its_creation_was_interrupted(kube, theirs, tmp_path: Path):
     suite = """
 import asyncio, sys

@@ -357,6 +357,8 @@ def envtest(
     """
     from apiserver.cli.envtest.assets import run_envtest
 
+    if context.args and not context.args[0].startswith("-"):  # setup-envtest has the arguments `use VERSION`
+        context.fail(f"Got unexpected argument {context.args[0]!r}. Choose a version as in --kubernetes-version 1.34.")
     flags = [f"--kubernetes-version={kubernetes_version}", *arguments_of(components), *context.args]
     raise typer.Exit(run_envtest(flags, bin_dir))
 

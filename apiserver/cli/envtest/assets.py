@@ -11,6 +11,7 @@ Upstream: controller-runtime's tools/setup-envtest.
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 import os
 import shlex
@@ -23,7 +24,7 @@ from apiserver.cli import serve_flags
 from apiserver.cli.envtest import placeholder
 from apiserver.cli.running import fail
 from apiserver.client import find_kubectl
-from apiserver.config import features_of
+from apiserver.config import ApiServerConfig, features_of
 from kvcluster.cli import flags as etcd_flags
 from kvcluster.errors import ConfigError
 from kvcluster.process.user_files import read_file
@@ -76,7 +77,26 @@ def _check_flags(flags: Sequence[str]) -> str:
         from apiserver.controllers import choose_controllers  # noqa: PLC0415 - it loads all controllers
 
         choose_controllers(options.components.controllers)
-    return features_of(options.server).version  # this validates the feature gates
+    server = options.server
+    if server.runtime_config or server.enabled_admission or server.disabled_admission:
+        asyncio.run(_check_apis_and_plugins(server))
+    return features_of(server).version  # this validates the feature gates
+
+
+async def _check_apis_and_plugins(server: ApiServerConfig) -> None:
+    """Assembles a server without starting it. It leaves out the settings that the suite's flags may complete."""
+    from apiserver.server import ApiServer  # noqa: PLC0415 - most calls do not need the server
+    from kvcluster import AsyncCluster  # noqa: PLC0415 - nor the store
+
+    config = ApiServerConfig(
+        version=server.version,
+        feature_gates=server.feature_gates,
+        runtime_config=server.runtime_config,
+        enabled_admission=server.enabled_admission,
+        disabled_admission=server.disabled_admission,
+    )
+    async with AsyncCluster() as store:
+        ApiServer(config, store.client())
 
 
 def _default_parent() -> Path:

@@ -287,6 +287,7 @@ class Client:
         *,
         dry_run: bool = False,
         field_manager: str = "",
+        strict: bool = False,
     ) -> Object:
         """Creates an object, and returns it as stored.
 
@@ -296,12 +297,14 @@ class Client:
             namespace: Defaults to the object's `metadata.namespace`.
             dry_run: Validates the request without storing anything.
             field_manager: The owner of the fields that are set. Defaults to the user agent.
+            strict: Rejects unknown fields. Otherwise the server drops them with a warning.
 
         Raises:
             StatusError: AlreadyExists if the name is taken. Invalid if validation fails.
         """
         obj = as_object(obj)
         query = _pairs(dryRun="All" if dry_run else "", fieldManager=field_manager)
+        query += _pairs(fieldValidation="Strict" if strict else "")
         return await self._call("POST", path_of(resource, namespace or _namespace(obj)), query, obj)
 
     async def update(
@@ -357,6 +360,7 @@ class Client:
         field_manager: str = "",
         force: bool = False,
         dry_run: bool = False,
+        strict: bool = False,
     ) -> Object:
         """Patches an object, and returns it as stored.
 
@@ -370,11 +374,13 @@ class Client:
             field_manager: The owner of the fields that are set. Defaults to the user agent.
             force: For server-side apply, takes over conflicting fields from other managers.
             dry_run: Validates the request without storing anything.
+            strict: Rejects unknown fields. Otherwise the server drops them with a warning.
         """
         media_type = PATCH_MEDIA_TYPES.get(patch_type)
         if media_type is None:
             raise ValueError(f"patch_type {patch_type!r}: expected one of {', '.join(PATCH_MEDIA_TYPES)}")
         query = _pairs(fieldManager=field_manager, force="true" if force else "", dryRun="All" if dry_run else "")
+        query += _pairs(fieldValidation="Strict" if strict else "")
         path = path_of(resource, namespace, name, subresource)
         return await self._call("PATCH", path, query, patch, (("Content-Type", media_type),))
 

@@ -122,7 +122,7 @@ class ObjectCommands:
         Raises:
             ValueError: The string is malformed, or the resource is unknown.
         """
-        resource, slash, name = text.partition("/")
+        resource, slash, name = text.partition("/") if isinstance(text, str) else ("", "", "")
         if not slash or not name or "/" in name:
             raise ValueError(f'{text!r} is not an object reference: expected TYPE/NAME, such as "deployment/blog"')
         found = await self._resource(resource)
@@ -176,7 +176,7 @@ class ObjectCommands:
         if may_update and metadata.get("name"):  # apply does not support generateName
             result = await self._client.apply(resource, obj, field_manager=self._manager, force=True)
         else:
-            result = await self._client.create(resource, obj, field_manager=self._manager)
+            result = await self._client.create(resource, obj, field_manager=self._manager, strict=True)
         if served.kind == "CustomResourceDefinition":
             return await self.wait(f"{served.name.plural}/{metadata['name']}", "Established")
         return result
@@ -242,7 +242,14 @@ class ObjectCommands:
             raise ValueError(f"patch {patch!r}: expected a dict, or a list of JSON Patch operations")
         resource, name, scope = await self.reference(reference, namespace)
         send = partial(
-            self._client.patch, resource.name, name, patch, scope, subresource=subresource, field_manager=self._manager
+            self._client.patch,
+            resource.name,
+            name,
+            patch,
+            scope,
+            subresource=subresource,
+            field_manager=self._manager,
+            strict=True,
         )
         try:
             if patch_type or isinstance(patch, list):

@@ -46,6 +46,21 @@ def test_create_does_not_replace_an_object(kube: LocalCluster):
     assert kube.wait("configmap/c")["data"] == {"mode": "old"}
 
 
+def test_an_unknown_field_is_rejected_as_by_apply(kube: LocalCluster):
+    with pytest.raises(StatusError, match='unknown field "date"'):
+        kube.create(builders.config_map() | {"date": {}})
+    kube.create(builders.deployment(replicas=0))
+    with pytest.raises(StatusError, match=r"unknown field.*spec\.replica"):
+        kube.patch("deploy/web", {"spec": {"replica": 2}})
+    with pytest.raises(StatusError, match=r"unknown field.*status\.status"):
+        kube.set_status("deploy/web", {"status": {"replicas": 2}})
+
+
+def test_an_object_is_not_a_reference(kube: LocalCluster):
+    with pytest.raises(ValueError, match="expected TYPE/NAME"):
+        kube.patch(builders.config_map(), {})
+
+
 def test_patch_merges_the_lists_of_built_in_kinds_unless_told_otherwise(kube: LocalCluster):
     kube.create(builders.deployment(replicas=0))
     patch = {"spec": {"template": {"spec": {"containers": [builders.container("proxy")]}}}}

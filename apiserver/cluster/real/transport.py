@@ -134,8 +134,8 @@ class ScopedTransport(KubeconfigTransport):
             return await self._delete(path, query, headers, body)
         if method not in ("POST", "PUT", "PATCH"):
             return await super().request(method, path, query=query, headers=headers, body=body)
-        if answer := await self._protect_others(method, path, query, headers, body):
-            return answer
+        if response := await self._protect_others(method, path, query, headers, body):
+            return response
         write = asyncio.create_task(self._write(method, path, query, headers, body))
         self._writes.add(write)
         write.add_done_callback(self._writes.discard)
@@ -166,7 +166,7 @@ class ScopedTransport(KubeconfigTransport):
     ) -> TransportResponse | None:
         """Skips the test if a write would change an object of other users. Returns None if the write may be sent.
 
-        A write that would fail or change nothing, such as an apply of a CRD that is installed, is answered without it.
+        A write that would fail or change nothing, such as an apply of a CRD that is installed, gets its response here.
         """
         target = _OBJECT_OR_SUBRESOURCE.fullmatch(path)
         if target is None or "dryRun" in dict(query):
@@ -182,10 +182,10 @@ class ScopedTransport(KubeconfigTransport):
         if orjson.loads(found.body)["metadata"].get("uid") in inventory:
             return None
         if not target["subresource"]:
-            trial = await super().request(method, path, query=[*query, ("dryRun", "All")], headers=headers, body=body)
-            if trial.status >= HTTPStatus.BAD_REQUEST:
-                return trial
-            if _read_content(trial) == _read_content(found):
+            check = await super().request(method, path, query=[*query, ("dryRun", "All")], headers=headers, body=body)
+            if check.status >= HTTPStatus.BAD_REQUEST:
+                return check
+            if _read_content(check) == _read_content(found):
                 return found
         reason = f"the test changes {target['object']}, which it has not created; this needs the fake cluster"
         return self._scope.skip(reason)

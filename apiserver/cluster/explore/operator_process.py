@@ -24,7 +24,6 @@ from kvcluster.process.listening import listen_tcp
 from kvcluster.process.private_dir import write_private_file
 
 GUARD = ("/bin/sh", "-c", "trap '' HUP INT TERM; read _; kill -9 0")
-LOG_LINES = 15
 LOG_BYTES = 16 * 1024
 """How much of the end of the operator's output is read."""
 
@@ -110,7 +109,7 @@ def _read_thread_states(pid: int) -> Iterator[str]:
 
 
 def read_last_lines(log: Path) -> list[str]:
-    """Returns the last lines of the operator's output."""
+    """Returns the lines in the last LOG_BYTES of the operator's output."""
     with log.open("rb") as file:
         file.seek(max(0, log.stat().st_size - LOG_BYTES))
-        return file.read().decode(errors="replace").splitlines()[-LOG_LINES:]
+        return file.read().decode(errors="replace").splitlines()

@@ -45,6 +45,7 @@ START_S = 30.0
 """How long an operator may take until its first request. One that still waits for a CPU also gets the patience."""
 UNWATCHED_S = 10.0
 """How long an operator that lacks watches may sleep before it looks again."""
+LOG_LINES = 15
 HOT_REQUESTS = 500
 """A run is in a hot loop once it has this many requests more than ten times those of a reference."""
 
@@ -178,7 +179,9 @@ class BaseRun:
         return max(counts, key=counts.__getitem__, default="none")
 
     def _finish(self, state: EndState, verdict: Verdict, differences: Sequence[str] = ()) -> Run:
-        differences, log = ([*map(state.redact, lines)] for lines in (differences, self._operator.read_log()))
+        differences, log = (
+            [*map(state.redact, lines)] for lines in (differences, self._operator.read_log()[-LOG_LINES:])
+        )
         return Run(self._fault, verdict, differences, self._operator.own_requests, log, monotonic() - self._began_s)
 
 

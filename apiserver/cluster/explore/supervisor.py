@@ -30,7 +30,9 @@ MAX_COMPUTING_S = 5.0
 """An operator that computes for this long without a request counts as idle. It may be waiting in a busy loop."""
 POLLING_ROUNDS = 3
 """An operator that has repeated a request this often without changing anything has nothing left to do."""
-PORT_IN_USE = re.compile(r"address (already )?in use|EADDRINUSE", re.IGNORECASE)
+PORT_IN_USE = re.compile(
+    r"(address|port( \d+)?) (is )?(already )?in use|EADDRINUSE|(cannot|failed to) bind", re.IGNORECASE
+)
 
 _run_numbers = itertools.count(1)
 

@@ -6,6 +6,7 @@ It uses only the standard library, so that it starts fast. Each argument plants 
     slow-retry      it waits for eight seconds after an error
     hot-loop        after an error, it reads the ConfigMap in an endless loop
     exit-on-error   it exits after an error, and relies on its restart
+    poll            it lists the ConfigMaps twice a second, and does not watch
     port=N          it listens on this port
 """
 
@@ -56,11 +57,17 @@ def watch() -> None:
             reconcile(event["object"]["metadata"]["name"])
 
 
+def poll() -> None:
+    for each in json.load(send("GET", "configmaps?labelSelector=mirror"))["items"]:
+        reconcile(each["metadata"]["name"])
+    time.sleep(0.5)
+
+
 if __name__ == "__main__":
     listener = socket.create_server(("127.0.0.1", int(FLAGS.get("port", 0))))
     while True:
         try:
-            watch()
+            poll() if "poll" in FLAGS else watch()
         except OSError:
             if "exit-on-error" in FLAGS:
                 raise

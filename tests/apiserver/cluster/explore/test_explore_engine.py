@@ -71,6 +71,13 @@ def test_verdicts(kube: LocalCluster, flag: str, fault: str, verdict: str):
 
 
 @slow
+@pytest.mark.parametrize(("flags", "verdict"), [((), "passed"), (("all-or-nothing",), "wrong end state")], ids=str)
+def test_an_operator_that_polls_is_not_taken_for_a_hot_loop(kube: LocalCluster, flags: tuple[str, ...], verdict: str):
+    result = kube.explore(scenario, operator=mirror("poll", *flags), only=AFTER_FIRST, patience=2, check=False)
+    assert verdicts(result) == {AFTER_FIRST: verdict}
+
+
+@slow
 def test_a_wait_that_never_ends_fails_the_scenario(kube: LocalCluster):
     def wait_for_both(kube: LocalCluster) -> None:
         kube.apply(BLOG)

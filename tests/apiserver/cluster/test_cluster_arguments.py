@@ -43,7 +43,7 @@ def test_a_wrong_name_of_an_argument_gets_the_right_one() -> None:
     )
     with LocalCluster(nodes=1, time="manual") as kube:
         assert says(
-            lambda: kube.wait("pod/web", timeout=3),  # type: ignore[call-arg]
+            lambda: kube.wait("pod/web", timeout=3),  # type: ignore[call-overload]
             "wait() has no argument 'timeout'; did you mean 'timeout_s'?",
         )
         assert says(
@@ -65,7 +65,7 @@ async def test_the_methods_for_coroutines_have_the_same_arguments() -> None:
         with await kube.aio.fail(503, verb="list", times=1) as fault:
             assert fault.hits == 0
         with pytest.raises(TypeError, match="did you mean 'timeout_s'"):
-            await kube.aio.wait("pod/web", timeout=3)  # type: ignore[call-arg]
+            await kube.aio.wait("pod/web", timeout=3)  # type: ignore[call-overload]
 
 
 def test_typed_markers_are_those_of_pytest() -> None:

@@ -367,7 +367,7 @@ def test_the_controllers_pass_an_exploration_as_a_subprocess():
         "apiserver",
         "controllers",
         "--kubeconfig={kubeconfig}",
-        "--controllers=statefulset",
+        "--controllers=statefulset-controller",
     ]
-    with LocalCluster(controllers=["*", "-statefulset"]) as kube:
+    with LocalCluster(controllers=["*", "-statefulset-controller"]) as kube:
         kube.explore(scenario, operator=command, jobs=2)

@@ -42,6 +42,7 @@ async with aiohttp.request("PATCH", url, json=site, headers={"Content-Type": "ap
 TABLES = "from apiserver.objects.kinds.tables import AGE, NAME, table_of"
 
 SETUPS = {
+    "apiserver.cluster.explore.end_state": CLUSTER,
     "apiserver.cluster.handles": """
 import apiserver
 kube = stack.enter_context(apiserver.LocalCluster(time="manual", devices="h100"))
@@ -78,6 +79,7 @@ data = peer.take_output()
     "apiserver.scheduler.scheduler": CLUSTER + "from apiserver.scheduler import ProfileConfig",
     "apiserver.scheduler.simulation": POD + "nodes, pods = [{'metadata': {'name': 'node-0'}}], [pod]",
     "apiserver.server.fault_injection": CLUSTER + "server, clock = cluster._api_server, cluster._clock",
+    "apiserver.server.fault_injection.activity": CLUSTER + "injector = cluster.fault_injector",
     "apiserver.server.fault_injection.faults": CLUSTER,
     "apiserver.server.fault_injection.request_log": CLUSTER + SITE + APPLY_OVER_HTTP,
     "apiserver.server.fault_injection.rules": CLUSTER,

@@ -1,8 +1,6 @@
 """Compares the end state of a run with those of the reference runs, and describes the differences in words.
 
-    expected = ExpectedState(references, Masks(["site/*:status.attempts"]))
-    expected.differences(state)     # ["persistentvolumeclaim/shop-1 remains"]
-    expected.extra_writes(state)    # ["pod/shop-1 was deleted twice instead of once"]
+A difference reads like "persistentvolumeclaim/shop-1 remains", or "pod/shop-1 was deleted twice instead of once".
 
 Only what all references agree on is expected. A field whose value varies between them, such as a random password, must
 still exist, and must still match its copies.

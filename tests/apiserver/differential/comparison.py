@@ -10,6 +10,7 @@ from contextlib import asynccontextmanager
 from typing import NamedTuple
 
 from apiserver.client import Object, Transport
+from apiserver.errors import ServerUnreachableError
 from tests.apiserver.differential.differences import Difference, compare
 from tests.apiserver.differential.scenarios import Request, Scenario, repaired
 from tests.apiserver.differential.servers import Response, Session
@@ -22,6 +23,8 @@ UPDATES = 90
 """The number of updates in a scenario, both before and after its schemas are tightened."""
 REPAIRS = 4
 """How often a rejected CRD is repaired before it is given up."""
+MAX_ABORTED = 20
+"""After more requests without a response, the real server counts as down, and the run fails."""
 
 
 class Finding(NamedTuple):
@@ -37,6 +40,10 @@ class Outcome(NamedTuple):
     difference: Difference | None
 
 
+class AbortedError(Exception):
+    """The real server has sent no response, so there is nothing to compare."""
+
+
 class Pair(NamedTuple):
     """A session on each server."""
 
@@ -44,7 +51,12 @@ class Pair(NamedTuple):
     ours: Session
 
     async def send(self, request: Request) -> Outcome:
-        real, ours = await asyncio.gather(self.real.send(request), self.ours.send(request))
+        """Raises AbortedError if the real server closes the connection without a response, and ours responds."""
+        real, ours = await asyncio.gather(self.real.send(request), self.ours.send(request), return_exceptions=True)
+        if isinstance(ours, BaseException):
+            raise ours
+        if isinstance(real, BaseException):
+            raise AbortedError(real) if isinstance(real, ServerUnreachableError) else real
         return Outcome(real, ours, compare(request, real, ours))
 
 
@@ -55,6 +67,7 @@ class Comparison:
         counts: The number of cases for each kind of request and each status code of the real server.
         explained: The number of differences for each known reason.
         findings: The unexplained differences, by their signatures.
+        aborted: The number of scenarios that ended because the real server sent no response.
     """
 
     def __init__(self, real: Transport, ours: Transport) -> None:
@@ -62,6 +75,7 @@ class Comparison:
         self.counts: defaultdict[str, Counter[int]] = defaultdict(Counter)
         self.explained: Counter[str] = Counter()
         self.findings: defaultdict[str, list[Finding]] = defaultdict(list)
+        self.aborted = 0
 
     @property
     def cases(self) -> int:
@@ -78,8 +92,13 @@ class Comparison:
             await asyncio.gather(*(session.close() for session in pair))
 
     async def play(self, scenario: Scenario) -> None:
-        async with self.pair() as pair:
-            await _Run(self, pair, scenario).play()
+        try:
+            async with self.pair() as pair:
+                await _Run(self, pair, scenario).play()
+        except AbortedError:
+            self.aborted += 1
+            if self.aborted > MAX_ABORTED:
+                raise
 
     def record(self, requests: list[Request], outcome: Outcome) -> None:
         """Counts the last of the requests as a case."""

@@ -62,6 +62,7 @@ async def report(comparison: Comparison, attempts: int) -> str:
             f"{kind:26}{codes.total():7,}   " + ", ".join(f"{code}: {codes[code]:,}" for code in sorted(codes))
         )
     lines += [f"explained, {count:,} times: {why}" for why, count in comparison.explained.most_common()]
+    lines.append(f"abandoned {comparison.aborted} scenarios, in which the real server sent no response")
     groups = sorted(comparison.findings.values(), key=len, reverse=True)
     for rank, group in enumerate(groups):
         finding = await minimize(comparison, min(group, key=size_of), attempts if rank < MINIMIZED_GROUPS else 0)

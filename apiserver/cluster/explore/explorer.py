@@ -83,7 +83,9 @@ def _check_subject(
     if not callable(scenario) or inspect.iscoroutinefunction(scenario):
         raise TypeError("the scenario must be a plain function that takes the cluster, and not a coroutine function")
     if not isinstance(operator, list | tuple) or not operator:
-        raise TypeError(f'operator {operator!r}: expected a program and its arguments, such as ["python", "main.py"]')
+        raise TypeError(
+            f'operator {operator!r}: expected an executable and its arguments, such as ["python", "main.py"]'
+        )
     if not isinstance(patience, int | float) or not 0 < patience < inf:
         raise ValueError(f"patience {patience!r}: it must be a number of seconds above 0")
     return Subject(scenario, [*map(str, operator)], {name: str(value) for name, value in env.items()}, patience)

@@ -3,7 +3,7 @@
     this process ──pipe──▶ guard (sh), the leader of a new process group ◀── the operator and its children join it
 
 If this process exits, even by SIGKILL, the pipe closes and the guard kills its group. kvcluster.process.child does the same
-for Python modules; an operator can be any program.
+for Python modules; an operator can be any executable.
 """
 
 from __future__ import annotations
@@ -32,14 +32,14 @@ class OperatorProcess:
     """One process of the operator, with all its children.
 
     Args:
-        command: The program and its arguments. `{kubeconfig}` becomes the kubeconfig's path, and each `{port}` a free port.
+        command: The executable and its arguments. `{kubeconfig}` becomes the kubeconfig's path, and each `{port}` a free port.
         env: Additional environment variables, with the same placeholders.
         kubeconfig: The credentials of this process.
         directory: A private directory for the kubeconfig and for temporary files.
         log: The file to which the output is appended.
 
     Raises:
-        ExplorationError: The program cannot be started.
+        ExplorationError: The executable cannot be started.
     """
 
     def __init__(

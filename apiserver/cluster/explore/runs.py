@@ -356,7 +356,8 @@ class FaultRun(BaseRun):
             compared_s = self._operator.changed_s
             state = await self._recorder.read()
             differences, extra = self._expected.differences(state), self._expected.extra_writes(state)
-            if is_hot or not is_done:
+            is_looping = is_final and not self._habits.is_polling and self._operator.is_looping
+            if is_hot or is_looping or not is_done:
                 return self._judge(state, "never idle", [self._describe_activity(), *differences])
             if not differences:
                 return self._judge(state, "extra creates or deletes" if extra else "passed", extra)

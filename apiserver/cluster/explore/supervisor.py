@@ -30,6 +30,8 @@ MAX_COMPUTING_S = 5.0
 """An operator that computes for this long without a request counts as idle. It may be waiting in a busy loop."""
 POLLING_ROUNDS = 3
 """An operator that has repeated a request this often without changing anything has nothing left to do."""
+LOOP_RATE = 2.0
+"""The requests per second of a hot loop on a busy host, where the gaps between them look like idleness."""
 PORT_IN_USE = re.compile(
     r"(address|port( \d+)?) (is )?(already )?in use|EADDRINUSE|(cannot|failed to) bind", re.IGNORECASE
 )
@@ -173,6 +175,11 @@ class Supervisor:
     def is_repeating(self) -> bool:
         """Whether the operator has been polling since `changed_s`."""
         return max(self._repeats.values(), default=0) >= POLLING_ROUNDS
+
+    @property
+    def is_looping(self) -> bool:
+        """Whether the operator has been repeating one request at LOOP_RATE or faster since `changed_s`."""
+        return self.is_repeating and max(self._repeats.values()) >= LOOP_RATE * self.unchanged_s
 
     async def idle_s(self) -> float:
         """Returns the seconds for which the cluster has not changed and the operator has done nothing.

@@ -114,7 +114,7 @@ def test_a_fixed_port_is_an_error_with_several_jobs_and_a_note_with_one(kube: Lo
 @pytest.mark.parametrize(
     ("arguments", "error", "message"),
     [
-        ({"operator": "python main.py"}, TypeError, "expected a program and its arguments"),
+        ({"operator": "python main.py"}, TypeError, "expected an executable and its arguments"),
         ({"faults": ["crash"]}, ValueError, "expected one or more of 'kill'"),
         ({"jobs": 0}, ValueError, "at least 1"),
         ({"patience": 0}, ValueError, "above 0"),

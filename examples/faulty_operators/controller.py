@@ -65,6 +65,11 @@ def choose(faulty: Form, corrected: Form) -> Form:
     return faulty if sys.argv[1] == "faulty" else corrected
 
 
+def site_of(obj: Object) -> str | None:
+    """Returns the name of the Site to which an object belongs, according to its label."""
+    return obj["metadata"].get("labels", {}).get("site")
+
+
 def _fill_cache(api: Api, resource: str, queue: SimpleQueue[str]) -> str:
     """Replaces the cached objects of a resource, and returns the resourceVersion of the new ones."""
     objects, version = api.list(resource)
@@ -92,6 +97,5 @@ def _follow(api: Api, resource: str, version: str, queue: SimpleQueue[str]) -> N
 
 
 def _enqueue(resource: str, obj: Object, queue: SimpleQueue[str]) -> None:
-    metadata = obj["metadata"]
-    if name := (metadata["name"] if resource == "sites" else metadata.get("labels", {}).get("site")):
+    if name := (obj["metadata"]["name"] if resource == "sites" else site_of(obj)):
         queue.put(name)

@@ -5,13 +5,13 @@ once. Only the number of creates and deletes shows this bug.
 """
 
 from api import Api, Object, ignoring
-from controller import cache, choose, run
+from controller import cache, choose, run, site_of
 from manifests import build_pod
 
 
 def faulty(api: Api, site: Object) -> None:
     name = site["metadata"]["name"]
-    pods = sorted(pod for pod in list(cache["pods"]) if pod.startswith(f"{name}-"))
+    pods = sorted(pod_name for pod_name, pod in cache["pods"].copy().items() if site_of(pod) == name)
     if not pods:
         api.create("pods", build_pod(site, generateName=f"{name}-"))
     for surplus in pods[1:]:

@@ -77,6 +77,7 @@ ROUNDS = [
     pytest.param(0, marks=pytest.mark.slow),
     *(pytest.param(number, marks=pytest.mark.repeated) for number in range(1, REPETITIONS + 1)),
 ]
+"""One round among the slow tests, and ten more with `-m repeated`."""
 
 
 @pytest.mark.parametrize("bug", ONE_IS_QUICK)

@@ -15,7 +15,7 @@ from tests.processes import RUN_PYTEST
 ROOT = Path(__file__).resolve().parents[2]
 TUTORIAL, README = ((ROOT / page).read_text() for page in ("docs/explore.md", "README.md"))
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
 
 def blocks(page: str, opening: str) -> list[str]:

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
-from apiserver import LocalCluster
+from apiserver import Exploration, LocalCluster
 from tests.builders import job, pvc, workload
 from tests.processes import find_binary
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(1800)]  # each test starts its controller about a hundred times
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(1800)]  # a test starts its controller up to 120 times
 
 KOPF_EXAMPLE = Path(__file__).resolve().parents[2] / "examples" / "kopf_operator"
 CONTROLLER_MANAGER = find_binary("kube-controller-manager")
@@ -55,12 +56,25 @@ def test_the_kopf_example():
         kube.explore(create_and_scale_a_site, operator=command)
 
 
+def explore_controller(name: str, scenario: Callable[[LocalCluster], None]) -> Exploration:
+    """Explores one controller of the real kube-controller-manager, with leader election, in place of ours."""
+    command = [CONTROLLER_MANAGER, "--kubeconfig={kubeconfig}", f"--controllers={name}", "--secure-port=0"]
+    with LocalCluster(nodes=1, controllers=["*", f"-{name}"]) as kube:
+        return kube.explore(scenario, operator=command, check=False)
+
+
 @needs_controller_manager
-@pytest.mark.parametrize(
-    ("controller", "scenario"),
-    [("statefulset-controller", create_and_shrink_a_stateful_set), ("job-controller", complete_a_job)],
-)
-def test_a_controller_of_kubernetes(controller: str, scenario):
-    command = [CONTROLLER_MANAGER, "--kubeconfig={kubeconfig}", f"--controllers={controller}", "--secure-port=0"]
-    with LocalCluster(nodes=1, controllers=["*", f"-{controller}"]) as kube:
-        kube.explore(scenario, operator=command)
+def test_the_job_controller_of_kubernetes():
+    assert explore_controller("job-controller", complete_a_job).alarms == []
+
+
+@needs_controller_manager
+def test_the_stateful_set_controller_of_kubernetes():
+    """One alarm is true. A PVC that is not in the cache gets no owner before its pod is deleted, and so it remains."""
+    for alarm in explore_controller("statefulset-controller", create_and_shrink_a_stateful_set).alarms:
+        assert "persistentvolumeclaim/data-db-1 remains" in alarm.differences
+        for run in alarm.runs:
+            assert run.fault and run.fault.held == "persistentvolumeclaims"
+            writes = [(each.verb, each.name) for each in run.requests]
+            assert ("delete", "db-1") in writes
+            assert ("update", "data-db-1") not in writes

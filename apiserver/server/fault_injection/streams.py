@@ -58,10 +58,7 @@ class LostBody:
 
 def lose(response: Response, until: asyncio.Event | None = None) -> Response:
     """Returns a response that the request log records, but the client never receives. See LostBody for `until`."""
-    if response.stream is not None:
-        response.stream.close()
-    if response.tunnel is not None:
-        response.tunnel.writer.close()
+    response.close()
     return response._replace(stream=LostBody(until), tunnel=None, is_upgradable=False, is_lost=True)
 
 

@@ -178,7 +178,7 @@ class Pipeline:
             return await result  # works like asyncio.shield, at half the cost
         except asyncio.CancelledError:
             if not result.cancelled():
-                _close_unread(result.result())
+                result.result().close()
             raise
 
     async def _write(self, request: Request, seat: Seat, result: asyncio.Future[Response]) -> None:
@@ -187,7 +187,7 @@ class Pipeline:
         try:
             response = await self._dispatch(request, seat)
             if result.cancelled():
-                _close_unread(response)
+                response.close()
             else:
                 result.set_result(response)
         finally:
@@ -281,11 +281,3 @@ class Pipeline:
             counts = self._counts.find(Labels("GET", subresource=request.path))
             counts.record(response.status, perf_counter() - started_s)
         return response
-
-
-def _close_unread(response: Response) -> None:
-    """Closes the upstream connection of a response that no client is waiting for."""
-    if response.stream is not None:
-        response.stream.close()
-    if response.tunnel is not None:
-        response.tunnel.writer.close()

@@ -142,6 +142,13 @@ class Response(NamedTuple):
     def whole_body(self) -> bytes:
         return self.body + self.rest if self.rest else self.body
 
+    def close(self) -> None:
+        """Closes the stream or the upstream connection of a response that no client will receive."""
+        if self.stream is not None:
+            self.stream.close()
+        if self.tunnel is not None:
+            self.tunnel.writer.close()
+
 
 MAX_WARNINGS_CHARS = 4096
 MAX_WARNING_CHARS = 256

@@ -25,9 +25,8 @@ from apiserver.cluster.explore.results import (
     Run,
 )
 from apiserver.cluster.explore.runs import BaseRun, FaultRun, Habits, Reference, ReferenceRun, Subject
-from apiserver.cluster.explore.scenario import Scenario
+from apiserver.cluster.explore.scenario import Kube, Scenario
 from apiserver.cluster.explore.supervisor import PortConflictError
-from apiserver.cluster.sync import LocalCluster
 from kvcluster.process.loop_thread import AsyncFacade
 
 REFERENCES = 3
@@ -40,7 +39,7 @@ PORT_NOTE = (
 
 
 def explore(
-    kube: LocalCluster,
+    kube: Kube,
     scenario: Scenario,
     *,
     operator: Sequence[str | os.PathLike[str]],

@@ -9,8 +9,8 @@ from typing import Any
 
 from apiserver.cluster.aio import SETTLE_S, AsyncLocalCluster
 from apiserver.cluster.explore.runs import BaseRun
+from apiserver.cluster.explore.scenario import Kube
 from apiserver.cluster.snapshots import ClusterSnapshot
-from apiserver.cluster.sync import LocalCluster
 from kvcluster.timing.virtual_clock import VirtualClock
 
 MAX_WAITING = 24
@@ -31,7 +31,7 @@ class ClusterPool:
         ValueError: The cluster cannot be copied.
     """
 
-    def __init__(self, original: LocalCluster, jobs: int) -> None:
+    def __init__(self, original: Kube, jobs: int) -> None:
         options = original._options
         if options.get("runtime", "simulated") != "simulated" or options.get("etcd_servers"):
             raise ValueError("explore needs a cluster with simulated nodes and its own store")
@@ -39,7 +39,7 @@ class ClusterPool:
         self._jobs = jobs
         self._original = original
         self._snapshot = original.snapshot()
-        self._clusters: list[LocalCluster] = []
+        self._clusters: list[Kube] = []
         self._running: dict[BaseRun, Future[Any]] = {}
 
     def __enter__(self) -> ClusterPool:
@@ -57,7 +57,7 @@ class ClusterPool:
         waiting = sum(run.waiting_since_s is not None for run in self._running)
         return len(self._running) - waiting < self._jobs and waiting <= self.max_waiting
 
-    def find_cluster(self) -> LocalCluster:
+    def find_cluster(self) -> Kube:
         """Returns a copy on which no run is in progress."""
         busy = [run.kube for run in self._running]
         return next((each for each in self._clusters if each not in busy), None) or self._add_cluster()
@@ -78,7 +78,7 @@ class ClusterPool:
         wait(self._running.values(), CHECK_S, "FIRST_COMPLETED")
         return [(run, self._running.pop(run)) for run, future in list(self._running.items()) if future.done()]
 
-    def _add_cluster(self) -> LocalCluster:
+    def _add_cluster(self) -> Kube:
         original = self._original
         changes = {
             "time": VirtualClock(original._inner.clock.mode, original.now_s()),
@@ -89,7 +89,7 @@ class ClusterPool:
             "socket_dir": None,
             "apply": (),
         }
-        cluster = LocalCluster(**original._options | changes)
+        cluster = type(original)(**original._options | changes)
         self._clusters.append(cluster)
         cluster.start()
         cluster._thread.run(_adopt, cluster._inner, self._snapshot)

@@ -22,9 +22,8 @@ from apiserver.cluster.explore.end_state import EndState, StateRecorder
 from apiserver.cluster.explore.injections import inject
 from apiserver.cluster.explore.plan import Trace
 from apiserver.cluster.explore.results import ExplorationError, PlannedFault, Run, Step, Verdict
-from apiserver.cluster.explore.scenario import READS, STEPS, WAITS, Call, Scenario, describe_error, start_scenario
+from apiserver.cluster.explore.scenario import READS, STEPS, WAITS, Call, Kube, Scenario, describe_error, start_scenario
 from apiserver.cluster.explore.supervisor import Supervisor
-from apiserver.cluster.sync import LocalCluster
 from apiserver.errors import StatusError
 from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
 
@@ -100,7 +99,7 @@ class BaseRun:
         waiting_since_s: When the run began to wait for a timer, by `time.monotonic`; None if it has not.
     """
 
-    def __init__(self, kube: LocalCluster, subject: Subject, fault: PlannedFault | None = None) -> None:
+    def __init__(self, kube: Kube, subject: Subject, fault: PlannedFault | None = None) -> None:
         self.kube = kube
         self.waiting_since_s: float | None = None
         self._subject = subject
@@ -244,7 +243,7 @@ class FaultRun(BaseRun):
     _fault: PlannedFault
 
     def __init__(
-        self, kube: LocalCluster, subject: Subject, fault: PlannedFault, expected: ExpectedState, habits: Habits
+        self, kube: Kube, subject: Subject, fault: PlannedFault, expected: ExpectedState, habits: Habits
     ) -> None:
         super().__init__(kube, subject, fault)
         self._expected = expected

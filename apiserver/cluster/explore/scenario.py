@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import threading
 import traceback
 from collections.abc import Awaitable, Callable, Iterator
@@ -9,12 +10,13 @@ from concurrent.futures import Future
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeAlias
 
-from apiserver.cluster.sync import LocalCluster
 from apiserver.diagnosis.readiness import name_of
 
-Scenario = Callable[[LocalCluster], object]
+Kube: TypeAlias = Any
+"""A `LocalCluster`. Its module imports this package, so the class cannot be imported here."""
+Scenario = Callable[[Kube], object]
 
 STEPS = ("apply", "create", "patch", "set_status", "scale", "delete")
 WAITS = ("wait", "delete")
@@ -39,33 +41,33 @@ class Call(NamedTuple):
         return f"{self.method} {names[0]}" + (f" and {len(names) - 1} more" if names[1:] else "")
 
 
-class _ScenarioCluster(LocalCluster):
-    """The cluster that a scenario receives."""
+def _build_view(cluster: Kube, intercept: Callable[[Call], Awaitable[Any]]) -> Kube:
+    """Returns the cluster that a scenario receives."""
 
-    def __init__(self, cluster: LocalCluster, intercept: Callable[[Call], Awaitable[Any]]) -> None:
-        _ = cluster.kubeconfig_path  # the cluster owns the file, and removes it
-        vars(self).update(vars(cluster))
-        self._intercept = intercept
-
-    def _call(self, function: Callable[..., Any], *arguments: Any, **options: Any) -> Any:
+    def call_in_loop(function: Callable[..., Any], *arguments: Any, **options: Any) -> Any:
         call = Call(function.__name__, partial(function, *arguments), arguments[1:], options)
-        return self._convert(function, self._thread.run(self._intercept, call))
+        return cluster._convert(function, cluster._thread.run(intercept, call))
 
     @contextmanager
-    def env(self, *, service_account: str | None = None) -> Iterator[Path]:
-        with _environment_lock, super().env(service_account=service_account) as path:  # all runs share os.environ
+    def env(**options: Any) -> Iterator[Path]:
+        with _environment_lock, cluster.env(**options) as path:  # all runs share os.environ
             yield path
+
+    _ = cluster.kubeconfig_path  # the cluster owns the file, and removes it
+    view = copy.copy(cluster)
+    view._call, view.env = call_in_loop, env
+    return view
 
 
 def start_scenario(
-    scenario: Scenario, cluster: LocalCluster, intercept: Callable[[Call], Awaitable[Any]]
+    scenario: Scenario, cluster: Kube, intercept: Callable[[Call], Awaitable[Any]]
 ) -> Future[BaseException | None]:
     """Starts a scenario. The future receives its error, or None. `intercept` carries out its calls in the cluster's loop."""
     outcome: Future[BaseException | None] = Future()
 
     def run() -> None:
         try:
-            scenario(_ScenarioCluster(cluster, intercept))
+            scenario(_build_view(cluster, intercept))
         except BaseException as error:  # pytest.fail does not raise an Exception
             outcome.set_result(error)
         else:

@@ -31,7 +31,7 @@ FRAME_LINES = 6
 MIN_ROWS = 3
 MAX_UNREADY = 5
 BAR_WIDTH = 10
-STYLES = {"ready": "green", "done": "green", "ending": "yellow", "waiting": "yellow", "problem": "bold red"}
+STYLES = {"ready": "green", "done": "green", "terminating": "yellow", "waiting": "yellow", "problem": "bold red"}
 """The style for each result of `classify_pod`."""
 
 

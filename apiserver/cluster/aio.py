@@ -440,7 +440,7 @@ class AsyncLocalCluster:
         if self._builtin is not None:
             await self._builtin.kubelet_socket.close()
             if self._builtin.fault_injector is not None:
-                self._builtin.fault_injector.faults.reject()
+                self._builtin.fault_injector.faults.reset()
         if self._server is not None:
             await self._server.stop()
         if self._kv is not None:

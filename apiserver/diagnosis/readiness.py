@@ -86,9 +86,9 @@ def find_state(kind: str, obj: Object) -> str:
 
 
 def classify_pod(pod: Object) -> str:
-    """Classifies a pod as "ready", "done", "ending", "waiting" or "problem"."""
+    """Classifies a pod as "ready", "done", "terminating", "waiting" or "problem"."""
     if is_deleting(pod):
-        return "ending"  # a terminating container may exit with an error
+        return "terminating"  # a terminating container may exit with an error
     if not find_state("Pod", pod):
         return "ready" if is_ready(pod) else "done"
     return "waiting" if WAITING.fullmatch(pod_status(pod)) else "problem"

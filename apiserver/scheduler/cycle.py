@@ -178,7 +178,7 @@ class SchedulingCycle:
             check=lambda node: rejection,
             lowest_priority=cache.lowest_priority,
             nominated=cache.nominated_node(pod.key),
-            expected=cache.nominated,
+            nominated_pods=cache.nominated,
             pre_filter_status=rejection,
         )
 
@@ -209,7 +209,7 @@ class SchedulingCycle:
             check=check,
             lowest_priority=self._cache.lowest_priority,
             nominated=self._cache.nominated_node(pod.key),
-            expected=self._cache.nominated,
+            nominated_pods=self._cache.nominated,
             equivalence_key=None if filters or not candidates.is_local else self._class_of(pod),
         )
 

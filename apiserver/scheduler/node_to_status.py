@@ -58,7 +58,7 @@ class NodeToStatus(Mapping[str, Status]):
         check: Runs the filters on a modified copy of a node. Returns the rejection, or None if the pod fits.
         lowest_priority: The lowest priority of any assigned pod.
         nominated: The node for which the pod is already nominated, or "".
-        expected: The nominated pods of each node.
+        nominated_pods: The nominated pods of each node.
         pre_filter_status: The status with which `pre_filter` rejected all nodes, or None.
         equivalence_key: A key that is equal for pods with the same statuses. None if a status depends on more than its node
             and that node's nominated pods.
@@ -70,7 +70,7 @@ class NodeToStatus(Mapping[str, Status]):
     check: Callable[[NodeInfo], Status | None]
     lowest_priority: int
     nominated: str
-    expected: Mapping[str, Mapping[PodKey, PodInfo]]
+    nominated_pods: Mapping[str, Mapping[PodKey, PodInfo]]
     pre_filter_status: Status | None = None
     equivalence_key: Hashable = None
 

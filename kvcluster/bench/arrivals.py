@@ -1,7 +1,7 @@
 """Load generation: a closed loop (fixed concurrency) or an open loop (fixed request rate).
 
     closed loop   N callers, each with one request in flight; the next is sent after the response.
-    open loop     request i is due at start + i / rate. Its latency counts from when it was DUE, not from when it was sent: if the
+    open loop     request i is due at start + i / rate. Its latency counts from when it was due, not from when it was sent: if the
                   server stalls for a second, every request of that second shows it (no coordinated omission).
 
 Neither creates a task or a future for a request. Both record into a Recorder and stop when `limit` operations are counted, when

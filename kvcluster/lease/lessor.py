@@ -1,6 +1,6 @@
 """The lessor: all leases, with their keys and expiry times. Upstream: server/lease/lessor.go.
 
-It counts logical time, deletes no keys and proposes nothing. `expired` only LISTS the leases that have expired; the leader
+It counts logical time, deletes no keys and proposes nothing. `expired` only lists the leases that have expired; the leader
 proposes their revocation, and the keys are deleted when it is applied, on every member at the same point of the log.
 
 There are two kinds of state:
@@ -14,7 +14,7 @@ There are two kinds of state:
 So renewals need no log entry, and after a change of leader leases last longer, never shorter (as in etcd). The member calls
 `tick()` once per tick of 1 / ticks_per_second seconds.
 
-The expiry queue is a heap with ONE entry for each lease. A renewal changes only the lease's expiry; an entry that is due too
+The expiry queue is a heap with one entry for each lease. A renewal changes only the lease's expiry; an entry that is due too
 early is pushed back. Entries of revoked leases are dropped when they are due, or when they are more than half of the heap. So
 neither renewals nor revoked leases make the heap grow.
 
@@ -141,8 +141,9 @@ class Lessor:
             lease._keys[key] = None
 
     def detach(self, key: bytes, id: int = 0) -> None:
-        """Detaches a key from lease `id`, or from any lease if `id` is 0. Does nothing if the key is not attached to
-        it.
+        """Detaches a key from lease `id`, or from any lease if `id` is 0.
+
+        Does nothing if the key is not attached to that lease.
         """
         lease = self._lease_of.get(key)
         if lease is not None and (not id or lease.id == id):

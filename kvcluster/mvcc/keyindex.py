@@ -4,7 +4,7 @@ Most keys have one version, for which a list would take as much memory as the re
 or a list of two or more. Compaction turns a list of one back into the KeyValue.
 
 etcd keeps the revisions of a key in *generations* (etcd: mvcc/key_index.go): a generation begins with the put that creates the
-key and ends with a tombstone. Here all generations are in ONE list, separated by the tombstones; a KeyValue has its
+key and ends with a tombstone. Here all generations are in one list, separated by the tombstones; a KeyValue has its
 create_revision and version, so a generation needs no record of its own. An example:
 
     put a=1     revision 2        a@2 v1

@@ -14,7 +14,7 @@ from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
 
 WRITES = ("create", "update", "patch", "delete", "deletecollection")
 REVIEW_GROUPS = ("authentication.k8s.io", "authorization.k8s.io")
-"""The API groups whose creates are questions, and store nothing."""
+"""The API groups of TokenReviews and access reviews, whose creates store nothing."""
 
 
 class Trace(NamedTuple):
@@ -22,7 +22,7 @@ class Trace(NamedTuple):
 
     Attributes:
         requests: The requests of all clients and components, oldest first.
-        is_operator: Whether a request is one of the operator.
+        is_operator: Returns whether the operator sent a request.
         steps: The steps of the scenario.
     """
 
@@ -32,7 +32,7 @@ class Trace(NamedTuple):
 
 
 def is_write(request: LoggedRequest) -> bool:
-    """Returns whether a request tries to change the state that runs are compared by."""
+    """Returns whether a request tries to change an object that is part of the end state."""
     return (
         request.verb in WRITES
         and request.resource not in ("", *ROUTINE_RESOURCES)

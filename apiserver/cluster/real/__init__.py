@@ -2,9 +2,9 @@
 
     transport  confines a test to its namespace, and records the objects that it creates
     cleanup    deletes these objects
-    commands   apply, list and the other commands, with care for the cluster's other users
-    cluster    the methods of `LocalCluster` on top of these
-    session    a pytest run: the objects of `apply=`, and which tests can run
+    commands   implements apply, list and the other commands so that they do not affect other users
+    cluster    offers the methods of `LocalCluster` for a real cluster
+    session    applies the objects of `apply=` once, and decides which tests can run
 
 docs/real-cluster.md has the rules.
 """

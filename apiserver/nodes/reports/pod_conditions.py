@@ -149,12 +149,12 @@ def keep_times(status: Object, before: Object) -> None:
         status["startTime"] = before["startTime"]
 
 
-def _condition(type: str, readiness: ConditionStatus, now: str, generation: int) -> Object:
-    condition = {"type": type, "status": readiness.status, "lastTransitionTime": now, "observedGeneration": generation}
-    if readiness.reason:
-        condition["reason"] = readiness.reason
-    if readiness.message:
-        condition["message"] = readiness.message
+def _condition(type: str, state: ConditionStatus, now: str, generation: int) -> Object:
+    condition = {"type": type, "status": state.status, "lastTransitionTime": now, "observedGeneration": generation}
+    if state.reason:
+        condition["reason"] = state.reason
+    if state.message:
+        condition["message"] = state.message
     return condition
 
 

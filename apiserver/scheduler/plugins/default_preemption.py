@@ -158,10 +158,10 @@ class DefaultPreemption:
         self, pod: PodInfo, node: NodeInfo, rejections: NodeToStatus, pdbs: list[dict[str, Any]]
     ) -> Candidate | Status:
         """Selects the victims on a node. The result is cached for equivalent pods until the node changes."""
-        expected = [key for key in rejections.expected.get(node.name, ()) if key != pod.key]
+        nominated = [key for key in rejections.nominated_pods.get(node.name, ()) if key != pod.key]
         cached = self._results.get(node.name)
-        if cached is not None and cached[0] is node and cached[1] == expected:
+        if cached is not None and cached[0] is node and cached[1] == nominated:
             return cached[2]
         found = select_victims(pod, node, rejections.check, pdbs)
-        self._results[node.name] = node, expected, found
+        self._results[node.name] = node, nominated, found
         return found

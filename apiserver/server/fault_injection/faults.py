@@ -54,7 +54,7 @@ class ApiFaults:
 
     @property
     def were_used(self) -> bool:
-        """Whether any rule was added since the last `reject`, even one that has ended."""
+        """Whether any rule was added since the last `reset`, even one that has ended."""
         return self._were_used or self.watches.were_used
 
     async def __call__(self, request: Request, serve: Serve) -> Response:
@@ -362,7 +362,7 @@ class ApiFaults:
             rule.end()
         self.watches.clear()
 
-    def reject(self) -> None:
+    def reset(self) -> None:
         """Ends all rules and fails the waiting requests, which could otherwise change the state of the next test.
 
         The random sequence of faults with a `probability` starts again.

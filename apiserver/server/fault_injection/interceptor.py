@@ -88,8 +88,8 @@ class ApiFaultInjector:
         return self._has_activity or self._clients_in_flight > 0 or self.faults.were_used
 
     def restart(self) -> None:
-        """Ends all faults as `ApiFaults.reject` does, stops tracking users, and clears `has_activity`."""
-        self.faults.reject()
+        """Ends all faults as `ApiFaults.reset` does, stops tracking users, and clears `has_activity`."""
+        self.faults.reset()
         self._tracked.clear()
         self._has_activity = False
 

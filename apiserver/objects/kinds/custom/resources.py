@@ -223,7 +223,7 @@ class VersionRules:
     def type(self) -> Type:
         type_ = build_type(self.schema, self._kind, object_meta())
         decode = partial(decode_custom, schema=self.schema)
-        # Nothing is skipped with embedded objects: a request is rejected for metadata that a stored object may keep.
+        # With embedded resources, every field is decoded again: requests reject metadata that stored objects may have.
         type_.decode = decode if has_embedded(self.schema) else partial(self._settled.skip, decode)
         return type_
 
@@ -268,7 +268,7 @@ class VersionRules:
         )
 
     def conforms(self, obj: Object) -> bool:
-        """Implements `Resource.conforms`. It runs on the event loop, so it does not screen large objects."""
+        """Implements `Resource.conforms`. Returns False for a large object, whose check would block the event loop."""
         has_type = type(obj.get("apiVersion")) is str and type(obj.get("kind")) is str
         return has_type and self._conforming.covers(obj, LARGE_BYTES / self._weight)
 

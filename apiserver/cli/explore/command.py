@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import os
 import signal
 import traceback
 from collections.abc import Sequence
 from pathlib import Path
+from tempfile import TemporaryFile
 from typing import Any
 
 from apiserver.cli.clients import KNOWN_ERRORS
@@ -53,8 +55,8 @@ def run_explore(
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         scenario, variables = read_scenario(steps), dict(map(_parse_variable, env))
-        if rbac is not None and (rbac.is_dir() or not rbac.parent.is_dir()):
-            raise UsageError(f"--rbac {rbac}: expected a file in an existing directory")
+        if rbac is not None:
+            _check_rbac_path(rbac)
         with LocalCluster(nodes=nodes, version=version, apply=setup, controllers=split_list(controllers)) as kube:
             exploration = kube.explore(scenario, env=variables, check=False, **options)
         echo(FORMATS[output](exploration), flush=True)
@@ -68,6 +70,19 @@ def run_explore(
         traceback.print_exc()
         return NOT_RUN
     return INVALID if exploration.alarms else 0
+
+
+def _check_rbac_path(path: Path) -> None:
+    """Raises UsageError if the roles could not be written after the exploration. It changes no file."""
+    if path.is_dir() or not path.parent.is_dir():
+        raise UsageError(f"--rbac {path}: expected a file in an existing directory")
+    if not path.exists():
+        try:
+            TemporaryFile(dir=path.parent).close()
+        except OSError:
+            raise UsageError(f"--rbac {path}: the directory is not writable") from None
+    elif not os.access(path, os.W_OK):
+        raise UsageError(f"--rbac {path}: the file is not writable")
 
 
 def _parse_variable(text: str) -> tuple[str, str]:

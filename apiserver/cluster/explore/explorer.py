@@ -55,7 +55,7 @@ def explore(
         raise TypeError("explore has no awaitable form; call kube.explore")
     began_s = monotonic()
     subject = _check_subject(scenario, operator, env or {}, patience)
-    kinds, ids, checked_masks = _check_kinds(faults), _as_list(only), Masks(masks)
+    kinds, ids, checked_masks = _check_kinds(faults), _check_ids(only), Masks(masks)
     if not isinstance(jobs, int) or jobs < 1:
         raise ValueError(f"jobs {jobs!r}: it must be a whole number, at least 1")
     with show_progress() as on_progress, ClusterPool(kube, jobs) as pool:
@@ -92,9 +92,21 @@ def _check_subject(
 
 def _check_kinds(faults: Collection[FaultKind] | None) -> list[str]:
     kinds = _as_list(FAULT_KINDS if faults is None else faults)
-    if not kinds or not set(kinds) <= set(FAULT_KINDS):
-        raise ValueError(f"faults {faults!r}: expected one or more of {', '.join(map(repr, FAULT_KINDS))}")
+    unknown = [each for each in kinds if each not in FAULT_KINDS]
+    if unknown or not kinds:
+        given = unknown[0] if unknown else faults
+        raise ValueError(f"faults {given!r}: expected one or more of {', '.join(map(repr, FAULT_KINDS))}")
     return kinds
+
+
+def _check_ids(only: str | Sequence[str]) -> list[str]:
+    """Rejects ids that no scenario can have. The others are known only after the reference runs."""
+    ids = _as_list(only)
+    for each in ids:
+        kind, _, place = each.partition(":")
+        if kind not in FAULT_KINDS or not place:
+            raise ValueError(f"only {each!r}: expected the id of a run, such as kill:create:secrets:blog:1")
+    return ids
 
 
 def _run_references(pool: ClusterPool, subject: Subject) -> list[Reference]:

@@ -216,7 +216,8 @@ class ReferenceRun(BaseRun):
             if (waited_s := monotonic() - self._began_s) > limit_s:
                 raise ExplorationError(
                     f"the operator sent no request within {waited_s:.0f} s; it must use the kubeconfig that is named by "
-                    "$KUBECONFIG, or by {kubeconfig} in its command"
+                    "$KUBECONFIG, or by {kubeconfig} in its command; "
+                    f"the end of its log: {self._operator.read_last_line()}"
                 )
             await self._poll()
         self._operator.note_change()

@@ -130,8 +130,7 @@ class Supervisor:
             self.start()
         if self._process is None or (code := self._process.exit_code) is None:
             return
-        lines = [line for line in self.read_log() if line.strip()]
-        if conflict := next(filter(PORT_IN_USE.search, lines), None):
+        if conflict := next(filter(PORT_IN_USE.search, self.read_log()), None):
             chooses_ports = any("{port}" in each for each in (*self._command, *self._env.values()))
             if not chooses_ports or self.exits >= MAX_PORT_RETRIES:
                 raise PortConflictError(
@@ -141,7 +140,7 @@ class Supervisor:
             self._log.write_bytes(b"")
         elif not may_exit:
             when = "without a fault" if self.has_connected else "before its first request"
-            raise ExplorationError(f"the operator exited with code {code} {when}: {(lines or ['no output'])[-1]}")
+            raise ExplorationError(f"the operator exited with code {code} {when}: {self.read_last_line()}")
         await self.kill()
         self._restart_s = monotonic() + min(0.1 * (2 ** min(self.exits, 10) - 1), MAX_BACKOFF_S)
         self.exits += 1
@@ -149,6 +148,10 @@ class Supervisor:
     def read_log(self) -> list[str]:
         """Returns the last lines of the output of all processes."""
         return [sanitize(line) for line in read_last_lines(self._log)]
+
+    def read_last_line(self) -> str:
+        """Returns the last line of the output that is not blank, or "no output"."""
+        return next((line for line in reversed(self.read_log()) if line.strip()), "no output")
 
     @property
     def has_connected(self) -> bool:

@@ -83,6 +83,7 @@ async def test_a_bug_is_found_and_its_fix_is_replayed(tmp_path: Path):
         ("--mask site/ -- true", "the mask 'site/' is invalid"),
         ("--env A -- true", "--env: expected NAME=VALUE"),
         ("--rbac nowhere/role.yaml -- true", "expected a file in an existing directory"),
+        ("--rbac /proc/role.yaml -- true", "--rbac /proc/role.yaml: "),
         ("--controllers nothing -- true", "nothing"),
         ("-- false", "the operator exited with code 1"),
     ],

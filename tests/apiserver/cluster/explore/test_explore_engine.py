@@ -115,7 +115,8 @@ def test_a_fixed_port_is_an_error_with_several_jobs_and_a_note_with_one(kube: Lo
     ("arguments", "error", "message"),
     [
         ({"operator": "python main.py"}, TypeError, "expected an executable and its arguments"),
-        ({"faults": ["crash"]}, ValueError, "expected one or more of 'kill'"),
+        ({"faults": ["crash"]}, ValueError, "faults 'crash': expected one or more of 'kill'"),
+        ({"only": "3", "operator": ["false"]}, ValueError, "only '3': expected the id of a run"),
         ({"jobs": 0}, ValueError, "at least 1"),
         ({"patience": 0}, ValueError, "above 0"),
         ({"operator": ["no-such-operator"]}, ExplorationError, "cannot be started: .*no-such-operator"),
@@ -129,6 +130,12 @@ def test_a_fixed_port_is_an_error_with_several_jobs_and_a_note_with_one(kube: Lo
 def test_bad_input_gets_one_sentence(kube: LocalCluster, arguments: dict, error: type[Exception], message: str):
     with pytest.raises(error, match=message):
         kube.explore(**{"scenario": scenario, "operator": mirror(), **arguments})
+
+
+def test_an_operator_that_never_connects_is_quoted(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr("apiserver.cluster.explore.runs.START_S", 1.0)
+    with pytest.raises(ExplorationError, match="sent no request within .*: 401 Unauthorized$"):
+        kube.explore(scenario, operator=["sh", "-c", "echo 401 Unauthorized; echo; exec sleep 600"])
 
 
 @slow

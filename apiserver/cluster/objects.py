@@ -479,7 +479,8 @@ class ObjectCommands:
         self, reference: str, kind: str, obj: Object | None, until: Until, timeout_s: float
     ) -> TimeoutError:
         why = await self._explain(kind, obj, until) or describe_state(obj)
-        return TimeoutError(sanitize(f"{reference} is not {name_state(until)} after {timeout_s:g} s: {why}"))
+        failure = "does not exist" if until == "exists" else f"is not {name_state(until)}"
+        return TimeoutError(sanitize(f"{reference} {failure} after {timeout_s:g} s: {why}"))
 
     async def install_webhooks(
         self, manifests: Manifests, cert_dir: str | Path, *, host: str = "127.0.0.1", port: int = 0

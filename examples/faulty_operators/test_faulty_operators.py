@@ -62,7 +62,7 @@ class Bug(NamedTuple):
 WRONG, EXTRA, FAILED = "wrong end state", "extra creates or deletes", "scenario failed"
 BUGS = [
     Bug("crash", create, "kill:create:secrets:blog:1", WRONG, "configmap/blog is missing"),
-    Bug("lost_response", create, "lost-response:create:secrets:blog-database:1", WRONG, "data.password differs"),
+    Bug("lost_response", create, "lost-response:create:secrets:blog-database:1", WRONG, "password does not match"),
     Bug("server_error", create_and_delete, "500:delete:configmaps:blog:1", WRONG, "configmap/blog remains"),
     Bug("rate_limit", create, "429:create:configmaps:blog:1", FAILED, "site/blog"),
     Bug("conflict", create, "409:update:configmaps:routes:1", WRONG, "configmap/routes: data is missing"),

@@ -189,7 +189,12 @@ def test_an_earlier_state_is_restored(kube: Kube):
         ("rules/x/end", {}, 404, "there is no rule 'x'"),
         ("nodes/node-7/fail", {}, 400, "'node-7' is not a simulated node; there are: node-0, node-1"),
         ("nodes/node-0/explode", {}, 404, "there are: cordon, device, devices, drain, fail, recover, remove, uncordon"),
-        ("wait", {"reference": "pod/a", "timeout_s": 0.01}, 504, "pod/a is not exists after 0.01 s: it does not exist"),
+        (
+            "wait",
+            {"reference": "pod/a", "timeout_s": 0.01},
+            504,
+            "pod/a does not exist after 0.01 s: it does not exist",
+        ),
     ],
     ids=str,
 )

@@ -2,7 +2,7 @@
 
 It measures the time to install a CRD with many CEL rules (benchmarks/pipeline_crd.py), and the throughput of requests for its
 objects. Both servers use TLS and RBAC, and are restarted for each pair. Ours is `apiserver up` with its controllers;
-kube-apiserver runs with only its etcd. The results are written to results/custom_resources.json.
+kube-apiserver runs with only its etcd. The results are written to results/custom_resources.json, and to README.md.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from apiserver.client import load_kubeconfig
 from benchmarks.apiserver import call, measure
 from benchmarks.control_planes import ControlPlane, kubernetes, up
 from benchmarks.http_load import request
-from benchmarks.pairs import write
+from benchmarks.pairs import write, write_table
 from benchmarks.pipeline_crd import PIPELINES, make_crd, make_pipeline, make_status
 from benchmarks.servers import START_TIMEOUT_S, Server
 
@@ -113,15 +113,16 @@ def main(pairs: str = "5") -> None:
         )
     works = {name: summarize([row[0][name] for row in rows], [row[1][name] for row in rows]) for name in rows[0][0]}
     write("custom_resources", {"work": "custom_resources", "python": platform.python_version(), "works": works})
-    print(
-        "| workload | ours/s | kube-apiserver/s | median ratio | CPU ms, ours / kube-apiserver |\n|---|---|---|---|---|"
-    )
+    lines = [f"| {pairs} pairs | kvcluster/s | kube-apiserver/s | median ratio | CPU ms, kvcluster / kube-apiserver |"]
+    lines.append("|---|---|---|---|---|")
     for name, work in works.items():
         one, other = work["ours"], work["kubernetes"]
-        print(
+        lines.append(
             f"| {name} | {one['per_s']:,.1f} | {other['per_s']:,.1f} | **{work['ratio']:.2f}** "
             f"| {one['cpu_ms']:.2f} / {other['cpu_ms']:.2f} |"
         )
+    write_table("custom_resources", "\n".join(lines))
+    print("\n".join(lines))
 
 
 if __name__ == "__main__":

@@ -56,11 +56,11 @@ ROWS = {
     "runs": "runs with a fault",
     "test_s": "an ordinary test, s",
     "run_s": "the median run with a fault, s",
-    "run_ratio": "**the median run, relative to the test** (target: at most 1.5)",
+    "run_ratio": "**the median run, relative to the test**",
     "mean_ratio": "the mean run, with waits for retry timers, relative to the test",
     "one_job_s": "the exploration with one job, s",
     "two_jobs_s": "the exploration with two jobs, s",
-    "speedup": "**the speed with two jobs, relative to one** (target: at least 1.6)",
+    "speedup": "**the speed with two jobs, relative to one**",
 }
 
 

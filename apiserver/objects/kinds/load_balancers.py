@@ -27,7 +27,7 @@ def validate_load_balancer_entry(entry: Object, path: str) -> list[Cause]:
 
 
 def warnings_for_load_balancer(obj: Object) -> list[str]:
-    """Returns the warnings for IP addresses that are not in their standard form. Their paths end at the entry."""
+    """Returns the warnings for IP addresses that are not in their standard form. They name the entry, not its field `ip`."""
     return [
         warning
         for index, entry in enumerate(load_balancer_entries(obj))

@@ -26,7 +26,7 @@ _PROTECTED_METADATA = (
 def decode_patched(attributes: Attributes, version: Resource, patched: Any, *, is_strict: bool = False) -> None:
     """Converts the result of a patch to canonical form, in place.
 
-    `patched` has the form that `reviews.show` returns. With `is_strict`, an unknown field of a built-in kind is an
+    `patched` has the form that `reviews.as_review_object` returns. With `is_strict`, an unknown field of a built-in kind is an
     error. Raises DecodeError, or StatusError Invalid.
     """
     if not isinstance(patched, dict):

@@ -28,7 +28,7 @@ from apiserver.server.admission.policies import (
     build_activation,
     with_variables,
 )
-from apiserver.server.admission.reviews import show
+from apiserver.server.admission.reviews import as_review_object
 
 
 class MutationError(Exception):
@@ -90,7 +90,7 @@ class MutatingPolicies(Policies):
                 continue
             await replace(attributes, version, patched)
             is_changed = True
-            data["object"] = show(attributes, (await objects_in(version, attributes))[0], version)
+            data["object"] = as_review_object(attributes, (await objects_in(version, attributes))[0], version)
         return is_changed, errors
 
 

@@ -18,7 +18,7 @@ from apiserver.objects.kinds import Resource
 from apiserver.objects.meta import Object, label_selector_of, split_api_version
 from apiserver.server.admission.chain import Attributes
 from apiserver.server.admission.matching import AdmissionMatcher, Conditions, objects_in
-from apiserver.server.admission.reviews import build_request, show
+from apiserver.server.admission.reviews import as_review_object, build_request
 from apiserver.server.auth import AuthorizationRequest, Decision, service_account_user
 
 Decide = Callable[[AuthorizationRequest], Decision]
@@ -202,7 +202,7 @@ async def build_activation(attributes: Attributes, version: Resource, decide: De
         user = attributes.options.user if account is None else service_account_user(*account)
         return CheckResult(*decide(AuthorizationRequest(user, **fields)))
 
-    obj, old = (show(attributes, each, version) for each in await objects_in(version, attributes))
+    obj, old = (as_review_object(attributes, each, version) for each in await objects_in(version, attributes))
     resource = attributes.resource
     return {
         "object": obj,

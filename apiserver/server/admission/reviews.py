@@ -75,7 +75,7 @@ def _options(attributes: Attributes) -> Object | None:
     return {**options, **attributes.options.describe()}
 
 
-def show(attributes: Attributes, obj: Object | None, version: Resource) -> Object | None:
+def as_review_object(attributes: Attributes, obj: Object | None, version: Resource) -> Object | None:
     """Returns an object as webhooks receive it. `obj` must be in `version`."""
     if obj is None:
         return None

@@ -37,11 +37,11 @@ from apiserver.server.admission.reviews import (
     ReviewResponse,
     WebhookResponseError,
     apply_patch,
+    as_review_object,
     build_request,
     build_review,
     denial,
     read_response,
-    show,
 )
 
 Call = Callable[[Object, Object, float], Awaitable[object]]
@@ -83,7 +83,7 @@ class Webhook:
         if attributes.options.dry_run and self._has_side_effects:
             raise bad_request(f'admission webhook "{self.name}" does not support dry run')
         uid = str(uuid4())
-        obj, old = (show(attributes, each, version) for each in await objects_in(version, attributes))
+        obj, old = (as_review_object(attributes, each, version) for each in await objects_in(version, attributes))
         try:
             review = build_review(build_request(attributes, version, uid), self._review_version, obj, old)
             body = await call(self._client, review, self._timeout_s)
@@ -167,7 +167,7 @@ async def _patch(webhook: str, attributes: Attributes, version: Resource, respon
     """Applies the patch in a webhook's response. Returns whether it has changed the object."""
     if not response.patch:
         return False
-    current = show(attributes, (await objects_in(version, attributes))[0], version)
+    current = as_review_object(attributes, (await objects_in(version, attributes))[0], version)
     patched = apply_patch(webhook, current, response.patch)
     if equal_json(patched, current):
         return False

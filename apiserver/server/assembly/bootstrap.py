@@ -39,7 +39,7 @@ async def bootstrap(registry: Registry, kv: Client, objects: Iterable[InitialObj
             services.append((resource, obj))
         else:
             key = registry.store(resource).key(obj["metadata"].get("namespace", ""), obj["metadata"]["name"])
-            missing.append((key, registry.form_new(resource, obj)))
+            missing.append((key, registry.encode_initial(resource, obj)))
     for start in range(0, len(missing), TRANSACTION_OPS):
         await _put(kv, missing[start : start + TRANSACTION_OPS])
     for resource, service in services:

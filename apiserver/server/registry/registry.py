@@ -247,7 +247,7 @@ class Registry(ServedResources):
         for validate in steps.validate:
             await validate(attributes)
 
-    def form_new(self, resource: Resource, obj: Object) -> bytes:
+    def encode_initial(self, resource: Resource, obj: Object) -> bytes:
         """Encodes a new object that the server itself creates, for the store.
 
         The object skips admission and validation, and keeps its status.

@@ -37,8 +37,8 @@ class Decoded(NamedTuple):
 
     Attributes:
         duplicates: The paths of duplicate keys in JSON, such as "metadata.name", in order.
-        key_positions: If there are duplicates, the position of each key among all keys, by path. A repeated key has the path "PATH
-            again".
+        key_positions: If there are duplicates, the position of each key among all keys, by path. A repeated key has the
+            path "PATH again".
         duplicate_errors: The errors for duplicate keys in YAML, such as `line 4: key "name" already set in map`.
     """
 

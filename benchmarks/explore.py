@@ -102,7 +102,7 @@ def main(pairs: str = "3", *names: str) -> None:
     for name in names or OPERATORS:
         measured = [measure(OPERATORS[name]) for _ in range(int(pairs))]
         results[name] = {row: round(statistics.median(each[row] for each in measured), 2) for row in ROWS}
-    lines = [f"| median of {pairs} pairs | {' | '.join(results)} |", "|---|" + "---|" * len(results)]
+    lines = [f"| pairs: {pairs} | {' | '.join(results)} |", "|---|" + "---|" * len(results)]
     lines += [
         f"| {title} | {' | '.join(f'{each[row]:g}' for each in results.values())} |" for row, title in ROWS.items()
     ]

@@ -298,7 +298,7 @@ class ApiServerConfig(NamedTuple):
         ),
     ] = ()
     allow_privileged: Annotated[bool, Flag("Allow privileged containers.")] = True
-    """True as in clusters of kubeadm. The flag of `serve` is false by default, as in kube-apiserver."""
+    """True, as in kubeadm clusters. The flag of `serve` is false by default, as in kube-apiserver."""
     max_requests_in_flight: Annotated[
         int,
         Flag(
@@ -382,7 +382,7 @@ Switches = Mapping[str, bool] | str
 def add_features(
     server: ApiServerConfig, version: KubernetesVersion | None, feature_gates: Switches, runtime_config: Switches
 ) -> ApiServerConfig:
-    """Returns the configuration with these arguments of a cluster, which win over its own values."""
+    """Returns the configuration with these arguments of a cluster, which override its own values."""
     return server._replace(
         version=version or server.version,
         feature_gates=(*server.feature_gates, *_split_switches(feature_gates)),

@@ -15,7 +15,7 @@ so one in YIELD_EVERY yields to the event loop; otherwise back-to-back reads wou
 
 A client works only in the event loop that runs the member; elsewhere its calls raise WrongLoopError.
 
-If authentication is enabled, the client has the permissions of user root: its process has access to the member's memory anyway.
+If authentication is enabled, the client has the root user's permissions: its process has access to the member's memory anyway.
 
 Upstream: server/etcdserver/api/v3client.
 """
@@ -100,7 +100,7 @@ class MemberHost(Protocol):
     def loop(self) -> asyncio.AbstractEventLoop: ...
 
     def wake(self) -> None:
-        """Schedules a turn of the driver, to process pending work."""
+        """Schedules an iteration of the driver, to process pending work."""
 
 
 class EmbeddedClient(UnaryCalls, Watch):

@@ -393,13 +393,13 @@ class NotSupportedForLearnerError(EtcdError):
 class MembershipConflictError(EtcdError):
     """Another membership change was committed first, so the caller must check again and retry. Clients never see it."""
 
-    message = "kvcluster: another change of members came first"
+    message = "kvcluster: another membership change was committed first"
 
 
 class UnreadableEntryError(EtcdError):
     """A log entry that no version of kvcluster would have proposed. All members skip it."""
 
-    message = "kvcluster: an entry of the log cannot be read"
+    message = "kvcluster: a log entry cannot be decoded"
 
 
 class InternalError(EtcdError):

@@ -105,7 +105,9 @@ def load_kubeconfig(path: str | os.PathLike[str], *, context: str = "") -> Kubec
     tls = _build_tls_context(cluster_location, authority, cluster, server_name)
     if bool(certificate) != bool(key):
         missing = "client-certificate" if key else "client-key"
-        raise KubeconfigError(f"{user_location}: {missing} is missing; a certificate and its key come together")
+        raise KubeconfigError(
+            f"{user_location}: {missing} is missing; a certificate and its key must be given together"
+        )
     if certificate:
         _load_pair(tls, user_location, certificate, key)
     return Kubeconfig(server, token, tls, namespace, authority, certificate, key, server_name)
@@ -275,4 +277,4 @@ def _load_pair(context: ssl.SSLContext, location: str, certificate: bytes, key: 
     try:
         load_certificate(context, certificate + b"\n" + key)
     except OSError as error:  # includes ssl.SSLError
-        raise KubeconfigError(f"{location}: client-certificate and client-key do not load: {error}") from error
+        raise KubeconfigError(f"{location}: cannot load client-certificate and client-key: {error}") from error

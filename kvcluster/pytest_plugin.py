@@ -72,9 +72,9 @@ They receive the error message and the test's source, to find the objects that i
 REAL_KUBECONFIG: pytest.StashKey[ContextDocument] = pytest.StashKey()
 """The stash key for the kubeconfig of the real cluster. It is read once, so `kubectl config use-context` affects no run."""
 TAKEN_OPTIONS = pytest.StashKey[list[str]]()
-"""The stash key for our short options that the command line has, but that another plugin or a conftest.py defines."""
+"""The stash key for our short options that are on the command line but defined by another plugin or a conftest.py."""
 RESTART_ARGUMENTS = pytest.StashKey[list[str]]()
-"""The stash key for the command line with which pytest must start again."""
+"""The stash key for the command line with which pytest must restart."""
 OPTIONS = {
     "--kubeconfig": "--kvcluster-kubeconfig",
     "--kube-context": "--kvcluster-context",
@@ -175,7 +175,7 @@ def _clusters() -> Iterator[ClusterCache]:
 
 @pytest.fixture(scope="session")
 def _real_session(pytestconfig: pytest.Config) -> Iterator[RealSession | None]:
-    """The run on a real cluster; None without the options for it."""
+    """The session on a real cluster, or None if no option selects one."""
     if REAL_KUBECONFIG not in pytestconfig.stash:
         yield None
         return
@@ -240,8 +240,8 @@ def _build_kube_defaults(config: pytest.Config, kube_arguments: dict[str, Any]) 
 def kube_session(request: pytest.FixtureRequest, kube_arguments: dict[str, Any]) -> Iterator[LocalCluster]:
     """The cluster for fixtures with a wider scope than one test, such as one that starts your operator.
 
-    In a test that depends on it, `kube` is the same cluster, unless a marker changes its arguments. What the test does
-    is undone afterwards, and what the wider fixtures have done stays. On a real cluster, it has its own namespace.
+    In a test that depends on it, `kube` is the same cluster, unless a marker changes its arguments. The test's changes are
+    rolled back afterwards; those of wider-scoped fixtures persist. On a real cluster, it has its own namespace.
 
     Yields:
         A running `LocalCluster`.
@@ -359,7 +359,7 @@ def pytest_load_initial_conftests(
         args.clear()
         early_config.known_args_namespace = parser.parse_known_args(["--noconftest", "--capture=no"])
     given = _find_short_names(args)
-    if given:  # otherwise pytest takes a value for a test path, and looks for conftest.py there
+    if given:  # otherwise pytest mistakes a value for a test path, and looks for conftest.py there
         early_config.known_args_namespace.file_or_dir = parser.parse_known_args(_rename(args, parser)).file_or_dir
     yield
     if given:
@@ -369,9 +369,9 @@ def pytest_load_initial_conftests(
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_cmdline_main(config: pytest.Config) -> int | None:
-    """Starts pytest again for `--kubeconfig FILE`, with `--kubeconfig=FILE`.
+    """Restarts pytest for `--kubeconfig FILE`, with `--kubeconfig=FILE`.
 
-    pytest looks for its settings before it loads plugins, and takes FILE for a test path. It would thus ignore the
+    pytest looks for its settings before it loads plugins, and mistakes FILE for a test path. It would thus ignore the
     project's settings, including those that deselect tests.
     """
     if RESTART_ARGUMENTS not in config.stash:
@@ -406,7 +406,7 @@ def _read_options(config: pytest.Config) -> None:
     """Checks our options, and reads the kubeconfig of the real cluster. Raises UsageError."""
     file, context, version = values = [config.getoption(name) for name in OPTIONS.values()]
     for name, value in zip(OPTIONS, values, strict=True):
-        if value == "":  # such as a variable that is not set
+        if value == "":  # for example, an unset shell variable
             raise pytest.UsageError(f"{name} is empty")
     if file or context:
         from kvcluster.kubeconfig import KubeconfigError, extract_context, find_context  # noqa: PLC0415 - rarely needed

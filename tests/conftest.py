@@ -15,7 +15,7 @@ from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.internal.conjecture import providers
 
-from kvcluster.process.listening import allow_many_files
+from kvcluster.process.listening import raise_open_files_limit
 from kvcluster.version import build_version
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
@@ -29,7 +29,7 @@ providers.is_local_module_file = lambda path: False
 # With the default string strategy, Hypothesis first checks which characters UTF-8 can encode: another 4 s.
 st.register_type_strategy(str, st.text(st.characters(exclude_categories=["Cs"])))
 
-allow_many_files()  # for the clients that attack a server
+raise_open_files_limit()  # for the clients that attack a server
 
 # Go binaries collect no garbage until they use this much memory. kubectl exits earlier, and takes up to a quarter less
 # CPU time.

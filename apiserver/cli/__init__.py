@@ -4,7 +4,7 @@
     watch, why, history, top, dashboard     observe a running cluster
     kill, pause, start                      inject faults into components, and recover them
     try                                     validate manifests against a new cluster
-    explore                                 find the bugs of an operator by injecting faults
+    explore                                 find bugs in an operator by injecting faults
     serve, scheduler, controllers, nodes    run a single component
     envtest                                 write replacements for the binaries of envtest
     image, kubeconfig                       manage container images; issue a kubeconfig for a user

@@ -189,7 +189,7 @@ def history(
 ) -> None:
     """Show who changed which field of an object, and when.
 
-    A cluster started by `up` reports every change of the last minutes. Other clusters report the last manager of each
+    A cluster started by `up` reports every change in the last few minutes. Other clusters report the last manager of each
     field.
     """
     from apiserver.cli.running_clusters import run_history
@@ -280,7 +280,7 @@ def explore(
     ] = PATIENCE_S,
     rbac: Annotated[
         Path | None,
-        typer.Option(metavar="FILE", help="Write the smallest roles that allow all requests of the operator."),
+        typer.Option(metavar="FILE", help="Write minimal RBAC roles that allow all the operator's requests."),
     ] = None,
     output: Output = "text",
     nodes: Annotated[int, typer.Option(min=0, max=5000, help="Number of simulated nodes.")] = 1,
@@ -289,7 +289,7 @@ def explore(
         KubernetesVersion, typer.Option(help="Kubernetes version to serve.")
     ] = DEFAULT_VERSION,
 ) -> None:
-    """Find the bugs of an operator: run a scenario again and again, with a fault at each of its writes.
+    """Find bugs in an operator: run a scenario repeatedly, with a fault at each of its writes.
 
     Exit code 1 if there are alarms, 2 if the exploration could not run.
     """

@@ -18,7 +18,7 @@ class Failure(NamedTuple):
 
 
 class Case(NamedTuple):
-    """A test case. `output` has its remarks that are no failures."""
+    """A test case. `output` holds its notes that are not failures."""
 
     classname: str
     name: str

@@ -70,7 +70,7 @@ def run_change(verb: str, names: list[str], kubeconfig: Path | None) -> int:
             except StatusError as error:
                 if error.code != 404:
                     raise
-                raise ClusterError("`apiserver up` has not started this cluster") from None
+                raise ClusterError("this cluster was not started by `apiserver up`") from None
             echo(f"{PAST_TENSE[verb]} {name}")
         return 0
 

@@ -1,7 +1,7 @@
 """Parses the flags of `apiserver serve`: kube-apiserver's names in Go's notation, and a few of our own.
 
 The rules are those of pflag. Names need two dashes, and may have underscores for dashes. The items of a repeated list flag
-add up and replace its default; of any other flag, the last value counts. A switch can also be turned off by --no-NAME, as
+accumulate and replace its default; for any other flag, the last value wins. A switch can also be turned off by --no-NAME, as
 in `apiserver up`. upstream_flags.py says which of kube-apiserver's flags are honoured, ignored or rejected.
 
 Upstream: cmd/kube-apiserver/app/options and spf13/pflag.
@@ -52,12 +52,12 @@ CONTROLLERS = FlagCodec(_parse_controllers, ",".join, is_list=True)
 
 
 class ComponentOptions(NamedTuple):
-    """What `apiserver serve` runs in the API server's process. By default there is nothing, as in kube-apiserver."""
+    """The components that `apiserver serve` runs in the API server's process. None by default, as in kube-apiserver."""
 
     controllers: Annotated[
         tuple[str, ...],
         Flag(
-            'Controllers to run, separated by commas, such as garbage-collector,namespace; or "all", less any "-NAME".',
+            'Controllers to run, separated by commas, such as garbage-collector,namespace; or "all"; "-NAME" disables one.',
             CONTROLLERS,
         ),
     ] = ()
@@ -93,7 +93,7 @@ class ServeOptions(NamedTuple):
     node_metrics: Annotated[
         bool,
         Flag(
-            "Serve metrics.k8s.io for `kubectl top`, and warn of objects without effect. Needs nodes of `apiserver nodes`."
+            "Serve metrics.k8s.io for `kubectl top`, and warn about objects that have no effect. Needs `apiserver nodes`."
         ),
     ] = False
     default_service_accounts: Annotated[

@@ -55,7 +55,7 @@ def run_serve(options: ServeOptions, ignored: Mapping[str, str]) -> int:
             if options.admin_kubeconfig is not None:
                 _write_admin_kubeconfig(options.admin_kubeconfig, server)
             gc.freeze()
-            gc.enable()  # cli/__init__.py disabled GC for the start
+            gc.enable()  # cli/__init__.py disabled GC during startup
             echo(f"serving on {server.url}", flush=True)
             await asyncio.Event().wait()
 
@@ -66,7 +66,7 @@ def run_serve(options: ServeOptions, ignored: Mapping[str, str]) -> int:
 
 
 def _import_aiohttp() -> None:
-    """Imports aiohttp while OpenSSL finds no system CAs, which would take a tenth of the start to parse, twice.
+    """Imports aiohttp with the system CAs hidden from OpenSSL: parsing them twice takes a tenth of the startup time.
 
     aiohttp loads them into its default TLS contexts. The server never uses those, but builds its own when it needs them.
     """
@@ -94,9 +94,9 @@ def _with_prefix(kv: KvClient, prefix: str) -> KvClient:
 
 
 def _check_options(options: ServeOptions) -> None:
-    """Raises UsageError if an option is missing, or a TLS file, which would go unnoticed with an http:// URL."""
+    """Raises UsageError if an option or a TLS file is missing. An http:// URL would hide a missing file."""
     if not options.etcd_servers:
-        raise UsageError("--etcd-servers: name at least one URL")
+        raise UsageError("--etcd-servers: specify at least one URL")
     files = {"cafile": options.etcd_cafile, "certfile": options.etcd_certfile, "keyfile": options.etcd_keyfile}
     for name, file in files.items():
         if file and not Path(file).is_file():

@@ -178,7 +178,7 @@ class MethodServer:
 
     def _rule(self, id: str) -> FaultRule | PodRule:
         if id not in self._rules:
-            raise LookupError(f"there is no rule {id!r}; `reset` and `restore` end all rules")
+            raise LookupError(f"there is no rule {id!r}; `reset` and `restore` remove all rules")
         return self._rules[id]
 
     def _with_snapshot(self, arguments: dict[str, Any]) -> dict[str, Any]:

@@ -110,7 +110,7 @@ def _with_omitted_count(table: Table, count: int) -> Group:
 
 def _draw_unready(objects_by_kind: dict[str, Objects]) -> list[Text]:
     """Renders a line for each object that is not ready."""
-    unready = [each for each in ReadinessExplainer(objects_by_kind).find_unready() if not each.obstacle.is_working]
+    unready = [each for each in ReadinessExplainer(objects_by_kind).find_unready() if not each.obstacle.is_progressing]
     lines = [Text(sanitize(str(each)), "red", no_wrap=True, overflow="ellipsis") for each in unready[:MAX_UNREADY]]
     return (
         [*lines, Text(f" … and {len(unready) - MAX_UNREADY} more: `apiserver why`", "dim")]

@@ -247,7 +247,7 @@ def run_up(options: UpOptions, log_level: str, *, is_version_given: bool) -> int
     """Runs `apiserver up`. Returns the exit code. Without --kubernetes-version, a data directory keeps its version."""
     if options.has_processes and (options.time != "real" or options.seed is not None or options.test_api):
         flag = "--data-dir" if options.data_dir else "--processes"
-        return fail(f"--time, --seed and --test-api are for a cluster in one process; leave out {flag}", 2)
+        return fail(f"--time, --seed and --test-api need a single-process cluster; omit {flag}", 2)
     if options.test_api and not is_loopback(options.server.host):
         return fail(
             f"--test-api cannot be used with --host {options.server.host}: any remote client could control the cluster",

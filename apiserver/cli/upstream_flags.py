@@ -109,7 +109,7 @@ UPSTREAM_FLAGS: dict[str, UpstreamFlag] = {
     "disable-http2-serving": _ignored("bool", _HTTP2),
     "http2-max-streams-per-connection": _ignored("int", _HTTP2),
     "permit-address-sharing": _ignored("bool", "a port can always be reused after a restart"),
-    "permit-port-sharing": _rejected("a port has one server", "bool", (False,)),
+    "permit-port-sharing": _rejected("a port cannot be shared between servers", "bool", (False,)),
     "secure-port": HONOURED,
     "tls-cert-file": HONOURED,
     "tls-cipher-suites": _rejected("the cipher suites are those of Python's ssl module"),
@@ -151,7 +151,7 @@ UPSTREAM_FLAGS: dict[str, UpstreamFlag] = {
     # Features
     "contention-profiling": _ignored("bool", _PROFILING),
     "debug-socket-path": _rejected(_PROFILING),
-    "enable-priority-and-fairness": _ignored("bool", "only the two limits of requests in flight apply"),
+    "enable-priority-and-fairness": _ignored("bool", "only the two max-in-flight limits apply"),
     "profiling": _ignored("bool", _PROFILING),
     # Authentication
     "anonymous-auth": HONOURED,

@@ -6,7 +6,7 @@
 
 `add_after` delays an add. `add_rate_limited` delays it by 5 ms · 2ⁿ up to 1000 s, where n is how often the key has failed since
 `forget` (client-go's ItemExponentialFailureRateLimiter). If a key has several pending delays, the shortest applies. If the
-key is processed earlier, the delay is dropped, because the reconcile function decides anew when it must be called again.
+key is processed earlier, the delay is dropped, because the reconcile function decides again when it must be called again.
 After a server error, `run` retries within OUTAGE_DELAY_S, so that the work resumes soon after a long outage.
 Informer handlers call `add`; workers call `get`, and `done` in every case. Upstream: client-go util/workqueue.
 """

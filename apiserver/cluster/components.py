@@ -54,7 +54,7 @@ class Components:
 
     Args:
         clock: Times the restart backoff.
-        features: The features that are current in the components.
+        features: The feature set that the components run with.
         on_fail: Called with the error of a component that has failed permanently.
     """
 

@@ -196,7 +196,7 @@ class NodeControl(Control):
         elif nodes is not None:
             await call({"kill": nodes.kill, "pause": nodes.pause, "start": nodes.start}, verb, name)
         else:
-            raise LookupError(f"the cluster runs no nodes, and {name} is none of its other components")
+            raise LookupError(f"the cluster runs no nodes, and {name} is not one of its other components")
 
 
 async def call(changes: Changes, verb: str, name: str) -> None:

@@ -29,7 +29,9 @@ def choose_version(data_dir: Path, requested: KubernetesVersion | None) -> Kuber
         return requested or DEFAULT_VERSION
     recorded = read_file(file).decode(errors="replace").strip()
     if recorded not in versions:
-        raise ConfigError(f"{file}: Kubernetes version {recorded!r} is not served; these are: {', '.join(versions)}")
+        raise ConfigError(
+            f"{file}: Kubernetes version {recorded!r} is not served; supported versions: {', '.join(versions)}"
+        )
     if requested and versions.index(requested) < versions.index(recorded):
         raise ConfigError(
             f"{data_dir} has the data of Kubernetes {recorded}, and {requested} could drop fields from it: "

@@ -527,7 +527,7 @@ class ObjectCommands:
             unready = []
             for each_namespace in [namespace] if namespace else self._all_namespaces():
                 unready += await find_unready(self._client, namespace=each_namespace)
-            lines = [str(each) for each in unready if not each.obstacle.is_working]
+            lines = [str(each) for each in unready if not each.obstacle.is_progressing]
             return "\n".join(await find_alarms(self._client) + lines)
         resource, name, scope = await self.reference(reference, namespace or "default")
         return str(await explain(self._client, resource.kind, await self._client.get(resource.name, name, scope)) or "")

@@ -105,7 +105,7 @@ async def _log_alarms(store: ProcessCluster) -> None:
         rows = await store.status()
         found = describe_disks(rows) + describe_alarms(rows)
         if found != logged and any(row.id for row in rows):  # if no member responds, the alarms are unknown
-            log.warning("%s", "; ".join(found) or "the store has no alarm any more")
+            log.warning("%s", "; ".join(found) or "the store's alarms have cleared")
             logged = found
 
 

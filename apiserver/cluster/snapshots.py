@@ -3,7 +3,7 @@
     restore:  stop the components ─▶ end faults and writes ─▶ restore the store ─▶ relist ─▶ build new components
 
 All objects are in the store, and everything else is in components that a restore discards. A reset is therefore
-either a whole restore or, if the cluster is still as the previous reset left it, nothing (docs/decisions/0023).
+either a full restore or, if the cluster is unchanged since the previous reset, a no-op (docs/decisions/0023).
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ class ClusterSnapshots:
         self._restoring = asyncio.Lock()
         self.baseline: ClusterSnapshot | None = None
         self._reset_at: _ClockReading | None = None  # None if the cluster may have changed since the last reset
-        # Controllers of users may have any state, and real nodes have processes and files.
+        # Custom controllers may hold arbitrary state, and real nodes have processes and files.
         settings = components.settings
         self._is_tracked = settings.runtime == "simulated" and all(
             isinstance(each, str) for each in settings.controllers or ()

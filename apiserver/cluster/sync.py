@@ -293,7 +293,7 @@ class LocalCluster(SyncFacade[AsyncLocalCluster]):
         patience: float = PATIENCE_S,
         check: bool = True,
     ) -> Exploration:
-        """Runs a scenario again and again, each time with one fault at another write of the operator.
+        """Runs a scenario repeatedly, each time with one fault at a different write by the operator.
 
         Use it to find the bugs that appear when an operator crashes, loses a response or acts on a stale cache. Each run
         must end in the same state as three runs without a fault. The runs take place on copies of this cluster in its
@@ -308,9 +308,9 @@ class LocalCluster(SyncFacade[AsyncLocalCluster]):
             env: Additional environment variables of the operator, with the same placeholders.
             faults: The kinds of faults to inject: "kill", "lost-response", "500", "429", "409", "stale-cache", "down",
                 "expired" and "stale-restart". The default is all.
-            masks: What is not compared, such as "configmap/scratch-*" or "site/*:status.attempts".
+            masks: Objects or fields to exclude from the comparison, such as "configmap/scratch-*" or "site/*:status.attempts".
             only: The id of a run to replay, or several, from a report. It overrides `faults`.
-            jobs: The number of runs that work at once. Runs that wait for a retry do not count.
+            jobs: The number of parallel runs. Runs that wait for a retry do not count.
             patience: How long the operator may take to recover, in seconds of real time.
             check: Whether an alarm raises AssertionError.
 
@@ -321,7 +321,7 @@ class LocalCluster(SyncFacade[AsyncLocalCluster]):
             AssertionError: There are alarms. The message is the report.
             ExplorationError: The operator or the scenario fails without a fault, the runs without a fault disagree, a
                 port of the operator is in use, or an id is unknown.
-            TypeError: `scenario` is no plain function, or `operator` is no list.
+            TypeError: `scenario` is not a plain function, or `operator` is not a list.
             ValueError: An argument is invalid, or the cluster has real nodes or an external store.
         """
         __tracebackhide__ = True  # pytest shows the report without this source

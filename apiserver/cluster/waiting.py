@@ -220,7 +220,7 @@ async def wait_workloads(client: Client, applied: Iterable[Object]) -> list[Unre
         each.result()  # propagates its exception
     unready = await find_unready(client, set().union(*uids_by_kind.values()))
     # A cloud provider may need minutes for a load balancer, or there may be no provider.
-    return [each for each in unready if not each.obstacle.is_working and each.obstacle.state != NO_BALANCER]
+    return [each for each in unready if not each.obstacle.is_progressing and each.obstacle.state != NO_BALANCER]
 
 
 def _count_ready(workload: Object) -> int:

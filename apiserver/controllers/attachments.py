@@ -80,7 +80,7 @@ class AttachDetachController(ObjectController):
         driver = self._drivers.get(source["driver"])
         if driver is not None and driver["spec"].get("attachRequired") is False:
             return
-        users = self._users_of(volume)
+        users = self._pods_using(volume)
         attached = {
             each["spec"]["nodeName"]: each
             for each in self._attachments.store.objects()
@@ -99,7 +99,7 @@ class AttachDetachController(ObjectController):
                 await self._attach(node, source, key)
                 attached[node] = {}
 
-    def _users_of(self, volume: Object) -> dict[str, Objects]:
+    def _pods_using(self, volume: Object) -> dict[str, Objects]:
         """Returns the pods that use the volume, by node name."""
         claim = volume["spec"].get("claimRef") or {}
         found: dict[str, Objects] = {}

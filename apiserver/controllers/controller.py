@@ -43,7 +43,7 @@ class ControllerContext(NamedTuple):
     signing: Callable[[], tuple[bytes, bytes]] | None = None
     # Returns the token to store in a Secret, given a ServiceAccount and the Secret's name.
     sign_account_token: Callable[[Object, str], str] | None = None
-    # Seconds until the garbage collector starts to watch every resource, unless its `begin` is called earlier.
+    # Seconds until the garbage collector starts to watch every resource, unless `begin` is called earlier.
     collect_after_s: float = 0.0
 
     def with_user_agent(self, user_agent: str) -> ControllerContext:

@@ -120,7 +120,7 @@ class DaemonPodPair(NamedTuple):
 
 
 def find_pair(owner: Object, pods: Objects, hash_value: str) -> DaemonPodPair | None:
-    """Splits a node's pods into new and old. Returns None if there are two of either."""
+    """Splits a node's pods into new and old. Returns None if either group has more than one pod."""
     alive = [pod for pod in pods if not is_deleting(pod)]
     new = [pod for pod in alive if is_updated(owner, pod, hash_value)]
     old = [pod for pod in alive if not is_updated(owner, pod, hash_value)]

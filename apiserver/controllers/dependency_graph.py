@@ -33,7 +33,7 @@ SYNC_S = 30.0
 """The timeout for the initial sync of new resources, so that an unlistable resource does not block the others."""
 CRDS = ("apiextensions.k8s.io", "customresourcedefinitions")
 IGNORED = {("", "events"), ("events.k8s.io", "events")}
-"""The ignored resources, as upstream. Events are numerous, short-lived and have no owners."""
+"""The resources that are ignored, as upstream. Events are numerous, short-lived and have no owners."""
 
 
 class ObjectLocation(NamedTuple):
@@ -104,7 +104,7 @@ class DependencyGraph:
             return None
         return self._discovery.find_kind(api_version.rpartition("/")[0], kind)
 
-    def is_named(self, owner: Object, reference: Object) -> bool:
+    def matches_owner(self, owner: Object, reference: Object) -> bool:
         """Returns whether an owner reference, whose UID matches `owner`, also matches its group, kind and name."""
         resource = self.location_of(owner["metadata"]["uid"]).resource
         found = (resource.name.group, resource.kind, owner["metadata"]["name"])
@@ -140,7 +140,7 @@ class DependencyGraph:
             async with asyncio.timeout(SYNC_S):
                 await asyncio.gather(*(monitor.synced() for monitor in fresh))
         except TimeoutError:
-            log.warning("some resources cannot be listed; dependents among them are not deleted")
+            log.warning("some resources cannot be listed, so their objects are not garbage-collected")
         self._synced.set()
 
     def _start_monitor(self, key: tuple[str, str], resource: ServedResource) -> Informer:
@@ -198,7 +198,7 @@ class DependencyGraph:
     def _is_valid_owner(self, reference: Object, namespace: str | None) -> bool:
         """Returns whether the owner exists, may own objects of this namespace, and is not waiting for dependents."""
         owner = self.find(reference["uid"])
-        if owner is None or waits_for_dependents(owner) or not self.is_named(owner, reference):
+        if owner is None or waits_for_dependents(owner) or not self.matches_owner(owner, reference):
             return False
         return owner["metadata"].get("namespace") in (None, namespace)
 

@@ -21,7 +21,7 @@ from apiserver.client import Object, Objects, controller_of, find_condition, is_
 from apiserver.controllers.controller import ControllerContext, ObjectController, delete_object
 from apiserver.controllers.deployment_status import (
     build_status,
-    count,
+    calculate_status,
     deadline_in_s,
     is_complete,
     set_deployment_condition,
@@ -111,7 +111,7 @@ class DeploymentController(ObjectController):
         old = [replica_set for replica_set in sets if replica_set is not new]
         now_s, is_paused = self._clock.now_s(), bool(deployment["spec"].get("paused"))
         if is_deleting(deployment):
-            await self._write_status(deployment, count(deployment, new, old, now_s))
+            await self._write_status(deployment, calculate_status(deployment, new, old, now_s))
             return
         if sync_paused_condition(deployment, now_s):
             await self._client.update_status(DEPLOYMENTS, deployment)
@@ -122,7 +122,7 @@ class DeploymentController(ObjectController):
             new, old = await self._resize_all(deployment, new, old, scale(deployment, new, old))
             if is_paused:
                 await self._clean_up(deployment, old)
-            await self._write_status(deployment, count(deployment, new, old, now_s))
+            await self._write_status(deployment, calculate_status(deployment, new, old, now_s))
             return
         advance = self._recreate if is_recreate(deployment) else self._rolling_update
         new, old = await advance(deployment, new, old, now_s)
@@ -293,7 +293,7 @@ class DeploymentController(ObjectController):
     # ------------------------------------------------------------------------------------------------ status
 
     async def _write_status(self, deployment: Object, status: Object) -> None:
-        """Writes the status and the annotations, if one of them has changed."""
+        """Writes the status and the annotations, if either has changed."""
         stored = self._objects.store.find(key_of(deployment)) or {"metadata": {}}
         annotations = [each["metadata"].get("annotations") or {} for each in (deployment, stored)]
         if status != stored.get("status") or annotations[0] != annotations[1]:

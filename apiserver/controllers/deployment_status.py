@@ -26,7 +26,7 @@ def _sum(replica_sets: Objects, field: str) -> int:
     return sum((replica_set.get("status") or {}).get(field) or 0 for replica_set in replica_sets)
 
 
-def count(deployment: Object, new: Object | None, old: Objects, now_s: float) -> Object:
+def calculate_status(deployment: Object, new: Object | None, old: Objects, now_s: float) -> Object:
     """Computes the status without evaluating progress, as for a paused or scaling Deployment.
 
     `deployment` has the status as last written.
@@ -60,7 +60,7 @@ def count(deployment: Object, new: Object | None, old: Objects, now_s: float) ->
 
 def build_status(deployment: Object, new: Object | None, old: Objects, now_s: float) -> Object:
     """Computes the status during and after a rollout."""
-    status = count(deployment, new, old, now_s)
+    status = calculate_status(deployment, new, old, now_s)
     _update_progressing(deployment, new, status, now_s)
     conditions = [each for each in status["conditions"] if each["type"] != "ReplicaFailure"]
     for replica_set in [*([new] if new is not None else []), *old]:
@@ -138,7 +138,7 @@ def _update_progressing(deployment: Object, new: Object | None, status: Object, 
         message = f"{named} has successfully progressed."
         set_deployment_condition(status, "Progressing", "True", "NewReplicaSetAvailable", message, now_s)
     elif _has_progressed(deployment.get("status") or {}, status):
-        since = format_time(now_s)  # the deadline counts from the last progress, even if the condition stays the same
+        since = format_time(now_s)  # the deadline runs from the last progress, even if the condition stays the same
         message = f"{named} is progressing."
         set_deployment_condition(
             status, "Progressing", "True", "ReplicaSetUpdated", message, now_s, lastUpdateTime=since

@@ -130,7 +130,7 @@ class GarbageCollector(Controller):
             owner_namespace = cached["metadata"].get("namespace")
             if owner_namespace and not namespace:
                 raise _InvalidOwnerNamespaceError
-            if (not owner_namespace or owner_namespace == namespace) and self._graph.is_named(cached, reference):
+            if (not owner_namespace or owner_namespace == namespace) and self._graph.matches_owner(cached, reference):
                 return cached
             if owner_namespace and owner_namespace != namespace:
                 self._report_invalid_namespace(location, obj, reference)

@@ -288,13 +288,13 @@ def _excess_pods(job: Object, state: JobState, min_count: int) -> Objects:
     with ties broken by the lowest index.
     """
     if not is_indexed(job):
-        return rank_for_deletion(state.active, of_job=True)[:min_count]
+        return rank_for_deletion(state.active, for_job=True)[:min_count]
     completions = int(job["spec"]["completions"])
     dead = (state.succeeded_indexes or set()) | (state.failed_indexes or set())
     to_delete: Objects = []
     kept: Objects = []
     seen: set[int] = set()
-    for pod in reversed(rank_for_deletion(state.active, of_job=True)):
+    for pod in reversed(rank_for_deletion(state.active, for_job=True)):
         index = index_of(pod)
         if index is None or index >= completions or index in seen or index in dead:
             to_delete.append(pod)
@@ -302,7 +302,7 @@ def _excess_pods(job: Object, state: JobState, min_count: int) -> Objects:
             seen.add(index)
             kept.append(pod)
     kept.sort(key=lambda pod: index_of(pod) or 0)
-    return to_delete + rank_for_deletion(kept, of_job=True)[: max(min_count - len(to_delete), 0)]
+    return to_delete + rank_for_deletion(kept, for_job=True)[: max(min_count - len(to_delete), 0)]
 
 
 def build_pod(job: Object, start: PlannedPod) -> Object:

@@ -1,4 +1,4 @@
-"""The conditions of a Job, in the order in which they become true.
+"""Sets the status conditions of a Job. They become true in this order:
 
     too many pods failed  ─► FailureTarget ─► (all pods are gone) ─► Failed
     enough succeeded      ─► SuccessCriteriaMet ─► (all pods are gone) ─► Complete, completionTime

@@ -1,4 +1,4 @@
-"""A dynamic provisioner of PersistentVolumes, backed by host directories, or by nothing on simulated nodes.
+"""A dynamic provisioner of PersistentVolumes, backed by host directories. On simulated nodes, volumes have no storage.
 
     PVC ──► the binder requests a volume from PROVISIONER ──► a directory and a PV, which the binder binds
     PVC requests more ──► the PV is expanded

@@ -130,7 +130,7 @@ class ControllerManager:
         client: The connection to the API server.
         clock: The clock for delays and backoffs. Defaults to the system clock.
         names: The controllers, as in kube-controller-manager's `--controllers`: "*" enables the default ones, "-name"
-            disables one. A subclass of `Controller` runs in addition.
+            disables one. `Controller` subclasses run in addition to those.
         root_ca: The CA certificate (PEM) to publish in every namespace.
         signing: Returns the certificate and private key (PEM) of the CA that signs CSRs. With None, nothing is signed.
         sign_account_token: Returns a token for a service account and the name of a Secret.
@@ -238,9 +238,7 @@ def choose_controllers(names: Iterable[str | type[Controller]]) -> dict[str, Cal
             classes[name.__name__] = name
             continue
         if not isinstance(name, str):
-            raise TypeError(
-                f"a controller is chosen by its name, or given as a subclass of Controller, not as {name!r}"
-            )
+            raise TypeError(f"a controller must be a name or a subclass of Controller, not {name!r}")
         wanted.append(name)
         is_known = name == "*" or name.removeprefix("-") in (*CONTROLLERS, *DISABLED_BY_DEFAULT)
         if not is_known and not (name.startswith("-") and name[1:] in NOT_IMPLEMENTED):

@@ -15,7 +15,7 @@ with the same effect.)
 
 Taints follow the condition Ready: False gives node.kubernetes.io/not-ready, Unknown gives
 node.kubernetes.io/unreachable, each with NoSchedule and, within the rate limits of node_zones.py, with NoExecute. Other
-conditions, and spec.unschedulable, give NoSchedule taints (_PRESSURES). Pods of a node that stopped reporting are set
+conditions, and spec.unschedulable, give NoSchedule taints (_CONDITION_TAINTS). Pods of a node that stopped reporting are set
 to not ready, which removes them from Services; taint_eviction.py deletes them.
 
 Upstream: pkg/controller/nodelifecycle.
@@ -46,7 +46,7 @@ BATCH_PERIOD_S = 1.0
 NOT_READY = "node.kubernetes.io/not-ready"
 UNREACHABLE = "node.kubernetes.io/unreachable"
 UNSCHEDULABLE = "node.kubernetes.io/unschedulable"
-_PRESSURES = {
+_CONDITION_TAINTS = {
     "MemoryPressure": "node.kubernetes.io/memory-pressure",
     "DiskPressure": "node.kubernetes.io/disk-pressure",
     "PIDPressure": "node.kubernetes.io/pid-pressure",
@@ -55,7 +55,7 @@ _PRESSURES = {
 _OLD_LABELS = {"beta.kubernetes.io/arch": "kubernetes.io/arch", "beta.kubernetes.io/os": "kubernetes.io/os"}
 TTL = "node.alpha.kubernetes.io/ttl"
 """The annotation with the TTL of kubelets' Secret and ConfigMap caches. Its value is 0, as in small clusters."""
-_MANAGED_TAINTS = (NOT_READY, UNREACHABLE, UNSCHEDULABLE, *_PRESSURES.values())
+_MANAGED_TAINTS = (NOT_READY, UNREACHABLE, UNSCHEDULABLE, *_CONDITION_TAINTS.values())
 
 
 class NodeLifecycleController(Controller):
@@ -234,7 +234,7 @@ class NodeLifecycleController(Controller):
         """Replaces the taints that this controller manages. `ready` is the status of the condition Ready, or ""."""
         current: Objects = (node.get("spec") or {}).get("taints") or []
         kept = [taint for taint in current if taint["key"] not in _MANAGED_TAINTS]
-        wanted = [(key, "NoSchedule") for key in _pressures(node)]
+        wanted = [(key, "NoSchedule") for key in _condition_taints(node)]
         unready = {"False": NOT_READY, "Unknown": UNREACHABLE}.get(ready)
         if unready is not None:
             wanted.append((unready, "NoSchedule"))
@@ -259,9 +259,9 @@ def _readiness(node: Object) -> str:
     return str((find_condition(node, "Ready") or {}).get("status", ""))
 
 
-def _pressures(node: Object) -> list[str]:
+def _condition_taints(node: Object) -> list[str]:
     """Returns the taint keys for the node's conditions and spec.unschedulable."""
-    held = [key for type, key in _PRESSURES.items() if is_condition_true(node, type)]
+    held = [key for type, key in _CONDITION_TAINTS.items() if is_condition_true(node, type)]
     return [*held, UNSCHEDULABLE] if (node.get("spec") or {}).get("unschedulable") else held
 
 

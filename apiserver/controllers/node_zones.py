@@ -27,7 +27,7 @@ def zone_of(node: Object) -> Zone:
 
 
 @dataclass(slots=True)
-class _Nodes:
+class _Zone:
     """The nodes of a zone."""
 
     ready: dict[str, bool] = field(default_factory=dict)
@@ -49,7 +49,7 @@ class Zones:
     """Tracks node readiness by zone. `update` and `remove` return the nodes whose rate limit has changed."""
 
     def __init__(self) -> None:
-        self._zones: dict[Zone, _Nodes] = {}
+        self._zones: dict[Zone, _Zone] = {}
         self._zone_of: dict[str, Zone] = {}
         self._count_ready = 0
 
@@ -58,7 +58,7 @@ class Zones:
         if known is not None and known.ready.get(name) == is_ready:
             return []
         affected = self.remove(name)
-        nodes, was_disrupted = self._zones.setdefault(zone, _Nodes()), self.is_fully_disrupted
+        nodes, was_disrupted = self._zones.setdefault(zone, _Zone()), self.is_fully_disrupted
         before = nodes.interval_s()
         self._zone_of[name] = zone
         nodes.ready[name] = is_ready
@@ -86,7 +86,7 @@ class Zones:
         """Whether no node of the cluster is ready (full disruption). Then no pod is evicted."""
         return not self._count_ready
 
-    def _affected_nodes(self, nodes: _Nodes, interval_s: float | None, was_disrupted: bool) -> list[str]:
+    def _affected_nodes(self, nodes: _Zone, interval_s: float | None, was_disrupted: bool) -> list[str]:
         if self.is_fully_disrupted != was_disrupted:
             return list(self._zone_of)
         return (

@@ -1,7 +1,7 @@
 """Creates and deletes the pods of ReplicaSets, DaemonSets and Jobs, with slow start and expectations.
 
-Pods are created in batches of 1, 2, 4, …: if a quota or an admission plugin rejects them, one request fails and not five
-hundred. Each creation and deletion is first recorded as an expectation, which is removed if the request fails.
+Pods are created in batches of 1, 2, 4, …: if a quota or an admission plugin rejects them, one request fails instead of
+five hundred. Each creation and deletion is first recorded as an expectation, which is removed if the request fails.
 
 Upstream: pkg/controller/controller_utils.go (RealPodControl, slowStartBatch, ControllerExpectations).
 """
@@ -36,7 +36,7 @@ Item = TypeVar("Item")
 
 
 @dataclass(slots=True)
-class _Expected:
+class _Expectation:
     creations: int
     deletions: set[str]
     since_s: float
@@ -51,7 +51,7 @@ class Expectations:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._expected: dict[str, _Expected] = {}
+        self._expected: dict[str, _Expectation] = {}
 
     def satisfied(self, key: str) -> bool:
         """Returns whether all expected changes were observed, or the expectation has expired."""
@@ -62,7 +62,7 @@ class Expectations:
 
     def expect(self, key: str, creations: int, deletions: Iterable[str]) -> None:
         """Replaces the key's expectations with a number of creations and the UIDs of pods to be deleted."""
-        self._expected[key] = _Expected(creations, set(deletions), self._clock.monotonic_s())
+        self._expected[key] = _Expectation(creations, set(deletions), self._clock.monotonic_s())
 
     def creation_seen(self, key: str, count: int = 1) -> None:
         """Lowers the expected creations. Call it for a failed creation too, which the watch never reports."""
@@ -174,7 +174,7 @@ class PodControl:
         except BaseException as error:
             self._expectations.deletion_seen(key, metadata["uid"])
             if isinstance(error, StatusError) and error.reason in ("NotFound", "Conflict"):
-                return  # it is gone already, or its name belongs to another pod now
+                return  # the pod is already gone, or was replaced by one of the same name
             if isinstance(error, StatusError):
                 self._recorder.event(owner, "Warning", "FailedDelete", f"Error deleting: {error.message}")
             raise

@@ -100,7 +100,7 @@ class PodOwnerController(Controller):
                     self.enqueue(owner)
 
     def _reconcile_when_available(self, key: str, owner: Object, pods: Objects, now_s: float) -> None:
-        """Requeues the owner for when a pod passes minReadySeconds or the expectations expire. Neither causes an event.
+        """Requeues the owner when a pod reaches minReadySeconds or the expectations expire. Neither causes an event.
 
         `now_s` must be the time at which this reconcile evaluated availability. With a later time, a pod that became
         available in between would be missed.

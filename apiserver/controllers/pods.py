@@ -133,7 +133,7 @@ def watch_members(pods: Informer, groups: Informer, changed: Callable[[Object], 
     pods.add_handler(on_add=changed, on_update=updated, on_delete=changed)
 
 
-def only_advances(old: Object, pod: Object) -> bool:
+def is_progress_update(old: Object, pod: Object) -> bool:
     """Returns whether an update only moves a pod towards readiness. It may add labels, as a binding does."""
     before, after = old["metadata"], pod["metadata"]
     return (
@@ -148,13 +148,13 @@ def _readiness(pod: Object) -> tuple[bool, float]:
     return is_ready(pod), ready_since_s(pod)
 
 
-def rank_for_deletion(pods: Objects, *, of_job: bool = False) -> Objects:
+def rank_for_deletion(pods: Objects, *, for_job: bool = False) -> Objects:
     """Returns the pods in the order in which to delete them.
 
     The criteria are, in order: unscheduled first; Pending before Unknown before Running; not ready before ready; lower
     deletion cost; more replicas on the same node; ready for a shorter time; more restarts; created later; name.
 
-    With `of_job`, deletion cost, nodes and names are ignored, and equal pods keep their order.
+    With `for_job`, deletion cost, nodes and names are ignored, and equal pods keep their order.
     """
     pods_per_node = Counter(map(node_name_of, pods))
 
@@ -166,12 +166,12 @@ def rank_for_deletion(pods: Objects, *, of_job: bool = False) -> Objects:
             bool(node),
             _PHASE_RANK.get(status.get("phase") or "Pending", 2),
             is_ready(pod),
-            0 if of_job else annotation_int(pod, DELETION_COST),
-            0 if of_job or not node else -pods_per_node[node],
+            0 if for_job else annotation_int(pod, DELETION_COST),
+            0 if for_job or not node else -pods_per_node[node],
             -ready_since_s(pod),
             -sum(container.get("restartCount", 0) for container in status.get("containerStatuses") or ()),
             -parse_time(created) if created else 0.0,
-            "" if of_job else pod["metadata"]["name"],
+            "" if for_job else pod["metadata"]["name"],
         )
 
     return sorted(pods, key=rank)

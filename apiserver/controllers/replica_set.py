@@ -19,7 +19,7 @@ from apiserver.controllers.pod_owner import PodOwnerController
 from apiserver.controllers.pods import (
     batch_period_s,
     is_available,
-    only_advances,
+    is_progress_update,
     rank_for_deletion,
     without_zeros,
 )
@@ -62,7 +62,7 @@ class ReplicaSetController(PodOwnerController):
             return False
         key = f"{pod['metadata']['namespace']}/{(controller_of(pod) or {}).get('name')}"
         missing = self._missing.get(key)
-        if missing is None or not only_advances(old, pod):
+        if missing is None or not is_progress_update(old, pod):
             return True
         self._missing[key] = missing = missing - (is_ready(pod) and not is_ready(old))
         delay_s = self._write_delay_s(key)

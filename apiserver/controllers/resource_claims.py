@@ -198,7 +198,7 @@ class ResourceClaimController(Controller):
         if consumer.get("apiGroup") or consumer["resource"] != PODS:
             return True
         pod = self._pods.get(consumer["name"], namespace)
-        # the scheduler may know a newer pod than our informer
+        # the scheduler may have seen a pod that our informer has not
         if pod is None or pod["metadata"]["uid"] != consumer["uid"]:
             pod = await find_object(self._client, PODS, consumer["name"], namespace)
         return pod is not None and pod["metadata"]["uid"] == consumer["uid"] and not _is_done(pod)

@@ -37,7 +37,7 @@ class Resize(NamedTuple):
 def template_hash(template: Object, collisions: int = 0) -> str:
     """Returns the 32-bit FNV-1a hash of the template as canonical JSON, in Kubernetes' alphabet for names.
 
-    kube-controller-manager hashes a dump of the Go struct instead. That does no harm: the values are never compared.
+    kube-controller-manager hashes a dump of the Go struct instead. The difference is harmless: the values are never compared.
     """
     encoded = json.dumps(template, sort_keys=True, separators=(",", ":")) + (str(collisions) if collisions else "")
     value = 2166136261

@@ -106,7 +106,7 @@ class StatefulSetController(PodOwnerController):
 
     def record(self, owner: Object, verb: str, pod: Object, error: StatusError | None) -> None:
         """Records an Event such as "Create Pod web-0 in StatefulSet web successful", where `verb` is "Create"."""
-        action = f"{_in_event(verb)} Pod {pod['metadata']['name']} in StatefulSet {owner['metadata']['name']}"
+        action = f"{_event_verb(verb)} Pod {pod['metadata']['name']} in StatefulSet {owner['metadata']['name']}"
         if error is None:
             self._recorder.event(owner, "Normal", f"Successful{verb}", f"{action} successful")
         elif not is_namespace_terminating(error):
@@ -179,12 +179,12 @@ class StatefulSetController(PodOwnerController):
                     continue
                 if not is_namespace_terminating(error):
                     message = (
-                        f"{_in_event('Create')} Claim {metadata['name']} for {pod_ref} failed error: {error.message}"
+                        f"{_event_verb('Create')} Claim {metadata['name']} for {pod_ref} failed error: {error.message}"
                     )
                     self._recorder.event(owner, "Warning", "FailedCreate", message)
                 detail = f"failed to create PVC {metadata['name']}: {error.message}"
                 raise StatusError(error.code, error.reason, detail, error.details) from error
-            message = f"{_in_event('Create')} Claim {metadata['name']} {pod_ref} success"
+            message = f"{_event_verb('Create')} Claim {metadata['name']} {pod_ref} success"
             self._recorder.event(owner, "Normal", "SuccessfulCreate", message)
 
     async def update_claims(self, owner: Object, pod: Object) -> bool:
@@ -288,7 +288,7 @@ class _Sync:
         if is_created(pod) and is_finished(pod):
             if not is_deleting(pod):
                 await self._controller.delete(self._owner, pod)
-            return True  # it is created again when it is gone
+            return True  # it is recreated once it is gone
         if not is_created(pod):
             self._pods[pod["metadata"]["name"]] = await self._controller.create(self._owner, pod)
             return True
@@ -355,6 +355,6 @@ def _status(owner: Object, pods: Objects, current: Object, update: Object, colli
     }
 
 
-def _in_event(verb: str) -> str:
-    """Returns a verb, such as "Create", as the message of an Event begins with it."""
+def _event_verb(verb: str) -> str:
+    """Returns the verb that starts an Event message: "Create" or "create", depending on the Kubernetes version."""
     return verb if is_enabled("StatefulSetEventsCapitalized") else verb.lower()

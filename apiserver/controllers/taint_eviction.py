@@ -1,7 +1,7 @@
 """The taint eviction controller: evicts pods from nodes with NoExecute taints that they do not tolerate.
 
     taint appears ─► pod does not tolerate it ─► deleted now
-                  └─► tolerates it for tolerationSeconds ─► deleted then, unless the taint is removed before
+                  └─► tolerates it for tolerationSeconds ─► deleted then, unless the taint is removed first
                   └─► tolerates it without a limit ─► stays
 
 The timer starts when this controller observes the taint; other changes of the node or the pod do not restart it.
@@ -94,11 +94,11 @@ class TaintEvictionController(PodEviction):
         super().__init__(context)
         self._nodes = context.informers.informer(NODES)
         index_by_node(self._pods)
-        self._nodes.add_handler(on_add=self._on_node_event, on_update=if_changed(no_execute, self._enqueue_pods))
+        self._nodes.add_handler(on_add=self._on_node_event, on_update=if_changed(no_execute_taints, self._enqueue_pods))
         self._pods.add_handler(on_add=self._on_pod_event, on_update=self._pod_updated)
 
     def _on_node_event(self, node: Object) -> None:
-        if no_execute(node):
+        if no_execute_taints(node):
             self._enqueue_pods(node)
 
     def _enqueue_pods(self, node: Object) -> None:
@@ -107,7 +107,7 @@ class TaintEvictionController(PodEviction):
 
     def _on_pod_event(self, pod: Object) -> None:
         node = self._nodes.get(node_name_of(pod))
-        if node is not None and no_execute(node):
+        if node is not None and no_execute_taints(node):
             self.enqueue(pod)
 
     def _pod_updated(self, old: Object, pod: Object) -> None:
@@ -117,14 +117,14 @@ class TaintEvictionController(PodEviction):
 
     def _remaining_s(self, pod: Object, waited_s: float) -> float | None:
         node = self._nodes.get(node_name_of(pod))
-        stay_s = None if node is None else _min_toleration_s(pod, no_execute(node))
+        stay_s = None if node is None else _min_toleration_s(pod, no_execute_taints(node))
         return None if stay_s is None else stay_s - waited_s
 
     def _describe(self, action: str, pod: Object) -> str:
         return f"{action}{' of' if action == CANCELLING else ''} Pod {key_of(pod)}"
 
 
-def no_execute(node: Object) -> Objects:
+def no_execute_taints(node: Object) -> Objects:
     taints = (node.get("spec") or {}).get("taints") or ()
     return [taint for taint in taints if taint.get("effect") == NO_EXECUTE]
 

@@ -237,7 +237,7 @@ class VolumeBinder(Controller):
         return waits_for_first_consumer(self._classes.get(storage_class_of(claim)))
 
     async def _find_volume(self, claim: Object) -> None:
-        """Binds the PVC to a PV, or records an Event that says what it waits for."""
+        """Binds the PVC to a PV, or records an Event that explains why it is pending."""
         is_delayed = self._is_delayed(claim)
         has_class = "storageClassName" in claim["spec"] or BETA_CLASS in _annotations(claim)
         if (volume := _best_volume(self._volumes.list(), claim, only_reserved=is_delayed)) is not None:

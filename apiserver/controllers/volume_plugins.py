@@ -1,6 +1,6 @@
 """The in-tree volume plugins of kube-controller-manager: which volumes it can delete, and which were migrated to CSI.
 
-Only hostPath and NFS are left. No plugin provisions volumes, and only hostPath volumes below /tmp can be deleted.
+Only hostPath and NFS remain in-tree. No plugin provisions volumes, and only hostPath volumes below /tmp can be deleted.
 
 Upstream: pkg/volume/plugins.go, k8s.io/csi-translation-lib.
 """

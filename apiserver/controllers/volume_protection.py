@@ -65,7 +65,7 @@ class PvcProtectionController(ObjectController):
 
     def _changed(self, claim: Object) -> None:
         has_finalizer = CLAIM_FINALIZER in (claim["metadata"].get("finalizers") or ())
-        if has_finalizer == is_deleting(claim) or self._find_change(claim):
+        if has_finalizer == is_deleting(claim) or self._changed_condition(claim):
             self.enqueue(claim)
 
     def _pod_updated(self, old: Object, pod: Object) -> None:
@@ -75,10 +75,10 @@ class PvcProtectionController(ObjectController):
     def _on_pod_event(self, pod: Object) -> None:
         for key in claims_of(pod):
             claim = self._objects.store.find(key)
-            if claim is not None and (is_deleting(claim) or self._find_change(claim)):
+            if claim is not None and (is_deleting(claim) or self._changed_condition(claim)):
                 self.queue.add(key)
 
-    def _find_change(self, claim: Object) -> Object | None:
+    def _changed_condition(self, claim: Object) -> Object | None:
         """Returns the PVC's new condition Unused, or None if it has not changed."""
         status = claim.get("status") or {}
         if (
@@ -96,7 +96,7 @@ class PvcProtectionController(ObjectController):
         if deleting and (_is_used(key, pods_with(key, self._pods)) or await self._is_used_on_server(key)):
             return
         await set_finalizer(self._client, CLAIMS, claim, CLAIM_FINALIZER, present=not deleting)
-        change = self._find_change(claim)
+        change = self._changed_condition(claim)
         if change is not None:
             condition = {**change, "lastTransitionTime": format_time(self._clock.now_s())}
             await patch_status(self._client, CLAIMS, claim, {"conditions": [condition]})

@@ -1,4 +1,4 @@
-"""Topology aware routing: zone hints for Services with the annotation `service.kubernetes.io/topology-mode: Auto`.
+"""Topology Aware Routing: zone hints for Services with the annotation `service.kubernetes.io/topology-mode: Auto`.
 
 Each zone gets endpoints in proportion to its CPUs. Endpoints serve their own zone, unless another zone has too few.
 Without enough endpoints for all zones there are no hints, and an Event gives the reason. The field

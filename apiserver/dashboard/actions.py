@@ -21,12 +21,12 @@ STOPPABLE = ("scheduler", "controllers")
 
 
 class DashboardAction(NamedTuple):
-    """A button in the detail view. `is_last` marks an action that cannot be undone."""
+    """A button in the detail view. `is_irreversible` marks an action that cannot be undone."""
 
     label: str
     command: str
     run: Callable[[], Awaitable[object]]
-    is_last: bool = False
+    is_irreversible: bool = False
 
 
 async def run_action(client: Client, key: str, label: str) -> str:
@@ -89,5 +89,8 @@ def _find_object_actions(client: Client, kind: str, obj: Object) -> Iterator[Das
             verb.capitalize(), f"kubectl {verb} {name}", partial(patch, {"spec": {"unschedulable": value}})
         )
     yield DashboardAction(
-        "Delete", f"kubectl delete {display_name}", partial(client.delete, resource, name, namespace), is_last=True
+        "Delete",
+        f"kubectl delete {display_name}",
+        partial(client.delete, resource, name, namespace),
+        is_irreversible=True,
     )

@@ -13,21 +13,24 @@ from apiserver.diagnosis.changes import ObjectChange
 
 COMPONENTS = {
     "client": ("You", "Users and clients, such as kubectl, declare the desired state to the API server."),
-    "server": ("API server", "It validates and stores all writes, and notifies the watchers."),
+    "server": ("API server", "Validates and persists all writes, and notifies watchers."),
     "store": (
         "Store",
-        "It keeps all objects. Only the API server uses it. A write is committed once a quorum of members has it.",
+        "Stores all objects. Only the API server accesses it. A write is committed once a quorum of members has it.",
     ),
-    "scheduler": ("Scheduler", "It chooses a node for each new pod."),
-    "controllers": ("Controllers", "Each reconciles the actual state of one kind of object with its desired state."),
+    "scheduler": ("Scheduler", "Assigns each new pod to a node."),
+    "controllers": (
+        "Controllers",
+        "Each controller reconciles the actual state of one kind of object with its desired state.",
+    ),
     "cloud-controllers": (
         "Cloud controllers",
-        "They provision load balancers and routes from the cloud, and remove nodes that are gone.",
+        "Provision cloud load balancers and routes, and delete nodes whose instances are gone.",
     ),
-    "cloud": ("Cloud", "It owns the machines, their network and the load balancers."),
-    "kubelet": ("kubelet", "It starts the pods of its node, and reports their status."),
-    "proxy": ("kube-proxy", "It routes connections for a Service to one of its pods."),
-    "runtime": ("Runtime", "The container runtime starts and stops the containers, as its kubelet tells it."),
+    "cloud": ("Cloud", "Provides the instances, their network and the load balancers."),
+    "kubelet": ("kubelet", "Runs the pods of its node and reports their status."),
+    "proxy": ("kube-proxy", "Routes connections to a Service to one of its pods."),
+    "runtime": ("Runtime", "The container runtime starts and stops containers on behalf of the kubelet."),
 }
 """The title and description of each component. The last three run on each node; the others form the control plane."""
 

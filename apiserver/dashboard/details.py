@@ -35,12 +35,12 @@ async def describe(client: Client, key: str) -> dict[str, Any]:
     """Returns the details for a key such as "Pod/default/web-0", or for a component's name. Raises StatusError."""
     kind, _, rest = key.partition("/")
     if kind not in WATCHED:
-        title, text = COMPONENTS.get(kind, (key, "It is a member of the store."))
+        title, text = COMPONENTS.get(kind, (key, "A member of the store."))
         details = {"title": f"{title} of {rest}" if rest else title, "text": text, "facts": [], "sections": {}}
     else:
         details = await _describe_object(client, kind, rest)
     actions = [
-        {"label": each.label, "command": each.command, "isLast": each.is_last}
+        {"label": each.label, "command": each.command, "isLast": each.is_irreversible}
         for each in await find_actions(client, key)
     ]
     return {**details, "actions": actions}
@@ -99,7 +99,7 @@ async def _read_extra_facts(client: Client, kind: str, obj: Object) -> list[list
 
 def _describe_endpoint(endpoint: Object) -> str:
     address = f"{endpoint['targetRef']['name']} at {endpoint['addresses'][0]}"
-    return address if is_endpoint_ready(endpoint) else f"{address}, gets no connections: it is not ready"
+    return address if is_endpoint_ready(endpoint) else f"{address}, receives no traffic: it is not ready"
 
 
 async def _read_pods(client: Client, node: str) -> list[list[Any]]:

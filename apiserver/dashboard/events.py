@@ -117,5 +117,5 @@ def _find_unready(model: ViewModel) -> list[Message]:
     return [
         {"key": f"{each.kind}/{key_of(each.object)}", "text": str(each)}
         for each in unready
-        if not each.obstacle.is_working
+        if not each.obstacle.is_progressing
     ][:MAX_UNREADY]

@@ -35,7 +35,7 @@ MAX_LISTED = 100
 HASH = "controller-revision-hash"
 
 Item = Mapping[str, Any]
-"""The view model of one object. Its fields depend on the kind; see the `_draw_*` functions."""
+"""The view model of one object. Its fields depend on the kind; see the `_build_*` functions."""
 
 
 def read_columns(kind: str, obj: Object, now_s: float = 0.0) -> dict[str, Any]:
@@ -57,7 +57,7 @@ class ViewModel:
         for obj in self.objects.get("EndpointSlice", {}).values():
             self._slices[service_of(obj)][key_of(obj)] = obj
         found = (
-            (f"{kind}/{key}", self._draw(kind, obj))
+            (f"{kind}/{key}", self._build_item(kind, obj))
             for kind, objects in self.objects.items()
             for key, obj in objects.items()
         )
@@ -75,7 +75,7 @@ class ViewModel:
                 self._slices[service][key] = change.new
             kind, key = "Service", service
         obj = self.objects.get(kind, {}).get(key)
-        name, item = f"{kind}/{key}", None if obj is None else self._draw(kind, obj)
+        name, item = f"{kind}/{key}", None if obj is None else self._build_item(kind, obj)
         if item == self.items.get(name):
             return {}
         if item is None:
@@ -90,17 +90,17 @@ class ViewModel:
         else:
             self.objects[kind][key] = obj
 
-    def _draw(self, kind: str, obj: Object) -> Item | None:
+    def _build_item(self, kind: str, obj: Object) -> Item | None:
         """Returns the view model item of an object, or None if the dashboard does not show it."""
         if kind == "Node":
-            return _draw_node(obj)
+            return _build_node(obj)
         if kind == "Pod":
-            return None if is_mirror(obj) else self._draw_pod(obj)
+            return None if is_mirror(obj) else self._build_pod(obj)
         if kind == "Service":
-            return self._draw_service(obj)
-        return _draw_workload(kind, obj) if kind in WORKLOADS and controller_of(obj) is None else None
+            return self._build_service(obj)
+        return _build_workload(kind, obj) if kind in WORKLOADS and controller_of(obj) is None else None
 
-    def _draw_pod(self, pod: Object) -> Item:
+    def _build_pod(self, pod: Object) -> Item:
         """Returns a pod's item. `workload` is the key of its top-level owner; `version` identifies its pod template."""
         metadata, spec, owner = pod["metadata"], pod["spec"], controller_of(pod)
         version = (metadata.get("labels") or {}).get(HASH, "")
@@ -126,7 +126,7 @@ class ViewModel:
             "devices": [] if has_finished else find_devices(pod),
         }
 
-    def _draw_service(self, service: Object) -> Item:
+    def _build_service(self, service: Object) -> Item:
         """Returns a Service's item.
 
         `count` gives the ready and total endpoints. `pods` has the keys of the ready pods, unless there are more than
@@ -147,7 +147,7 @@ class ViewModel:
         }
 
 
-def _draw_node(node: Object) -> Item:
+def _build_node(node: Object) -> Item:
     """Returns a node's item. `cpu` and `memory` are the allocatable resources, in millicores and bytes."""
     allocatable = count_resources((node.get("status") or {}).get("allocatable"))
     return {
@@ -159,7 +159,7 @@ def _draw_node(node: Object) -> Item:
     }
 
 
-def _draw_workload(kind: str, obj: Object) -> Item:
+def _build_workload(kind: str, obj: Object) -> Item:
     """Returns a workload's item. `count` is the column READY or COMPLETIONS; `version` identifies its pod template."""
     columns = read_columns(kind, obj)
     ready = columns.get("Ready", columns.get("Completions", columns.get("Schedule")))

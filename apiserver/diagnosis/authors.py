@@ -1,4 +1,4 @@
-"""Attributes changes to their authors, and names those authors.
+"""Attributes changes to their authors, and derives the authors' display names.
 
     kube-apiserver · kube-scheduler · cloud-controller-manager · kube-proxy · etcd client
     kubelet node-1
@@ -37,7 +37,7 @@ _ACCOUNT = "system:serviceaccount:"
 
 
 def author_name(manager: str, kind: str, obj: Object, *, user: str = "", user_agent: str = "") -> str:
-    """Returns the display name for the writer of `obj`. `manager` is its field manager, or "" if it named none."""
+    """Returns the display name for the writer of `obj`. `manager` is its field manager, or "" if it set none."""
     manager = manager or user_agent.partition("/")[0]
     if not manager:
         return UNNAMED if user else API_SERVER

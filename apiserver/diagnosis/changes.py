@@ -116,7 +116,7 @@ class Changes:
                     if kind != "Event"  # Events carry their own timestamps
                 )
             )
-            self.past = await self._name_authors([change for past in pasts for change in past])
+            self.past = await self._add_authors([change for past in pasts for change in past])
         except BaseException:
             await self._informers.stop()
             raise
@@ -132,9 +132,9 @@ class Changes:
             await asyncio.sleep(BATCH_S)
             self._has_changes.clear()
             changes, self._buffer = self._buffer, []
-            yield await self._name_authors(changes, now_s=time.time())
+            yield await self._add_authors(changes, now_s=time.time())
 
-    async def _name_authors(self, changes: list[ObjectChange], now_s: float = 0.0) -> list[ObjectChange]:
+    async def _add_authors(self, changes: list[ObjectChange], now_s: float = 0.0) -> list[ObjectChange]:
         """Sorts the changes, and adds authors and times. `now_s` is 0 for past changes."""
         changes.sort(key=lambda change: change.revision)
         first, writes = await self._query_authors() if changes and self._has_authors_endpoint else (0, {})

@@ -10,7 +10,7 @@ from apiserver.diagnosis.readiness import NOT_OBSERVED, SCALED, Obstacle, find_s
 from apiserver.objects.meta import LabelSelector, label_selector_of
 
 Explain = Callable[[str, Object], Obstacle | None]
-"""ReadinessExplainer.explain: given a kind and an object, returns what blocks that object."""
+"""ReadinessExplainer.explain: given a kind and an object, returns the obstacle to its readiness."""
 NO_BALANCER = "it has no load balancer"
 NO_POD = "it selects no pod"
 CREATORS = (*SCALED, "CronJob", "Job")

@@ -171,7 +171,7 @@ def build_history(events: Iterable[Event], writers: Writers, catalog: Catalog, o
         if old and new:
             lines = list(differences(old, new))
             if not lines or (lines[0].startswith(DELETION) and "deletionTimestamp" in old["metadata"]):
-                continue  # only IGNORED_FIELDS has changed, or the deadline of a pending deletion
+                continue  # only IGNORED_FIELDS have changed, or the deadline of a pending deletion
             if resource.plural == REDACTED:
                 lines = [f"{line.partition(': ')[0]}: changed" for line in lines]
         action = "deleted" if now is None else "created" if now.version == 1 else "changed"

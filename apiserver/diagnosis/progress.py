@@ -65,7 +65,7 @@ class ReadinessExplainer:
         return found
 
     def explain(self, kind: str, obj: Object) -> Obstacle | None:
-        """Returns what blocks an object; None if it is ready, or if nothing is known about it."""
+        """Returns why an object is not ready; None if it is ready, or if nothing is known about it."""
         finalizers = obj["metadata"].get("finalizers")
         if is_deleting(obj) and finalizers:
             return Obstacle("it is being deleted", f"finalizers remain: {', '.join(finalizers)}", obj)
@@ -152,7 +152,7 @@ async def find_unready(
 
 
 async def explain(client: Client, kind: str, obj: Object) -> Obstacle | None:
-    """Returns what blocks one object; None if it is ready, or if nothing is known about it."""
+    """Returns why one object is not ready; None if it is ready, or if nothing is known about it."""
     if kind == "Node" or kind not in EXPLAIN:
         obstacle_without_listing = ReadinessExplainer({}).explain(kind, obj)
         if obstacle_without_listing is None or kind == "Node":

@@ -19,17 +19,17 @@ SERVICE_NAME = "kubernetes.io/service-name"
 """The label of an EndpointSlice with the name of its Service."""
 SCALED = ("Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController")
 STARTING = ("", "ContainerCreating", "PodInitializing")
-"""Waiting reasons that do not say what the container waits for. An Event has the details."""
+"""Generic waiting reasons that do not identify the cause. An Event has the details."""
 WAITING = re.compile("Pending|ContainerCreating|PodInitializing|SchedulingGated|Running|NotReady|Init:[0-9]+/[0-9]+")
 """The values of the STATUS column for pods that only need more time."""
 NOT_COMPLETE = "not complete"
-NOT_OBSERVED = "no controller has looked at it yet"
+NOT_OBSERVED = "no controller has observed it yet"
 _PREEMPTION = re.compile(r"(?<=\.) ([^.]*preemption: .*|not found)$", re.S)
 """The preemption suffix of the scheduler's message for an unschedulable pod."""
 
 
 class Obstacle(NamedTuple):
-    """What keeps an object from being ready.
+    """The reason why an object is not ready.
 
     Attributes:
         state: The object's progress, such as "1 of 3 pods are ready".
@@ -42,7 +42,7 @@ class Obstacle(NamedTuple):
     source: Object
 
     @property
-    def is_working(self) -> bool:
+    def is_progressing(self) -> bool:
         """Whether this is normal progress: a Job is running, which may take hours, or an HPA has just been created."""
         return self.state in (NOT_COMPLETE, NOT_OBSERVED) and not self.explanation
 
@@ -123,7 +123,7 @@ def explain_pod(pod: Object, warnings: dict[str, str]) -> str:
     if scheduled.get("status") == "False":
         return _PREEMPTION.sub("", scheduled.get("message", ""))
     if not pod["spec"].get("nodeName"):
-        return last or "no scheduler has looked at it"
+        return last or "no scheduler has tried to schedule it"
     for container in (*status.get("initContainerStatuses", ()), *status.get("containerStatuses", ())):
         waiting = (container.get("state") or {}).get("waiting") or {}
         if waiting.get("reason", "") not in STARTING:

@@ -1,6 +1,6 @@
-"""Kubernetes versions and feature gates: the only place that knows how the served versions differ in behaviour.
+"""Kubernetes versions and feature gates: all behavioural differences between the served versions are declared here.
 
-Code asks for a feature by name, never for a version number:
+Code checks a feature by name, never a version number:
 
     if is_enabled("HPAScaleToZero"):
         ...

@@ -1,4 +1,4 @@
-"""The changes between the served versions that clients can see, and that had no feature gate.
+"""Client-visible changes between the served Kubernetes versions that had no feature gate.
 
 The names are ours. `is_enabled` accepts them like the names of gates, but --feature-gates does not.
 """
@@ -11,33 +11,33 @@ CHANGES: dict[str, int] = {
     "CSINodeStatus": 37,  # a CSINode has a status
     # Wording.
     "RuleErrorsShowValues": 35,  # a failed CEL rule shows a scalar value or none, not the type, as in `Invalid value: "object"`
-    "LabelErrorsReworded": 35,  # labels and some names are too long in bytes, not in characters; a "label key" is called so
-    "NonStandardAddressesInvalid": 36,  # warnings call such addresses invalid, not invalid in a future release
+    "LabelErrorsReworded": 35,  # length errors for labels and some names say bytes, not characters; errors say "label key"
+    "NonStandardAddressesInvalid": 36,  # warnings say "invalid" instead of "invalid in a future release"
     "StatefulSetEventsCapitalized": 36,  # "Create Pod", not "create Pod"; seen in 1.36.2, and not known for 1.35
     "DecodingErrorsNameEmbedded": 35,  # the path in "cannot unmarshal" has the names of embedded Go structs
     "ResizePolicyErrorNamesPod": 37,  # "when pod `restartPolicy` is"; not known for 1.35 and 1.36
     "SelectorErrorsNameDevice": 37,  # the runtime error of a device selector names the device, and gives advice
     # Validation of built-in kinds. The changes are dated by the declarative validation that came with them.
-    "EmptyDriverOnlyRequired": 35,  # the missing name of a driver is not also an invalid one
+    "EmptyDriverOnlyRequired": 35,  # a missing driver name is reported only as Required, not also as Invalid
     "DeviceErrorsReworded": 35,  # the errors of duplicates, unions and qualified names in resource.k8s.io
-    "DeviceTaintEffectNone": 35,  # the effect None
-    "ZeroValuesOnlyRequired": 36,  # a missing maxReplicas, handler or attacher is not an invalid one
+    "DeviceTaintEffectNone": 35,  # device taints accept the effect None
+    "ZeroValuesOnlyRequired": 36,  # a missing maxReplicas, handler or attacher is Required, not Invalid
     # Custom resources.
     "NameFormats": 35,  # the formats k8s-short-name and k8s-long-name
     "NumberFormats": 36,  # numbers must fit their type and format; a format that does not suit the type is ignored
     "SchemaKeepsExamples": 36,  # example and externalDocs count in a structural schema, so metadata may not have them
-    "StatusResetsAllVersions": 35,  # a write to the status leaves the spec to its managers in other versions too
-    "StatusResetsMetadata": 36,  # a write to the status owns no labels and annotations
+    "StatusResetsAllVersions": 35,  # a status write does not take ownership of the spec in any version
+    "StatusResetsMetadata": 36,  # a status write does not take ownership of labels or annotations
     # CEL.
     "CelListExtension": 35,  # sort, sortBy, distinct, slice, reverse, flatten and lists.range
-    "CelNameLengthLimited": 37,  # cost estimates know the maximum length of metadata.name
+    "CelNameLengthLimited": 37,  # cost estimates use the maximum length of metadata.name
     "CelListsUseSchema": 37,  # `+` and `==` on the lists of a custom resource work on converted items, not on JSON
     "CelOptionalsKeepSchema": 37,  # an object or a list in an optional oldSelf is not plain JSON
-    "CelAlternativesNeedOptional": 37,  # `or` and `orValue` fail for other values, and do not return them
+    "CelAlternativesNeedOptional": 37,  # `or` and `orValue` fail on non-optional values instead of returning them
     "CelEmptySearchChecksOffset": 37,  # indexOf('', offset) and lastIndexOf stay inside the string
     "CelDurationOfIntRemoved": 37,  # duration(int), which always failed, is not declared
     # Others.
-    "IncompletePoolsIgnored": 35,  # the scheduler takes no device from a pool with missing slices
+    "IncompletePoolsIgnored": 35,  # the scheduler allocates no devices from a pool with missing slices
     "UnusedScoringShapeRejected": 35,  # requestedToCapacityRatio with another strategy; only known to be newer than 1.34
     "AuditGroupWildcard": 36,  # the group "*" in an audit policy
 }

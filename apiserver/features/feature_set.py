@@ -37,7 +37,7 @@ class FeatureSet:
         version: The version, such as "1.34".
         minor: The minor version, such as 34.
         release: The patch release, such as "1.34.3".
-        states: The state of each gate that the version knows; see `Gate.states`.
+        states: The state of each gate that exists in this version; see `Gate.states`.
         enabled: Whether each feature gate and each ungated change is enabled.
         allows_privileged: Whether containers may be privileged (--allow-privileged).
     """
@@ -59,7 +59,7 @@ class FeatureSet:
         self._check_dependencies()
 
     def find_unsupported(self) -> list[str]:
-        """Returns the gates, as "Name=value", that were set to a value which has no full effect here."""
+        """Returns the gates, as "Name=value", that were set to a value that is not fully supported here."""
         return [f"{name}={str(self.enabled[name]).lower()}" for name in self.states if self._is_unsupported(name)]
 
     def _is_unsupported(self, name: str) -> bool:
@@ -134,7 +134,7 @@ def _build_features(version: str, gates: frozenset[tuple[str, bool]], allows_pri
 
 CURRENT_FEATURES = ContextVar("features", default=find_features())  # noqa: B039 - a FeatureSet is never modified
 current_features = CURRENT_FEATURES.get
-"""Returns the features of the cluster that the current task works for."""
+"""Returns the features of the cluster that the current task belongs to."""
 
 
 def is_enabled(feature: str) -> bool:

@@ -12,7 +12,7 @@ class Gate(NamedTuple):
     states: str
     """The state in each served version, oldest first, such as `A- B+ G+! .+`.
 
-    The letter is the stage: Alpha, Beta, GA or Deprecated. A dot means that the version does not know the gate. The
+    The letter is the stage: Alpha, Beta, GA or Deprecated. A dot means that the gate does not exist in that version. The
     sign says whether the feature is enabled by default, and `!` that the gate is locked to its default.
     """
     requires: str = ""
@@ -25,18 +25,18 @@ class Gate(NamedTuple):
     A path starts with a kind, or with a type in objects/kinds/features.py. `*` stands for all items of a list or map.
     """
     rules: str = ""
-    """What else the gate enables. The code for that asks `is_enabled`."""
+    """A description of any other behaviour that the gate enables. Its implementation calls `is_enabled`."""
     is_missing: bool = False
-    """Whether the feature is missing here, although clients of some version see it by default."""
+    """Whether the feature is not implemented here, although it is client-visible by default in some version."""
 
     @property
     def can_be_disabled(self) -> bool:
-        """Whether disabling the gate has its effect here."""
+        """Whether disabling the gate is supported."""
         return bool(self.resources or self.fields or self.rules)
 
     @property
     def can_be_enabled(self) -> bool:
-        """Whether enabling the gate has its effect here.
+        """Whether enabling the gate is supported.
 
         A feature is implemented only if the newest version enables it by default, and its resources only as GA.
         """
@@ -44,7 +44,7 @@ class Gate(NamedTuple):
 
 
 GATES: dict[str, Gate] = {
-    # The gates that change what clients see.
+    # Gates with client-visible effects.
     "AtomicWriteVolumeUserFields": Gate(
         ".- .- .- A-",
         fields="Volume.*.defaultUser Volume.*.items.*.user Projection.*.user Projection.*.items.*.user",
@@ -262,7 +262,7 @@ GATES: dict[str, Gate] = {
         rules="The field defaults to false. If it is true, the scheduler avoids nodes without the driver.",
     ),
     "WorkloadWithJob": Gate(".- .- A- A-", requires="GenericWorkload", fields="JobSpec.scheduling"),
-    # The gates that are only checked: they are locked, internal to a component, or guard a feature that is missing here.
+    # Gates that are only validated: they are locked, internal to a component, or guard an unimplemented feature.
     "AggregatedDiscoveryRemoveBetaType": Gate("D+ D+! D+! D+!"),
     "AllowDNSOnlyNodeCSR": Gate("D- D- D- D-"),
     "AllowInsecureKubeletCertificateSigningRequests": Gate("D- D- D- D-"),

@@ -1,6 +1,6 @@
-"""The names that flags accept only in some versions: admission plugins, and alpha and beta versions of API groups.
+"""The admission plugins and alpha and beta API versions that flags accept only in some Kubernetes versions.
 
-A lifetime has one character for each served version, oldest first: `+` if the version knows the name, and `.` if not.
+A lifetime has one character for each served version, oldest first: `+` if the name exists in that version, and `.` if not.
 
 Upstream: pkg/kubeapiserver/options/plugins.go, and the packages of k8s.io/api.
 """
@@ -14,7 +14,7 @@ _PLUGINS = {
     "PodGroupWorkloadExists": "..+.",
     "PodResizeValidator": "..++",
 }
-"""The lifetimes of the admission plugins that some version lacks."""
+"""The lifetimes of the admission plugins that do not exist in every version."""
 
 _PRERELEASES = {
     "admissionregistration.k8s.io": {"v1alpha1": "++++", "v1beta1": "++++"},
@@ -42,7 +42,7 @@ _PRERELEASES = {
     "storage.k8s.io": {"v1alpha1": "++++", "v1beta1": "++++"},
     "storagemigration.k8s.io": {"v1alpha1": "+...", "v1beta1": ".+++"},
 }
-"""The lifetimes of the alpha and beta versions of each group. kube-apiserver also knows many that it no longer serves."""
+"""The lifetimes of the alpha and beta versions of each group. kube-apiserver also recognizes many that it no longer serves."""
 
 
 def has_plugin(version: str, plugin: str) -> bool:
@@ -51,7 +51,7 @@ def has_plugin(version: str, plugin: str) -> bool:
 
 
 def find_prereleases(version: str, group: str) -> list[str]:
-    """Returns the alpha and beta versions of an API group that a Kubernetes version knows."""
+    """Returns the alpha and beta versions of an API group that a Kubernetes version recognizes."""
     return [name for name, lifetime in _PRERELEASES.get(group, {}).items() if _includes(lifetime, version)]
 
 

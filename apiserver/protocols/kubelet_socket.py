@@ -34,7 +34,7 @@ def socket_annotations(path: str) -> dict[str, str]:
 
 
 def has_kubelet(node: Object) -> bool:
-    """Whether a kubelet runs the node. A kubelet on another host is not probed, and is assumed to be running."""
+    """Whether the node has a running kubelet. A kubelet on another host is not probed, and is assumed to be running."""
     annotations = node["metadata"].get("annotations") or {}
     if annotations.get(HOST_ANNOTATION) != socket.gethostname():
         return bool(((node.get("status") or {}).get("nodeInfo") or {}).get("kubeletVersion"))

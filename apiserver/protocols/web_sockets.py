@@ -92,7 +92,7 @@ class WebSocket:
         return self._connection.writer.transport.get_write_buffer_size()
 
     def abort(self) -> None:
-        """Closes the connection at once."""
+        """Closes the connection immediately."""
         self._connection.writer.transport.abort()
 
     async def close(self) -> None:

@@ -1,6 +1,6 @@
 """The scheduler cache: the nodes and their pods, including assumed pods.
 
-As soon as a node is chosen for a pod, the pod is assumed to be on it, so that the next decision counts the pod before it is
+As soon as a node is chosen for a pod, the pod is assumed to be on it, so that the next cycle accounts for it before it is
 bound. The watch confirms this; if the binding fails, the assumption is forgotten:
 
               assume                       watch: pod with nodeName
@@ -88,7 +88,7 @@ class Cache:
     # ---- nodes ----
 
     def set_node(self, node: dict[str, Any]) -> bool:
-        """Adds or updates a node. Returns False if nothing changed that matters to a plugin."""
+        """Adds or updates a node. Returns False if no change is relevant to a plugin."""
         name = node["metadata"]["name"]
         known = self.nodes.get(name)
         info = self.nodes[name] = NodeInfo(node, known)

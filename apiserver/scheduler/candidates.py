@@ -181,7 +181,7 @@ class Candidates:
                     call_plugin(name, tracker.add_node, node)
 
     def _place(self, node_name: str) -> None:
-        """Puts the node into its bucket, or among the rejections."""
+        """Adds the node to its bucket, or records its rejection."""
         result, known = self._evaluate(node_name), self._results.get(node_name)
         if result == known:
             return

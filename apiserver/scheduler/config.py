@@ -12,7 +12,7 @@ from types import MappingProxyType
 from typing import Any, NamedTuple
 
 from apiserver.client import Client, TimerClock
-from apiserver.scheduler.config_types import raise_for
+from apiserver.scheduler.config_types import raise_field_errors
 from apiserver.scheduler.device_claims import DeviceClaims
 from apiserver.scheduler.extender_config import ExtenderConfig
 from apiserver.scheduler.extension_points import Plugin
@@ -42,8 +42,8 @@ class ProfileConfig(NamedTuple):
             or replacements for them.
         args: The arguments of plugins, by plugin name: those of kube-scheduler for a built-in plugin, and keyword
             arguments for a third-party one.
-        left_out: Plugins to disable at single extension points, as (extension point, plugin name or "*").
-        enabled_at: Plugins to enable at single extension points, as (extension point, plugin name, weight). An extension
+        left_out: Plugins to disable at individual extension points, as (extension point, plugin name or "*").
+        enabled_at: Plugins to enable at individual extension points, as (extension point, plugin name, weight). An extension
             point is the name of a method, such as "pre_filter".
 
     Example:
@@ -107,7 +107,7 @@ def check_config(config: SchedulerConfig) -> None:
         PluginError: A plugin is unknown or cannot be created.
     """
     if not isinstance(config, SchedulerConfig) or not all(isinstance(each, ProfileConfig) for each in config.profiles):
-        message = "a scheduler needs a SchedulerConfig with ProfileConfigs, which parse_config makes of a dict"
+        message = "a scheduler needs a SchedulerConfig with ProfileConfigs, which parse_config builds from a dict"
         raise TypeError(f"{message}; this is {config!r}")
     build_profiles(config, None)
 
@@ -142,7 +142,7 @@ def _arguments(config: ProfileConfig, extenders: Sequence[ExtenderConfig]) -> di
         if plugin in VALIDATORS and _is_enabled(plugin, config):
             try:
                 args = decode_args(plugin, {_camel_case(key): value for key, value in given.items()})
-                raise_for(VALIDATORS[plugin](args, ""))
+                raise_field_errors(VALIDATORS[plugin](args, ""))
             except PluginError as cause:
                 raise PluginError(f"pluginConfig of {plugin}: {cause}") from None
             found[plugin] = {_snake_case(key): value for key, value in args.items() if key not in IGNORED_ARGS}
@@ -179,7 +179,7 @@ def _create_extenders(configs: Sequence[ExtenderConfig]) -> list[WeightedPlugin]
 
 
 class _Registry:
-    """Creates each plugin of a profile once, however often the configuration names it."""
+    """Creates each plugin of a profile once, even if the configuration lists it several times."""
 
     def __init__(self, config: ProfileConfig, defaults: Sequence[WeightedPlugin]) -> None:
         self._args = config.args
@@ -190,7 +190,7 @@ class _Registry:
         """Returns the name and weight of a built-in plugin, or of "package.module:Class". Raises PluginError."""
         if reference not in self._created:
             if ":" not in reference:
-                raise PluginError(f"plugin {reference} is not known; a third-party one is package.module:Class")
+                raise PluginError(f"plugin {reference} is unknown; use package.module:Class for a third-party plugin")
             self._created[reference] = load_plugin(reference, self._args.get(reference))
         name, default = self.add(self._created[reference])
         return name, weight or default

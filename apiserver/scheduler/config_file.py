@@ -29,7 +29,7 @@ from apiserver.errors import Causes
 from apiserver.objects.meta import Object, check_qualified_name, child, duplicate, invalid, missing
 from apiserver.objects.placement import is_native
 from apiserver.scheduler.config import ProfileConfig, SchedulerConfig
-from apiserver.scheduler.config_types import API_VERSION, decode_strictly, raise_for, seconds_of
+from apiserver.scheduler.config_types import API_VERSION, decode_strictly, parse_duration_s, raise_field_errors
 from apiserver.scheduler.extender_config import ExtenderConfig
 from apiserver.scheduler.plugin_args import VALIDATORS, decode_args, qualified_name
 from apiserver.scheduler.plugin_sets import POINTS
@@ -51,7 +51,7 @@ def parse_config(document: Any) -> SchedulerConfig:
         The configuration. Its plugins are not loaded yet; `check_config` does that.
 
     Raises:
-        PluginError: A field is unknown or invalid. The message has its path.
+        PluginError: A field is unknown or invalid. The message includes its path.
     """
     config = _DEFAULTS | decode_strictly(document, "KubeSchedulerConfiguration")
     profiles: list[Object] = config["profiles"]
@@ -59,7 +59,7 @@ def parse_config(document: Any) -> SchedulerConfig:
         profiles = config["profiles"] = [{"schedulerName": ProfileConfig().name, **profiles[0]}]
     for index, profile in enumerate(profiles):
         _decode_plugin_config(profile, f"profiles[{index}]")
-    raise_for(_validate(config))
+    raise_field_errors(_validate(config))
     return SchedulerConfig(
         tuple(map(_to_profile, profiles)),
         float(config["podInitialBackoffSeconds"]),
@@ -103,7 +103,7 @@ def _to_profile(profile: Object) -> ProfileConfig:
 
 def _to_extender(extender: Object, path: str) -> ExtenderConfig:
     tls, resources = extender.get("tlsConfig", {}), extender.get("managedResources", ())
-    timeout_s = seconds_of(extender.get("httpTimeout", "0"), f"{path}.httpTimeout")
+    timeout_s = parse_duration_s(extender.get("httpTimeout", "0"), f"{path}.httpTimeout")
     has_ca = "caFile" in tls or "caData" in tls
     return ExtenderConfig(
         extender.get("urlPrefix", ""),
@@ -155,12 +155,12 @@ def _validate(config: Object) -> Causes:
 
 def _validate_leader_election(election: Object) -> Causes:
     durations = {
-        field: election[field] if seconds_of(election.get(field, "0"), f"leaderElection.{field}") else default
+        field: election[field] if parse_duration_s(election.get(field, "0"), f"leaderElection.{field}") else default
         for field, default in _LEASE_DURATIONS.items()
     }
     if not election.get("leaderElect", True):
         return
-    seconds = {field: seconds_of(duration, field) for field, duration in durations.items()}
+    seconds = {field: parse_duration_s(duration, field) for field, duration in durations.items()}
     for field, duration in durations.items():
         if seconds[field] <= 0:
             yield invalid(f"leaderElection.{field}", duration, "must be greater than zero")
@@ -200,7 +200,7 @@ def _validate_profile(profile: Object, path: str) -> Causes:
 
 
 def _validate_queue_sort(profiles: list[Object]) -> Causes:
-    """Validates that all profiles sort alike, because they share one queue."""
+    """Validates that all profiles use the same QueueSort plugin, because they share one queue."""
     first, enabled = profiles[0], _entries(profiles[0], "queueSort", "enabled")
     if len(enabled) > 1:
         yield invalid(

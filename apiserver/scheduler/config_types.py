@@ -114,7 +114,7 @@ def decode_strictly(document: Any, kind: str) -> Object:
     return {field: value for field, value in decoded.items() if field not in ("apiVersion", "kind")}
 
 
-def seconds_of(duration: str, path: str) -> float:
+def parse_duration_s(duration: str, path: str) -> float:
     """Parses the value of a field of type metav1.Duration. Raises PluginError."""
     seconds = parse_duration(duration)
     if seconds is None:
@@ -122,7 +122,7 @@ def seconds_of(duration: str, path: str) -> float:
     return seconds
 
 
-def raise_for(causes: Causes) -> None:
+def raise_field_errors(causes: Causes) -> None:
     """Raises PluginError with all field errors, if there are any."""
     if message := _describe(causes):
         raise PluginError(message)

@@ -94,7 +94,7 @@ def _filter_node(
 
 
 class ClassKey(NamedTuple):
-    """Identifies an equivalence class: pods that no plugin distinguishes.
+    """Identifies an equivalence class: pods that all plugins treat the same.
 
     Pods with equal signatures of the cacheable plugins share a ScoreCache.
     """
@@ -166,7 +166,7 @@ class SchedulingCycle:
             return ScheduleResult(nominated, state)
         totals = candidates.score_groups(groups)
         if self._profile.uncached["score"]:
-            return ScheduleResult(self._best_of_all(state, pod, groups, totals), state)
+            return ScheduleResult(self._select_host_uncached(state, pod, groups, totals), state)
         return ScheduleResult(self._select_host(groups, totals), state)
 
     def _reject_all_nodes(self, pod: PodInfo, rejection: Status) -> NodeToStatus:
@@ -255,9 +255,9 @@ class SchedulingCycle:
         for name, method in self._profile.points["stale_nodes"]:
             for node_name in call_plugin(name, method):
                 self._cache.invalidate_node(node_name)
-        return self._candidates_of(self._class_of(pod), pod)
+        return self._cached_candidates(self._class_of(pod), pod)
 
-    def _candidates_of(self, key: ClassKey, pod: PodInfo) -> Candidates:
+    def _cached_candidates(self, key: ClassKey, pod: PodInfo) -> Candidates:
         found = self._classes.pop(key, None)  # stored again below, unless a plugin fails
         if found is None or not found.catch_up():
             found = self._copy_equal(key, pod) or self._scan(self._new_candidates(pod, key))
@@ -278,7 +278,7 @@ class SchedulingCycle:
         equal_key = self._class_of(equal)
         if equal_key == key or equal_key.cached_signatures != key.cached_signatures:
             return None
-        return self._candidates_of(equal_key, equal).copy_for(pod)
+        return self._cached_candidates(equal_key, equal).copy_for(pod)
 
     def _new_candidates(self, pod: PodInfo, key: ClassKey) -> Candidates:
         score_cache = self._score_caches.pop(key.cached_signatures, None) or ScoreCache(self._profile, pod, self._cache)
@@ -374,7 +374,7 @@ class SchedulingCycle:
             index -= len(bucket)
         return equal[-1].names[index]
 
-    def _best_of_all(self, state: CycleState, pod: PodInfo, groups: Groups, totals: dict[Group, int]) -> str:
+    def _select_host_uncached(self, state: CycleState, pod: PodInfo, groups: Groups, totals: dict[Group, int]) -> str:
         """Picks one of the best nodes when uncached plugins have to score every node."""
         scores = {
             node: totals[group] + score

@@ -55,7 +55,7 @@ class DeviceClaims:
 
     Attributes:
         resources: The DeviceClass that provides each extended resource.
-        revision: Increments on changes that may affect every node. Changes that affect single nodes are reported
+        revision: Increments on changes that may affect every node. Changes that affect individual nodes are reported
             by `stale_nodes`.
     """
 

@@ -1,4 +1,4 @@
-"""The failures of the DRA allocator in devices/, which the plugin handles without loading the allocator.
+"""Errors of the DRA allocator (devices/), defined here so that the plugin can handle them without importing it.
 
 Upstream: k8s.io/dynamic-resource-allocation/structured.
 """
@@ -20,6 +20,6 @@ class MissingClassError(DeviceAllocationError):
 
 
 class DeviceRejection(NamedTuple):
-    """The reason why a node lacks the devices, with upstream's message, such as "cannot allocate all claims"."""
+    """The reason why allocation failed on a node, with upstream's message, such as "cannot allocate all claims"."""
 
     reason: str

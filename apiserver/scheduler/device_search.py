@@ -23,7 +23,7 @@ class DeviceSearch:
     """The device search of one pod.
 
     Attributes:
-        claims: The pod's ResourceClaims, in its order.
+        claims: The pod's ResourceClaims, in spec order.
         stale_claim: The extended resource claim of an earlier, failed attempt.
         scores: The preference score of the subrequests that can be allocated, by node.
         decided: The claims being allocated on the chosen node, with `status.allocation`. The last may be a new extended
@@ -49,12 +49,12 @@ class DeviceSearch:
 
     def check_claims(self) -> None:
         """Validates the claims. Raises DeviceAllocationError if no node can serve them, as with a missing DeviceClass."""
-        self._needs_for(NOTHING)
+        self._device_requests_for(NOTHING)
 
     def sign(self) -> tuple[Hashable, ...]:
         """Returns a signature that is equal for pods that can get their devices on the same nodes."""
         selectors = [repr(found.get("nodeSelector")) for found in map(allocation_of, self.claims) if found is not None]
-        needs, _ = self._needs_for(tuple(self._classes))
+        needs, _ = self._device_requests_for(tuple(self._classes))
         return needs.key, self.stale_claim is None, *selectors
 
     def try_allocate(self, node: NodeInfo) -> DeviceChoice | DeviceRejection | None:
@@ -62,7 +62,7 @@ class DeviceSearch:
 
         Raises DeviceAllocationError.
         """
-        needs, extended = self._needs_for(self._missing(node))
+        needs, extended = self._device_requests_for(self._missing_resources(node))
         if not self._unallocated and not extended.requests:
             return None
         found = allocate(needs, node, self._devices.inventory, self._devices.in_use)
@@ -71,13 +71,13 @@ class DeviceSearch:
         return found
 
     def explain(self, node: NodeInfo) -> list[str]:
-        """Returns human-readable lines about what each request finds on the node."""
-        needs, _ = self._needs_for(self._missing(node))
+        """Returns human-readable lines about the devices available to each request on the node."""
+        needs, _ = self._device_requests_for(self._missing_resources(node))
         return explain(needs, node, self._devices.inventory, self._devices.in_use)
 
     def decide(self, node: NodeInfo, found: DeviceChoice, new_uid: Callable[[], str]) -> None:
         """Assigns the devices that `try_allocate` found on this node to the pod's claims."""
-        _, extended = self._needs_for(self._missing(node))
+        _, extended = self._device_requests_for(self._missing_resources(node))
         claims = list(self._unallocated)
         self.mappings = extended.mappings
         if extended.requests:
@@ -88,14 +88,14 @@ class DeviceSearch:
         ]
 
     def latest(self) -> list[Object]:
-        """Returns the pod's claims, in their written versions where these exist."""
+        """Returns the pod's claims, preferring the versions that the API server returned."""
         return [self.written.get(claim["metadata"]["uid"], claim) for claim in self.claims]
 
-    def _missing(self, node: NodeInfo) -> tuple[str, ...]:
+    def _missing_resources(self, node: NodeInfo) -> tuple[str, ...]:
         """Returns the pod's extended resources that no device plugin provides on the node."""
         return tuple(name for name in self._classes if not node.allocatable.get(name)) if self._classes else NOTHING
 
-    def _needs_for(self, missing: tuple[str, ...]) -> tuple[PodDeviceRequests, ExtendedRequests]:
+    def _device_requests_for(self, missing: tuple[str, ...]) -> tuple[PodDeviceRequests, ExtendedRequests]:
         if missing not in self._needs:
             extended = ExtendedRequests([], [])
             if missing:

@@ -90,7 +90,7 @@ class EventHandlers:
 
     def _on_pod_changed(self, old: Object, pod: Object) -> None:
         key = key_of(pod)
-        if key_of(old) != key:  # deleted and created again while no watch was open
+        if key_of(old) != key:  # deleted and recreated while no watch was open
             self._on_pod_deleted(old)
         elif pod["spec"].get("nodeName") and self._cache.refresh(key, pod):
             if not old["spec"].get("nodeName"):  # bound to the node where it was assumed to be

@@ -1,7 +1,7 @@
 """The extension points of the scheduling framework, one Protocol each.
 
 A plugin needs no base class. If it inherits from the protocols that it implements, type checkers verify each of its methods.
-Methods get their arguments by position.
+Arguments are passed positionally.
 
 If a method raises an exception, times out or returns `error(reason)`, the attempt fails: the pod's condition names the plugin,
 and the pod is retried after a backoff. The methods below mention only the other outcomes, and the exceptions to this rule.
@@ -122,7 +122,7 @@ class FilterPlugin(NamedPlugin, Protocol):
         """Decides whether a pod can run on a node.
 
         Args:
-            state: The values of this attempt.
+            state: The state of this scheduling attempt.
             pod: The pod that is being scheduled.
             node: A node with its pods. During preemption, it is a copy without the possible victims.
 
@@ -140,14 +140,14 @@ class PostFilterPlugin(NamedPlugin, Protocol):
         """Searches for a node on which the pod could run in a later attempt.
 
         Args:
-            state: The values of this attempt.
+            state: The state of this scheduling attempt.
             pod: The pod that fits on no node.
             rejections: The status of each node, by name.
 
         Returns:
             `Nomination(node_name, victims)` nominates the node and deletes the victims; no further plugin is called.
             `Nomination(reason=reason)` adds the reason to the pod's condition and continues with the next plugin.
-            None only continues.
+            None continues silently.
         """
 
 
@@ -203,7 +203,7 @@ class ScorePlugin(NamedPlugin, Protocol):
         """Scores a node for a pod.
 
         Args:
-            state: The values of this attempt.
+            state: The state of this scheduling attempt.
             pod: The pod that is being scheduled.
             node: A node on which the pod can run.
 
@@ -221,7 +221,7 @@ class NormalizeScorePlugin(ScorePlugin, Protocol):
         """Changes the scores in place to integers from 0 to `MAX_NODE_SCORE`, for example with `normalize_to_max`.
 
         Args:
-            state: The values of this attempt.
+            state: The state of this scheduling attempt.
             pod: The pod that is being scheduled.
             scores: This plugin's scores by node name. A `SignPlugin` gets one entry for each distinct score instead.
         """
@@ -235,7 +235,7 @@ class ReservePlugin(NamedPlugin, Protocol):
         """Records in the plugin that the pod uses a node.
 
         Args:
-            state: The values of this attempt.
+            state: The state of this scheduling attempt.
             pod: The pod that is being scheduled.
             node_name: The chosen node.
 
@@ -255,7 +255,7 @@ class UnreservePlugin(NamedPlugin, Protocol):
         Plugins are called in reverse order, even those whose `reserve` has not run, so the method must be idempotent.
 
         Args:
-            state: The values of this attempt.
+            state: The state of this scheduling attempt.
             pod: The pod that returns to the queue.
             node_name: The node that had been chosen.
         """
@@ -269,7 +269,7 @@ class PermitPlugin(NamedPlugin, Protocol):
         """Decides whether the pod may be bound now.
 
         Args:
-            state: The values of this attempt.
+            state: The state of this scheduling attempt.
             pod: The pod that is being scheduled.
             node_name: The chosen node.
 
@@ -291,7 +291,7 @@ class PreBindPlugin(NamedPlugin, Protocol):
         """Prepares the node for the pod.
 
         Args:
-            state: The values of this attempt.
+            state: The state of this scheduling attempt.
             pod: The pod that is being bound.
             node_name: The chosen node.
 
@@ -308,7 +308,7 @@ class BindPlugin(NamedPlugin, Protocol):
         """Assigns the pod to the node in the API server.
 
         Args:
-            state: The values of this attempt.
+            state: The state of this scheduling attempt.
             pod: The pod that is being bound.
             node_name: The chosen node.
 
@@ -326,7 +326,7 @@ class PostBindPlugin(NamedPlugin, Protocol):
         """Cleans up after a successful binding.
 
         Args:
-            state: The values of this attempt.
+            state: The state of this scheduling attempt.
             pod: The pod that was bound.
             node_name: Its node.
 

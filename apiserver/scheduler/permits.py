@@ -13,7 +13,7 @@ from apiserver.scheduler.pod_info import PodKey
 
 
 class Permits:
-    """The waiting pods and their pending results. `key in permits` says whether a pod is waiting."""
+    """The waiting pods and their pending results. `key in permits` tests whether a pod is waiting."""
 
     def __init__(self, clock: TimerClock) -> None:
         self._clock = clock

@@ -1,4 +1,4 @@
-"""Decodes and validates the arguments of the built-in plugins. The constructors of the plugins have the defaults.
+"""Decodes and validates the arguments of the built-in plugins. The plugins' constructors define the defaults.
 
 Upstream: pkg/scheduler/apis/config/validation/validation_pluginargs.go.
 """
@@ -25,7 +25,7 @@ from apiserver.objects.meta import (
     not_supported,
 )
 from apiserver.scheduler.affinity_terms import PREFERRED, REQUIRED
-from apiserver.scheduler.config_types import API_VERSION, decode_strictly, seconds_of
+from apiserver.scheduler.config_types import API_VERSION, decode_strictly, parse_duration_s
 
 _STRATEGIES = ("LeastAllocated", "MostAllocated", "RequestedToCapacityRatio")
 _OPERATORS = ("In", "NotIn", "Exists", "DoesNotExist", "Gt", "Lt")
@@ -62,7 +62,7 @@ def _default_preemption(args: Object, path: str) -> Causes:
 
 def _dynamic_resources(args: Object, path: str) -> Causes:
     for field, min_s, rule in (("filterTimeout", 0, "zero or positive"), ("bindingTimeout", 1, "at least 1 second")):
-        if field in args and seconds_of(args[field], child(path, field)) < min_s:
+        if field in args and parse_duration_s(args[field], child(path, field)) < min_s:
             yield invalid(child(path, field), args[field], f"must be {rule}")
 
 

@@ -23,7 +23,7 @@ PREREQUISITES = {"normalize_scores": "score", "track": "sign", "queueing_hint": 
 """The attribute that a plugin must also have for each of these methods to be called."""
 
 UPSTREAM_NAMES = {"less": "sort_key", "queuesort": "sort_key", "normalize": "normalize_scores", "signpod": "sign"}
-"""The local names of upstream's methods. The keys are in lower case and without underscores."""
+"""Maps upstream's method names to ours. The keys are in lower case and without underscores."""
 
 MIN_SIMILARITY = 0.81
 """The similarity cutoff for typos. It is just above the similarity of "store" and "score"."""
@@ -40,11 +40,11 @@ def find_problems(plugin: object) -> Iterator[str]:
             yield f"has a method {name!r}, which is never called; did you mean {meant!r}? If it is a helper, name it '_{name}'"
     for name in present:
         if inspect.iscoroutinefunction(getattr(plugin, name)) and not inspect.iscoroutinefunction(METHODS[name]):
-            yield f"has an async method {name!r}, which must be a plain one; do I/O in 'prepare'"
+            yield f"has an async method {name!r}, which must be synchronous; do I/O in 'prepare'"
         if name in PREREQUISITES and not hasattr(plugin, PREREQUISITES[name]):
             yield f"has a method {name!r}, which is never called without {PREREQUISITES[name]!r}"
     if EXTENSION_POINTS.keys().isdisjoint(present):
-        yield f"implements no extension point; known ones: {', '.join(EXTENSION_POINTS)}"
+        yield f"implements no extension point; expected one of: {', '.join(EXTENSION_POINTS)}"
 
 
 def _find_similar(name: str) -> str | None:

@@ -16,7 +16,7 @@ from apiserver.scheduler.affinity_terms import AffinityTerm, affinity_terms
 
 
 class PodKey(NamedTuple):
-    """Identifies a pod. A pod that is created again under the same name has another UID."""
+    """Identifies a pod. A pod that is recreated under the same name has another UID."""
 
     namespace: str
     name: str
@@ -34,7 +34,7 @@ def scheduler_of(pod: dict[str, Any]) -> str:
 
 
 NON_ZERO_REQUESTS = {"cpu": 100, "memory": 200 * 1024 * 1024}
-"""The requests that scores assume for a container without requests, as in Kubernetes, so that such pods are spread too."""
+"""The default requests used to score a container without requests, as in Kubernetes, so that such pods are spread too."""
 
 
 NEW_OWNER = "new"

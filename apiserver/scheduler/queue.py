@@ -43,7 +43,7 @@ def _event_type(event: str) -> str:
     return event.partition(" ")[0] + " " if " " in event else event
 
 
-def _relevant(info: PodInfo) -> tuple[Any, ...]:
+def _scheduling_fields(info: PodInfo) -> tuple[Any, ...]:
     """Returns the fields of a pod that can affect whether it fits."""
     return info.spec, info.labels, (info.pod.get("status") or {}).get("resourceClaimStatuses")
 
@@ -194,7 +194,7 @@ class SchedulingQueue:
         return queued
 
     def _update(self, queued: QueuedPod, info: PodInfo) -> None:
-        spec_changed = _relevant(queued.info) != _relevant(info)
+        spec_changed = _scheduling_fields(queued.info) != _scheduling_fields(info)
         queued.info = info
         key = info.key
         if self._ungate(key) is not None:

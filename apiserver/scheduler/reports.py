@@ -1,6 +1,6 @@
 """Reports scheduling failures, with the condition PodScheduled=False and a FailedScheduling Event.
 
-A pod's report is rewritten only if its message has changed or the write failed. At most WRITERS writes are concurrent,
+A pod's report is rewritten only if its message has changed or the write failed. At most WRITERS writes run at once,
 so that many pending pods do not slow down other clients. Queued reports about one pod are coalesced into the last one.
 
 Upstream: handleSchedulingFailure in pkg/scheduler/schedule_one.go.

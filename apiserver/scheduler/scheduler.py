@@ -1,7 +1,7 @@
 """The scheduler's main loop: runs the scheduling cycle and the binding cycle of each pod.
 
 One task takes one pod at a time and chooses its node (cycle.py). The pod is assumed to be on its node at once (cache.py) and is
-bound by a task of its own, so that the next pod does not wait for the API server. A limited number of pods is bound at a time.
+bound in a separate task, so that the next pod does not wait for the API server. A limited number of pods is bound at a time.
 
     informers ─▶ queue ─pop▶ schedule ─▶ assume ─▶ reserve ─▶ permit ─▶ task: pre_bind ─▶ bind ─▶ post_bind
                    ▲            │ no node                                 │ rejected
@@ -324,7 +324,7 @@ class Scheduler:
             if status.code is not Code.SKIP:
                 break
         else:
-            return error("no bind plugin took the pod")
+            return error("all bind plugins skipped the pod")
         if status.ok:
             for name, method in profile.points["post_bind"]:
                 await call_async(self._clock.routine, name, method, decision.state, info, node_name)

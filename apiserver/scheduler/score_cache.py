@@ -1,6 +1,6 @@
 """Caches the per-node filter and score results of pods that have the same node requirements.
 
-The pods of two Deployments with equal templates are different equivalence classes (candidates.py), because each is
+The pods of two Deployments with equal templates are in different equivalence classes (candidates.py), because each is
 spread separately. But their node requirements are the same, so they share one `ScoreCache`. A result is cached until its
 node changes.
 """

@@ -120,7 +120,7 @@ class Simulation:
         if cycle is None:
             return Placement(pod.name, "", f"no profile is named {pod.scheduler_name}", {})
         if pod.gates:
-            return Placement(pod.name, "", "waits for its scheduling gates", {})
+            return Placement(pod.name, "", "blocked by scheduling gates", {})
         decision = cycle.decide(pod)
         why = decision.reason
         if decision.nomination.victims:

@@ -4,7 +4,7 @@ This is the only place where entries change the replicated state. It does not re
 (checks.py, and `check_forwarded` for requests from other members): invalid requests never enter the log. An entry that cannot be
 decoded, from a newer version or a malicious member, is rejected by all members alike.
 
-Payloads are the client's own request bytes. The member that proposed an entry has parsed them already, and passes the message on.
+Payloads are the client's own request bytes. The member that proposed an entry has already parsed them, and passes the message on.
 
 Upstream: server/etcdserver/apply.
 """

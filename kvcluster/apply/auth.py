@@ -1,4 +1,4 @@
-"""Applies changes of users and roles, and authorizes each log entry for its user.
+"""Applies changes to users and roles, and authorizes each log entry for its user.
 
 An entry contains its user (ops.AUTHORIZED): the name, and the auth revision seen by the proposing member. Permissions are
 checked when the entry is applied, not before, so every member decides with the same data.

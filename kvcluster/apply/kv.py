@@ -1,6 +1,6 @@
 """Applies puts, deletes and compactions.
 
-Every change of the store is published to the watch hub in the same call, and the leases are updated: a put attaches its key to
+Every change to the store is published to the watch hub in the same call, and the leases are updated: a put attaches its key to
 the given lease (0: to none), a delete detaches it. A rejected request changes nothing.
 
 Upstream: server/etcdserver/apply.

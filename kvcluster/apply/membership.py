@@ -109,7 +109,7 @@ def decode_change(payload: bytes) -> MembershipChange:
     if all(member.is_learner for member in change.members.values()) or not all(
         0 < id < 1 << 64 for id in change.members
     ):
-        raise ValueError("a cluster needs members, and at least one that votes")
+        raise ValueError("a cluster needs at least one voting member")
     return change
 
 

@@ -18,7 +18,7 @@ _UNBOUNDED: Final = (1, b"")
 """The end of an unbounded interval. It sorts after all other ends, which are (0, key)."""
 
 
-def _end_of(key: bytes, range_end: bytes) -> tuple[int, bytes]:
+def _interval_end(key: bytes, range_end: bytes) -> tuple[int, bytes]:
     if not range_end:
         return 0, key + b"\x00"
     return _UNBOUNDED if range_end == END_OF_KEYS else (0, range_end)
@@ -33,7 +33,7 @@ class KeyRanges:
         """Merges (key, range_end) pairs, as in etcd's permissions. An inverted range contains nothing."""
         self._begins: list[bytes] = []
         self._ends: list[tuple[int, bytes]] = []
-        for key, end in sorted((key, _end_of(key, range_end)) for key, range_end in ranges):
+        for key, end in sorted((key, _interval_end(key, range_end)) for key, range_end in ranges):
             if end <= (0, key):
                 continue
             if self._ends and (0, key) <= self._ends[-1]:
@@ -45,4 +45,4 @@ class KeyRanges:
     def cover(self, key: bytes, range_end: bytes = b"") -> bool:
         """Whether every key of [key, range_end) is in the set; range_end as in a request."""
         at = bisect_right(self._begins, key) - 1
-        return at >= 0 and (0, key) < self._ends[at] and _end_of(key, range_end) <= self._ends[at]
+        return at >= 0 and (0, key) < self._ends[at] and _interval_end(key, range_end) <= self._ends[at]

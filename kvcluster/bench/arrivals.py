@@ -138,7 +138,7 @@ class ClosedLoop(Arrivals):
 
 
 class OpenLoop(Arrivals):
-    """Sends `rate` requests per second, round-robin over the connections, however slow the responses are.
+    """Sends `rate` requests per second, round-robin over the connections, regardless of response latency.
 
     `later(seconds, function)` schedules a call.
     """

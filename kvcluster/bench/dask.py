@@ -2,7 +2,7 @@
 
 Each worker is a Dask task that runs `run_worker`. Messages go through Dask's queues, so the Dask cluster needs only
 kvcluster. The wall clock is the only clock that hosts share, so the workers use it (plan.clock): the delivery latencies
-of watches are only as exact as the clock synchronization. The servers' CPU time and memory are not measured, because
+of watches are only as accurate as the clock synchronization. The servers' CPU time and memory are not measured, because
 the servers run elsewhere.
 """
 
@@ -19,7 +19,7 @@ from kvcluster.bench.plan import Plan
 from kvcluster.bench.result import Result
 from kvcluster.bench.worker import run_worker
 from kvcluster.bench.workers import BenchRun, OnProgress, Worker
-from kvcluster.bench.workloads import processes_of
+from kvcluster.bench.workloads import count_processes
 from kvcluster.errors import ConfigError
 from kvcluster.process.tasks import Tasks
 
@@ -91,13 +91,13 @@ async def run_on_dask(plan: Plan, address: str, on_progress: OnProgress) -> Resu
         The merged result of all workers.
 
     Raises:
-        ConfigError: The package distributed is not installed.
+        ConfigError: The `distributed` package is not installed.
         LoadError: The scheduler is unreachable, or a worker cannot start.
     """
     try:
         from distributed import Client, Queue  # noqa: PLC0415 - Dask is optional
     except ImportError as error:
-        raise ConfigError("--dask needs the package distributed: pip install distributed") from error
+        raise ConfigError("--dask requires the distributed package: pip install distributed") from error
     try:
         client = await Client(address, asynchronous=True, timeout=CONNECT_TIMEOUT_S)
     except (OSError, TimeoutError, ValueError) as error:
@@ -105,7 +105,9 @@ async def run_on_dask(plan: Plan, address: str, on_progress: OnProgress) -> Resu
     async with client:
         name = f"kvcluster-bench-{uuid.uuid4().hex}"
         messages = await Queue(f"{name}-out", client=client)
-        workers = [_DaskWorker(await Queue(f"{name}-in-{index}", client=client)) for index in range(processes_of(plan))]
+        workers = [
+            _DaskWorker(await Queue(f"{name}-in-{index}", client=client)) for index in range(count_processes(plan))
+        ]
         run = BenchRun(plan, on_progress, lead_s=LEAD_S, is_local=False)
         listener = asyncio.create_task(_listen(run, messages, workers))
         finish_tasks = [

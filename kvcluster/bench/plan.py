@@ -56,7 +56,7 @@ class Plan:
     # Number of operations to measure, or the time to measure for. Default: DEFAULT_DURATION_S.
     total: int = 0
     duration_s: float = 0.0
-    # Operations per second of the open loop, sent however slow the responses are.
+    # Operations per second of the open loop, sent regardless of response latency.
     rate: float = 0.0
     # Unmeasured warm-up before the measurement.
     warm_up_s: float = 1.0
@@ -137,7 +137,7 @@ class Plan:
         if not self.endpoints and not self.kubeconfig:
             raise PlanError("endpoints must name at least one server; kube-watch also takes it from a kubeconfig")
         if not self.prefix:
-            raise PlanError("prefix must not be empty: a run writes below it only")
+            raise PlanError("prefix must not be empty: a run only writes keys under it")
 
     @property
     def limit_s(self) -> float:

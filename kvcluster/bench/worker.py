@@ -16,7 +16,7 @@ from typing import Any, Protocol
 
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.recorder import Recorder
-from kvcluster.bench.workloads import BenchWorkload, WorkerContext, module_of, processes_of
+from kvcluster.bench.workloads import BenchWorkload, WorkerContext, count_processes, module_of
 
 TICK_S = 1.0
 LAG_SAMPLE_S = 0.02
@@ -24,7 +24,7 @@ LAG_SAMPLE_S = 0.02
 
 
 class WorkerChannel(Protocol):
-    """A worker's message channel to the coordinator of the run."""
+    """A worker's message channel to the coordinator."""
 
     def send(self, kind: str, data: Any = None) -> None:
         """Sends "ready", "progress" (operations and errors so far) or "broadcast" (a message for the other workers)."""
@@ -36,7 +36,7 @@ class WorkerChannel(Protocol):
 async def run_worker(plan: Plan, index: int, channel: WorkerChannel) -> dict[str, Any]:
     """Runs worker `index` and returns its result as plain JSON. Raises LoadError or ConfigError if it cannot start."""
     recorder = Recorder()
-    context = WorkerContext(plan, index, processes_of(plan), recorder, lambda data: channel.send("broadcast", data))
+    context = WorkerContext(plan, index, count_processes(plan), recorder, lambda data: channel.send("broadcast", data))
     workload: BenchWorkload = module_of(plan.workload).make(context)
     try:
         await workload.prepare()

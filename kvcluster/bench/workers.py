@@ -32,7 +32,7 @@ from kvcluster.bench.environment import describe_host, find_server_version
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.result import Result, build_result
 from kvcluster.bench.worker import run_worker
-from kvcluster.bench.workloads import processes_of
+from kvcluster.bench.workloads import count_processes
 from kvcluster.errors import KvClusterError
 from kvcluster.version import build_version
 
@@ -73,7 +73,7 @@ async def run_plan(plan: Plan, on_progress: OnProgress | None = None) -> Result:
         LoadError: The run cannot start.
     """
     run = BenchRun(plan, on_progress or (lambda progress: None))
-    processes = [_ProcessWorker(plan, index) for index in range(processes_of(plan))]
+    processes = [_ProcessWorker(plan, index) for index in range(count_processes(plan))]
     for worker in processes:
         receive_in_thread(worker.pipe, partial(run.on_message, worker), partial(_report_exit, run, worker))
     try:

@@ -1,4 +1,4 @@
-"""Reads a bbolt database: the items of its top-level buckets, in the order of their keys.
+"""Reads a bbolt database: the items of its top-level buckets, in key order.
 
 writer.py describes the page layout. The first two pages are meta pages, of which the valid one with the higher
 transaction ID is used. A small bucket is inline: its only page is stored in the bucket's value in the parent page.
@@ -30,7 +30,7 @@ from kvcluster.bolt.writer import (
 MAX_DEPTH = 64
 PAGE_SIZES = (4096, 8192, 16384, 32768, 65536)
 _CORRUPTION_ERRORS = (StructError, IndexError, OverflowError)
-"""The exceptions that a read beyond a page, or at an invalid offset, raises."""
+"""The exceptions raised by reading beyond a page or at an invalid offset."""
 
 
 class BoltError(ValueError):
@@ -45,7 +45,7 @@ class BoltReader:
         self._data = data
         metas = [meta for at in (0, *PAGE_SIZES) if (meta := self._find_meta(at)) is not None]
         if not metas:
-            raise BoltError("no page of a bbolt database is valid")
+            raise BoltError("no valid bbolt meta page found")
         _, self._page_bytes, root = max(metas)
         try:
             self._buckets = {

@@ -29,7 +29,7 @@ add_version_flag(app, _etcd_version)
 
 @app.command(add_help_option=False, context_settings={"ignore_unknown_options": True, "allow_extra_args": True})
 def serve(context: typer.Context) -> None:
-    """Run one member in the foreground. It takes etcd's flags."""
+    """Run one member in the foreground. It accepts etcd's flags."""
     from kvcluster.cli.serving import main_serve  # noqa: PLC0415 - --help needs no server
 
     raise typer.Exit(main_serve(context.args))

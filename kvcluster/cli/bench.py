@@ -131,7 +131,7 @@ OUTPUT: dict[str, Flag] = {
     "png_file": (OutputFile, None, "Write the plots as a PNG file (needs matplotlib)."),
     "fail_if": (list[str], [], "Exit with code 1 if this is true, such as 'p99_ms > 20'. Can be repeated."),
     "dask": (str, "", "Address of a Dask scheduler to run the workers on (needs the package distributed)."),
-    "no_progress": (bool, False, "Print nothing while it runs."),
+    "no_progress": (bool, False, "Do not print progress."),
 }
 
 

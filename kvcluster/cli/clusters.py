@@ -60,7 +60,7 @@ Done = tuple[str, Mapping[str, Any]]
 """A command's result: a message, and a JSON document."""
 
 
-def _for_cluster(command: Callable[..., Awaitable[Done]]) -> Callable[..., None]:
+def _cluster_command(command: Callable[..., Awaitable[Done]]) -> Callable[..., None]:
     """Turns a function whose first parameter is the running cluster into a command with --state-dir and --json."""
 
     def run(state_dir: Path | None, json: bool, **values: Any) -> None:
@@ -121,7 +121,7 @@ def up(
 
     If members of a running cluster have exited, only those are started.
 
-    All members also get the flags of `kvcluster serve` that you add, such as --data-dir, --election-timeout,
+    Extra `kvcluster serve` flags are passed on to all members, such as --data-dir, --election-timeout,
     --quota-backend-bytes, --cert-file and --key-file. Without --data-dir the data is in memory.
     """
 
@@ -140,7 +140,7 @@ def up(
             )  # fmt: skip
         except ConfigError as error:
             raise UsageError(str(error)) from error
-        incomplete = None if from_snapshot else _find_incomplete(state_dir)
+        incomplete = None if from_snapshot else _find_degraded_cluster(state_dir)
         if incomplete is None:
             try:
                 await cluster.start()
@@ -155,7 +155,7 @@ def up(
             state_dir_flag = "" if state_dir is None else f" --state-dir {shlex.quote(str(state_dir))}"
             lost = "" if cluster.data_dir else "; the data is in memory only"
             if from_snapshot and not flags["data-dir"]:
-                lost = "; changes are lost, and the snapshot stays as it is"
+                lost = "; changes are lost, and the snapshot is not modified"
             echo(_to_shell(cluster.environment()))
             echo(f"kvcluster down{state_dir_flag}   # stops it{lost}")
         return 0
@@ -163,7 +163,7 @@ def up(
     _run(command, TERMINATE_S)
 
 
-def _find_incomplete(state_dir: Path | None) -> ProcessCluster | None:
+def _find_degraded_cluster(state_dir: Path | None) -> ProcessCluster | None:
     """Returns the running cluster if some of its members have exited, otherwise None."""
     alive = [is_alive(member.pid, member.started) for member in StateDir(state_dir or default_state_dir()).members()]
     return ProcessCluster.attach(state_dir) if any(alive) and not all(alive) else None
@@ -174,7 +174,7 @@ def _describe_started(replaced: Mapping[str, bool]) -> str:
     lost = [name for name, is_new in replaced.items() if is_new]
     message = f"started {', '.join(replaced)}"
     if lost:
-        message += f"\n{', '.join(lost)} had lost the data: removed from the cluster, added as a learner, and promoted"
+        message += f"\n{', '.join(lost)} had no data: removed from the cluster, added as a learner, and promoted"
     return message
 
 
@@ -201,7 +201,7 @@ def status(
     _run(command)
 
 
-@_for_cluster
+@_cluster_command
 async def env(
     cluster: ProcessCluster,
     name: Annotated[str, typer.Argument(metavar="NAME", help="Connect to this member only.")] = "",
@@ -274,13 +274,13 @@ async def _for_each_member(names: list[str], method: Callable[[str], Awaitable[N
     return f"{done} {', '.join(names)}", {done: names}
 
 
-@_for_cluster
+@_cluster_command
 async def kill(cluster: ProcessCluster, names: Names) -> Done:
     """Kill members with SIGKILL, to simulate a crash."""
     return await _for_each_member(names, cluster.faults.kill, "killed")
 
 
-@_for_cluster
+@_cluster_command
 async def stop(cluster: ProcessCluster, names: Names) -> Done:
     """Stop members gracefully. A leader transfers leadership first."""
     return await _for_each_member(names, cluster.stop_member, "stopped")
@@ -291,41 +291,41 @@ async def _start(names: list[str], method: Callable[[str], Awaitable[bool]]) -> 
     return _describe_started(replaced), {"started": names, "replaced": [name for name in names if replaced[name]]}
 
 
-@_for_cluster
+@_cluster_command
 async def start(cluster: ProcessCluster, names: Names) -> Done:
     """Start exited members again. A member whose data was in memory is replaced by a new one."""
     return await _start(names, cluster.start_member)
 
 
-@_for_cluster
+@_cluster_command
 async def restart(cluster: ProcessCluster, names: Names) -> Done:
     """Restart members one at a time (a rolling restart)."""
     return await _start(names, cluster.restart_member)
 
 
-@_for_cluster
+@_cluster_command
 async def pause(cluster: ProcessCluster, names: Names) -> Done:
     """Freeze members with SIGSTOP. They keep their connections."""
     return await _for_each_member(names, cluster.faults.pause, "paused")
 
 
-@_for_cluster
+@_cluster_command
 async def resume(cluster: ProcessCluster, names: Names) -> Done:
     """Resume paused members."""
     return await _for_each_member(names, cluster.faults.resume, "resumed")
 
 
-@_for_cluster
+@_cluster_command
 async def move_leader(
     cluster: ProcessCluster,
     name: Annotated[str, typer.Argument(metavar="NAME", help="The new leader; by default any.")] = "",
 ) -> Done:
-    """Transfer the leadership to another member."""
+    """Transfer leadership to another member."""
     leader = await cluster.move_leader(name)
     return f"{leader} leads", {"leader": leader}
 
 
-@_for_cluster
+@_cluster_command
 async def add(
     cluster: ProcessCluster,
     learner: Annotated[
@@ -338,13 +338,13 @@ async def add(
     return f"added {name} on {url}{' as a learner' if learner else ''}", {"added": name, "url": url}
 
 
-@_for_cluster
+@_cluster_command
 async def promote(cluster: ProcessCluster, names: Names) -> Done:
     """Promote learners to voting members."""
     return await _for_each_member(names, cluster.promote, "promoted")
 
 
-@_for_cluster
+@_cluster_command
 async def remove(cluster: ProcessCluster, names: Names) -> Done:
     """Remove members from the cluster and stop them."""
     return await _for_each_member(names, cluster.remove_member, "removed")
@@ -353,7 +353,7 @@ async def remove(cluster: ProcessCluster, names: Names) -> Done:
 # -- links between members: only after `up --faults` --------------------------------------------------------------------
 
 
-@_for_cluster
+@_cluster_command
 async def partition(
     cluster: ProcessCluster,
     groups: Annotated[list[str], typer.Argument(metavar="GROUP", help="Comma-separated members, such as: m0 m1,m2")],
@@ -367,7 +367,7 @@ async def partition(
     return f"cut the links between {between}", {"partition": [group.split(",") for group in groups]}
 
 
-@_for_cluster
+@_cluster_command
 async def heal(cluster: ProcessCluster) -> Done:
     """Heal the network: revert partition, delay and drop."""
     await cluster.faults.heal()
@@ -387,7 +387,7 @@ def _parse_percentage(argument: str) -> float:
     return float(argument[:-1]) / 100
 
 
-@_for_cluster
+@_cluster_command
 async def delay(
     cluster: ProcessCluster,
     name: Name,
@@ -401,7 +401,7 @@ async def delay(
     return message, {"member": name, "delay_ms": time * 1000}
 
 
-@_for_cluster
+@_cluster_command
 async def drop(
     cluster: ProcessCluster,
     name: Name,

@@ -24,7 +24,7 @@ from kvcluster.errors import ConfigError
 FLAGS: dict[str, tuple[Value, str]] = {
     **{name: (each.default_argument, each.flag.help) for name, each in settings_of(ServerConfig).items()},
     "config-file": ("", "Configuration file in etcd's YAML format. Other flags and variables are then ignored."),
-    "auto-compaction-mode": ("periodic", "How --auto-compaction-retention counts: periodic (time) or revision."),
+    "auto-compaction-mode": ("periodic", "How to interpret --auto-compaction-retention: periodic (time) or revision."),
     "auto-compaction-retention": (
         "0",
         "History to keep: a duration such as 5m, or a number of revisions. 0 keeps all.",
@@ -37,7 +37,7 @@ FLAGS: dict[str, tuple[Value, str]] = {
         "Require client certificates (mTLS). With authentication, the Common Name is the user.",
     ),
     "client-crl-file": ("", "Revocation list for client certificates."),
-    "auto-tls": (False, "Generate a certificate for https:// client URLs at the start."),
+    "auto-tls": (False, "Generate a certificate for https:// client URLs at startup."),
     "peer-cert-file": ("", "Certificate file for connections between members."),
     "peer-key-file": ("", "Private key file for --peer-cert-file."),
     "peer-trusted-ca-file": ("", "CA file for verifying the certificates of members."),
@@ -45,7 +45,7 @@ FLAGS: dict[str, tuple[Value, str]] = {
     "peer-crl-file": ("", "Revocation list for certificates of members."),
     "peer-auto-tls": (
         False,
-        "Generate a certificate for connections between members. It encrypts, but proves no identity.",
+        "Generate a certificate for connections between members. It encrypts but does not authenticate.",
     ),
     "peer-client-cert-file": ("", "Certificate file for connecting to members. Default: --peer-cert-file."),
     "peer-client-key-file": ("", "Private key file for --peer-client-cert-file."),
@@ -92,12 +92,12 @@ REJECTED: dict[str, str] = {
     "discovery-token": _DISCOVERY,
     "discovery-endpoints": _DISCOVERY,
     "proxy": "there is no proxy mode; clients connect to the members",
-    "enable-v2": "the API of etcd 2 is not supported",
-    "enable-v2v3": "the API of etcd 2 is not supported",
+    "enable-v2": "the etcd v2 API is not supported",
+    "enable-v2v3": "the etcd v2 API is not supported",
     "client-cert-allowed-hostname": "not supported",
     "peer-cert-allowed-cn": "not supported",
     "peer-cert-allowed-hostname": "not supported",
-    "enable-lease-checkpoint": "not supported: leases begin anew under a new leader",
+    "enable-lease-checkpoint": "not supported: lease TTLs restart under a new leader",
     "enable-distributed-tracing": "not supported",
 }
 """Flags that are rejected unless their value is one of OFF, with the reason."""
@@ -107,7 +107,7 @@ OFF = ("", "off", "false")
 _SWITCHES = {*_IGNORED_SWITCHES.split(), "enable-v2", "enable-lease-checkpoint", "enable-distributed-tracing"}
 
 
-def variable_of(name: str) -> str:
+def env_var_name(name: str) -> str:
     """Returns the environment variable of a flag, as in etcd: ETCD_LISTEN_CLIENT_URLS for --listen-client-urls."""
     return "ETCD_" + name.upper().replace("-", "_")
 
@@ -146,8 +146,8 @@ def parse_flags(arguments: Sequence[str], environment: Mapping[str, str]) -> tup
     given: list[tuple[str, str, str]] = []
     for name in (*FLAGS, *IGNORED, *REJECTED):
         for full in (name, EXPERIMENTAL + name):
-            if (raw := environment.get(variable_of(full))) is not None:
-                given.append((variable_of(full), full, raw))
+            if (raw := environment.get(env_var_name(full))) is not None:
+                given.append((env_var_name(full), full, raw))
     given += ((f"--{canonical(full)}", full, raw) for full, raw in read_flags(arguments, _split, _is_switch))
     for location, full, value in sorted(given, key=lambda flag: is_experimental(flag[1])):
         add(location, canonical(full), value)
@@ -174,7 +174,7 @@ def help_text() -> str:
     lines = [
         "Usage: kvcluster serve [flags]",
         "",
-        "Run one member of an etcd-compatible store. It takes etcd's flags, and keeps its data in memory without --data-dir.",
+        "Run one member of an etcd-compatible store. It accepts etcd's flags, and keeps its data in memory without --data-dir.",
         "A flag can also be set by an environment variable: --listen-client-urls by ETCD_LISTEN_CLIENT_URLS.",
         "",
         *format_flags(FLAGS, IGNORED, REJECTED),

@@ -9,7 +9,7 @@ import signal
 import sys
 from collections.abc import Awaitable, Callable
 
-from kvcluster.process.listening import allow_many_files
+from kvcluster.process.listening import raise_open_files_limit
 from kvcluster.terminal import echo
 
 STOP_S = 1.9
@@ -72,7 +72,7 @@ def run_command(
         *errors: The exception types to print as one line instead of a traceback.
         error_code: The exit code for those exceptions.
     """
-    allow_many_files()
+    raise_open_files_limit()
     try:
         with asyncio.Runner(loop_factory=new_event_loop or _new_loop) as runner:
             code = runner.run(_until_stopped(command, stop_s))

@@ -29,7 +29,7 @@ snapshots = typer.Typer(no_args_is_help=True, help="Save the store to a file, an
 
 File = Annotated[Path, typer.Argument(help="The snapshot.", show_default=False)]
 SkipHashCheck = Annotated[
-    bool, typer.Option("--skip-hash-check", help="Accept a file without a hash, such as a copy of etcd's file `db`.")
+    bool, typer.Option("--skip-hash-check", help="Accept a file without a hash, such as a copy of etcd's `db` file.")
 ]
 
 
@@ -47,7 +47,7 @@ def save(
     endpoints: Annotated[
         str, typer.Option(envvar="ETCDCTL_ENDPOINTS", help="Comma-separated client URLs of any etcd cluster.")
     ] = "http://127.0.0.1:2379",
-    user: Annotated[str, typer.Option(envvar="ETCDCTL_USER", help="NAME:PASSWORD of a user with the role root.")] = "",
+    user: Annotated[str, typer.Option(envvar="ETCDCTL_USER", help="NAME:PASSWORD of a user with the root role.")] = "",
     cacert: Annotated[str, typer.Option(envvar="ETCDCTL_CACERT", help="CA file for verifying the server.")] = "",
     cert: Annotated[str, typer.Option(envvar="ETCDCTL_CERT", help="Certificate file of this client.")] = "",
     key: Annotated[str, typer.Option(envvar="ETCDCTL_KEY", help="Private key file for --cert.")] = "",

@@ -58,7 +58,7 @@ def _describe_quorum(rows: Sequence[MemberStatus]) -> list[str]:
     return [
         no_quorum if responding < needed else "no leader: the members are electing one, or cannot reach each other",
         "Meanwhile, writes, leases, locks and ordinary reads fail.",
-        "What members already have can be read, but may be old: etcdctl get --consistency=s KEY",
+        "Serializable reads still work, but may be stale: etcdctl get --consistency=s KEY",
     ]
 
 

@@ -86,11 +86,11 @@ class AuthCalls(RpcSender):
         return (await self._read("Auth/Authenticate", pb.AuthenticateResponse, request)).token
 
     async def auth_enable(self) -> None:
-        """Enables authentication. Requires a user root with the role root.
+        """Enables authentication. Requires a root user with the root role.
 
         Raises:
-            RootUserNotExistError: There is no user root.
-            RootRoleNotExistError: The user root lacks the role root.
+            RootUserNotExistError: There is no root user.
+            RootRoleNotExistError: The root user does not have the root role.
         """
         await self._send("Auth/AuthEnable")
 

@@ -88,7 +88,7 @@ def _build_compare(compare: Compare) -> pb.Compare:
     if compare.result not in _RESULTS:
         raise ValueError(f"compare result {compare.result!r}: expected one of {', '.join(_RESULTS)}")
     if isinstance(compare.operand, bytes) != (compare.target == "value"):
-        raise ValueError(f"compare target {compare.target!r}: {compare.operand!r} is not of its type")
+        raise ValueError(f"compare target {compare.target!r}: {compare.operand!r} has the wrong type")
     target, field = _TARGETS[compare.target]
     built = pb.Compare(key=compare.key, range_end=compare.range_end, target=target, result=_RESULTS[compare.result])
     setattr(built, field, compare.operand)
@@ -106,7 +106,7 @@ def _build_op(op: Op) -> pb.RequestOp:
         return pb.RequestOp(request_range=build_range(op.key, op.range_end, op.options))
     if isinstance(op, TxnOp):
         return pb.RequestOp(request_txn=build_txn(op.compare, op.success, op.failure))
-    raise ValueError(f"{op!r} is not an operation of a transaction")
+    raise ValueError(f"{op!r} is not a transaction operation")
 
 
 # -- responses ------------------------------------------------------------------------------------------------------

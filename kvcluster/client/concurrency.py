@@ -63,7 +63,7 @@ class Session:
         """Creates a session. The lease is granted on entering the block.
 
         Args:
-            client: A client of any etcd.
+            client: An etcd client.
             ttl_s: The TTL of the lease in seconds.
             lease: The ID of an existing lease to use, which is not revoked on exit. 0 grants a new one.
         """
@@ -354,7 +354,7 @@ async def run_stm(client: Client, transaction: Callable[[Stm], Awaitable[T]]) ->
     side effects except through its argument.
 
     Args:
-        client: A client of any etcd.
+        client: An etcd client.
         transaction: The function. It reads and writes through the Stm that it receives.
 
     Returns:

@@ -66,7 +66,7 @@ def error_of(code: int, message: str) -> KvClusterError | TimeoutError:
     return RpcError(message, code=code)
 
 
-def error_of_reason(reason: str, compact_revision: int) -> EtcdError:
+def error_from_cancel_reason(reason: str, compact_revision: int) -> EtcdError:
     """Returns the exception for a cancelled watch, from WatchResponse.compact_revision and cancel_reason.
 
     The reason is etcd's error message, or a whole gRPC error: "rpc error: code = … desc = (message)".

@@ -165,7 +165,7 @@ class Compare(NamedTuple):
 
 
 class PutOp(NamedTuple):
-    """A put in a transaction. It takes the arguments of `KV.put`.
+    """A put in a transaction. It accepts the arguments of `KV.put`.
 
     Example:
 
@@ -179,7 +179,7 @@ class PutOp(NamedTuple):
 
 
 class DeleteOp(NamedTuple):
-    """A delete in a transaction. It takes the arguments of `KV.delete`.
+    """A delete in a transaction. It accepts the arguments of `KV.delete`.
 
     Example:
 
@@ -193,7 +193,7 @@ class DeleteOp(NamedTuple):
 
 @dataclass(init=False, slots=True)
 class RangeOp:
-    """A range read in a transaction. It takes the arguments of `KV.range`.
+    """A range read in a transaction. It accepts the arguments of `KV.range`.
 
     Example:
 
@@ -211,7 +211,7 @@ class RangeOp:
 
 
 class TxnOp(NamedTuple):
-    """A nested transaction. It takes the arguments of `KV.txn`.
+    """A nested transaction. It accepts the arguments of `KV.txn`.
 
     Example:
 

@@ -34,7 +34,7 @@ def keep_alive(client: Lease, lease: LeaseInfo | int, *, ttl_s: int | None = Non
     Leaving the block stops the renewals, but does not revoke the lease.
 
     Args:
-        client: A client of any etcd.
+        client: An etcd client.
         lease: The result of `grant`, or a lease ID.
         ttl_s: The TTL of the lease in seconds. Required if `lease` is an ID.
         interrupt: Cancel the block and raise LeaseLost if the lease is lost. If False, check `is_lost`.
@@ -48,7 +48,7 @@ def keep_alive(client: Lease, lease: LeaseInfo | int, *, ttl_s: int | None = Non
     id, granted_s = (lease.id, lease.granted_ttl_s or lease.ttl_s) if isinstance(lease, LeaseInfo) else (lease, 0)
     ttl_s = ttl_s or granted_s
     if ttl_s <= 0:
-        raise ValueError("keep_alive needs the TTL of the lease: pass what grant returned, or ttl_s")
+        raise ValueError("keep_alive needs the TTL of the lease: pass the result of grant, or ttl_s")
     return KeepAlive(client, id, ttl_s, interrupt)
 
 

@@ -190,9 +190,9 @@ class Namespaced:
 
 
 class Relocated(Namespaced):
-    """A whole client whose keys under `source` are stored under `target`. Other keys are stored unchanged.
+    """A complete client whose keys under `source` are stored under `target`. Other keys are stored unchanged.
 
-    Both prefixes are paths without a final slash. The API server uses it for --etcd-prefix.
+    Both prefixes are paths without a trailing slash. The API server uses it for --etcd-prefix.
     """
 
     def __init__(self, client: Client, source: bytes, target: bytes) -> None:

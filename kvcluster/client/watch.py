@@ -40,7 +40,7 @@ from kvcluster.client.errors import (
     ClientClosedError,
     RpcError,
     UnavailableError,
-    error_of_reason,
+    error_from_cancel_reason,
 )
 from kvcluster.client.interface import Event, WatchBatch, Watcher
 from kvcluster.client.pool import ChannelPool
@@ -187,7 +187,7 @@ class _Stream:
     def _on_created(self, response: pb.WatchResponse) -> None:
         watcher = self.pending.popleft()
         if response.canceled:
-            error = error_of_reason(response.cancel_reason, response.compact_revision)
+            error = error_from_cancel_reason(response.cancel_reason, response.compact_revision)
             if isinstance(error, TOKEN_ERRORS) and self._session.log_in is not None:
                 self.close()
                 self.on_end(error)
@@ -210,7 +210,7 @@ class _Stream:
         if watcher is None:
             return
         watcher.watch_id = None
-        error = error_of_reason(response.cancel_reason, response.compact_revision)
+        error = error_from_cancel_reason(response.cancel_reason, response.compact_revision)
         if isinstance(error, _RESUMABLE):  # this member cannot serve now: all watches move to another one
             self.close()
             self.on_end(error)

@@ -480,7 +480,7 @@ class AsyncCluster:
 
         Raises:
             ValueError: It is the only member.
-            NotEnoughStartedMembersError: The removal would cost the quorum.
+            NotEnoughStartedMembersError: The removal would cause quorum loss.
         """
         found = self._members[member]
         if len(self) == 1:

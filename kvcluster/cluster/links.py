@@ -12,7 +12,7 @@ import signal
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from kvcluster.cluster.readiness import failure_of
+from kvcluster.cluster.readiness import build_process_error
 from kvcluster.cluster.signals import is_running, send
 from kvcluster.cluster.state import ClusterError, MemberProcess, StateDir
 from kvcluster.links import Links
@@ -28,10 +28,10 @@ async def wait_applied(directory: StateDir, proxy: MemberProcess) -> None:
         async with asyncio.timeout(APPLY_TIMEOUT_S):
             while directory.wanted_links_file.exists():
                 if not is_running(proxy):
-                    raise failure_of(proxy, "has exited")
+                    raise build_process_error(proxy, "has exited")
                 await asyncio.sleep(POLL_S)
     except TimeoutError:
-        raise failure_of(proxy, "does not respond") from None
+        raise build_process_error(proxy, "does not respond") from None
 
 
 @asynccontextmanager

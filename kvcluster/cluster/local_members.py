@@ -105,7 +105,7 @@ class LeaseTime:
 
     def catch_up(self) -> None:
         if self._driver.is_running:
-            self._driver.member.pass_lease_time(self._take_ticks())
+            self._driver.member.advance_lease_clock(self._take_ticks())
             self._driver.wake()
 
 

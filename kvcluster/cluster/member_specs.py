@@ -94,7 +94,7 @@ class MemberPlanner:
         assert self.data_dir is not None
         if any(self.data_dir.iterdir()):
             raise ClusterError(
-                f"{self.data_dir} has data already: choose a different directory, or start it without the snapshot"
+                f"{self.data_dir} already contains data: choose a different directory, or start it without the snapshot"
             )
         database = check_hash(read_file(snapshot))
         specs = self.new(count)
@@ -123,7 +123,7 @@ class MemberPlanner:
         if not self._client_urls or not specs:
             return [spec._replace(client_urls=list(map(self._with_scheme, spec.client_urls))) for spec in specs]
         if len(specs) != len(self._client_urls):
-            raise ClusterError(f"{self.data_dir} has the data of {len(specs)} members: use --members {len(specs)}")
+            raise ClusterError(f"{self.data_dir} contains the data of {len(specs)} members: use --members {len(specs)}")
         return [spec._replace(client_urls=self._choose_ports(number)) for number, spec in enumerate(specs)]
 
     def find_lost(self, specs: Sequence[MemberSpec]) -> set[str]:
@@ -135,8 +135,8 @@ class MemberPlanner:
         lost = {spec.name for spec in specs if spec.has_data and not self.has_data(spec.name)}
         if lost and 2 * len(lost) >= len(specs):
             raise ClusterError(
-                f"{self.data_dir} has no data of {', '.join(sorted(lost))} any more, and {len(specs) - len(lost)} of "
-                f"{len(specs)} members are too few to replace what is missing. Bring the directories back, or restore a snapshot "
+                f"{self.data_dir} has lost the data of {', '.join(sorted(lost))}, and {len(specs) - len(lost)} of "
+                f"{len(specs)} members are too few for a quorum. Put the directories back, or restore a snapshot "
                 "into a new directory: kvcluster snapshot restore"
             )
         return lost
@@ -191,7 +191,7 @@ class MemberPlanner:
         Raises ClusterError if a port stays in use, because the process that holds it would be mistaken for the member.
         """
         urls = [urlsplit(url) for spec in specs for url in (*spec.client_urls, spec.peer_url)]
-        hint = f"the cluster in {self.data_dir} needs it. Is it running already?"
+        hint = f"the cluster in {self.data_dir} needs it. Is it already running?"
         deadline_s = time.monotonic() + PORT_RELEASE_TIMEOUT_S
         while True:
             try:

@@ -28,7 +28,7 @@ from kvcluster.cluster.data_dir import MemberSpec, data_dir_of, hold
 from kvcluster.cluster.faults import ClusterFaults
 from kvcluster.cluster.links import changed_links, wait_applied
 from kvcluster.cluster.member_specs import OFFSETS, MemberPlanner
-from kvcluster.cluster.readiness import PortInUseError, failure_of, until_following, wait_ready
+from kvcluster.cluster.readiness import PortInUseError, build_process_error, wait_for_known_leader, wait_ready
 from kvcluster.cluster.replacement import add_learner, find_member_id, promote, remove_member_at
 from kvcluster.cluster.signals import POLL_S, is_running, kill_processes, send, terminate_processes
 from kvcluster.cluster.state import ClusterError, MemberProcess, StateDir, default_state_dir, is_paused
@@ -358,7 +358,7 @@ class ProcessCluster:
         if len(other_learners) >= int(self._planner.flags.get("max-learners", 1)):
             names = " ".join(other_learners)
             raise ClusterError(
-                f"member {member.name} cannot be replaced now: its successor has to join as a learner, and the cluster "
+                f"member {member.name} cannot be replaced now: its replacement must join as a learner, and the cluster "
                 f"accepts no more of them. First run: kvcluster promote {names} (or: kvcluster remove {names})"
             )
 
@@ -368,7 +368,7 @@ class ProcessCluster:
                 await remove_member_at(client, member.peer_url)
                 await self._join(client, member, is_learner=is_learner)
         except TimeoutError:
-            raise failure_of(member, f"was not replaced within {self._ready_s:g} s") from None
+            raise build_process_error(member, f"was not replaced within {self._ready_s:g} s") from None
 
     async def _join(self, client: RemoteClient, member: MemberProcess, *, is_learner: bool) -> None:
         """Adds a member to the cluster and starts it. Returns when it is a voter or, as a learner, has a leader.
@@ -397,7 +397,7 @@ class ProcessCluster:
         )
         self._planner.save_members(self.members)
         if is_learner:
-            await until_following(started)
+            await wait_for_known_leader(started)
         else:
             await promote(client, id)
 
@@ -474,7 +474,7 @@ class ProcessCluster:
                             return row.name
                     await asyncio.sleep(POLL_S)
         except TimeoutError:
-            raise ClusterError(f"no member leads a quorum after {self._ready_s:g} s: see kvcluster status") from None
+            raise ClusterError(f"no leader with a quorum after {self._ready_s:g} s: see kvcluster status") from None
 
     async def move_leader(self, name: str = "") -> str:
         """Transfers leadership.
@@ -520,7 +520,7 @@ class ProcessCluster:
             async with asyncio.timeout(self._ready_s), await _connect(self.members) as client:
                 await self._join(client, member, is_learner=learner)
         except TimeoutError:
-            raise failure_of(member, f"has not joined within {self._ready_s:g} s") from None
+            raise build_process_error(member, f"did not join within {self._ready_s:g} s") from None
         return spec.name
 
     async def promote(self, name: str) -> None:
@@ -535,10 +535,10 @@ class ProcessCluster:
             async with asyncio.timeout(self._ready_s), await _connect(self.members) as client:
                 id = await find_member_id(client, member.peer_url)
                 if id is None:
-                    raise ClusterError(f"the cluster does not know member {name} any more")
+                    raise ClusterError(f"member {name} is no longer in the cluster")
                 await promote(client, id)
         except TimeoutError:
-            raise failure_of(member, f"has not received the data within {self._ready_s:g} s") from None
+            raise build_process_error(member, f"did not catch up within {self._ready_s:g} s") from None
 
     async def remove_member(self, name: str) -> None:
         """Removes a member from the cluster and terminates its process. A leader first transfers leadership.
@@ -561,7 +561,7 @@ class ProcessCluster:
                 await remove_member_at(client, member.peer_url)
         except TimeoutError:
             raise ClusterError(
-                f"member {member.name} was not removed within {self._ready_s:g} s; a quorum must run"
+                f"member {member.name} was not removed within {self._ready_s:g} s; this requires a quorum"
             ) from None
         await terminate_processes([each for each in self.members if each.name == member.name])
 

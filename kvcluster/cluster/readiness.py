@@ -23,7 +23,7 @@ class PortInUseError(ClusterError):
     """Another process took a port after it was checked and before the member opened it."""
 
 
-def failure_of(process: MemberProcess, problem: str) -> ClusterError:
+def build_process_error(process: MemberProcess, problem: str) -> ClusterError:
     """Builds the error for a failed member or proxy, with the tail of its log."""
     try:
         lines = Path(process.log).read_text(errors="replace").splitlines()[-5:]
@@ -50,7 +50,7 @@ async def wait_ready(
             while waiting := [task for task in probes if not task.done()]:
                 for member in members:
                     if not is_running(member):
-                        raise failure_of(member, f"exited with code {await wait_exited(member.name)}")
+                        raise build_process_error(member, f"exited with code {await wait_exited(member.name)}")
                 await asyncio.wait(waiting, timeout=POLL_S, return_when=asyncio.FIRST_COMPLETED)
     except TimeoutError:
         late = [member for task, member in probes.items() if not task.done()]
@@ -58,7 +58,9 @@ async def wait_ready(
         details = last_errors.get(late[0].name, "no connection")
         if late[0].flags.get("client-cert-auth") == "true":
             details += "; with --client-cert-auth the certificate in --cert-file must be valid for clients, too"
-        raise failure_of(late[0], f"not ready within {timeout_s:g} s (waiting for {names}; {details})") from None
+        raise build_process_error(
+            late[0], f"not ready within {timeout_s:g} s (waiting for {names}; {details})"
+        ) from None
     finally:
         await cancel_tasks(probes)
 
@@ -85,7 +87,7 @@ async def _until_ready(member: MemberProcess, last_errors: dict[str, str]) -> No
             await asyncio.sleep(PROBE_INTERVAL_S)
 
 
-async def until_following(member: MemberProcess) -> None:
+async def wait_for_known_leader(member: MemberProcess) -> None:
     """Waits until the member has a leader. This is the check for learners, which serve no linearizable reads."""
     await _until_serving(member)
     async with await connect(member.client_url, tls=client_tls(member.flags)) as client:

@@ -57,7 +57,7 @@ async def add_learner(client: UnaryCalls, peer_url: str) -> int:
 
 
 async def promote(client: UnaryCalls, id: int) -> None:
-    """Promotes the learner to a voter as soon as it has caught up with the leader."""
+    """Promotes the learner to a voter once it has caught up with the leader."""
     while True:
         try:
             await client.member_promote(id)

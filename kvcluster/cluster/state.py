@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 
 from kvcluster.errors import KvClusterError
 from kvcluster.process.file_locks import HAS_FLOCK, flock
-from kvcluster.process.private_dir import keep_private, temp_files_of, write_private_file
+from kvcluster.process.private_dir import find_temp_files, keep_private, write_private_file
 
 SECRET_BYTES = 32
 LOGS = ("m[0-9].log", "m[0-9][0-9].log", "m[0-9][0-9][0-9].log", "proxy.log", "apiserver.log")
@@ -106,7 +106,7 @@ class StateDir:
                         running.append(proxy)
                 if running:
                     pids = ", ".join(f"{member.name} pid {member.pid}" for member in running)
-                    raise ClusterError(f"a cluster is running already ({pids}); stop it with: {self._down}") from None
+                    raise ClusterError(f"a cluster is already running ({pids}); stop it with: {self._down}") from None
                 starter, started = self.starting_process()
                 if starter and starter != os.getpid() and is_alive(starter, started):
                     raise ClusterError(f"a cluster is being started by pid {starter}") from None
@@ -132,7 +132,7 @@ class StateDir:
         except (OSError, ValueError) as cause:
             raise ClusterError(f"{self._file} cannot be read ({cause}); remove it if no cluster is running") from cause
         if not isinstance(state, dict) or (state and "members" not in state):
-            raise ClusterError(f"{self._file} is not a cluster's state; remove it if no cluster is running")
+            raise ClusterError(f"{self._file} is not a cluster state file; remove it if no cluster is running")
         return state
 
     def members(self) -> list[MemberProcess]:
@@ -142,7 +142,7 @@ class StateDir:
         except TypeError:
             members = None
         if members is None or not all(isinstance(member.pid, int) for member in members):
-            raise ClusterError(f"{self._file} is not a cluster's state; remove it if no cluster is running")
+            raise ClusterError(f"{self._file} is not a cluster state file; remove it if no cluster is running")
         return members
 
     def check_members(self) -> list[MemberProcess]:
@@ -185,7 +185,7 @@ class StateDir:
         """Removes the files of the cluster, and the directory if it is then empty."""
         logs = [path for pattern in LOGS for path in self.path.glob(pattern)]
         files = [self.secret_file, self.ready_file, self.links_file, self.wanted_links_file, self._file]
-        temp_files = [temp_file for file in files for temp_file in temp_files_of(file)]
+        temp_files = [temp_file for file in files for temp_file in find_temp_files(file)]
         shutil.rmtree(self.restored_dir, ignore_errors=True)
         for path in (
             *logs,

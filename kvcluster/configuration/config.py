@@ -56,7 +56,7 @@ def check_client_url(flag: str, url: str) -> None:
     if path is None:
         parse_url(flag, url)
     elif not path:
-        raise ConfigError(f'--{flag}: "{url}" names no file; expected unix:///PATH')
+        raise ConfigError(f'--{flag}: "{url}" has no socket path; expected unix:///PATH')
 
 
 def parse_initial_cluster(value: str) -> dict[str, tuple[str, ...]]:
@@ -157,7 +157,7 @@ class ServerConfig:
     ] = False
     strict_reconfig_check: Annotated[bool, Flag("Reject membership changes that would cause quorum loss.")] = True
     max_learners: Annotated[int, Flag("Maximum number of learners.")] = 1
-    heartbeat_interval: Annotated[int, Flag("Milliseconds between heartbeats of the leader.")] = 100
+    heartbeat_interval: Annotated[int, Flag("Milliseconds between leader heartbeats.")] = 100
     election_timeout: Annotated[int, Flag("Milliseconds without a heartbeat before an election starts.")] = 1000
     snapshot_count: Annotated[int, Flag("Number of writes between snapshots of the log.")] = 10_000
     max_request_bytes: Annotated[int, Flag("Largest request that is accepted, in bytes.")] = 1536 * 1024
@@ -177,11 +177,13 @@ class ServerConfig:
         str, Flag("Type of auth tokens: simple, or jwt,pub-key=FILE,priv-key=FILE,sign-method=RS256,ttl=10m.")
     ] = "simple"
     auth_token_ttl_s: Annotated[int, Flag("Seconds until an unused simple token expires.", name="auth-token-ttl")] = 300
-    bcrypt_cost: Annotated[int, Flag("bcrypt cost of password hashes, from 4 to 31. One more doubles the time.")] = 10
+    bcrypt_cost: Annotated[
+        int, Flag("bcrypt cost of password hashes, from 4 to 31. Each increment doubles the time.")
+    ] = 10
     client_tls: TlsFiles = TlsFiles()
     peer_tls: TlsFiles = TlsFiles(prefix="peer-")
     peer_secret_file: Annotated[
-        str, Flag("A file of at least 32 random bytes, mode 0600; members without the same bytes are rejected.")
+        str, Flag("A file of at least 32 random bytes, mode 0600; members with a different secret are rejected.")
     ] = ""
     listen_metrics_urls: Annotated[
         tuple[str, ...], Flag("Additional URLs that serve only health checks and metrics.", LIST)
@@ -206,7 +208,7 @@ class ServerConfig:
         int, Flag("Maximum number of concurrent streams per connection; 0 means the default limit.")
     ] = 0
     transport: Annotated[str, Flag("Implementation of gRPC: native or grpcio.")] = "native"
-    log_level: Annotated[str, Flag("Least severe messages to log: debug, info, warn, error, panic or fatal.")] = "info"
+    log_level: Annotated[str, Flag("Minimum log level: debug, info, warn, error, panic or fatal.")] = "info"
 
     @property
     def quota_bytes(self) -> int:
@@ -244,7 +246,7 @@ class ServerConfig:
                 parse_url(flag, url)
         self._validate_tls()
         if self.force_new_cluster and not self.data_dir:
-            raise ConfigError("--force-new-cluster: needs --data-dir, the data of the member that is left")
+            raise ConfigError("--force-new-cluster: needs --data-dir, with the data of the surviving member")
         if not self.has_data:
             self._validate_members()
         self._validate_numbers()
@@ -262,9 +264,9 @@ class ServerConfig:
                         f"or --{tls.prefix}auto-tls"
                     )
         if self.transport == "grpcio" and any(map(is_https, self.listen_client_urls)):
-            raise ConfigError("--transport: grpcio, which exists for comparison, has no TLS; use native")
+            raise ConfigError("--transport: grpcio (for comparison only) does not support TLS; use native")
         if self.transport == "grpcio" and any(map(find_socket_path, self.listen_client_urls)):
-            raise ConfigError("--transport: grpcio, which exists for comparison, has no unix sockets; use native")
+            raise ConfigError("--transport: grpcio (for comparison only) does not support Unix sockets; use native")
         for flag in ("listen-metrics-urls", "listen-client-http-urls"):
             for url in self._value(flag):
                 parse_url(flag, url)

@@ -3,7 +3,7 @@
     --name=value  --name value      a flag with a value
     --name  --name=false            a switch; it never takes the next argument
 
-No library parser supports this notation, and importing one would slow the start.
+No library parser supports this notation, and importing one would slow down startup.
 
 Upstream: Go's package flag, which etcd uses, and spf13/pflag, which Kubernetes uses.
 """

@@ -33,7 +33,7 @@ class FlagCodec(NamedTuple):
     write: Callable[[Any], str]
     """The formatter, the inverse of `parse`."""
     is_list: bool = False
-    """Whether the value has items that are separated by commas. The items of a repeated flag add up."""
+    """Whether the value has items that are separated by commas. The items of a repeated flag accumulate."""
 
 
 class Flag(NamedTuple):
@@ -51,7 +51,7 @@ class Flag(NamedTuple):
     metavar: str | None = None
     """The placeholder of the value in --help. The default is its type."""
     alias: str = ""
-    """A second spelling of the name, for a flag with a value."""
+    """An alias of the name, for a flag with a value."""
 
 
 class Setting(NamedTuple):
@@ -67,7 +67,7 @@ class Setting(NamedTuple):
         return self.default if self.flag.codec is None else self.flag.codec.write(self.default)
 
     def parse(self, given: Any) -> Any:
-        """Converts what the argument parser has returned to the field's value. Raises ConfigError."""
+        """Converts the argument parser's result to the field's value. Raises ConfigError."""
         name = self.flag.name
         codec = self.flag.codec
         minimum = self.flag.min

@@ -46,7 +46,7 @@ def encode_snapshot(leases: Sequence[LeaseRecord]) -> bytes:
 def decode_snapshot(snapshot: bytes) -> list[LeaseRecord]:
     """Decodes the output of `encode_snapshot`. Raises CorruptSnapshotError."""
     if len(snapshot) < _HEADER.size:
-        raise CorruptSnapshotError(f"corrupt lease snapshot: {len(snapshot)} bytes are less than a header")
+        raise CorruptSnapshotError(f"corrupt lease snapshot: {len(snapshot)} bytes is too short for a header")
     magic, version, _, checksum, length = _HEADER.unpack_from(snapshot)
     if magic != _MAGIC:
         raise CorruptSnapshotError(f"not a lease snapshot: it begins with {magic!r}, not {_MAGIC!r}")

@@ -62,7 +62,7 @@ class MemberConfig:
     read_retry_ticks: int = 5
     # etcd's --max-request-bytes; larger requests are rejected.
     max_request_bytes: int = 1536 * 1024
-    # Limit on requests that are waiting; further ones are rejected with "too many requests".
+    # Limit on pending requests; further ones are rejected with "too many requests".
     max_pending_requests: int = 100_000
     # With a WAL, a snapshot is taken after this many entries if they are twice as large as the last snapshot, so that
     # the cost stays in proportion.
@@ -77,7 +77,7 @@ class MemberConfig:
     # How long a snapshot is kept in memory if no member seems to need it.
     snapshot_hold_ticks: int = 20
     # Expired leases: the check interval, the batch size, and the limit of revocations in flight (etcd: 500 ms, 500,
-    # 16). The rest waits for the next check.
+    # 16). The rest wait for the next check.
     lease_check_ticks: int = 5
     max_expired_leases: int = 500
     max_lease_revokes: int = 16

@@ -63,7 +63,7 @@ class Leadership:
         found = progress.get(learner)
         return found is not None and found.match >= READY_FRACTION * progress[self._config.id].match
 
-    def do_followers_lag(self) -> bool:
+    def followers_lagging(self) -> bool:
         """Returns whether this member is the leader, and a follower is waiting for a snapshot or receiving one."""
         return any(
             progress.recent_active and progress.state != ProgressState.REPLICATE

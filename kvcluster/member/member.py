@@ -1,6 +1,6 @@
 """One member of the cluster, without I/O: Raft, the replicated state, leases and watches. Upstream: EtcdServer.
 
-It gets requests, messages and ticks, and returns what to persist and send. It does no I/O and reads no clock: the same inputs in
+Given requests, messages and ticks, it returns what to persist and send. It does no I/O and reads no clock: the same inputs in
 the same order give the same outputs. Its driver (server/driver.py, embedded.py, sim/) runs this after each batch of inputs:
 
     while member.has_ready():
@@ -359,8 +359,8 @@ class Member:
             self._revoker.tick(self.lessor, self.now_tick)
             self._revoke_expired()
 
-    def pass_lease_time(self, lease_ticks: int) -> None:
-        """Advances the time of leases only, and revokes those that have expired."""
+    def advance_lease_clock(self, lease_ticks: int) -> None:
+        """Advances only the lease clock, and revokes those that have expired."""
         self.lessor.tick(lease_ticks)
         if self.lessor.is_primary:
             self._revoker.find_expired(self.lessor)
@@ -500,7 +500,7 @@ class Member:
         """
         more_watchers = self.hub.catch_up()
         more_compaction = self.store.compact_step()
-        more_log = self.log.step(self.now_tick, self.leadership.do_followers_lag)
+        more_log = self.log.step(self.now_tick, self.leadership.followers_lagging)
         is_reading = self._snapshot_receiver.is_reading
         try:
             received = self._snapshot_receiver.step()
@@ -572,8 +572,8 @@ class Member:
     def _observe_leadership(self) -> None:
         """Starts or stops managing the expiry of leases. The leader starts once it has applied an entry of its own term.
 
-        Before that it may not know of a lease that its predecessor granted, and would report it as missing. When it loses the
-        leadership it stops at once, and withdraws revocations that are not proposed yet: they would be forwarded to its
+        Before that it may not know of a lease that its predecessor granted, and would report it as missing. On losing leadership
+        it stops at once, and withdraws revocations that are not proposed yet: they would be forwarded to its
         successor, which may have renewed those leases.
         """
         is_primary = self.is_leader and self.applied_term == self.term

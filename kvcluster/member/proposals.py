@@ -94,7 +94,7 @@ class Proposals:
         return taken
 
     def find(self, data: bytes) -> tuple[Done, Any, int] | None:
-        """Removes and returns (done, parsed, deadline) of the request of an entry; None if it is not pending here."""
+        """Removes and returns (done, parsed, deadline) of an entry's request; None if it is not pending here."""
         return self.waiting.pop(data[:ENTRY_HEADER_BYTES], None)
 
     def expire(self, now_tick: int) -> list[Done]:

@@ -67,13 +67,13 @@ def _read(file: bytes, members: tuple[MemberRecord, ...], bump_revision: int = 0
     try:
         return _read_buckets(BoltReader(file), members, bump_revision)
     except (ValueError, struct.error, DecodeError, EtcdError) as error:
-        raise CorruptSnapshotError(f"this is not a snapshot of etcd: {error}") from error
+        raise CorruptSnapshotError(f"not an etcd snapshot: {error}") from error
 
 
 def _read_buckets(reader: BoltReader, members: tuple[MemberRecord, ...], bump_revision: int) -> State:
     meta = dict(reader.items(b"meta"))
     if not meta:
-        raise BoltError("it has no bucket with the name meta")
+        raise BoltError("the meta bucket is missing")
     store, lessor = Store(), Lessor()
     state = State(store, lessor, WatchHub(store))
     state.membership.members = {record.id: RaftAttributes(record.peer_urls, record.is_learner) for record in members}

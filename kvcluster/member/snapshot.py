@@ -105,7 +105,7 @@ class StateDecoder:
         return False
 
     def adopt_into(self, state: State) -> None:
-        """Replaces the content of `state`, after the last step. Its watchers stay."""
+        """Replaces the content of `state`, after the last step. Its watchers are kept."""
         settings = self._settings
         assert self._store is not None and settings is not None
         state.store.adopt(self._store)
@@ -119,7 +119,7 @@ class StateDecoder:
     def _begin(self) -> None:
         self._source.begin_section(len(MAGIC))
         if self._source.is_at_end() or self._source.read(len(MAGIC)) != MAGIC:
-            raise CorruptSnapshotError("these bytes are not a snapshot of a member")
+            raise CorruptSnapshotError("not a member snapshot")
         self._begin_section()
         self._store = SnapshotDecoder(self._source)
 
@@ -134,7 +134,7 @@ class StateDecoder:
 
 
 def load_state(state: State, chunks: Iterable[bytes]) -> None:
-    """Replaces the content of `state` by a snapshot; its watchers stay.
+    """Replaces the content of `state` by a snapshot; its watchers are kept.
 
     If it raises CorruptSnapshotError, nothing has changed.
     """

@@ -13,7 +13,7 @@ that a compaction has made invisible are not written even if they are not freed 
 
 `SnapshotEncoder` and `SnapshotDecoder` work in steps, with the bytes in chunks. The encoder writes the state of the revision at
 which it began. Versions never change, so the store only has to keep them meanwhile: it delays its physical compaction. Keys that
-are added, deleted or put again do not disturb the encoder, which visits all keys in order and reads at the old revision.
+are added, deleted or put again do not affect the encoder, which visits all keys in order and reads at the old revision.
 `encode_snapshot` produces the same bytes in one call.
 
 The decoder validates the length, then each record, and finally the checksum. Any corruption and unknown
@@ -318,7 +318,7 @@ class SnapshotDecoder:
 def _check_header(source: ChunkReader) -> int:
     """Checks the header. Returns the expected checksum of the body, which comes next."""
     if source.left_bytes < _HEADER.size:
-        raise CorruptSnapshotError(f"corrupt store snapshot: {source.left_bytes} bytes are too few for a header")
+        raise CorruptSnapshotError(f"corrupt store snapshot: {source.left_bytes} bytes is too short for a header")
     magic, version, _, checksum, length = _HEADER.unpack(source.read(_HEADER.size))
     if magic != _MAGIC:
         raise CorruptSnapshotError(f"not a store snapshot: it begins with {magic!r}, not {_MAGIC!r}")

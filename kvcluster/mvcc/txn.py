@@ -43,7 +43,7 @@ class Txn:
 
     @property
     def revision(self) -> int:
-        """The revision that this transaction sees: that of the store, plus one as soon as it has changed something."""
+        """The revision that this transaction sees: that of the store, plus one once it has changed something."""
         return self._begin_revision + 1 if self._events else self._begin_revision
 
     @property
@@ -53,14 +53,14 @@ class Txn:
 
     def put(self, key: bytes, value: bytes, lease: int = 0) -> KeyValue:
         """Writes a new version and returns the stored pair."""
-        self._must_be_open()
+        self._check_open()
         event = self._index.put(key, value, lease, self._begin_revision + 1)
         self._events.append(event)
         return event.kv
 
     def delete_range(self, key: bytes, range_end: bytes = b"") -> list[KeyValue]:
         """Deletes every live key of the range. Returns the deleted pairs in key order."""
-        self._must_be_open()
+        self._check_open()
         keys = [key] if not range_end else list(self._index.live_keys(key, range_end))
         removed = []
         for found in keys:
@@ -73,7 +73,7 @@ class Txn:
 
     def get(self, key: bytes) -> KeyValue | None:
         """Returns the newest version, including changes of this transaction."""
-        self._must_be_open()
+        self._check_open()
         return self._index.find(key)
 
     def range(
@@ -85,7 +85,7 @@ class Txn:
         FutureRevisionError. A negative revision means the newest state, as in Store.range, but raises CompactedError
         once the store has been compacted (as in etcd).
         """
-        self._must_be_open()
+        self._check_open()
         if revision > self._begin_revision:
             raise FutureRevisionError
         if revision:
@@ -98,7 +98,7 @@ class Txn:
 
     def commit(self) -> list[Event]:
         """Commits the transaction. Returns its events, all with revision `self.revision`; empty if nothing changed."""
-        self._must_be_open()
+        self._check_open()
         self._open = False
         self._end(self._events)
         return self._events
@@ -113,6 +113,6 @@ class Txn:
         self._events = []
         self._end([])
 
-    def _must_be_open(self) -> None:
+    def _check_open(self) -> None:
         if not self._open:
             raise RuntimeError("the transaction has ended")

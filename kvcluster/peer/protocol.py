@@ -117,7 +117,7 @@ def decode_hello(data: bytes) -> Hello:
     """Decodes a HELLO or MEET. Raises ValueError for other bytes."""
     magic, *fields = _HELLO.unpack(data)
     if magic not in (MAGIC, MEET_MAGIC):
-        raise ValueError("the other side is not a member of a kvcluster cluster")
+        raise ValueError("the peer is not a member of a kvcluster cluster")
     return Hello._make((*fields, magic == MEET_MAGIC))
 
 
@@ -134,7 +134,7 @@ def decode_addresses(data: bytes) -> Addresses:
     except (TypeError, RecursionError) as error:
         raise ValueError(f"not the addresses of a member: {error}") from error
     if not addresses or not all(0 < port < 1 << 16 for _, port in addresses):
-        raise ValueError("a member without an address, or with an invalid port")
+        raise ValueError("the member has no address, or an invalid port")
     return addresses
 
 
@@ -174,7 +174,7 @@ def decode_response(data: bytes) -> HelloResponse:
     """Decodes the fixed header of a response to a HELLO. Raises ValueError for other bytes."""
     magic, kind, incarnation, payload_bytes = _RESPONSE.unpack(data)
     if magic != MAGIC or kind not in (_REJECTION, _WELCOME, _RETRY_LATER, _CHALLENGE):
-        raise ValueError("the other side is not a member of a kvcluster cluster")
+        raise ValueError("the peer is not a member of a kvcluster cluster")
     return HelloResponse(kind == _WELCOME, kind == _REJECTION, kind == _CHALLENGE, incarnation, payload_bytes)
 
 

@@ -51,7 +51,7 @@ def read_secret(path: str) -> PeerSecret:
     if not MIN_SECRET_BYTES <= len(key) <= MAX_SECRET_BYTES:
         size = f"{len(key)}" if len(key) <= MAX_SECRET_BYTES else f"more than {MAX_SECRET_BYTES}"
         raise ConfigError(
-            f"{flag}: {path} has {size} bytes; at least {MIN_SECRET_BYTES} random ones are needed: "
+            f"{flag}: {path} has {size} bytes; at least {MIN_SECRET_BYTES} random bytes are required: "
             f"(umask 077; head -c 32 /dev/urandom > {path})"
         )
     return PeerSecret(key)

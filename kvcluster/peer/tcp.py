@@ -1,7 +1,7 @@
 """Peer transport over TCP, with bounded buffers. It may drop messages, and never blocks.
 
 Each member has one outgoing link to every other member. The link reconnects by itself, batches its writes, and drops
-messages while it is down or has more than `max_buffer_bytes` unsent (Raft resends what matters). It never sends a
+messages while it is down or has more than `max_buffer_bytes` unsent (Raft retransmits as needed). It never sends a
 message twice, because Raft cannot recognize a duplicate of a forwarded proposal. Incoming connections only receive.
 
     link      dialing ──connect, HELLO, WELCOME──▶ up ──lost──▶ down ──backoff, or the peer connects──▶ dialing
@@ -79,7 +79,7 @@ Deliver = Callable[[PeerMessage], object]
 class PeerLimits(NamedTuple):
     """Limits of the connections to other members."""
 
-    # Messages are dropped while more than this waits for a member that reads too slowly.
+    # Messages to a slow member are dropped while more than this many bytes are unsent.
     max_buffer_bytes: int = 64 * 1024 * 1024
     # Size of the messages that are buffered while a link is dialing.
     max_held_bytes: int = 1024 * 1024
@@ -219,7 +219,7 @@ class TcpPeerTransport:
         for message in messages:
             data = encode_peer_message(message)
             if len(data) > self.limits.max_message_bytes:
-                log.error("dropped a message to member %x: %d bytes are too large", message.to, len(data))
+                log.error("dropped a message to member %x: too large (%d bytes)", message.to, len(data))
                 self.dropped_sends[message.to] += 1
                 continue
             by_peer.setdefault(message.to, []).extend((LENGTH.pack(len(data)), data))
@@ -505,7 +505,7 @@ class _Incoming(asyncio.Protocol):
             return False
         self._nonce = proof[:NONCE_BYTES]
         if not owner.secret.is_proof(proof[NONCE_BYTES:], DIALER, self._hello, self._challenge, self._nonce):
-            self._reject("the secrets differ: --peer-secret-file must name the same bytes for all members")
+            self._reject("the secrets differ: --peer-secret-file must have the same content on all members")
             return False
         return self._respond()
 
@@ -530,12 +530,12 @@ class _Incoming(asyncio.Protocol):
         elif hello.to != owner.member_id:
             self._reject(f"this is member {owner.member_id:x}, not {hello.to:x}")
         elif owner.is_removed(hello.sender):
-            self._reject(MemberRemovedError.message, is_proved=True)
+            self._reject(MemberRemovedError.message, sends_proof=True)
         elif hello.sender == owner.member_id or not (hello.is_meeting or owner.has_peer(hello.sender)):
             # The sender may have been added a moment ago, unknown to this member. It will retry with a MEET.
-            self._reject(f"member {hello.sender:x} is not in this cluster", is_final=False, is_proved=True)
+            self._reject(f"member {hello.sender:x} is not in this cluster", is_final=False, sends_proof=True)
         elif not owner.incarnations.matches(hello.sender, hello.incarnation):
-            self._reject(lost_state_message(hello.sender), is_proved=True)
+            self._reject(lost_state_message(hello.sender), sends_proof=True)
         else:
             self._stop_timer()
             self._write(self._with_proof(encode_welcome(owner.incarnation, encode_versions(owner.limits.versions))))
@@ -545,16 +545,16 @@ class _Incoming(asyncio.Protocol):
             owner.on_peer_connected(hello.sender)
         return self._is_welcome
 
-    def _reject(self, reason: str, *, is_final: bool = True, is_proved: bool = False) -> None:
+    def _reject(self, reason: str, *, is_final: bool = True, sends_proof: bool = False) -> None:
         """Rejects the connection.
 
-        With `is_proved` it sends a proof. That is safe only if this is the member that was dialed; otherwise the proof
+        With `sends_proof` it sends a proof. That is safe only if this is the member that was dialed; otherwise the proof
         could be misused.
         """
         log.warning("rejected a peer: %s", reason)
         response = encode_rejection(self._owner.incarnation, reason, is_final=is_final)
         self._write(
-            self._with_proof(response) if is_proved or self._owner.secret is None else response + bytes(PROOF_BYTES)
+            self._with_proof(response) if sends_proof or self._owner.secret is None else response + bytes(PROOF_BYTES)
         )
         self.close()
 

@@ -96,7 +96,7 @@ class GcTuner:
             gc.unfreeze()
 
     def collect_frozen(self) -> None:
-        """Frees what has become garbage since it was frozen. Visits every object of the process."""
+        """Frees frozen objects that have become garbage. Visits every object of the process."""
         gc.unfreeze()
         gc.collect()
         gc.freeze()

@@ -1,4 +1,4 @@
-"""Listening sockets: creates them, raises the open file limit, and keeps pods away from Unix sockets."""
+"""Listening sockets: creates them, raises the open file limit, and blocks pods' access to Unix sockets."""
 
 from __future__ import annotations
 
@@ -92,7 +92,7 @@ def open_files_limit() -> int:
     return resource.getrlimit(resource.RLIMIT_NOFILE)[0]
 
 
-def allow_many_files() -> None:
+def raise_open_files_limit() -> None:
     """Raises the soft limit of open files to the hard limit, as Go does. The usual 1024 are too few for 1,000 clients."""
     with suppress(ImportError, ValueError, OSError):  # Windows has no such limit
         import resource  # noqa: PLC0415 - Unix only

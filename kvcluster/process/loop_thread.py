@@ -102,7 +102,7 @@ class LoopThread:
     def run(self, function: Callable[..., Any], *arguments: Any, **options: Any) -> Any:
         """Calls a function in the loop and waits for the result. An interrupt (Ctrl-C) cancels the call.
 
-        Raises what the call raises, and RuntimeError in the loop's own thread, which would wait for itself.
+        Propagates its exceptions. Raises RuntimeError in the loop's own thread, which would wait for itself.
         """
         return self.run_within(None, function, *arguments, **options)
 
@@ -122,7 +122,7 @@ class LoopThread:
         return await asyncio.wrap_future(self.submit(function, *arguments, **options))
 
     def stop(self) -> None:
-        """Cancels what still runs in the loop and stops the thread. Safe to call twice and after a fork."""
+        """Cancels the remaining tasks and stops the thread. Safe to call twice and after a fork."""
         if not self.is_running or self.loop is None or self._thread is None:
             return
         self.submit(_cancel_other_tasks).result()

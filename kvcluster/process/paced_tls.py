@@ -2,8 +2,8 @@
 
     protocol ──write──▶ queue of references ──a piece at a time──▶ TLS transport ──▶ socket transport
 
-The TLS transports of asyncio and uvloop encrypt all that they are given at once. This copies bytes that many connections share,
-and `get_write_buffer_size` leaves out what they have passed on to the socket transport, so limits on unread output miss it.
+The TLS transports of asyncio and uvloop encrypt all written data immediately. This copies bytes that many connections share,
+and `get_write_buffer_size` omits the data already passed to the socket transport, so limits on unread output miss it.
 """
 
 from __future__ import annotations

@@ -43,7 +43,7 @@ No user would choose this suffix, which matters because abandoned files that hav
 MIN_AGE_S = 5.0
 """Younger files and directories are not removed, because their creator may not have locked them yet."""
 MISSING_PATH_TTL_S = 60.0
-"""How long a path stays on the list although there is no such file: a cluster that is starting may write it later."""
+"""How long a path stays on the list while it does not exist: a cluster that is starting may write it later."""
 
 _LIST = "private"
 """The directory with a symlink for each hidden path. A reboot clears it, so processes also add the paths they read."""
@@ -78,7 +78,7 @@ def private_paths() -> list[str]:
             else:
                 os.unlink(entry)
     kept: list[str] = []
-    for path in sorted(found, key=lambda path: path.split("/")):  # a directory comes directly before what it contains
+    for path in sorted(found, key=lambda path: path.split("/")):  # a directory sorts directly before its contents
         if not kept or not path.startswith(kept[-1] + "/"):
             kept.append(path)
     return kept
@@ -97,7 +97,7 @@ def _temporary_dir() -> Path:
     return directory
 
 
-def temp_files_of(path: Path) -> list[Path]:
+def find_temp_files(path: Path) -> list[Path]:
     """Returns the temporary files that are written to replace `path`. A killed process may leave one behind."""
     return list(path.parent.glob(f".{glob.escape(path.name)}.*{TEMP_SUFFIX}"))
 
@@ -110,7 +110,7 @@ def open_private_file(path: Path) -> Iterator[BinaryIO]:
     write the same file, the last writer wins.
     """
     keep_private(path)
-    for abandoned in temp_files_of(path):
+    for abandoned in find_temp_files(path):
         _remove_abandoned(abandoned)
     descriptor, name = tempfile.mkstemp(TEMP_SUFFIX, f".{path.name}.", path.parent)
     lock = try_lock(name)
@@ -227,7 +227,7 @@ def is_locked(path: Path) -> bool:
 
 
 def _remove_abandoned(path: Path) -> None:
-    """Removes a file or directory if the process that has created it was killed."""
+    """Removes a file or directory if the process that created it was killed."""
     try:
         if time.time() - path.stat().st_mtime > MIN_AGE_S and (lock := try_lock(path)) is not None:
             try:

@@ -27,7 +27,7 @@ def build_conf_state(voters: Iterable[int], learners: Iterable[int] = ()) -> Con
     ids = [*voters, *learners]
     for id in ids:
         if not isinstance(id, int) or not NO_MEMBER < id < 1 << 64:
-            raise ValueError(f"a member id is a number from 1 to 2**64-1, not {id!r}")
+            raise ValueError(f"a member ID must be a number from 1 to 2**64-1, not {id!r}")
     if len(set(ids)) != len(ids):
         raise ValueError(f"duplicate member IDs: {ids}")
     return ConfState(voters, learners)

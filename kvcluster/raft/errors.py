@@ -23,7 +23,7 @@ class StepRejected(RaftError):
 class LogLost(StepRejected):
     """A received message proves that some member has lost persisted entries or votes.
 
-    The error message says what was noticed. This member must stop, because its responses may differ from those of its
+    The error message describes the evidence. This member must stop, because its responses may differ from those of its
     peers.
     """
 

@@ -58,7 +58,7 @@ def become_follower(raft: Raft, leader: int) -> None:
 
 
 def handle_append(raft: Raft, m: Message) -> None:
-    """Appends the entries if they match this log; otherwise rejects them with a hint where the logs may match."""
+    """Appends the entries if they match this log; otherwise rejects them with a hint of where the logs may match."""
     log = raft.log
     if m.index < log.committed:
         # An outdated append. The committed entries match the leader's log, and reach beyond the append's previous
@@ -95,7 +95,7 @@ def handle_snapshot(raft: Raft, m: Message) -> None:
 
 
 def _try_restore(raft: Raft, snapshot: Snapshot) -> bool:
-    """Replaces the log by the snapshot, unless the log already contains it.
+    """Replaces the log with the snapshot, unless the log already contains it.
 
     The snapshot may be older than the change that added this member; then that change follows in the log.
     """

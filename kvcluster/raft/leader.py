@@ -123,7 +123,7 @@ def report_unreachable(raft: Raft, id: int) -> None:
 
 
 def report_reachable(raft: Raft, id: int) -> None:
-    """Schedules a heartbeat when `id` is reachable again. The response shows which entries `id` lacks."""
+    """Schedules a heartbeat when `id` is reachable again. The response shows which entries `id` is missing."""
     if id in raft.tracker.progress:
         raft.heartbeat_due = True
 

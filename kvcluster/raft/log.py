@@ -167,7 +167,7 @@ class RaftLog:
         return self.slice(self.applied + 1, self.committed + 1, max_bytes)
 
     def restore(self, snapshot: Snapshot) -> None:
-        """Replaces the log by a received snapshot, which is applied after the caller has persisted it."""
+        """Replaces the log with a received snapshot, which is applied after the caller has persisted it."""
         self.committed = snapshot.index
         self.unstable.restore(snapshot)
 

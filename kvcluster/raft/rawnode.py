@@ -245,7 +245,7 @@ class RawNode:
         """Requests a leadership transfer, which may fail.
 
         Args:
-            id: The voter that is to become the leader.
+            id: The voter that should become the leader.
 
         Raises:
             ValueError: That member is not a voter.

@@ -63,7 +63,7 @@ def _broadcast_heartbeat(raft: Raft) -> None:
 
 
 def try_send_append(raft: Raft, id: int, progress: Progress, *, probe: bool = False) -> bool:
-    """Sends what `id` needs next: an append, or a snapshot if the next entry is compacted.
+    """Sends the next message to `id`: an append, or a snapshot if the next entry is compacted.
 
     Returns False if there is nothing to send or sending is paused. With `probe`, a member in REPLICATE gets an append in any case
     (without entries if the window is full): a rejection shows that earlier appends were lost.
@@ -107,7 +107,7 @@ def _try_send_snapshot(raft: Raft, id: int, progress: Progress) -> bool:
 
 
 def try_commit(raft: Raft) -> bool:
-    """Commits what a quorum has, if its last entry is of this term (Raft 5.4.2, figure 8). Returns whether it did."""
+    """Commits the highest index replicated on a quorum, if it is from this term (Raft 5.4.2). Returns whether it did."""
     log = raft.log
     index = raft.tracker.committed()
     if index > log.committed and log.match_term(index, raft.term):

@@ -4,7 +4,7 @@ Rules about terms (Raft 5.1), with exceptions that keep a disconnected member fr
   - A message with a higher term makes this member a follower. Exceptions: pre-votes do not change the term, and requests for
     votes are ignored while the leader's messages arrive (check quorum; Raft thesis 6.2).
   - A message with a lower term is ignored. Exception: a leader or pre-candidate of an old term gets a response; otherwise it
-    could be stuck in a term that nobody responds to.
+    could be stuck in a term in which no peer responds.
 
 Upstream: Step in raft.go.
 """

@@ -3,7 +3,7 @@
 Raft itself only reads (the first six methods). The caller writes (the others), between `ready` and `advance`, in this
 order: apply_snapshot, append, set_hard_state. A disk storage makes all three durable together.
 
-A storage contains a snapshot (perhaps none, index 0), then entries first_index..last_index without a gap. The snapshot
+A storage contains a snapshot (index 0 if there is none), then entries first_index..last_index without a gap. The snapshot
 may be newer than first_index - 1: some older entries are kept for slow followers.
 
 Snapshots are taken on demand, because only members that lag far behind need one. Entries can be dropped without a
@@ -81,7 +81,7 @@ class LogStorage(Protocol):
         """Stores the term, vote and commit index."""
 
     def apply_snapshot(self, snapshot: Snapshot) -> None:
-        """Replaces the snapshot and the log by a snapshot from the leader.
+        """Replaces the snapshot and the log with a snapshot from the leader.
 
         Raises:
             ValueError: The new snapshot is older.
@@ -171,7 +171,7 @@ class MemoryStorage(LogStorage):
         entries: list[Entry],
         snapshot: Snapshot | None,
     ) -> None:
-        """Replaces the content by recovered state. The "previous" arguments describe the entry before `entries`."""
+        """Replaces the contents with recovered state. The "previous" arguments describe the entry before `entries`."""
         self._hard_state = hard_state
         self._first = previous_index + 1
         self._previous_term = previous_term

@@ -54,7 +54,7 @@ class Unstable:
             self.snapshot = None
 
     def restore(self, snapshot: Snapshot) -> None:
-        """Replaces the whole log by a received snapshot."""
+        """Replaces the whole log with a received snapshot."""
         self.offset = snapshot.index + 1
         self.entries = []
         self.snapshot = snapshot

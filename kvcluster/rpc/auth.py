@@ -175,7 +175,7 @@ class AuthService:
                 if error is not None:
                     raise error
                 if self._auth.is_enabled:
-                    authorize(self._authorizer.auth_info_of(call), request)
+                    authorize(self._authorizer.get_auth_info(call), request)
                 body = read(request)
             except EtcdError as rejection:
                 call.fail(*status_of(rejection))

@@ -26,7 +26,7 @@ GATEWAY_METADATA_KEY: Final = "grpcgateway-accept"
 """Metadata key that marks JSON gateway calls. In etcd such calls carry the gateway's certificate, not the client's."""
 
 
-def token_of(call: ServiceCall) -> str | None:
+def extract_token(call: ServiceCall) -> str | None:
     metadata = call.metadata
     token = metadata.get("token")
     if token is None:
@@ -58,9 +58,9 @@ class RpcAuthorizer:
         self._use_common_name = use_common_name
         self._anonymous = SYSTEM if trusts_callers else ANONYMOUS
 
-    def auth_info_of(self, call: ServiceCall) -> AuthInfo:
+    def get_auth_info(self, call: ServiceCall) -> AuthInfo:
         """Returns the user of a call. Raises InvalidAuthTokenError."""
-        token = token_of(call)
+        token = extract_token(call)
         if token is not None:
             found = self._tokens.find(token)
             if found is None:
@@ -75,7 +75,7 @@ class RpcAuthorizer:
 
         `then` is not called if the call is cancelled first.
         """
-        token = token_of(call)
+        token = extract_token(call)
         if token is not None and self._tokens.must_wait_for(token):
             self._member.read_barrier(lambda error: self._resolve(call, then, error) if call.is_active else None)
         else:
@@ -85,7 +85,7 @@ class RpcAuthorizer:
         try:
             if error is not None:
                 raise error
-            auth_info = self.auth_info_of(call) if self.auth.is_enabled else ANONYMOUS
+            auth_info = self.get_auth_info(call) if self.auth.is_enabled else ANONYMOUS
         except EtcdError as rejection:
             call.fail(*status_of(rejection))
             return

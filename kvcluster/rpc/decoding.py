@@ -29,13 +29,13 @@ def decode(message_class: Any, payload: bytes, call: ServiceCall) -> Any:
 
 
 def decode_unary(parse: Callable[[bytes], Any], payload: bytes, call: ServiceCall, member: Member) -> Any:
-    """Decodes a unary request. Fails the call and returns None if the request is invalid, or if `lacks_leader`."""
+    """Decodes a unary request. Fails the call and returns None if the request is invalid, or if `is_required_leader_missing`."""
     try:
         request = parse(payload)
     except DecodeError as error:
         call.fail(codes.INTERNAL, f"grpc: error unmarshalling request: {error}")
         return None
-    if not member.leader and lacks_leader(call, member):
+    if not member.leader and is_required_leader_missing(call, member):
         call.fail(*status_of(NoLeaderError()))
         return None
     return request
@@ -52,7 +52,7 @@ def decoding(member: Member, message_class: Any, handler: Callable[[ServiceCall,
     return handle
 
 
-def lacks_leader(call: ServiceCall, member: Member) -> bool:
+def is_required_leader_missing(call: ServiceCall, member: Member) -> bool:
     """Returns whether the client requires a leader (metadata `hasleader: true`) and this member has none.
 
     As in etcd this applies to every call, serializable reads included (v3rpc/interceptor.go).

@@ -10,7 +10,7 @@ from typing import Any, Final
 from kvcluster import pb
 from kvcluster.member import Member, ops
 from kvcluster.rpc.decoding import decode
-from kvcluster.rpc.lock import create_if_missing, first_key_request, own_key, prefix_of
+from kvcluster.rpc.lock import create_if_missing, first_key_request, own_key, queue_range
 from kvcluster.rpc.recipe import RecipeError, Recipes, RecipeSession
 from kvcluster.wire import ServiceCall
 
@@ -52,7 +52,7 @@ class ElectionService:
             if existing.value != request.value:
                 await self._put(session, leader, request.value)
         try:
-            await session.wait_deleted(*prefix_of(request.name), leader.rev - 1)
+            await session.wait_deleted(*queue_range(request.name), leader.rev - 1)
         except BaseException:
             delete = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key))
             session.propose_detached(ops.TXN, _if_still_candidate(leader, delete))
@@ -83,7 +83,7 @@ class ElectionService:
     # ---- observers ----
 
     async def leader(self, session: RecipeSession, request: pb.LeaderRequest) -> None:
-        found = await session.range(first_key_request(*prefix_of(request.name)))
+        found = await session.range(first_key_request(*queue_range(request.name)))
         if not found.kvs:
             raise RecipeError(NO_LEADER)
         response = pb.LeaderResponse(kv=found.kvs[0])
@@ -91,7 +91,7 @@ class ElectionService:
 
     async def observe(self, session: RecipeSession, request: pb.LeaderRequest) -> None:
         """Streams each leader and each value that it proclaims, from now on."""
-        prefix, end = prefix_of(request.name)
+        prefix, end = queue_range(request.name)
         while True:
             found = await session.range(first_key_request(prefix, end))
             if found.kvs:

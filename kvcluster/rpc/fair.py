@@ -65,7 +65,7 @@ class FairQueue:
         self._is_due = False
 
     def run(self, call: ServiceCall, work: Work, cost: Cost = lambda: 0) -> None:
-        """Calls work() now or in a later turn. Fails the call if too many requests of its client wait."""
+        """Calls work() now or in a later turn. Fails the call if its client has too many queued requests."""
         if not call.is_active:
             return
         if self.left > 0 and not self._waiting:

@@ -14,7 +14,7 @@ from kvcluster.auth import AuthInfo
 from kvcluster.errors import EtcdError, NoLeaderError, TooManyRequestsError
 from kvcluster.member import LeaseResponse, Member, check_lease_keys, ops
 from kvcluster.rpc.authorizer import RpcAuthorizer
-from kvcluster.rpc.decoding import decode, decode_unary, lacks_leader
+from kvcluster.rpc.decoding import decode, decode_unary, is_required_leader_missing
 from kvcluster.rpc.quota import LEASE_COST_BYTES, Quota
 from kvcluster.rpc.status import status_of
 from kvcluster.wire import ServiceCall
@@ -55,7 +55,7 @@ class LeaseService:
 
     def keep_alive(self, call: ServiceCall) -> KeepAliveStream:
         stream = KeepAliveStream(call, self._member, self._authorizer, self._require_leader_streams)
-        if lacks_leader(call, self._member):
+        if is_required_leader_missing(call, self._member):
             call.finish(*status_of(NoLeaderError()))
         elif call.metadata.get("hasleader") == "true":
             self._require_leader_streams[stream] = None
@@ -148,7 +148,7 @@ class KeepAliveStream:
         self._renewals.append(renewal)
         if self._authorizer.auth.is_enabled:
             try:
-                auth_info = self._authorizer.auth_info_of(self._call)
+                auth_info = self._authorizer.get_auth_info(self._call)
                 self._authorizer.auth.check_authenticated(auth_info)
                 check_lease_keys(self._member.applier.state, auth_info, request.ID)
             except EtcdError as error:

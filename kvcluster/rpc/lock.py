@@ -15,7 +15,7 @@ from kvcluster.rpc.recipe import RecipeError, RecipeSession
 SESSION_EXPIRED: Final = "mutex: session is expired"
 
 
-def prefix_of(name: bytes) -> tuple[bytes, bytes]:
+def queue_range(name: bytes) -> tuple[bytes, bytes]:
     """Returns (key, range_end) of all keys in the queue of a name."""
     return name + b"/", name + b"0"
 
@@ -52,7 +52,7 @@ class LockService:
         """Replies when the client holds the lock. The returned key proves ownership, and exists as long as its lease."""
         await session.use_lease(request.lease)
         key = own_key(request.name, session.lease)
-        prefix, end = prefix_of(request.name)
+        prefix, end = queue_range(request.name)
         attempt = create_if_missing(key, b"", session.lease)
         for branch in (attempt.success, attempt.failure):
             branch.append(pb.RequestOp(request_range=first_key_request(prefix, end)))

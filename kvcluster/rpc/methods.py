@@ -45,7 +45,7 @@ GRPC_OVERHEAD_BYTES: Final = 512 * 1024
 
 
 class AuthOptions(NamedTuple):
-    """Settings of the authentication of clients."""
+    """Client authentication settings."""
 
     # etcd's --auth-token, --auth-token-ttl and --bcrypt-cost.
     token: str = "simple"
@@ -80,14 +80,14 @@ class RpcServices:
         *,
         # Limit on operations in a transaction (etcd's --max-txn-ops).
         max_txn_ops: int = MAX_TXN_OPS,
-        # Interval of progress notifications of watches.
+        # Interval between watch progress notifications.
         progress_interval_s: float = PROGRESS_INTERVAL_S,
         # Limit on the store's size. 0: none.
         quota_bytes: int = 0,
         auth: AuthOptions = AuthOptions(),  # noqa: B008 - an immutable value
-        # Runs slow functions, such as the check of a password.
+        # Runs slow functions, such as a password check.
         offload: Offload = run_inline,
-        # Whether calls without a token count as calls of the server itself.
+        # Whether calls without a token count as calls from the server itself.
         trusts_callers: bool = False,
         # Returns for how many seconds this member has been connected to another one; 0: not connected.
         up_s: Callable[[int], float] = lambda member: math.inf,

@@ -81,7 +81,7 @@ class PasswordQueue:
     def __init__(self, offload: Offload) -> None:
         self._offload = offload
         self._running: set[str] = set()
-        """Clients for which a thread is working."""
+        """Clients that currently occupy a thread."""
         self._waiting: dict[str, deque[tuple[ServiceCall, Callable[[], Any], Callable[[Any], object]]]] = {}
 
     def run(self, call: ServiceCall, work: Callable[[], Any], then: Callable[[Any], object]) -> None:

@@ -50,7 +50,7 @@ class Quota:
     def tick(self) -> None:
         """Resets the allowance, and activates the alarm if keys were put since the last tick and the store is full.
 
-        Without new keys the alarm stays as the administrator has left it.
+        Without new keys, an alarm that an administrator has disarmed stays disarmed.
         """
         member = self._member
         if self._limit_bytes or not member.has_disk_space:

@@ -14,7 +14,7 @@ from kvcluster import pb
 from kvcluster.errors import EtcdError, NoLeaderError
 from kvcluster.member import Member, check_range, has_filters
 from kvcluster.rpc.authorizer import RpcAuthorizer
-from kvcluster.rpc.decoding import decode, lacks_leader
+from kvcluster.rpc.decoding import decode, is_required_leader_missing
 from kvcluster.rpc.fair import KEY_COST, FairQueue
 from kvcluster.rpc.status import status_of
 from kvcluster.wire import HIGH_WATER_BYTES, ServiceCall, codes
@@ -42,7 +42,7 @@ class RangeStream:
         request = decode(pb.RangeRequest, payload, self._call)
         if request is None:
             return
-        if lacks_leader(self._call, self._member):
+        if is_required_leader_missing(self._call, self._member):
             self._call.finish(*status_of(NoLeaderError()))
             return
         try:

@@ -98,7 +98,7 @@ class EventQueue:
             self._member.deferred_calls.append(self.dispatch)
 
     def dispatch(self) -> None:
-        """Passes the received events to the recipe, if it waits for them."""
+        """Passes the received events to the recipe, if it is waiting for them."""
         self._is_scheduled = False
         if self._waiting is None or not (self._buffered or self._error):
             return

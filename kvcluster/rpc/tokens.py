@@ -169,7 +169,7 @@ def build_tokens(member: Member, auth_token: str, ttl_s: int) -> SimpleTokens | 
     algorithm = options["sign-method"]
     private_key, public_key = _read_key(options.get("priv-key")), _read_key(options.get("pub-key"))
     if not public_key:
-        public_key = private_key if algorithm.startswith("HS") else _public_of(private_key)
+        public_key = private_key if algorithm.startswith("HS") else _derive_public_key(private_key)
     elif b"BEGIN CERTIFICATE" in public_key:
         public_key = _key_in_certificate(public_key)
     if algorithm.startswith("HS"):
@@ -187,12 +187,12 @@ def _read_key(path: str | None) -> bytes:
         key = read_file(path)
     except OSError as error:
         raise ConfigError(f"--auth-token: cannot read {path}: {error.strerror}") from error
-    if not key.strip():  # anybody could sign tokens with an empty secret
+    if not key.strip():  # anyone could sign tokens with an empty secret
         raise ConfigError(f"--auth-token: {path} is empty")
     return key
 
 
-def _public_of(private_key: bytes) -> bytes:
+def _derive_public_key(private_key: bytes) -> bytes:
     from cryptography.hazmat.primitives import serialization
 
     try:
@@ -219,11 +219,11 @@ def _encode(public_key: Any) -> bytes:
 
 
 def _check_key_pair(tokens: JwtTokens) -> None:
-    """Signs and verifies a token, so that keys that do not match are reported at the start. Raises ConfigError."""
+    """Signs and verifies a token, so that keys that do not match are reported at startup. Raises ConfigError."""
     try:
         signed = tokens.sign("", 1)
         is_matching = signed is None or tokens._verify(signed) is not None
-    except Exception as error:  # the key's library may raise anything
-        raise ConfigError(f"--auth-token: these keys do not work: {type(error).__name__}: {error}") from error
+    except Exception as error:  # the crypto library may raise any exception
+        raise ConfigError(f"--auth-token: the keys cannot be used: {type(error).__name__}: {error}") from error
     if not is_matching:
-        raise ConfigError("--auth-token: pub-key and priv-key do not belong together")
+        raise ConfigError("--auth-token: pub-key and priv-key do not match")

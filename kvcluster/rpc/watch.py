@@ -33,7 +33,7 @@ from kvcluster.errors import (
 )
 from kvcluster.member import Member
 from kvcluster.rpc.authorizer import RpcAuthorizer
-from kvcluster.rpc.decoding import decode, lacks_leader
+from kvcluster.rpc.decoding import decode, is_required_leader_missing
 from kvcluster.rpc.encoding import split_events
 from kvcluster.rpc.status import status_of
 from kvcluster.watch import Subscription, WatchHub
@@ -101,7 +101,7 @@ class WatchService:
 
     def watch(self, call: ServiceCall) -> ServerWatchStream:
         stream = ServerWatchStream(call, self)
-        if lacks_leader(call, self.member):
+        if is_required_leader_missing(call, self.member):
             call.finish(*status_of(NoLeaderError()))
         else:
             self._streams[stream] = None
@@ -165,7 +165,7 @@ class ServerWatchStream:
         user = ""
         if authorizer.auth.is_enabled:
             try:
-                auth_info = authorizer.auth_info_of(self._call)
+                auth_info = authorizer.get_auth_info(self._call)
                 authorizer.auth.check_range(auth_info, request.key or b"\x00", request.range_end)
             except EtcdError as rejection:
                 self._reject(_format_go_error(rejection))

@@ -43,7 +43,7 @@ class ReloadingTls:
 
         self._client_context = client_context
         self._own_dir = None if files.cert_file else PrivateDir()  # deleted when this object is freed
-        self._files = files if self._own_dir is None else _with_own_certificate(files, Path(self._own_dir.name))
+        self._files = files if self._own_dir is None else _with_self_signed_certificate(files, Path(self._own_dir.name))
         self.context = build_server_context(self._files)
         self._mtimes = self._read_mtimes()
         self._ticks = 0
@@ -131,7 +131,7 @@ def _build_client_context(ca_file: str, prefix: str, *, verifies: bool) -> Any:
     return build_client_context(_read_ca(ca_file, prefix) if ca_file else b"", verifies=verifies)
 
 
-def common_name_of(certificate: dict[str, Any] | None) -> str:
+def extract_common_name(certificate: dict[str, Any] | None) -> str:
     """Returns the last Common Name of a certificate from `getpeercert`, or "" without a certificate."""
     rdns = (certificate or {}).get("subject", ())
     names = [str(value) for rdn in rdns for name, value in rdn if name == "commonName"]
@@ -200,7 +200,7 @@ def _load_revocations(context: Any, files: TlsFiles) -> None:
             super().do_handshake()
             serial = int(str((self.getpeercert() or {}).get("serialNumber", "0")), 16)
             if serial in revoked:
-                log.warning("refused a connection: %s revokes the certificate with serial number %x", flag, serial)
+                log.warning("rejected a connection: %s revokes the certificate with serial number %x", flag, serial)
                 raise ssl.SSLCertVerificationError(f"certificate {serial:x} is revoked")
 
     context.sslobject_class = CheckedConnection
@@ -213,7 +213,7 @@ def _check_readable(flag: str, path: str) -> None:
         raise ConfigError(f"{flag}: cannot read {path}: {error.strerror}") from error
 
 
-def _with_own_certificate(files: TlsFiles, directory: Path) -> TlsFiles:
+def _with_self_signed_certificate(files: TlsFiles, directory: Path) -> TlsFiles:
     """Creates a self-signed certificate for localhost in the directory."""
     from kvcluster.security.pki import make_self_signed, write_pair
 

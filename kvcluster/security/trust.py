@@ -1,4 +1,4 @@
-"""TLS client contexts that trust what Go's crypto/x509 trusts. Every TLS client here uses them.
+"""TLS client contexts that verify certificates like Go's crypto/x509. Every TLS client here uses them.
 
 Python's defaults differ from Go's, and between Python's versions:
 

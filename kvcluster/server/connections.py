@@ -23,7 +23,7 @@ from collections.abc import Iterator
 from operator import itemgetter
 from typing import cast
 
-from kvcluster.security.tls import common_name_of
+from kvcluster.security.tls import extract_common_name
 from kvcluster.server.driver import Driver, log_bug
 from kvcluster.server.http1 import Http1
 from kvcluster.wire import PREFACE, CallCounts, Methods, ServerConnection, WireLimits
@@ -31,13 +31,13 @@ from kvcluster.wire import PREFACE, CallCounts, Methods, ServerConnection, WireL
 log = logging.getLogger(__name__)
 
 WRITE_BUFFER_BYTES = 64 * 1024
-"""If more than this waits for a socket, the connection stops writing."""
+"""The high-water mark of a socket's write buffer. Above it, the connection stops writing."""
 SHARED_BYTES = 4096
 """Output whose pieces are larger than this on average is written without joining them, which would copy them."""
 MAX_UNREAD_BYTES = 512 * 1024 * 1024
-"""Limit on the responses that wait for all clients together.
+"""Limit on the total size of all buffered responses.
 
-Above it, the connections of clients that have read nothing for STALLED_S are closed, those with most bytes first.
+Above it, the connections of clients that have read nothing for STALLED_S are closed, largest backlog first.
 """
 STALLED_S = 2.0
 CHECK_S = 1.0
@@ -187,7 +187,7 @@ class ClientProtocol(asyncio.Protocol):
             self.wire = ServerConnection(
                 self._port.methods,
                 peer=f"{address[0]}:{address[1]}" if isinstance(address, tuple) else f"unix:{id(self)}",
-                common_name=common_name_of(transport.get_extra_info("peercert")),
+                common_name=extract_common_name(transport.get_extra_info("peercert")),
                 limits=self._port.limits,
                 on_output=self._mark_dirty,
                 on_bug=log_bug,

@@ -35,7 +35,7 @@ class DataDir:
         """Opens or creates the directory.
 
         Raises:
-            ConfigError: Another process uses the directory, or it has the data of etcd or of a whole cluster.
+            ConfigError: Another process uses the directory, or it contains the data of etcd or of a whole cluster.
             CorruptLogError: member.json is corrupt.
             OSError: The directory cannot be accessed.
         """
@@ -44,12 +44,12 @@ class DataDir:
         database = directory / "member" / "snap" / "db"
         if database.exists():
             raise ConfigError(
-                f"--data-dir: {directory} has the data of etcd; `kvcluster snapshot restore --skip-hash-check {database}` "
+                f"--data-dir: {directory} contains etcd data; `kvcluster snapshot restore --skip-hash-check {database}` "
                 "restores it into another directory"
             )
         if (directory / "members.json").exists() and not (directory / MEMBER_FILE).exists():
             raise ConfigError(
-                f"--data-dir: {directory} has the data of a cluster; start it with `kvcluster up --data-dir {directory}`, "
+                f"--data-dir: {directory} contains a cluster's data; start it with `kvcluster up --data-dir {directory}`, "
                 "or name the directory of one member in it"
             )
         self._files = DirFiles(directory, is_synced=not config.unsafe_no_fsync)

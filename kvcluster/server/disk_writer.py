@@ -90,7 +90,7 @@ class DiskWriter:
                 self._loop.call_later(self.retry_s, self.poll_for_space)
             done()
         elif self._storage.has_failed:
-            self._failed(OSError(f"the log cannot be written any more: {error}"))
+            self._failed(OSError(f"the log can no longer be written: {error}"))
         else:
             if not self._member.disk_problem:
                 log.error("the log cannot be written, so nothing is acknowledged: %s", error)

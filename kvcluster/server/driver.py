@@ -244,7 +244,7 @@ class Driver:
             self._do_background()
         except Exception as error:
             self._is_scheduled = False
-            log.exception("member %x has to stop", self.member.id)
+            log.exception("member %x is stopping after a fatal error", self.member.id)
             self.fail(error)
             return
         if self._changed:
@@ -282,7 +282,7 @@ class Driver:
             self._finish(ready)
 
     def _do_background(self) -> None:
-        """Does work that no client waits for, after the responses of the turn are written."""
+        """Runs background work after the turn's responses are written."""
         member = self.member
         if self.disk is not None:
             self.disk.disarm_if_recovered()

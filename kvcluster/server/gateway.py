@@ -134,10 +134,10 @@ def parse_request(route: GatewayRoute, document: Any) -> bytes:
         document = {}
     if not isinstance(document, dict):
         raise BadRequest(
-            f"json: cannot unmarshal {_json_type_of(document)} into {route.request_class.DESCRIPTOR.full_name}"
+            f"json: cannot unmarshal {_json_type_name(document)} into {route.request_class.DESCRIPTOR.full_name}"
         )
     try:
-        fields = _choose_fields(document, route.request_class.DESCRIPTOR)
+        fields = _resolve_fields(document, route.request_class.DESCRIPTOR)
         return ParseDict(fields, route.request_class(), ignore_unknown_fields=True).SerializeToString()
     except RecursionError as error:
         raise BadRequest(TOO_DEEP) from error
@@ -148,7 +148,7 @@ def parse_request(route: GatewayRoute, document: Any) -> bytes:
 _BASE64 = re.compile(r"[A-Za-z0-9+/_-]*={0,2}")
 
 
-def _choose_fields(document: dict[str, Any], descriptor: Any) -> dict[str, Any]:
+def _resolve_fields(document: dict[str, Any], descriptor: Any) -> dict[str, Any]:
     """Returns the fields of a message by their names in the .proto file. Raises BadRequest.
 
     As in etcd's gateway, the camelCase name wins if a field is given by both names, and the field declared last wins in
@@ -172,18 +172,18 @@ def _choose_fields(document: dict[str, Any], descriptor: Any) -> dict[str, Any]:
                 del chosen[other.name]
                 oneofs[field.containing_oneof.name] = field
         is_list = isinstance(value, list)
-        items = [_choose_value(item, field) for item in (value if is_list else (value,))]
+        items = [_validate_value(item, field) for item in (value if is_list else (value,))]
         chosen[field.name] = items if is_list else items[0]
     return chosen
 
 
-def _choose_value(value: Any, field: Any) -> Any:
+def _validate_value(value: Any, field: Any) -> Any:
     """Validates one value of a field. Raises BadRequest for invalid base64, or an unknown or non-integer enum value."""
     if field.message_type is not None:
-        return _choose_fields(value, field.message_type) if isinstance(value, dict) else value
+        return _resolve_fields(value, field.message_type) if isinstance(value, dict) else value
     if field.type == field.TYPE_BYTES and value is not None:
         if not isinstance(value, str):
-            raise BadRequest(f"json: cannot unmarshal {_json_type_of(value)} into the bytes of {field.full_name}")
+            raise BadRequest(f"json: cannot unmarshal {_json_type_name(value)} into the bytes of {field.full_name}")
         if not _BASE64.fullmatch(value):
             raise BadRequest(f"illegal base64 data in {field.full_name}")
     elif field.enum_type is not None:
@@ -194,7 +194,7 @@ def _choose_value(value: Any, field: Any) -> Any:
     return value
 
 
-def _json_type_of(document: Any) -> str:
+def _json_type_name(document: Any) -> str:
     return {list: "array", dict: "object", str: "string", bool: "bool"}.get(type(document), "number")
 
 
@@ -232,7 +232,7 @@ def text_response(status: int, text: str, headers: dict[str, str] | None = None)
     return web.Response(status=status, text=f"{text}\n", headers=fixed | (headers or {}))
 
 
-def metadata_of(request: web.BaseRequest) -> Metadata:
+def extract_metadata(request: web.BaseRequest) -> Metadata:
     """Returns the metadata of a call: Grpc-Metadata-… headers, the token, and the marker of the gateway."""
     found: dict[str, str | bytes] = {"grpcgateway-accept": request.headers.get("Accept", "*/*")}
     for name, value in request.headers.items():
@@ -340,7 +340,7 @@ class Gateway:
             timeout_s = None if timeout is None else parse_timeout(timeout.encode())
         except ValueError:
             return _error(grpc_codes.INVALID_ARGUMENT, f"invalid grpc-timeout: {timeout}")
-        call = QueuedCall(metadata_of(request), request.remote or "")
+        call = QueuedCall(extract_metadata(request), request.remote or "")
         try:
             async with asyncio.timeout(timeout_s):
                 if route.server_streams:
@@ -438,7 +438,7 @@ class Gateway:
         """Writes responses, one per line, until the call completes."""
         while (chunks := await call.responses.get()) is not None:
             await write(f'{{"result":{encode_response(route, chunks)}}}\n')
-            if call.has_drained(sum(map(len, chunks))) and call.is_active:
+            if call.record_written(sum(map(len, chunks))) and call.is_active:
                 handler.on_drain()
                 self._driver.wake()
 
@@ -497,7 +497,7 @@ class Gateway:
             return text_response(405, "Method Not Allowed")
         socket = web.WebSocketResponse(max_msg_size=MAX_STREAM_DOCUMENT_BYTES)
         await socket.prepare(request)
-        call = QueuedCall(metadata_of(request), request.remote or "")
+        call = QueuedCall(extract_metadata(request), request.remote or "")
         handler: ServerStreamHandler = self._methods[route.path].handler(call)
         reading = asyncio.ensure_future(self._feed_socket(socket, route, handler, call))
         try:

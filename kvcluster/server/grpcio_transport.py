@@ -27,7 +27,7 @@ _OPTIONS = [
 ]
 
 
-def _call_of(context: Any) -> QueuedCall:
+def _build_call(context: Any) -> QueuedCall:
     names = (context.auth_context() or {}).get("x509_common_name", ())
     common_name = names[0].decode() if names else ""
     return QueuedCall(dict(context.invocation_metadata() or ()), context.peer(), common_name)
@@ -66,7 +66,7 @@ class GrpcioTransport:
 
     def _unary(self, method: RpcMethod) -> Any:
         async def behavior(payload: bytes, context: Any) -> bytes:
-            call = _call_of(context)
+            call = _build_call(context)
             method.handler(call, payload)
             self._driver.wake()
             try:
@@ -83,7 +83,7 @@ class GrpcioTransport:
 
     def _stream(self, method: RpcMethod) -> Any:
         async def behavior(requests: AsyncIterator[bytes], context: Any) -> None:
-            call = _call_of(context)
+            call = _build_call(context)
             handler: ServerStreamHandler = method.handler(call)
             reading = asyncio.ensure_future(self._read(requests, handler, call))
             try:
@@ -95,7 +95,7 @@ class GrpcioTransport:
 
     def _server_stream(self, method: RpcMethod) -> Any:
         async def behavior(payload: bytes, context: Any) -> None:
-            call = _call_of(context)
+            call = _build_call(context)
             handler: ServerStreamHandler = method.handler(call)
             if call.is_active:
                 handler.on_message(payload)
@@ -121,7 +121,7 @@ class GrpcioTransport:
             while (response := await call.responses.get()) is not None:
                 message = b"".join(response)
                 await context.write(message)
-                if call.has_drained(len(message)) and call.is_active:
+                if call.record_written(len(message)) and call.is_active:
                     handler.on_drain()
                     self._driver.wake()
         finally:

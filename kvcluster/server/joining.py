@@ -57,7 +57,7 @@ async def build_joining_config(
             return _build_config(config, client_urls, incarnation, membership)
         except ConfigError as error:
             mismatch = mismatch or error
-    raise mismatch or ConfigError("--initial-cluster: names no other member")
+    raise mismatch or ConfigError("--initial-cluster: no other member is listed")
 
 
 def _build_config(
@@ -104,4 +104,4 @@ async def _fetch_memberships(
             has_response = True
             yield membership
     if failures and not has_response:
-        raise ConfigError(f"--initial-cluster: no member of the cluster responds ({'; '.join(failures)})")
+        raise ConfigError(f"--initial-cluster: no cluster member is reachable ({'; '.join(failures)})")

@@ -70,7 +70,7 @@ def bind_unix(flag: str, path: str) -> socket.socket:
     try:
         _remove_stale_socket(path)
         listening.bind(path)
-        os.chmod(path, 0o600)  # before anybody can connect: it is not listening yet
+        os.chmod(path, 0o600)  # before any client can connect: it is not listening yet
         listening.listen(BACKLOG)
         listening.setblocking(False)
     except OSError as error:
@@ -80,7 +80,7 @@ def bind_unix(flag: str, path: str) -> socket.socket:
 
 
 def _remove_stale_socket(path: str) -> None:
-    """Removes a socket file if nothing listens on it. Leaves anything else alone; binding will then fail."""
+    """Removes a socket file if nothing listens on it. Other files are kept, and binding then fails."""
     try:
         if not stat.S_ISSOCK(os.stat(path).st_mode):
             return

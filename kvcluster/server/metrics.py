@@ -1,6 +1,6 @@
 """Exports a member's metrics in Prometheus' format, with etcd's names where they mean the same.
 
-Values are read when requested; during normal work only bytes and changes of leader are counted, once per turn.
+Values are read when requested; during normal work only bytes and leader changes are counted, once per turn.
 
 Upstream: server/etcdserver/metrics.go, and the metrics.go of its sibling packages.
 """
@@ -129,10 +129,10 @@ class MemberMetrics:
             ("etcd_server_proposals_applied", "Applied entries.", member.applied_index),
             ("etcd_server_proposals_failed", "Proposals that timed out.", member.expired_count),
             ("etcd_server_leader_changes_seen", "Leaders seen.", self._driver.leader_changes),
-            ("etcd_mvcc_range", "Reads, also within transactions.", state.range_count),
-            ("etcd_mvcc_put", "Puts, also within transactions.", state.put_count),
-            ("etcd_mvcc_delete", "Deletes, also within transactions.", state.delete_count),
-            ("etcd_mvcc_txn", "Requests of more than one of these operations.", state.txn_count),
+            ("etcd_mvcc_range", "Reads, including those in transactions.", state.range_count),
+            ("etcd_mvcc_put", "Puts, including those in transactions.", state.put_count),
+            ("etcd_mvcc_delete", "Deletes, including those in transactions.", state.delete_count),
+            ("etcd_mvcc_txn", "Requests with more than one read, put or delete.", state.txn_count),
             ("etcd_network_client_grpc_received_bytes", "Bytes received from gRPC clients.", port.received_bytes),
             ("etcd_network_client_grpc_sent_bytes", "Bytes sent to gRPC clients.", port.sent_bytes),
         )

@@ -37,24 +37,24 @@ class OriginPolicy(NamedTuple):
 
     def reject(self, request: Any) -> tuple[int, str] | None:
         """Returns the (status, message) to reject the request with, or None."""
-        return self._reject_host(request) or self._reject_origin(request)
+        return self._check_host(request) or self._check_origin(request)
 
-    def _reject_host(self, request: Any) -> tuple[int, str] | None:
+    def _check_host(self, request: Any) -> tuple[int, str] | None:
         """Returns the (status, message) to reject the request with, or None if the Host header is acceptable."""
         known = self.host_whitelist
-        host = _host_of(request.headers.get("Host", ""))
+        host = _parse_host(request.headers.get("Host", ""))
         if "*" in known or host in known or not host or request.secure:
             return None
-        is_local = _is_loopback(_address_of(request))
+        is_local = _is_loopback(_local_address(request))
         if is_local and (host == "localhost" or _is_loopback(host) or host in self.advertised_hosts):
             return None
         if known:  # the status that etcd uses
             return 421, f'the Host "{host}" is not in --host-whitelist'
         if is_local:
-            return 403, f'the Host "{host}" is not a name of localhost; to accept it, add it to --host-whitelist'
+            return 403, f'the Host "{host}" is not a localhost name; to accept it, add it to --host-whitelist'
         return None
 
-    def _reject_origin(self, request: Any) -> tuple[int, str] | None:
+    def _check_origin(self, request: Any) -> tuple[int, str] | None:
         """Returns (status, message) for a rejection, or None if it is not a cross-origin request or --cors allows it."""
         origin = request.headers.get("Origin")
         allowed = self.cors
@@ -62,11 +62,11 @@ class OriginPolicy(NamedTuple):
             return None
         if origin == _own_origin(request) and self._is_own_name(request):
             return None
-        return 403, f'requests from pages of the origin "{origin}" are rejected; --cors sets the allowed origins'
+        return 403, f'cross-origin requests from "{origin}" are rejected; --cors sets the allowed origins'
 
     def _is_own_name(self, request: Any) -> bool:
         """Returns whether the Host is this server's address or one of its names, not a foreign name that points here."""
-        host, known = _host_of(request.headers.get("Host", "")), self.host_whitelist
+        host, known = _parse_host(request.headers.get("Host", "")), self.host_whitelist
         names = (*known, *self.advertised_hosts, "localhost")
         return request.secure or "*" in known or host in names or _find_address(host) is not None
 
@@ -89,14 +89,14 @@ def _own_origin(request: Any) -> str:
     return f"{request.scheme}://{request.headers.get('Host', '')}"
 
 
-def _host_of(header: str) -> str:
+def _parse_host(header: str) -> str:
     """Returns the host of a Host header: "localhost:2379" → "localhost", "[::1]:2379" → "::1"."""
     if header.startswith("["):
         return header[1:].partition("]")[0].lower()
     return header.partition(":")[0].lower()
 
 
-def _address_of(request: Any) -> str:
+def _local_address(request: Any) -> str:
     """Returns the local address of a request's connection, or "" for a Unix socket."""
     name = None if request.transport is None else request.transport.get_extra_info("sockname")
     return str(name[0]) if isinstance(name, tuple) else ""

@@ -53,7 +53,7 @@ class QueuedCall:
 
     # ---- for the coroutine that writes the responses ----
 
-    def has_drained(self, size: int) -> bool:
+    def record_written(self, size: int) -> bool:
         """Records that `size` bytes were written. Returns whether the handler should resume sending."""
         self.buffered_bytes -= size
         if not self._is_slow or self.buffered_bytes >= LOW_WATER_BYTES:

@@ -33,7 +33,7 @@ from kvcluster.server.listener import ClientListener, bind, bind_url, max_messag
 from kvcluster.server.origin_check import OriginPolicy, host_names
 
 LEADER_TRANSFER_S = 0.5
-"""How long a stopping leader waits until another member leads; the whole process has less than two seconds to exit."""
+"""How long a stopping leader waits for the leadership transfer; the whole process has less than two seconds to exit."""
 
 
 def build_member_config(config: ServerConfig, client_urls: tuple[str, ...], incarnation: int) -> MemberConfig:
@@ -204,7 +204,7 @@ class Server:
             secret=self._peer_secret,
         )
         driver.member.on_membership.append(self._observe_membership)
-        self._observe_membership()  # a snapshot may have other members than the configuration
+        self._observe_membership()  # a snapshot may list different members than the configuration
         tls = self.config.peer_tls
         if tls.is_on:
             self._peer_tls = ReloadingTls(tls, self._peer_context)

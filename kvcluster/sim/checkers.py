@@ -194,7 +194,7 @@ class Linearizability:
             self.checked += 1
 
     def finish(self) -> None:
-        """Raises Violation if an operation is left: its revision was acknowledged, but no watcher ever saw it."""
+        """Raises Violation if an operation remains unchecked: its revision was acknowledged, but no watcher ever saw it."""
         self.check()
         if self._waiting:
             raise Violation(f"lost: the history ends at {self._history.last_revision}: {self._waiting[0]}")

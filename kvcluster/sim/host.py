@@ -88,7 +88,7 @@ class SimulatedHost:
         return DiskStorage(self.disk, voters, snapshot_entries=self.config.snapshot_entries, must_exist=must_exist)
 
     def start(self) -> None:
-        """Creates a new member from what is on the disk, with a watcher of all keys. It stays down while the disk is full."""
+        """Creates a new member from the data on disk, with a watcher of all keys. It stays down while the disk is full."""
         with suppress(OSError):
             self.storage = self._open_log()
             self.config = replace(self.config, incarnation=self.config.incarnation + 1)

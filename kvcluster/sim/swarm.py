@@ -1,8 +1,8 @@
 """Chooses random options for each seed: which faults happen, and how often ("swarm testing").
 
 A run with a little of every fault misses bugs that need much of one fault and none of another (Groce et al., "Swarm Testing",
-2012): a double vote needs restarts during elections, a compacted log matters only to a member that was down for long. So each
-seed draws a few, some or most of the faults, and their frequency and duration, the loss rate and the load.
+2012): a double vote needs restarts during elections, a compacted log matters only to a member that was down for a long time. So
+each seed draws a few, some or most of the faults, and their frequency and duration, the loss rate and the load.
 """
 
 from __future__ import annotations

@@ -1,9 +1,8 @@
 """The simulated watchers: they are slow and move between members, but must still get every event exactly once.
 
-A watcher behaves like etcd's clients. It watches a key range on one member. When that member fails, and sometimes
-without a reason, it resumes on another member after the last revision that it has received; that member may not have
-reached the revision yet. At times a watcher applies backpressure, so the hub must track its position. It skips revisions that
-were compacted meanwhile.
+A watcher behaves like etcd's clients. It watches a key range on one member. When that member fails, and sometimes at random, it
+resumes on another member after the last revision that it has received; that member may not have reached the revision yet. At
+times a watcher applies backpressure, so the hub must track its position. It skips revisions that were compacted meanwhile.
 
 etcd's watch guarantees are checked against the history: events are ordered, unique, atomic and reliable, and a watch is
 resumable. A progress notification, which may be sent while a watcher is synced, follows all events up to its revision.

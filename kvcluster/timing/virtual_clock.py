@@ -134,7 +134,7 @@ class _Timers:
         return timer
 
     def _purge(self) -> None:
-        """Removes cancelled timers. While time stands still, they would pile up in the heap behind a pending timer."""
+        """Removes cancelled timers. While the clock is frozen, they would pile up in the heap behind a pending timer."""
         self.heap[:] = [entry for entry in self.heap if not entry[2].is_cancelled]
         heapq.heapify(self.heap)
         self._purge_at = max(2 * len(self.heap), MIN_PURGE)

@@ -61,7 +61,7 @@ async def kill_follower(target: TortureCluster) -> None:
 
 
 async def kill_all(target: TortureCluster) -> None:
-    """Kills all members at the same time, as a power cut does. Acknowledged writes are then only on their disks."""
+    """Kills all members at the same time, as a power failure does. Acknowledged writes are then only on their disks."""
     await asyncio.gather(*map(target.cluster.faults.kill, target.names))
     for name in target.others(""):
         await target.cluster.start_member(name)

@@ -185,7 +185,7 @@ class Observer:
         watcher = await client.watch(*ALL_KEYS, start_revision=first + 1)
         try:
             async for batch in watcher:
-                sequence.add(_changes_of(batch.events))
+                sequence.add(_group_by_revision(batch.events))
                 self.events += len(batch.events)
                 self.last_revision = sequence.last_revision or first
                 self._changed.set()
@@ -198,7 +198,7 @@ class Observer:
             await watcher.close()
 
 
-def _changes_of(events: list[Event]) -> dict[int, tuple[KeyChange, ...]]:
+def _group_by_revision(events: list[Event]) -> dict[int, tuple[KeyChange, ...]]:
     """Groups events by revision, in the order in which they arrived."""
     changes: dict[int, tuple[KeyChange, ...]] = {}
     for event in events:

@@ -141,9 +141,11 @@ class _Run:
                 await self._faults[name](target)
                 await self._progress.wait_for_calls(self._urls)
         except TimeoutError:
-            raise Violation(f"round {number} ({name}): not all members respond after {ROUND_S:g} s") from None
+            raise Violation(
+                f"round {number} ({name}): some members are still unresponsive after {ROUND_S:g} s"
+            ) from None
         self._checker.check()
-        log(f"round {number}: {name}: all members respond after {time.monotonic() - begin_s:.1f} s")
+        log(f"round {number}: {name}: all members recovered after {time.monotonic() - begin_s:.1f} s")
 
     async def _finish(self) -> None:
         """Waits until every observer has the whole history, and checks that all members have the same data."""

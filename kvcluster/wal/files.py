@@ -1,4 +1,4 @@
-"""The file operations that the WAL needs, and their implementation on a directory of the operating system.
+"""The WAL's file interface, and its implementation on a real directory.
 
 Upstream: client/pkg/fileutil.
 """
@@ -95,7 +95,7 @@ def _keep_private(directory: Path) -> None:
 
 
 class DirFiles:
-    """The files of a directory of the operating system. Only one process at a time can open a directory.
+    """Implements `Files` on a real directory. Only one process at a time can open a directory.
 
     Args:
         is_synced: False skips fsync. A system crash may then corrupt the files; a process crash does not.

@@ -1,4 +1,4 @@
-"""WAL recovery: reads the files after a restart, and detects what is missing or corrupt.
+"""WAL recovery: reads the files after a restart, and detects missing or corrupt data.
 
 The result is the newest snapshot whose entry is in the log, and the entries. A snapshot file that was written just before a
 crash, and whose entry is not in the log yet, is kept until there is a newer snapshot. A torn tail of the log is removed if it
@@ -118,7 +118,7 @@ class Recovery:
             previous, payloads[0] = decode_segment_header(payloads[0])
         except ValueError as error:
             raise ConfigError(f"{name}: {error}") from None
-        if self._has(previous):
+        if self._contains_entry(previous):
             del self.entries[previous.index - self.previous.index :]
         else:
             self.previous, self.entries = previous, []
@@ -130,7 +130,7 @@ class Recovery:
         self.total_bytes += size
 
     def _read_snapshot(self) -> None:
-        usable = [position for position in self.saved if self._has(position)]
+        usable = [position for position in self.saved if self._contains_entry(position)]
         if usable:
             self.newest_saved = usable[-1]
             name = snapshot_name(usable[-1])
@@ -141,10 +141,10 @@ class Recovery:
         elif self.previous.index:
             raise CorruptLogError(
                 segment_name(self.segments[0][0]),
-                f"begins after entry {self.previous.index}, and the snapshot of what is before it is missing",
+                f"begins after entry {self.previous.index}, and the snapshot of the earlier entries is missing",
             )
 
-    def _has(self, position: LogPosition) -> bool:
+    def _contains_entry(self, position: LogPosition) -> bool:
         """Returns whether the log contains this entry, or begins immediately after it."""
         count = position.index - self.previous.index
         if not 0 < count <= len(self.entries):

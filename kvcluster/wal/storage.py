@@ -8,7 +8,7 @@
 Recent entries are also in memory, where raft reads them. Changes are collected until `sync`, which appends them as one
 frame to the newest segment: one write and one fsync for a whole batch of requests. A new segment begins when the newest
 has `segment_bytes`, when entries are replaced, and when a snapshot from the leader replaces the whole log. A segment's
-header names the preceding entry, and recovery truncates the log after that entry. If the log lacks that entry, it is
+header names the preceding entry, and recovery truncates the log after that entry. If that entry is missing, it is
 the last entry of a snapshot, and the log restarts there.
 
     changes ──sync──▶ newest segment                        ──▶ segments and snapshots that are not needed any more are removed
@@ -76,7 +76,7 @@ class DiskStorage:
             HardState | Sequence[Entry] | LogPosition | Snapshot
         ] = []  # a LogPosition marks a truncation
         self._segments = found.segments  # number, and the index before its first entry
-        self._size_bytes = found.size_bytes  # of the newest segment
+        self._size_bytes = found.size_bytes  # the size of the newest segment
         self._bytes_since_snapshot = found.total_bytes  # written since the last snapshot was created
         self._end = found.end  # the last synced entry
         self._synced_state = found.hard_state
@@ -166,7 +166,7 @@ class DiskStorage:
         """Makes all changes so far durable.
 
         Raises OSError. If the disk is full, nothing has changed, and `sync` can be called again. `is_full` is set
-        before that happens, when the reserve file is given up.
+        before that happens, when the reserve file is deleted.
 
         After a failed fsync it always fails: the system may have dropped the data, so the state on disk is unknown.
         """

@@ -25,7 +25,7 @@ subscriptions are served in order of creation; the order of groups is not specif
 Progress: while `is_synced(s)` is true, s has received every event up to `hub.revision`, and none at or below it will follow. A
 progress notification may then carry hub.revision (rpc puts it into the same queue as the events).
 
-Cost: a revision costs one look-up per event and one append per group that wants it; a flush costs one call per synced watcher of
+Cost: a revision costs one look-up per event and one append per matching group; a flush costs one call per synced watcher of
 those groups.
 """
 
@@ -84,9 +84,9 @@ class WatchHub:
     ) -> Subscription:
         """Adds a watcher of [key, range_end), from start_revision on (0: from the next revision).
 
-        See Store.range for `range_end`, and WatcherGroup for `as_records`. The caller replaces an empty key by a zero byte, as in
-        etcd's watch API. A start below the compacted revision is accepted; the next catch_up calls `receiver.compacted`. Raises
-        WatchRangeEmptyError for key >= range_end, CompactedError for a negative start_revision (compact_revision 0).
+        See Store.range for `range_end`, and WatcherGroup for `as_records`. The caller replaces an empty key with a zero byte,
+        as in etcd's watch API. A start below the compacted revision is accepted; the next catch_up calls `receiver.compacted`.
+        Raises WatchRangeEmptyError for key >= range_end, CompactedError for a negative start_revision (compact_revision 0).
         """
         if range_end and range_end != FROM_KEY and key >= range_end:
             raise WatchRangeEmptyError
@@ -150,7 +150,7 @@ class WatchHub:
     # -- events -----------------------------------------------------------------------------------------------------
 
     def publish(self, revision: int, events: Sequence[Event]) -> None:
-        """Adds the events of a revision for every synced watcher that wants them; `flush` delivers them.
+        """Adds the events of a revision for every matching synced watcher; `flush` delivers them.
 
         Call it once for each revision, in order, right after the store created it. Does nothing without events (a transaction
         that changed nothing). Raises ValueError for any revision but the next one, because watchers would lose events.

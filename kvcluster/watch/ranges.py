@@ -46,7 +46,7 @@ class GroupTable:
         if not group.range_end:
             self._exact[group.key] = (*self._exact.get(group.key, ()), group)
             return
-        for bound in _bounds_of(group):
+        for bound in _range_bounds(group):
             self._retain_bound(bound)
         for segment in self._segments(group):
             self._cover[segment] = (*self._cover[segment], group)
@@ -61,7 +61,7 @@ class GroupTable:
             return
         for segment in self._segments(group):
             self._cover[segment] = tuple(other for other in self._cover[segment] if other is not group)
-        for bound in _bounds_of(group):
+        for bound in _range_bounds(group):
             self._release_bound(bound)
 
     def _segments(self, group: WatcherGroup) -> range:
@@ -88,7 +88,7 @@ class GroupTable:
     def check_invariants(self, groups: list[WatcherGroup]) -> None:
         """Raises AssertionError if the table does not match `groups`, given in order of creation. For tests."""
         ranges = [group for group in groups if group.range_end]
-        assert self._bounds == sorted({bound for group in ranges for bound in _bounds_of(group)})
+        assert self._bounds == sorted({bound for group in ranges for bound in _range_bounds(group)})
         assert sorted(self._ref_counts) == self._bounds
         for bound, cover in zip(self._bounds, self._cover, strict=True):
             inside = (g for g in ranges if g.key <= bound and (g.range_end == FROM_KEY or bound < g.range_end))
@@ -97,5 +97,5 @@ class GroupTable:
             assert self._exact[key] == tuple(g for g in groups if g.key == key and not g.range_end)
 
 
-def _bounds_of(group: WatcherGroup) -> tuple[bytes, ...]:
+def _range_bounds(group: WatcherGroup) -> tuple[bytes, ...]:
     return (group.key,) if group.range_end == FROM_KEY else (group.key, group.range_end)

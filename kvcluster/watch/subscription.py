@@ -20,7 +20,7 @@ class EventReceiver(Protocol):
     """Receives the events of a subscription. Only the hub calls it. It must not raise, and must not call the hub."""
 
     def deliver(self, subscription: Subscription, revision: int, events: Any, count: int) -> bool:
-        """Takes `count` events of whole revisions. Returns False, and takes nothing, to apply backpressure.
+        """Accepts `count` events of whole revisions. Returns False, and accepts none, to apply backpressure.
 
         `events` is the bytes for a WatchResponse, or a list of Events with `as_records`. The whole group shares it.
 
@@ -75,7 +75,7 @@ class Subscription:
 
 
 class WatcherGroup:
-    """Subscriptions that want the same events in the same form: bytes, or the store's Events with `as_records`."""
+    """Subscriptions that receive the same events in the same form: bytes, or the store's Events with `as_records`."""
 
     __slots__ = (
         "key", "range_end", "prev_kv", "no_put", "no_delete", "as_records", "synced", "size", "pending", "pending_revision",

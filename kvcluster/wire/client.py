@@ -307,14 +307,14 @@ class ClientConnection(Http2Handler):
             if status not in (b"", b"200") and not status.startswith(b"1"):
                 self._end(
                     stream,
-                    Outcome(codes.of_http_status(status), f"the server responded with HTTP {_format_status(status)}"),
+                    Outcome(codes.from_http_status(status), f"the server responded with HTTP {_format_status(status)}"),
                 )
             return
         code = headers.grpc_status
         details = headers.details
         payload = stream._payload
         if code is None:
-            code = codes.of_http_status(status)
+            code = codes.from_http_status(status)
             details = f"the response has no grpc-status (HTTP {_format_status(status) or 'status missing'})"
         elif code == codes.OK and (stream.partial is not None or (payload is None and stream.is_unary)):
             code, details = codes.INTERNAL, "the response ended without a message, or within one"
@@ -350,7 +350,7 @@ class ClientConnection(Http2Handler):
 
     def on_reset(self, stream: ClientStream, code: int) -> None:
         details = f"the server reset the stream (HTTP/2 error {code})"
-        stream._finish(Outcome(codes.of_reset(code), details, was_sent=code != frames.REFUSED_STREAM))
+        stream._finish(Outcome(codes.from_http2_error(code), details, was_sent=code != frames.REFUSED_STREAM))
 
     def on_drain(self, stream: ClientStream) -> None:
         """Does nothing: senders check `queued_bytes` themselves."""

@@ -71,11 +71,11 @@ def parse_status(value: bytes) -> int:
     return int(value) if value.isdigit() and len(value) <= 3 else UNKNOWN
 
 
-def of_http_status(status: bytes) -> int:
+def from_http_status(status: bytes) -> int:
     """Returns the gRPC code for an HTTP response without a grpc-status."""
     return _OF_HTTP.get(status, UNKNOWN)
 
 
-def of_reset(code: int) -> int:
+def from_http2_error(code: int) -> int:
     """Returns the gRPC code for a stream that was reset with an HTTP/2 error code."""
     return _OF_RESET.get(code, INTERNAL)

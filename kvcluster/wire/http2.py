@@ -6,8 +6,8 @@
 It is independent of gRPC, sockets and time. The owner writes `take_output()` to the socket after each `receive` and whenever
 `on_output` was called, and closes the socket once `is_closed` is set.
 
-Flow control: our windows limit what the peer may send, and are enlarged when half is used. After `hold`, the window of a stream
-is not enlarged, so the peer has to wait.
+Flow control: our windows limit what the peer may send, and are replenished when half is used. After `hold`, the window of a
+stream is not replenished, so the peer has to wait.
 
 Errors of the peer (§5.4): a stream error resets the stream; a connection error sends GOAWAY and closes. `receive` never raises,
 whatever the bytes. Frames for closed streams are ignored, because they may have been in flight when the stream closed (§5.1).
@@ -174,7 +174,7 @@ class Http2:
                     opened = self._receive_headers(stream_id, flags, payload)
                     id_end = at - length
                     if opened is not None and data[at + 3 : at + 9] == _LAST_DATA + data[id_end - 4 : id_end]:
-                        at = self._receive_rest(opened, data, at)
+                        at = self._receive_final_data(opened, data, at)
                 elif kind in _CONTROL:
                     _CONTROL[kind](self, stream_id, flags, payload)
                 else:  # unknown frames are ignored (§5.5)
@@ -200,7 +200,7 @@ class Http2:
         self._preface = preface[common:]
         return data[common:]
 
-    def _receive_rest(self, stream: Http2Stream, data: bytes, at: int) -> int:
+    def _receive_final_data(self, stream: Http2Stream, data: bytes, at: int) -> int:
         """Handles the DATA frame at `at`, which ends a stream that the peer has just opened. This is the common case.
 
         Returns the position after the frame, or `at` if `_receive_data` has to handle it.
@@ -482,7 +482,7 @@ class Http2:
             self.outbox.forget(stream)
 
     def hold(self, stream: Http2Stream) -> None:
-        """Stops enlarging the stream's window: the peer may use up the rest, then has to wait."""
+        """Stops replenishing the stream's window: the peer may use up the rest, then has to wait."""
         stream.is_paused = True
 
     def release(self, stream: Http2Stream) -> None:
@@ -512,7 +512,7 @@ def _unwrap(flags: int, payload: bytes) -> bytes:
     if not flags & HAS_PRIORITY:
         return payload
     if len(payload) < 5:
-        raise Http2ConnectionError(FRAME_SIZE_ERROR, "HEADERS shorter than their priority")
+        raise Http2ConnectionError(FRAME_SIZE_ERROR, "HEADERS frame too short for its priority fields")
     return payload[5:]
 
 

@@ -68,7 +68,9 @@ def encode_metadata(metadata: Metadata) -> list[tuple[bytes, bytes]]:
         elif isinstance(value, str) and _PRINTABLE_ASCII.fullmatch(value):
             headers.append((name.encode(), value.encode()))
         else:
-            raise ValueError(f"the value of metadata {key!r} must be printable ASCII; binary values need a key in -bin")
+            raise ValueError(
+                f"the value of metadata {key!r} must be printable ASCII; binary values need a key ending in -bin"
+            )
     return headers
 
 

@@ -142,7 +142,7 @@ class Outbox:
         self.output.append(frame)
 
     def take(self) -> list[bytes | memoryview]:
-        """Returns everything to write now, in order. There may be more afterwards: then on_output has been called."""
+        """Returns the pending output, in order. If more remains, on_output has been called."""
         if self._open:
             self._close_frames()
         output, self.output = self.output, []

@@ -158,7 +158,7 @@ class ServerCall(Http2Stream):
         connection = self._connection
         if connection is None:
             return
-        self.count_end(code)
+        self.record_completion(code)
         self._connection = None
         self._handler = None
         connection.clear_deadline(self)
@@ -171,7 +171,7 @@ class ServerCall(Http2Stream):
         else:
             outbox.headers(self, encode_block([*_RESPONSE_HEADER_FIELDS, *status]), end_stream=True)
 
-    def count_end(self, code: int) -> None:
+    def record_completion(self, code: int) -> None:
         """Counts the completion of the call, if it is still active."""
         if self._connection is not None and self._calls is not None:
             self._calls.handled[code] = self._calls.handled.get(code, 0) + 1
@@ -411,7 +411,7 @@ class ServerConnection(Http2Handler):
         if end_stream:
             payload, call._payload = call._payload, None
             if payload is None or call.partial is not None:
-                call.fail(codes.INTERNAL, "the request has no message, or half a message")
+                call.fail(codes.INTERNAL, "the request has a missing or incomplete message")
             elif method.kind == UNARY:
                 method.handler(call, payload)
             else:
@@ -445,7 +445,7 @@ class ServerConnection(Http2Handler):
             self.http2.count_overhead()
 
     def _cancel(self, call: ServerCall) -> None:
-        call.count_end(codes.CANCELLED)
+        call.record_completion(codes.CANCELLED)
         handler = call._handler
         call._handler = None
         call._connection = None

@@ -72,7 +72,9 @@ def _check_flags(flags: Sequence[str]) -> str:
     """
     options, _ = serve_flags.parse_flags(flags)
     if options.shows_help or options.shows_version:
-        raise ConfigError("-h and --version would end the API server at once; see --help and --kubernetes-version")
+        raise ConfigError(
+            "-h and --version would make the API server exit at once; see --help and --kubernetes-version"
+        )
     if options.components.controllers:
         from apiserver.controllers import choose_controllers  # noqa: PLC0415 - it loads all controllers
 
@@ -84,7 +86,7 @@ def _check_flags(flags: Sequence[str]) -> str:
 
 
 async def _check_apis_and_plugins(server: ApiServerConfig) -> None:
-    """Assembles a server without starting it. It leaves out the settings that the suite's flags may complete."""
+    """Assembles a server without starting it. Omits settings that may depend on flags that the test suite adds."""
     from apiserver.server import ApiServer  # noqa: PLC0415 - most calls do not need the server
     from kvcluster import AsyncCluster  # noqa: PLC0415 - nor the store
 

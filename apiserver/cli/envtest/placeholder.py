@@ -43,9 +43,9 @@ MEMBER_COMMAND = "serve"
 
 
 def exit_with_envtest(directory: str) -> None:
-    """Makes this process exit with its parent if `directory` is a temporary one of envtest.
+    """Makes this process exit with its parent if `directory` is one of envtest's temporary directories.
 
-    envtest cannot stop its binaries when `go test` times out or is killed. Servers that were started by hand stay.
+    envtest cannot stop its binaries when `go test` times out or is killed. Manually started servers keep running.
     """
     if os.path.basename(directory).startswith(ENVTEST_DIR_PREFIX):
         threading.Thread(target=_exit_after, args=(os.getppid(),), daemon=True).start()
@@ -58,7 +58,7 @@ def _exit_after(parent: int) -> None:
 
 
 def main(arguments: Sequence[str]) -> None:
-    """Listens until a signal ends the process."""
+    """Listens until a signal terminates the process."""
     flags = dict(argument.partition("=")[::2] for argument in arguments)
     address, _, port = flags.get("--listen-client-urls", "").rpartition(":")
     data_dir = os.path.realpath(flags["--data-dir"]) if flags.get("--data-dir") else ""
@@ -69,7 +69,7 @@ def main(arguments: Sequence[str]) -> None:
         run_kvcluster()
     has_default_flags = flags.keys() <= DEFAULT_FLAGS and address in LOCAL_ADDRESSES and port.isdecimal()
     if not (has_default_flags and data_dir and _can_hold_store(data_dir)):
-        _become_member(arguments)
+        _exec_store_member(arguments)
     signal.signal(signal.SIGINT, signal.SIG_DFL)
     try:
         os.makedirs(data_dir, mode=0o700, exist_ok=True)
@@ -87,8 +87,8 @@ def _can_hold_store(data_dir: str) -> bool:
     return not has_member and len(os.fsencode(data_dir)) <= MAX_DATA_DIR_BYTES
 
 
-def _become_member(arguments: Sequence[str]) -> None:
-    """Runs `kvcluster serve` in place of this process. `exec` closes the port, and ends the other threads."""
+def _exec_store_member(arguments: Sequence[str]) -> None:
+    """Runs `kvcluster serve` in place of this process. `exec` closes the port, and terminates the other threads."""
     os.execv(sys.executable, [sys.executable, "-P", __file__, MEMBER_COMMAND, *arguments])
 
 
@@ -98,7 +98,7 @@ def _serve(client: socket.socket, data_dir: str, arguments: Sequence[str]) -> No
         if request.startswith(b"GET /health"):
             client.sendall(_build_health_response(data_dir))
         elif request and not os.listdir(data_dir):
-            _become_member(arguments)  # this closes the connection, and gRPC clients connect again
+            _exec_store_member(arguments)  # this closes the connection, and gRPC clients reconnect
         elif request:
             _forward(client, request, data_dir)
 

@@ -1,4 +1,4 @@
-"""`apiserver explore`: finds the bugs of an operator with a scenario in YAML. The engine is apiserver.cluster.explore.
+"""`apiserver explore`: finds bugs in an operator, using a YAML scenario. The engine is apiserver.cluster.explore.
 
 command   runs the exploration, and chooses the exit code
 steps     reads the scenario

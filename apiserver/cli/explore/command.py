@@ -22,7 +22,7 @@ from apiserver.cluster.explore.results import ExplorationError
 from apiserver.features import KubernetesVersion
 from kvcluster.cli.running import UsageError
 from kvcluster.configuration.settings import split_list
-from kvcluster.process.listening import allow_many_files
+from kvcluster.process.listening import raise_open_files_limit
 from kvcluster.terminal import echo, log_to_terminal
 
 INTERRUPTED = 128 + signal.SIGINT
@@ -51,7 +51,7 @@ def run_explore(
         **options: The other arguments of `LocalCluster.explore`.
     """
     log_to_terminal("ERROR")
-    allow_many_files()
+    raise_open_files_limit()
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         scenario, variables = read_scenario(steps), dict(map(_parse_variable, env))

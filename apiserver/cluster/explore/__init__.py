@@ -1,21 +1,21 @@
-"""Finds the bugs of an operator: runs one scenario again and again, each time with one fault at another point.
+"""Finds bugs in an operator: runs one scenario repeatedly, each time with one fault at a different point.
 
 results           the data types: points, faults, runs, alarms and the result
-explorer          the course of an exploration: references, plan, runs and their confirmation
-plan              finds the points, and the faults that can happen at each
-pool              copies of the cluster, on which runs take place side by side
+explorer          drives an exploration: reference runs, plan, fault runs and their confirmation
+plan              finds the injection points, and the faults that can happen at each
+pool              copies of the cluster, for parallel runs
 runs              one run and its verdict
 injections        injects the fault of a run, and ends it
 scenario          runs the user's function, and intercepts its calls
-supervisor        restarts the operator, and tells whether it is idle
-operator_process  the operator as a subprocess that cannot be left behind
+supervisor        restarts the operator, and detects whether it is idle
+operator_process  the operator as a subprocess that is never orphaned
 end_state         records the objects at the end of a run, and how often each was created and deleted
-masks             what is not compared: times, UIDs and addresses by rule, and the user's masks
+masks             excludes times, UIDs, addresses and user-defined fields from the comparison
 names             names without their random parts
 fields            flattens objects into fields that can be compared
 copies            the fields that repeat a random value, such as a password
-comparison        what the reference runs agree on, and how a run differs from it
+comparison        derives the expected state from the reference runs, and compares a run with it
 progress          the progress bar
 report            the alarms as text
-rbac              the smallest roles that allow the requests of all runs
+rbac              the minimal RBAC roles that allow the requests of all runs
 """

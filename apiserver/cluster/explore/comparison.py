@@ -2,7 +2,7 @@
 
 A difference reads like "persistentvolumeclaim/shop-1 remains", or "pod/shop-1 was deleted twice instead of once".
 
-Only what all references agree on is expected. A field whose value varies between them, such as a random password, must
+Only values common to all references are expected. A field whose value varies between them, such as a random password, must
 still exist, and must still match its copies.
 """
 
@@ -23,7 +23,7 @@ from apiserver.diagnosis.differences import truncate
 
 DELETION = "metadata.deletionTimestamp"
 DERIVED_KINDS = ("ReplicaSet", "Pod", "Endpoints", "EndpointSlice", "IPAddress")
-"""The kinds whose differences are listed last, because they often only follow from others."""
+"""The kinds whose differences are listed last, because they are often just consequences of others."""
 
 
 class ReferencesDisagreeError(ValueError):
@@ -58,11 +58,11 @@ class _Group(NamedTuple):
 
 
 class ExpectedState:
-    """What the end states of the reference runs have in common.
+    """The expected end state: the objects and fields that all reference runs have in common.
 
     Args:
         references: The end states of one or more runs without a fault.
-        masks: What the user excludes from the comparison.
+        masks: The user's exclusions from the comparison.
 
     Raises:
         ReferencesDisagreeError: An object exists at the end of only some of the references.
@@ -126,7 +126,7 @@ class ExpectedState:
         return f"{name} remains" if self._references[0].deletes[name] else f"{name} exists, but should not"
 
     def _expect(self, name: ObjectName) -> _Group:
-        """Returns what the references agree on. It is computed on demand, because most objects are never written."""
+        """Returns the fields common to all references. They are computed on demand, because most objects are never written."""
         if name not in self._groups:
             runs = [each.fields(name) for each in self._references]
             paths = {path for run in runs for path in run}
@@ -166,7 +166,7 @@ class ExpectedState:
         return list(dict.fromkeys(lines))
 
     def _is_secret(self, name: ObjectName, path: str, run: FlatState) -> bool:
-        """Returns whether a field is content of a Secret, or contains a copy of such content in any run."""
+        """Returns whether a field holds Secret data, or a copy of such data in any run."""
         if is_secret(run.groups[name][0]) and path.startswith(("data", "metadata.annotations")):
             return True
         values = [

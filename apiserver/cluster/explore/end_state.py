@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from apiserver.cluster.aio import AsyncLocalCluster
 
 IGNORED_KINDS = frozenset(["Event", "Lease", "LeaseCandidate", "KopfPeering", "ClusterKopfPeering"])
-"""The kinds that record what processes did, or that they are alive. They are no part of a state."""
+"""The kinds that only record activity or liveness. They are not part of the end state."""
 MIN_SECRET_CHARS = 4
 """Shorter values of Secrets are not redacted in other strings, where they would match by chance."""
 LONG_SECRET_CHARS = 8
@@ -74,7 +74,7 @@ class EndState:
     def redact(self, text: str) -> str:
         """Replaces the values of this run's Secrets in a string. A short value must be a whole word.
 
-        A value that is also the name of an object, as the name of a database often is, is no secret and stays.
+        A value that is also the name of an object, as the name of a database often is, is not treated as a secret.
         """
         names = {name.name for name, _ in self.all_objects()}
         for secret in sorted((each for each in self.secrets - names if each in text), key=len, reverse=True):
@@ -169,7 +169,7 @@ def is_secret(obj: Object) -> bool:
 
 
 def _decode(value: bytes) -> tuple[ObjectName, Object] | None:
-    """Decodes a stored value. Returns None if it is no object, or if its kind is ignored."""
+    """Decodes a stored value. Returns None if it is not an object, or if its kind is ignored."""
     with suppress(ValueError, LookupError, TypeError):
         obj = json.loads(value)
         if obj["kind"] not in IGNORED_KINDS:

@@ -1,4 +1,4 @@
-"""The course of an exploration: the reference runs, the plan, one run for each fault, and a second for each failure."""
+"""Drives an exploration: the reference runs, the plan, one run for each fault, and a rerun to confirm each failure."""
 
 from __future__ import annotations
 
@@ -24,17 +24,17 @@ from apiserver.cluster.explore.results import (
     PlannedFault,
     Run,
 )
-from apiserver.cluster.explore.runs import BaseRun, FaultRun, Habits, Reference, ReferenceRun, Subject
+from apiserver.cluster.explore.runs import BaseRun, FaultRun, OperatorProfile, Reference, ReferenceRun, Subject
 from apiserver.cluster.explore.scenario import Kube, Scenario
 from apiserver.cluster.explore.supervisor import PortConflictError
 from kvcluster.process.loop_thread import AsyncFacade
 
 REFERENCES = 3
 SUSPECT_S = 5.0
-"""Once a run has waited this long, its confirmation starts beside it, so that both share the time of the patience."""
+"""Once a run has waited this long, its confirmation run starts in parallel, so that their `patience` timeouts overlap."""
 PORT_NOTE = (
-    "The operator listens on a fixed port, so runs waited one after the other. "
-    "Write {port} in its command to let them wait side by side."
+    "The operator listens on a fixed port, so runs had to wait sequentially. "
+    "Write {port} in its command to let them wait in parallel."
 )
 
 
@@ -50,7 +50,7 @@ def explore(
     jobs: int,
     patience: float,
 ) -> Exploration:
-    """Carries out an exploration. `LocalCluster.explore` documents the arguments and errors."""
+    """Runs an exploration. `LocalCluster.explore` documents the arguments and errors."""
     if isinstance(kube, AsyncFacade):
         raise TypeError("explore has no awaitable form; call kube.explore")
     began_s = monotonic()
@@ -66,8 +66,8 @@ def explore(
             raise ExplorationError(str(error)) from None
         plan = plan_faults([each.trace for each in references], FAULT_KINDS if ids else kinds)
         plan = select_faults(plan, ids) if ids else plan
-        habits = Habits.merge([each.habits for each in references])
-        schedule = _Schedule(pool, lambda fault: FaultRun(pool.find_cluster(), subject, fault, expected, habits), jobs)
+        profile = OperatorProfile.merge([each.profile for each in references])
+        schedule = _Schedule(pool, lambda fault: FaultRun(pool.find_cluster(), subject, fault, expected, profile), jobs)
         runs = schedule.run(plan, on_progress)
     return Exploration([each.run for each in references], runs, monotonic() - began_s, schedule.notes)
 
@@ -100,7 +100,7 @@ def _check_kinds(faults: Collection[FaultKind] | None) -> list[str]:
 
 
 def _check_ids(only: str | Sequence[str]) -> list[str]:
-    """Rejects ids that no scenario can have. The others are known only after the reference runs."""
+    """Rejects malformed run ids. The others can be validated only after the reference runs."""
     ids = _as_list(only)
     for each in ids:
         kind, _, place = each.partition(":")
@@ -113,7 +113,7 @@ def _run_references(pool: ClusterPool, subject: Subject) -> list[Reference]:
     references: list[Reference] = []
     started = 0
     while len(references) < REFERENCES:
-        while started < REFERENCES and pool.has_room:
+        while started < REFERENCES and pool.has_capacity:
             pool.start(ReferenceRun(pool.find_cluster(), subject))
             started += 1
         references += [future.result() for _, future in pool.collect()]
@@ -166,7 +166,7 @@ class _Schedule:
         new = deque(map(_Case, plan))
         outcomes: dict[PlannedFault, Run] = {}
         while new or self._begun:
-            while self._pool.has_room and (case := self._choose(new)):
+            while self._pool.has_capacity and (case := self._choose(new)):
                 case.running.append(run := self._build_run(case.fault))
                 if not self._pool.max_waiting:
                     self._alone.add(run)

@@ -33,7 +33,7 @@ class Field(NamedTuple):
     """A scalar field of an object.
 
     Attributes:
-        value: The value as JSON, or a placeholder, after the masks by rule.
+        value: The value as JSON, or a placeholder, after the built-in masks are applied.
         original: The value before these masks.
     """
 
@@ -137,14 +137,14 @@ def _addresses(obj: Object) -> list[str]:
 
 
 def _is_terminating_pod(obj: Object) -> bool:
-    """Returns whether a pod only waits for its grace period. It counts as deleted, since runs last differently long."""
+    """Returns whether a pod only waits for its grace period. It counts as deleted, since runs vary in duration."""
     return bool(
         obj["kind"] == "Pod" and "deletionTimestamp" in obj["metadata"] and not obj["metadata"].get("finalizers")
     )
 
 
 def _is_rollout_history(obj: Object) -> bool:
-    """Returns whether an object only records a rollout. An operator that was down may rightly skip one."""
+    """Returns whether an object only records a rollout. An operator that was down may legitimately skip one."""
     if obj.get("apiVersion") != "apps/v1" or not obj["metadata"].get("ownerReferences"):
         return False
     return bool(obj["kind"] == "ControllerRevision" or (obj["kind"] == "ReplicaSet" and not obj["spec"]["replicas"]))

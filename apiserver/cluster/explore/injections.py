@@ -1,6 +1,6 @@
 """Injects the planned fault of one run, and ends it.
 
-A fault that lasts (held events, an operator that is down) ends when the run is blocked: nothing happens any more, because
+A persistent fault (held events, an operator that is down) ends when the run is blocked: nothing happens any more, because
 the scenario has finished or waits for something that the fault prevents.
 """
 
@@ -16,7 +16,7 @@ RETRY_AFTER_S = 1
 
 
 class Injection:
-    """The interface of all faults, and the absence of one in a reference run. The run calls these methods.
+    """The base class of all faults; a no-op in a reference run. The run calls these methods.
 
     Attributes:
         is_reached: Whether the fault has happened.
@@ -30,21 +30,21 @@ class Injection:
         self._operator = operator
 
     async def poll(self) -> None:
-        """Reacts to what has happened since the last call."""
+        """Handles any activity since the last call."""
 
     async def before_step(self, number: int) -> None:
-        """Is called before each step of the scenario."""
+        """Called before each step of the scenario."""
 
     async def after_scenario(self) -> None:
-        """Is called once, when the scenario has finished and the operator is idle."""
+        """Called once, when the scenario has finished and the operator is idle."""
 
     async def end(self) -> None:
-        """Ends a fault that is lasting."""
+        """Ends a fault that is still in effect."""
         self.is_lasting = False
 
 
 class _AtRequest(Injection):
-    """A fault that a rule of the server injects into one request."""
+    """A fault that is injected into one request by a server-side rule."""
 
     def __init__(self, faults: ApiFaults, operator: Supervisor, rule: FaultRule) -> None:
         super().__init__(faults, operator)

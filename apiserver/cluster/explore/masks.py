@@ -1,4 +1,4 @@
-"""Masks: the parts of an end state that are not compared, by rule or because the user says so.
+"""Masks: the parts of an end state that built-in rules or the user exclude from the comparison.
 
 Rules are needed besides the comparison of reference runs, because these can agree by chance: they have the same seed,
 and they may run within one second.
@@ -48,7 +48,7 @@ _LONG_NUMBER = re.compile(r"(?<![0-9A-Za-z.])\d{8,19}(?:\.\d+)?(?![0-9A-Za-z])")
 _UNITS_PER_S = (1 / 60, 1, 1e3, 1e6, 1e9)
 """The units in which times since the epoch are written. The names of a CronJob's Jobs have minutes."""
 _NEAR_S = 400 * 86_400
-"""A number is taken for a time if it is this close to the present. Scenarios can advance the clock."""
+"""A number is treated as a timestamp if it is this close to the present. Scenarios can advance the clock."""
 _PEM = re.compile(r"-----BEGIN ([A-Z ]+)-----[^-]+-----END \1-----")
 _TOKEN_VOLUME = re.compile(r"(?<=kube-api-access-)\w{5}")
 _MASK = re.compile(r"(?:(?P<kind>[\w*-]+)(?:/(?P<name>[^\s:/]+)(?::|$)|:))?(?P<field>(?:[\w*-]+|\.|\[[^\]]*\])*)")

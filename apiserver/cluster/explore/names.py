@@ -24,7 +24,7 @@ _SEPARATOR = re.compile(r"([-.:])")
 
 
 class NamePatterns(NamedTuple):
-    """What the reference runs show about the names that an operator chooses at random.
+    """The patterns of an operator's random names, learned from the reference runs.
 
     Attributes:
         fixed: The kinds and names that occur in all reference runs.
@@ -89,13 +89,15 @@ class StableNames:
 
     def of(self, name: ObjectName) -> ObjectName:
         """Returns the stable name of an object."""
-        return ObjectName(name.kind, self._of("Namespace", name.namespace), self._of(name.kind, name.name))
+        return ObjectName(
+            name.kind, self._stable_name("Namespace", name.namespace), self._stable_name(name.kind, name.name)
+        )
 
     def replace_in(self, text: str) -> str:
         """Replaces the names in a string, such as the value of a label, by stable names."""
         return self._chosen_names(self._random_parts(text))
 
-    def _of(self, kind: str, name: str) -> str:
+    def _stable_name(self, kind: str, name: str) -> str:
         plain = self._apply_rules(name)
         return plain and (self._patterns.find(kind, plain) or plain)
 

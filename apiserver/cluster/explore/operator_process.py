@@ -25,7 +25,7 @@ from kvcluster.process.private_dir import write_private_file
 
 GUARD = ("/bin/sh", "-c", "trap '' HUP INT TERM; read _; kill -9 0")
 LOG_BYTES = 16 * 1024
-"""How much of the end of the operator's output is read."""
+"""The number of bytes that are read from the end of the operator's output."""
 
 
 class OperatorProcess:

@@ -1,4 +1,4 @@
-"""Finds the points in the reference runs, and plans one run for each fault that can happen at each point."""
+"""Finds the injection points in the reference runs, and plans one run for each fault that can happen at each point."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ REVIEW_GROUPS = ("authentication.k8s.io", "authorization.k8s.io")
 
 
 class Trace(NamedTuple):
-    """What happened in one reference run.
+    """The requests and steps of one reference run.
 
     Attributes:
         requests: The requests of all clients and components, oldest first.
@@ -42,7 +42,7 @@ def is_write(request: LoggedRequest) -> bool:
 
 
 class ChangeFilter:
-    """Tells the writes that changed an object from those that failed or had no effect. Pass it each request once."""
+    """Distinguishes the writes that changed an object from those that failed or had no effect. Pass it each request once."""
 
     def __init__(self) -> None:
         self._versions: set[str] = set()
@@ -142,7 +142,7 @@ def _plan_writes(trace: Trace, points: Mapping[LoggedRequest, Point]) -> Iterato
                 ineffective.add(point[:3])
             elif accepts_stale_reads:
                 yield PlannedFault("stale-restart", point)
-        # Holding events back from an earlier point on would hold the same events.
+        # Holding events back from an earlier point would hold the same events.
         if latest is not None and has_changed and request.resource in watched:
             yield PlannedFault("stale-cache", latest, request.resource)
 

@@ -1,4 +1,4 @@
-"""Copies of the user's cluster, on which the runs take place side by side."""
+"""A pool of copies of the user's cluster, for parallel runs."""
 
 from __future__ import annotations
 
@@ -16,16 +16,16 @@ from kvcluster.timing.virtual_clock import VirtualClock
 MAX_WAITING = 24
 """How many runs may wait for a timer at once, each with a cluster and an operator. Further runs start later."""
 CHECK_S = 0.1
-"""How often the pool looks whether a run has begun to wait."""
+"""How often the pool checks whether a run has begun to wait."""
 
 
 class ClusterPool:
     """Starts runs on copies of a cluster in its present state. Leaving the `with` block stops all runs and copies.
 
-    A run that waits for a timer gives up its job. The copies serve HTTPS, since clients send no credentials otherwise.
+    A run that waits for a timer frees its job slot. The copies serve HTTPS, since clients send no credentials otherwise.
 
     Attributes:
-        max_waiting: How many runs may wait while another starts. With 0, operators never run side by side in one job.
+        max_waiting: How many runs may wait while another starts. With 0, operators never run concurrently in one job.
 
     Raises:
         ValueError: The cluster cannot be copied.
@@ -47,12 +47,12 @@ class ClusterPool:
 
     def __exit__(self, *_: object) -> None:
         for future in self._running.values():
-            future.cancel()  # all operators are killed first, in case that a second Ctrl-C interrupts the rest
+            future.cancel()  # all operators are killed first, in case a second Ctrl-C interrupts the rest
         for cluster in self._clusters:
             cluster.stop()
 
     @property
-    def has_room(self) -> bool:
+    def has_capacity(self) -> bool:
         """Whether another run may start."""
         waiting = sum(run.waiting_since_s is not None for run in self._running)
         return len(self._running) - waiting < self._jobs and waiting <= self.max_waiting
@@ -67,14 +67,14 @@ class ClusterPool:
         self._running[run] = run.kube._thread.submit(run.execute)
 
     def cancel(self, run: BaseRun) -> None:
-        """Stops a run and its cluster, which the scenario might go on using."""
+        """Stops a run and its cluster, which the scenario might keep using."""
         if future := self._running.pop(run, None):
             future.cancel()
             run.kube.stop()
             self._clusters.remove(run.kube)
 
     def collect(self) -> list[tuple[BaseRun, Future[Any]]]:
-        """Waits for a moment, and returns the runs that have finished with their results."""
+        """Waits briefly, and returns the runs that have finished with their results."""
         wait(self._running.values(), CHECK_S, "FIRST_COMPLETED")
         return [(run, self._running.pop(run)) for run, future in list(self._running.items()) if future.done()]
 

@@ -1,4 +1,4 @@
-"""The progress bar of an exploration. It appears only if stderr is a terminal, and leaves no trace."""
+"""The progress bar of an exploration. It appears only if stderr is a terminal, and is erased afterwards."""
 
 from __future__ import annotations
 

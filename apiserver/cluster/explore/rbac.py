@@ -1,4 +1,4 @@
-"""Derives the smallest RBAC roles that allow all requests of an operator.
+"""Derives the minimal RBAC roles that allow all requests of an operator.
 
 Requests within a namespace become a Role in that namespace. All others become a ClusterRole.
 """
@@ -30,7 +30,7 @@ def format_roles(exploration: Exploration) -> str:
 
 
 def build_roles(requests: Iterable[LoggedRequest]) -> list[Object]:
-    """Returns a ClusterRole, and a Role for each namespace with what the ClusterRole lacks. Empty roles are omitted."""
+    """Returns a ClusterRole, and a Role for each namespace with the remaining permissions. Empty roles are omitted."""
     needed: defaultdict[str, set[Permission]] = defaultdict(set)
     for request in requests:
         needed["" if request.resource == "namespaces" else request.namespace].update(_find_permissions(request))

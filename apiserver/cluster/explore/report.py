@@ -19,9 +19,9 @@ REQUESTS_BEFORE, REQUESTS_AFTER = 3, 6
 NOTES: dict[Verdict, str] = {
     "recovered late": "The operator reached the right state, but only after a delay, such as a retry timer.",
     "unconfirmed": "The run failed, but a second run with the same fault did not.",
-    "not reached": "The run did not come to this point, so the fault was not injected.",
+    "not reached": "The run did not reach this point, so the fault was not injected.",
 }
-"""The verdicts that are no failures but worth a note, and what they mean."""
+"""The verdicts that are not failures but worth a note, and what they mean."""
 IN_PYTHON, IN_SHELL = 'only="{id}"', "--only {id}"
 """The ways to replay a run."""
 

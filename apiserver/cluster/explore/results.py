@@ -42,7 +42,7 @@ class Point(NamedTuple):
         verb: The verb, as in RBAC rules.
         resource: The resource's plural, with its subresource, such as "pods" or "sites/status".
         name: The object's name. `*` stands for a generated part.
-        occurrence: Which of the operator's requests with this verb, resource and name it is; 1 is the first.
+        occurrence: Its position among the operator's requests with this verb, resource and name; 1 is the first.
     """
 
     verb: str
@@ -77,7 +77,7 @@ class PlannedFault(NamedTuple):
     """The one fault of a run.
 
     Attributes:
-        kind: What goes wrong.
+        kind: The kind of fault.
         at: The operator's write, or for "down" and "expired" the scenario's step.
         held: For "stale-cache", the resource whose events are held back.
     """
@@ -138,7 +138,7 @@ class Exploration(NamedTuple):
         references: The runs without a fault.
         runs: One run for each fault, in the order of the plan.
         duration_s: The duration of all runs together, in seconds of real time.
-        notes: Sentences about the exploration itself.
+        notes: Remarks about the exploration itself.
     """
 
     references: Sequence[Run]
@@ -157,4 +157,4 @@ class Exploration(NamedTuple):
 
 
 class ExplorationError(Exception):
-    """The exploration cannot be carried out, for example because the operator exits at once."""
+    """The exploration cannot be run, for example because the operator exits at once."""

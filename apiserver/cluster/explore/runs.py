@@ -3,7 +3,7 @@
     reset ─▶ start the operator ─▶ scenario ─▶ reference: wait until nothing happens, and record the state
                                             └▶ with a fault: wait until the state is right and the operator is idle
 
-A run polls: every POLL_S it restarts the operator if necessary and moves its fault on. All durations are in real time.
+A run polls: every POLL_S it restarts the operator if necessary and advances its fault. All durations are in real time.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
 
 POLL_S = 0.02
 SLOW_POLL_S = 0.2
-"""The interval of a run that waits for a retry timer."""
+"""The polling interval of a run that waits for a retry timer."""
 QUIET_S = 0.25
 """The operator is idle after this time without activity. client-go checks every 0.1 s whether its caches are filled."""
 SETTLED_S = 1.0
@@ -41,16 +41,16 @@ REACTION_S = 2.0
 REQUEUE_S = 1.2
 """How long a cache stays stale after the last change. Many operators reconcile again after a second, without an event."""
 START_S = 30.0
-"""How long an operator may take until its first request. One that still waits for a CPU also gets the patience."""
+"""How long an operator may take until its first request. If it is still waiting for a CPU, `patience` is added."""
 UNWATCHED_S = 10.0
-"""How long an operator that lacks watches may sleep before it looks again."""
+"""How long an operator without watches may sleep between polls."""
 LOG_LINES = 15
 HOT_REQUESTS = 500
-"""A run is in a hot loop once it has this many requests more than ten times those of a reference."""
+"""A run is in a hot loop once its request count exceeds ten times that of a reference run by this number."""
 
 
 class Subject(NamedTuple):
-    """What all runs have in common: the arguments of `explore` with these names."""
+    """The settings that all runs share: the arguments of `explore` with the same names."""
 
     scenario: Scenario
     operator: Sequence[str]
@@ -58,8 +58,8 @@ class Subject(NamedTuple):
     patience: float
 
 
-class Habits(NamedTuple):
-    """How the operator behaves without a fault.
+class OperatorProfile(NamedTuple):
+    """The operator's baseline behavior, without a fault.
 
     Attributes:
         watched: The resources that it watches once it has started.
@@ -76,10 +76,10 @@ class Habits(NamedTuple):
     pause_s: float = 0.0
 
     @staticmethod
-    def merge(habits: Sequence[Habits]) -> Habits:
-        """Returns the watches that all have, and the maximum of the other fields."""
-        watched, *others = zip(*habits, strict=True)
-        return Habits(frozenset.intersection(*watched), *map(max, others))
+    def merge(profiles: Sequence[OperatorProfile]) -> OperatorProfile:
+        """Returns the watches common to all profiles, and the maximum of the other fields."""
+        watched, *others = zip(*profiles, strict=True)
+        return OperatorProfile(frozenset.intersection(*watched), *map(max, others))
 
 
 class Reference(NamedTuple):
@@ -88,11 +88,11 @@ class Reference(NamedTuple):
     run: Run
     trace: Trace
     state: EndState
-    habits: Habits
+    profile: OperatorProfile
 
 
 class BaseRun:
-    """The course that all runs share. `execute` must be called in the event loop of `kube`.
+    """The base class of all runs. `execute` must be called in the event loop of `kube`.
 
     Attributes:
         kube: The cluster, which is reset first.
@@ -109,7 +109,7 @@ class BaseRun:
         self._is_over = False
 
     async def execute(self) -> Any:
-        """Carries out the run, and returns its result."""
+        """Executes the run, and returns its result."""
         raise NotImplementedError
 
     @asynccontextmanager
@@ -190,7 +190,7 @@ class ReferenceRun(BaseRun):
     _pause_s = 0.0
 
     async def execute(self) -> Reference:
-        """Carries out the run. Raises ExplorationError if the operator or the scenario fails."""
+        """Executes the run. Raises ExplorationError if the operator or the scenario fails."""
         async with self._running():
             operator = self._operator
             await self._connect()
@@ -203,8 +203,8 @@ class ReferenceRun(BaseRun):
             is_polling = await self._settle(min(SETTLED_S + pause_s, UNWATCHED_S))
             state = await self._recorder.read()
             run = self._finish(state, "passed")
-            habits = Habits(watched, is_polling, len(run.requests), run.duration_s, pause_s)
-            return Reference(run, Trace(operator.requests, operator.is_operator, self._steps), state, habits)
+            profile = OperatorProfile(watched, is_polling, len(run.requests), run.duration_s, pause_s)
+            return Reference(run, Trace(operator.requests, operator.is_operator, self._steps), state, profile)
 
     async def _poll(self) -> None:
         await super()._poll()
@@ -239,27 +239,27 @@ class ReferenceRun(BaseRun):
 
 
 class FaultRun(BaseRun):
-    """A run with one fault, which is judged by the references."""
+    """A run with one fault, which is checked against the reference runs."""
 
     _fault: PlannedFault
 
     def __init__(
-        self, kube: Kube, subject: Subject, fault: PlannedFault, expected: ExpectedState, habits: Habits
+        self, kube: Kube, subject: Subject, fault: PlannedFault, expected: ExpectedState, profile: OperatorProfile
     ) -> None:
         super().__init__(kube, subject, fault)
         self._expected = expected
-        self._habits = habits
-        self._max_lasting_s = habits.duration_s + BRIEF_S
+        self._profile = profile
+        self._max_lasting_s = profile.duration_s + BRIEF_S
         self._lasting_since_s = inf
         self._excused_requests = 0  # those until the end of a lasting fault, which may cause any number of retries
 
     async def execute(self) -> Run:
-        """Carries out the run, and returns it with its verdict."""
+        """Executes the run, and returns it with its verdict."""
         async with self._running():
-            while not self._is_ready() and monotonic() - self._began_s < START_S + self._habits.duration_s:
+            while not self._is_ready() and monotonic() - self._began_s < START_S + self._profile.duration_s:
                 await self._poll()
             error = await self._play()
-            if error is not None and not self._is_hot():
+            if error is not None and not self._is_in_hot_loop():
                 return self._judge(await self._recorder.read(), "scenario failed", [describe_error(error)])
             if self._fault.kind == "stale-restart":
                 await self._await_verdict()
@@ -279,7 +279,7 @@ class FaultRun(BaseRun):
             self.waiting_since_s = now_s
 
     async def _invoke(self, call: Call) -> Any:
-        """Carries out a call of the scenario so that it does not fail only because the operator is late."""
+        """Executes a scenario call, without letting it fail merely because the operator is slow."""
         timeout_s = ceil(self._subject.patience + self._max_lasting_s)
         deadline_s = monotonic() + timeout_s
         if call.method in WAITS:
@@ -300,15 +300,15 @@ class FaultRun(BaseRun):
     def _is_ready(self) -> bool:
         """Returns whether the operator has connected and opened its watches, or has had enough time for them."""
         operator = self._operator
-        has_watches = operator.watched >= self._habits.watched or operator.unchanged_s > UNWATCHED_S
+        has_watches = operator.watched >= self._profile.watched or operator.unchanged_s > UNWATCHED_S
         return operator.has_connected and has_watches
 
     async def _is_idle(self) -> bool:
         operator = self._operator
         if not self._is_ready() or operator.unchanged_s < QUIET_S:
             return False
-        if self._habits.is_polling:
-            return operator.is_repeating or await self._is_quiet(SETTLED_S + self._habits.pause_s)
+        if self._profile.is_polling:
+            return operator.is_repeating or await self._is_quiet(SETTLED_S + self._profile.pause_s)
         may_retry = self._fault.kind == "lost-response" and any(each.faults for each in operator.own_requests[-1:])
         return await operator.idle_s() >= (REACTION_S if may_retry else QUIET_S)
 
@@ -324,31 +324,31 @@ class FaultRun(BaseRun):
         return self._fault.kind == "down" or await self._is_idle()
 
     async def _is_late(self) -> bool:
-        if monotonic() - self._began_s > 3 * self._habits.duration_s + UNWATCHED_S:
+        if monotonic() - self._began_s > 3 * self._profile.duration_s + UNWATCHED_S:
             return True
         operator = self._operator
-        if not operator.has_connected or operator.unchanged_s < BRIEF_S + 2 * self._habits.pause_s:
+        if not operator.has_connected or operator.unchanged_s < BRIEF_S + 2 * self._profile.pause_s:
             return False
-        return operator.is_repeating if self._habits.is_polling else await operator.idle_s() >= QUIET_S
+        return operator.is_repeating if self._profile.is_polling else await operator.idle_s() >= QUIET_S
 
-    def _is_hot(self) -> bool:
+    def _is_in_hot_loop(self) -> bool:
         requests = len(self._operator.own_requests) - self._excused_requests
-        return not self._habits.is_polling and requests > 10 * self._habits.requests + HOT_REQUESTS
+        return not self._profile.is_polling and requests > 10 * self._profile.requests + HOT_REQUESTS
 
     def _is_stuck(self) -> bool:
-        return self._is_hot() or super()._is_stuck()
+        return self._is_in_hot_loop() or super()._is_stuck()
 
     # ---- the verdict ----
 
     async def _await_verdict(self) -> Run:
-        """Waits until the state is right and the operator is idle, or until the patience has run out."""
+        """Waits until the state is right and the operator is idle, or until `patience` expires."""
         began_s = recovering_s = monotonic()
         compared_s = -inf
         while True:
             await self._poll()
-            now_s, is_hot, is_done = monotonic(), self._is_hot(), await self._is_done()
+            now_s, is_hot, is_done = monotonic(), self._is_in_hot_loop(), await self._is_done()
             if self._injection.is_lasting or (not self._is_ready() and now_s - began_s < START_S):
-                recovering_s = now_s  # the patience begins when the fault is over and the operator is running
+                recovering_s = now_s  # the `patience` timeout starts when the fault is over and the operator is running
             # A wrong state is judged at an idle moment, so that a periodic resync does not change the verdict.
             is_final = is_hot or now_s - recovering_s > self._subject.patience + (0 if is_done else UNWATCHED_S)
             if not is_final and (not is_done or compared_s == self._operator.changed_s):
@@ -356,7 +356,7 @@ class FaultRun(BaseRun):
             compared_s = self._operator.changed_s
             state = await self._recorder.read()
             differences, extra = self._expected.differences(state), self._expected.extra_writes(state)
-            is_looping = is_final and not self._habits.is_polling and self._operator.is_looping
+            is_looping = is_final and not self._profile.is_polling and self._operator.is_looping
             if is_hot or is_looping or not is_done:
                 return self._judge(state, "never idle", [self._describe_activity(), *differences])
             if not differences:

@@ -62,7 +62,7 @@ def _build_view(cluster: Kube, intercept: Callable[[Call], Awaitable[Any]]) -> K
 def start_scenario(
     scenario: Scenario, cluster: Kube, intercept: Callable[[Call], Awaitable[Any]]
 ) -> Future[BaseException | None]:
-    """Starts a scenario. The future receives its error, or None. `intercept` carries out its calls in the cluster's loop."""
+    """Starts a scenario. The future receives its error, or None. `intercept` executes its calls in the cluster's loop."""
     outcome: Future[BaseException | None] = Future()
 
     def run() -> None:

@@ -1,4 +1,4 @@
-"""Keeps the operator of one run alive, as a kubelet would, and observes what it and the cluster do."""
+"""Keeps the operator of one run alive, as a kubelet would, and monitors its activity and the cluster's."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ class PortConflictError(ExplorationError):
 
 
 class Supervisor:
-    """The processes of the operator in one run. Each has a user of its own, so that a fence stops only one.
+    """The processes of the operator in one run. Each has its own user, so that a fence stops only one.
 
     Attributes:
         users: A pattern that matches the users of all these processes.

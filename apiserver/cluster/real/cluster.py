@@ -21,7 +21,7 @@ from kvcluster.process.private_dir import PrivateDir, write_private_file
 
 USER_AGENT = "kvcluster-pytest"
 LABELS = {"app.kubernetes.io/managed-by": "kvcluster"}
-"""The labels of a test's namespace, by which users find those of a run that was killed."""
+"""The labels of a test's namespace, which let users find namespaces left over from a killed run."""
 SERVICE_ACCOUNT_S = 10.0
 """How long to wait for the ServiceAccount "default" of a new namespace, without which pods are rejected."""
 
@@ -31,7 +31,7 @@ def explain_skip(need: str) -> str:
 
 
 class AsyncRealCluster:
-    """The namespace of a test or session in a real cluster. `stop` deletes it, and all else that was created."""
+    """The namespace of a test or session in a real cluster. `stop` deletes it, and everything else that was created."""
 
     def __init__(self, kubeconfig: ContextDocument, scope: Scope, is_session: bool) -> None:
         self.scope = scope
@@ -52,7 +52,7 @@ class AsyncRealCluster:
             await self.objects.wait("serviceaccount/default", timeout_s=SERVICE_ACCOUNT_S)
 
     async def stop(self) -> None:
-        """Deletes what was created. A test does not wait for its namespace; the session waits for all of them."""
+        """Deletes the created objects. A test does not wait for its namespace; the session waits for all of them."""
         inventory = self.scope.inventory
         try:
             await self._transport.close()
@@ -80,7 +80,7 @@ class AsyncRealCluster:
         """Does nothing, so that a fixture can call it after each test."""
 
 
-def _skips(need: str) -> Any:
+def _skipping_method(need: str) -> Any:
     """Creates a method that skips the test."""
 
     def skip(cluster: RealCluster, /, *_: object, **__: object) -> NoReturn:
@@ -95,14 +95,14 @@ class RealCluster(LocalCluster):
     Args:
         kubeconfig: A kubeconfig with one context.
         scope: The namespace to create, and where to record the objects that are created.
-        is_session: Whether `stop` also deletes what the session's tests have left.
+        is_session: Whether `stop` also deletes the objects that the session's tests left behind.
     """
 
     _token_s = 6 * 3600  # a real credential should expire soon after the tests
 
     def __init__(self, kubeconfig: ContextDocument, scope: Scope, *, is_session: bool = False) -> None:
         self._real = AsyncRealCluster(kubeconfig, scope, is_session)
-        inner: Any = self._real  # it has what the inherited methods use of an AsyncLocalCluster
+        inner: Any = self._real  # it implements the subset of AsyncLocalCluster that the inherited methods use
         SyncFacade.__init__(self, LoopThread("the cluster"), inner)
         self._directory = None
 
@@ -131,16 +131,16 @@ class RealCluster(LocalCluster):
     now_s = blocking(AsyncRealCluster.now_s)
     end_faults = blocking(AsyncRealCluster.end_faults)
 
-    fail = delay = hang = cut = lose_response = fence = explore = _skips("fault injection")
-    drop_watches = expire_watches = delay_watches = hold_events = lag = _skips("fault injection")
-    advance = settle = _skips("virtual time")
-    node = add_node = pods = _skips("simulated pods and nodes")
-    snapshot = restore = set_baseline = reset = _skips("snapshots")
-    service = _skips("routes from Services to the test")
-    history = _skips("the history of changes")
-    dashboard = _skips("the dashboard")
-    requests = property(_skips("the request log"))
-    store_url = property(_skips("access to the store"))
+    fail = delay = hang = cut = lose_response = fence = explore = _skipping_method("fault injection")
+    drop_watches = expire_watches = delay_watches = hold_events = lag = _skipping_method("fault injection")
+    advance = settle = _skipping_method("virtual time")
+    node = add_node = pods = _skipping_method("simulated pods and nodes")
+    snapshot = restore = set_baseline = reset = _skipping_method("snapshots")
+    service = _skipping_method("routes from Services to the test")
+    history = _skipping_method("the history of changes")
+    dashboard = _skipping_method("the dashboard")
+    requests = property(_skipping_method("the request log"))
+    store_url = property(_skipping_method("access to the store"))
 
 
 class AwaitableRealCluster(AsyncFacade, RealCluster):

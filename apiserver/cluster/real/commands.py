@@ -1,4 +1,4 @@
-"""The kubectl-like commands of a test on a real cluster, which has other users."""
+"""The kubectl-like commands for a test on a shared real cluster."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class ScopedCommands(ObjectCommands):
         return sorted(self._scope.list_namespaces())
 
     async def _write(self, obj: Object, namespace: str, *, may_update: bool) -> Object:
-        """Keeps the webhooks of a test away from other users: a webhook that fails would block their requests."""
+        """Isolates a test's webhooks from other users: a failing webhook would block their requests."""
         if obj["kind"] in KINDS and list_webhooks(obj):
             if may_update:
                 await self._check_replaceable(obj)
@@ -65,7 +65,7 @@ class ScopedCommands(ObjectCommands):
         return configuration
 
     async def apply_outside_default(self, objects: Sequence[Object]) -> builtins.list[Object]:
-        """Applies the objects that are cluster-scoped or in another namespace than "default". Returns the others."""
+        """Applies the objects that are cluster-scoped or in a namespace other than "default". Returns the others."""
         others = []
         for obj in objects:
             namespace = (obj.get("metadata") or {}).get("namespace") or "default"

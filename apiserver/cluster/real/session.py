@@ -66,7 +66,7 @@ class RealSession:
 
     @contextmanager
     def open_test(self, arguments: Mapping[str, Any]) -> Iterator[RealCluster]:
-        """Yields the cluster of one test, with a new namespace. Deletes what it has created when the block ends."""
+        """Yields the cluster of one test, with a new namespace. Deletes the test's objects when the block exits."""
         with RealCluster(self._kubeconfig, self._new_scope()) as cluster:
             self.apply(cluster, arguments)
             yield cluster

@@ -51,7 +51,7 @@ class Created(NamedTuple):
 
 
 class Scope(NamedTuple):
-    """What a test or a session may change in a real cluster.
+    """The namespace and objects that a test or a session may change in a real cluster.
 
     Attributes:
         namespace: Its own namespace, which takes the place of "default".
@@ -88,7 +88,7 @@ def _read_content(response: TransportResponse) -> Object:
 
 
 class KubeconfigTransport:
-    """Connects with a kubeconfig file, and loads it again after status 401: the token of an exec plugin expires."""
+    """Connects with a kubeconfig file, and reloads it after status 401: the token of an exec plugin expires."""
 
     def __init__(self, kubeconfig: Path) -> None:
         self._kubeconfig = kubeconfig
@@ -118,7 +118,7 @@ class KubeconfigTransport:
 
 
 class ScopedTransport(KubeconfigTransport):
-    """Replaces the namespace "default", records what is created, and changes nothing that the tests do not own."""
+    """Replaces the namespace "default", records created objects, and changes nothing that the tests do not own."""
 
     def __init__(self, kubeconfig: Path, scope: Scope) -> None:
         super().__init__(kubeconfig)
@@ -134,7 +134,7 @@ class ScopedTransport(KubeconfigTransport):
             return await self._delete(path, query, headers, body)
         if method not in ("POST", "PUT", "PATCH"):
             return await super().request(method, path, query=query, headers=headers, body=body)
-        if response := await self._protect_others(method, path, query, headers, body):
+        if response := await self._guard_unowned(method, path, query, headers, body):
             return response
         write = asyncio.create_task(self._write(method, path, query, headers, body))
         self._writes.add(write)
@@ -161,7 +161,7 @@ class ScopedTransport(KubeconfigTransport):
             obj["metadata"][field] = self._scope.namespace
         return orjson.dumps(obj)
 
-    async def _protect_others(
+    async def _guard_unowned(
         self, method: str, path: str, query: Pairs, headers: Pairs, body: bytes
     ) -> TransportResponse | None:
         """Skips the test if a write would change an object of other users. Returns None if the write may be sent.
@@ -196,7 +196,7 @@ class ScopedTransport(KubeconfigTransport):
         target = _OBJECT_OR_COLLECTION.fullmatch(path)
         if response.status == HTTPStatus.CREATED and target and "dryRun" not in dict(query):
             metadata = orjson.loads(response.body).get("metadata") or {}
-            if uid := metadata.get("uid"):  # a review has none
+            if uid := metadata.get("uid"):  # a review has no UID
                 resource = ResourceName(target["group"] or "", target["version"], target["plural"])
                 self._scope.inventory[uid] = Created(
                     resource, metadata["name"], metadata.get("namespace"), uid, self._scope.namespace

@@ -24,7 +24,7 @@ from apiserver.objects.meta import LabelSelector, format_time, milli_value, pars
 AUTOSCALERS = "autoscaling/v2/horizontalpodautoscalers"
 PERIOD_S = 15.0
 ZERO = "ScaledToZero"
-"""The condition that tells whether the HPA, and not a user, scaled the target to zero."""
+"""The condition that records whether the HPA, and not a user, scaled the target to zero."""
 
 
 class _Desired(NamedTuple):

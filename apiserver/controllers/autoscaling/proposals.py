@@ -15,10 +15,10 @@ from apiserver.controllers.autoscaling.replicas import (
     MetricError,
     Proposal,
     ScaledWorkload,
-    by_average,
-    by_per_pod_average,
-    by_total,
-    by_utilization,
+    replicas_for_average,
+    replicas_for_per_pod_average,
+    replicas_for_total,
+    replicas_for_utilization,
 )
 from apiserver.objects.meta import format_quantity, go_label_selector, label_selector_of, milli_value
 
@@ -94,10 +94,10 @@ async def _propose_resource(target: ScaleTarget, source: Object) -> _Proposed:
         )
         if measure == "usage":
             average = milli_value(wanted["averageValue"])
-            proposal = by_average(target.load, samples, average, is_cpu=resource == "cpu")
+            proposal = replicas_for_average(target.load, samples, average, is_cpu=resource == "cpu")
             return proposal, f"{resource} resource", identity
         percent = wanted["averageUtilization"]
-        proposal = by_utilization(target.load, samples, resource, percent, container=container)
+        proposal = replicas_for_utilization(target.load, samples, resource, percent, container=container)
     except MetricError as error:
         raise MetricError(f"failed to get {resource} {measure}: {error}") from error
     kind = f"{resource} container resource" if container else f"{resource} resource"
@@ -109,7 +109,7 @@ async def _propose_pods(target: ScaleTarget, source: Object) -> _Proposed:
     samples = await target.metrics_client.get_pods_metric(
         target.namespace, target.selector, metric["name"], _selector_query(metric.get("selector"))
     )
-    proposal = by_average(target.load, samples, milli_value(source["target"]["averageValue"]))
+    proposal = replicas_for_average(target.load, samples, milli_value(source["target"]["averageValue"]))
     return proposal, f"pods metric {metric['name']}", {"metric": metric}
 
 
@@ -162,8 +162,10 @@ def _is_total(wanted: Object) -> bool:
 
 def _propose_value(target: ScaleTarget, wanted: Object, usage: int) -> Proposal:
     if _is_total(wanted):
-        return by_total(target.load, usage, milli_value(wanted["value"]))
-    return by_per_pod_average(target.load._replace(replicas=target.current), usage, milli_value(wanted["averageValue"]))
+        return replicas_for_total(target.load, usage, milli_value(wanted["value"]))
+    return replicas_for_per_pod_average(
+        target.load._replace(replicas=target.current), usage, milli_value(wanted["averageValue"])
+    )
 
 
 def _selector_query(selector: Object | None) -> str:

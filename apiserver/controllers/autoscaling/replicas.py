@@ -71,17 +71,19 @@ class _Usage(NamedTuple):
     percent: int | None = None
 
 
-def by_average(load: ScaledWorkload, samples: Mapping[str, Sample], target: int, *, is_cpu: bool = False) -> Proposal:
+def replicas_for_average(
+    load: ScaledWorkload, samples: Mapping[str, Sample], target: int, *, is_cpu: bool = False
+) -> Proposal:
     """Proposes replicas for the average value `target`. `samples` are by pod name. Raises MetricError."""
 
     def measure(values: Mapping[str, int]) -> _Usage:
         average = sum(values.values()) // len(values)
         return _Usage(average / target, average)
 
-    return _by_pods(load, samples, measure, lambda name: target, is_cpu=is_cpu)
+    return _replicas_from_samples(load, samples, measure, lambda name: target, is_cpu=is_cpu)
 
 
-def by_utilization(
+def replicas_for_utilization(
     load: ScaledWorkload, samples: Mapping[str, Sample], resource: str, target: int, *, container: str = ""
 ) -> Proposal:
     """Proposes replicas for an average utilization of `target` percent of the requests. Raises MetricError."""
@@ -95,12 +97,12 @@ def by_utilization(
         return _Usage(percent / target, used // len(values), percent)
 
     requests = {pod["metadata"]["name"]: _requested(pod, resource, container) for pod in load.pods}
-    return _by_pods(
+    return _replicas_from_samples(
         load, samples, measure, lambda name: requests[name] * max(100, target) // 100, is_cpu=resource == "cpu"
     )
 
 
-def by_total(load: ScaledWorkload, usage: int, target: int) -> Proposal:
+def replicas_for_total(load: ScaledWorkload, usage: int, target: int) -> Proposal:
     """Proposes replicas for the total value `target`, assumed proportional to the number of pods. Raises MetricError."""
     ratio = usage / target
     if not load.replicas:
@@ -112,7 +114,7 @@ def by_total(load: ScaledWorkload, usage: int, target: int) -> Proposal:
     return Proposal(math.ceil(ratio * ready), usage)
 
 
-def by_per_pod_average(load: ScaledWorkload, usage: int, target: int) -> Proposal:
+def replicas_for_per_pod_average(load: ScaledWorkload, usage: int, target: int) -> Proposal:
     """Proposes replicas so that each pod's share of the total is `target`. `load.replicas` is the current count."""
     if not load.replicas:
         return Proposal(math.ceil(usage / target), usage)
@@ -120,7 +122,7 @@ def by_per_pod_average(load: ScaledWorkload, usage: int, target: int) -> Proposa
     return Proposal(load.replicas if is_near else math.ceil(usage / target), math.ceil(usage / load.replicas))
 
 
-def _by_pods(
+def _replicas_from_samples(
     load: ScaledWorkload,
     samples: Mapping[str, Sample],
     measure: Callable[[Mapping[str, int]], _Usage],

@@ -29,7 +29,7 @@ _UNSUPPORTED = ("netDevices", "intelRdt")
 
 
 class CdiError(Exception):
-    """A device is in no CDI spec, or cannot be injected into a container. The message is used in events."""
+    """A device is not in any CDI spec, or cannot be injected into a container. The message is used in events."""
 
 
 class Edits(NamedTuple):
@@ -53,7 +53,7 @@ class _SpecDevice(NamedTuple):
 def find_edits(directory: Path, ids: Iterable[str]) -> Edits:
     """Returns the container edits for devices such as "example.com/gpu=gpu-0". Raises CdiError.
 
-    Invalid files are ignored, unless a device is found nowhere else.
+    Invalid files are ignored, unless a requested device is not in any valid file.
     """
     wanted = list(dict.fromkeys(ids))
     if not wanted:

@@ -98,7 +98,7 @@ class Claims:
                 claim.is_ready = True
             return
         claims = [self._add_pod(each, uid) for each in await self._read(pod)]
-        self._write_state()  # Checkpoint first: after a crash, the drivers must unprepare what they began.
+        self._write_state()  # Checkpoint first: after a crash, the drivers must unprepare partially prepared claims.
         async with _locked(claims):
             waiting = [claim for claim in claims if not claim.is_ready]
             for name, driver in {name: self._drivers.get(name) for claim in waiting for name in claim.drivers}.items():

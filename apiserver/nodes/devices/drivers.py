@@ -114,7 +114,7 @@ class Drivers:
                 await self._client.delete_collection(SLICES, field_selector=selector)
                 return
             except (StatusError, ServerUnreachableError) as error:
-                log.info("the ResourceSlices of %s cannot be deleted: %s", name or self._node, error)
+                log.info("failed to delete the ResourceSlices of %s: %s", name or self._node, error)
                 if isinstance(error, StatusError) and error.code in (403, 404):  # Retrying would not help.
                     return
             failures += 1

@@ -59,7 +59,7 @@ class DeviceHealth:
                     self._reports[driver] = (before if len(before) <= MAX_DEVICES else {}) | self._read(report)
                     self._on_change(driver)
             except DriverError as error:
-                log.info("the device health stream of %s has failed: %s", driver, error)
+                log.info("the device health stream of %s failed: %s", driver, error)
             if self._reports.pop(driver, None):
                 self._on_change(driver)
             await self._clock.routine.sleep(RETRY_S)

@@ -70,7 +70,7 @@ class DeviceManager:
         client: A client of the API server.
         clock: The clock for delays and timeouts.
         node: The name of the node.
-        root: The directory for drivers.
+        root: The node's driver directory.
         pods: Returns the pods whose containers need their devices.
     """
 
@@ -96,14 +96,14 @@ class DeviceManager:
             try:
                 (self._root / directory).mkdir(parents=True, exist_ok=True)
             except OSError as error:
-                log.warning("a directory for drivers cannot be created: %s", error)
+                log.warning("failed to create a driver directory: %s", error)
         async with AsyncExitStack() as stack:
             agents = PodResources(self.claims, self.plugins, self._pods).methods()
             for service in (self.plugins.serving(), serve(self._root / "pod-resources" / SOCKET, agents)):
                 try:
                     await stack.enter_async_context(service)
                 except OSError as error:
-                    log.warning("a service for devices cannot start: %s", error)
+                    log.warning("failed to start a device gRPC service: %s", error)
             stack.push_async_callback(self.drivers.close)
             await self.drivers.wipe()  # No pod may be scheduled for a driver until it registers again.
             await self._registry.run()
@@ -116,7 +116,7 @@ class DeviceManager:
             errors = await asyncio.gather(*(self.release(uid) for uid in terminated), return_exceptions=True)
             for uid, error in zip(terminated, errors, strict=True):
                 if error is not None:
-                    log.info("the devices of pod %s cannot be released: %s", uid, error)
+                    log.info("failed to release the devices of pod %s: %s", uid, error)
             await self._clock.routine.sleep(CLEAN_S)
 
     def capacity(self) -> tuple[dict[str, str], dict[str, str]]:

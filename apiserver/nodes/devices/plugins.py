@@ -1,7 +1,7 @@
 """The kubelet's side of the device plugin API, for extended resources such as "example.com/gpu: 8".
 
     plugin ─ Register ─► kubelet.sock ─► ListAndWatch ─► the node's capacity
-    pod ─► allocate: chooses devices for each container, and calls Allocate ─► what the container needs
+    pod ─► allocate: chooses devices for each container, and calls Allocate ─► the container's configuration
 
 The checkpoint file STATE survives a kubelet restart, so running pods keep their devices. Plugins register again when
 they see a new kubelet.sock.
@@ -110,7 +110,7 @@ class DevicePlugins:
                     request.resource_name, self._directory / Path(request.endpoint).name, [request.version]
                 )
             except Exception as error:
-                log.warning("a device plugin cannot be registered: %s", error)
+                log.warning("failed to register a device plugin: %s", error)
                 call.fail(codes.UNKNOWN, str(error))
             else:
                 call.respond(b"")
@@ -159,7 +159,7 @@ class DevicePlugins:
                 }
                 self._on_change(resource.name)
         except DriverError as error:
-            log.info("the device plugin of %s has failed: %s", resource.name, error)
+            log.info("the device plugin for %s failed: %s", resource.name, error)
         finally:
             plugin.close()
             if resource.plugin is plugin:
@@ -314,7 +314,7 @@ class DevicePlugins:
         try:
             write_private_file(self._directory / STATE, json.dumps(state))
         except OSError as error:
-            log.warning("the state of the device plugins cannot be written: %s", error)
+            log.warning("failed to write the device plugin checkpoint: %s", error)
 
     def _read_state(self) -> None:
         """Restores the checkpoint. Resources have no devices until their plugins register again."""

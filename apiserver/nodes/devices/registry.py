@@ -86,9 +86,9 @@ class DriverRegistry:
                 remove = await self._register(socket)
                 break
             except DriverError as error:
-                log.warning("the driver at %s cannot be registered: %s", path.name, error)
+                log.warning("failed to register the driver at %s: %s", path.name, error)
             except Exception:  # one driver must not stop the others
-                log.exception("the registration of the driver at %s has failed", path.name)
+                log.exception("unexpected error while registering the driver at %s", path.name)
             finally:
                 socket.close()
             failures += 1

@@ -298,4 +298,4 @@ class _Connection(asyncio.Protocol):
 
 
 def _log_bug(error: Exception) -> None:
-    log.error("a service for drivers has failed", exc_info=error)
+    log.error("unexpected error in a kubelet gRPC service", exc_info=error)

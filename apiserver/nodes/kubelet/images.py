@@ -10,7 +10,7 @@ from base64 import b64decode
 from collections.abc import Callable, Sequence
 
 from apiserver.client import Object
-from apiserver.nodes.pods import Find, reject_image
+from apiserver.nodes.pods import Find, validate_image_name
 from apiserver.nodes.runtimes import PullSecret, Runtime, RuntimeFailure
 from kvcluster.timing.clock import Clock
 
@@ -32,7 +32,7 @@ async def get_image(
 ) -> str:
     """Pulls the image if necessary, and returns its ID. Raises RuntimeFailure with the reason for the status."""
     name, policy = container.get("image", ""), pull_policy(container)
-    rejection = reject_image(name)
+    rejection = validate_image_name(name)
     if rejection is not None:
         record("Warning", "InspectFailed", rejection.message)
         raise RuntimeFailure(*rejection)

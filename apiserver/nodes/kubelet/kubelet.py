@@ -181,7 +181,7 @@ class Kubelet:
         if worker is not None:
             self._check_resize(worker, pod)
             worker.update(pod)
-            self._retry_resizes()  # The pod may request less now.
+            self._retry_resizes()  # The pod's requests may have decreased.
             return
         if is_mirror(pod) or uid in self._mirrors:
             self._mirrors.add(uid)
@@ -207,7 +207,7 @@ class Kubelet:
         machines = [worker.state_machine for worker in self.workers.values() if worker.uid != uid]
         others = [machine.size.allocated_pod for machine in machines if not machine.is_over and not machine.is_deleted]
         without_worker = self._contents.keys() - self.workers.keys() - {uid}
-        if without_worker:  # after a restart of the kubelet, some pods that run have no worker yet
+        if without_worker:  # after a restart of the kubelet, some running pods have no worker yet
             found = [each for each in self._pods.list() if each["metadata"]["uid"] in without_worker]
             found = [each for each in found if not is_finished(each) and not is_deleting(each)]
             others += [{**each, "spec": allocated_spec(each)} for each in found]
@@ -274,4 +274,4 @@ class Kubelet:
             for sandbox in contents.sandboxes:
                 await self.runtime.remove_sandbox(sandbox.id)
         except RuntimeFailure as error:
-            log.warning("a pod that was deleted from the API cannot be removed: %s", error)
+            log.warning("failed to remove an orphaned pod: %s", error)

@@ -92,7 +92,7 @@ class NodeAgent:
             try:
                 await self._heartbeat()
             except (StatusError, ServerUnreachableError) as error:
-                log.info("the heartbeat of node %s has failed: %s", self._identity.name, error)
+                log.info("the heartbeat of node %s failed: %s", self._identity.name, error)
 
     def report_soon(self) -> None:
         """Triggers a status update if the device capacity has changed."""

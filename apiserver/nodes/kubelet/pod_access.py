@@ -18,7 +18,7 @@ from apiserver.client import TimerClock
 from apiserver.nodes.kubelet.log_files import read_log
 from apiserver.nodes.kubelet.monitoring import measured_containers
 from apiserver.nodes.kubelet.pod_worker import PodWorker
-from apiserver.nodes.reports import RejectedError, read_log_query, reject_waiting
+from apiserver.nodes.reports import RejectedError, read_log_query, waiting_error
 from apiserver.nodes.runtimes import AttachedStreams, ResourceUsage, Runtime, RuntimeFailure
 from apiserver.nodes.streaming import send_text, serve_attached, serve_command, serve_ports
 from apiserver.protocols.pod_usage import ContainerUsage, PodUsage
@@ -132,5 +132,5 @@ def _find_log(pod: PodWorker, container: str, *, previous: bool = False) -> Path
         raise RejectedError(400, f'previous terminated container "{container}" in pod "{name}" not found')
     if found is None:
         waiting = pod.state_machine.trackers[container].waiting
-        raise reject_waiting(name, container, waiting.reason if waiting is not None else "")
+        raise waiting_error(name, container, waiting.reason if waiting is not None else "")
     return found[1]

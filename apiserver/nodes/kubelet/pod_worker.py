@@ -215,7 +215,7 @@ class PodWorker:
             self._finish(action, result)
 
     def _check_cancelled(self, action: PodAction, task: asyncio.Task[None]) -> None:
-        """Finishes an action whose task was cancelled before its first step."""
+        """Finishes an action whose task was cancelled before it started."""
         if task.cancelled() and not self._is_closed:
             self._finish(action, ActionFailure("Cancelled", "the pod is terminating"))
 

@@ -62,7 +62,7 @@ class RuntimeView:
                     contents = await self._read()
                     break
                 except RuntimeFailure as error:
-                    log.warning("the container runtime does not respond: %s", error)
+                    log.warning("the container runtime is not responding: %s", error)
                     await self._clock.sleep(RETRY_S)
             self._deliver(contents)
             delivered.set_result(None)

@@ -63,7 +63,7 @@ class Volumes:
     Attributes:
         paths: The directory or file of each volume.
         updated: The names of the volumes whose files the kubelet writes. Containers may only read them, because a
-            symlink from a container could lead the kubelet to other host files.
+            symlink created by a container could redirect the kubelet to other host files.
         images: The image ID of each image volume, by volume name. The caller pulls the images.
     """
 
@@ -129,7 +129,7 @@ class Volumes:
                     await self._set_up(downward, volume)
                 except (VolumeError, StatusError, ServerUnreachableError, OSError) as error:
                     log.warning(
-                        "volume %s of pod %s cannot be updated: %s",
+                        "failed to update volume %s of pod %s: %s",
                         volume["name"],
                         downward.pod["metadata"]["name"],
                         error,

@@ -17,7 +17,7 @@ Upstream: pkg/kubelet and pkg/kubelet/kuberuntime.
 """
 
 from apiserver.nodes.pods.actions import ActionFailure, PodAction
-from apiserver.nodes.pods.container_checks import check_user, reject_image
+from apiserver.nodes.pods.container_checks import check_user, validate_image_name
 from apiserver.nodes.pods.container_tracker import IMAGE, POD, RESOURCES
 from apiserver.nodes.pods.environment import CONFIG_ERROR, Find, build_environment, expand, expand_sub_path
 from apiserver.nodes.pods.pod_fields import DownwardApiSource

@@ -20,7 +20,7 @@ _REFERENCE = re.compile(
 )
 
 
-def reject_image(image: str) -> ActionFailure | None:
+def validate_image_name(image: str) -> ActionFailure | None:
     """Returns the pull failure for an invalid image reference, or None.
 
     A valid reference is lower-case and has at most one tag.

@@ -35,7 +35,7 @@ KILLED = 137
 
 
 class WaitingState(NamedTuple):
-    """Why a container does not run, for its status."""
+    """Why a container is not running, for its status."""
 
     reason: str
     message: str = ""
@@ -171,7 +171,7 @@ class ContainerTracker:
 
     @property
     def is_started(self) -> bool:
-        """Whether it runs, its postStart hook has returned, and its startup probe has succeeded."""
+        """Whether it is running, its postStart hook has returned, and its startup probe has succeeded."""
         return self.is_running and not self.post_start and self.result("startup", default=True)
 
     @property

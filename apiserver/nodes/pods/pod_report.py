@@ -82,7 +82,7 @@ def build_status(machine: PodStateMachine, host: HostInfo, now_s: float) -> Obje
 
 
 def phase_of(machine: PodStateMachine) -> str:
-    """Returns the pod's phase. It becomes Succeeded or Failed once no container runs any more."""
+    """Returns the pod's phase. It becomes Succeeded or Failed once all containers have stopped."""
     if machine.is_over:
         known = (machine.pod.get("status") or {}).get("phase")
         if known in ("Succeeded", "Failed"):

@@ -81,7 +81,7 @@ class PodSize:
         )
 
 
-def adopt_size(pod: Object, status: Object) -> Object:
+def with_pod_resources(pod: Object, status: Object) -> Object:
     """Adds the pod-level resources to a container status that an earlier kubelet has written."""
     if not pod["spec"].get("resources") or status.get("resources") is None:
         return status

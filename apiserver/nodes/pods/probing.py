@@ -19,7 +19,7 @@ PROBE_ERROR = "Error"
 class ProbeState:
     """One probe of one running container.
 
-    A container that has just started is probed more often than its period says, after 0.1 s, 0.2 s, 0.4 s and so on.
+    A container that has just started is probed more often than periodSeconds, after 0.1 s, 0.2 s, 0.4 s and so on.
     Otherwise it might become ready a whole period late. Of these extra probes, only successes count.
 
     Attributes:

@@ -23,7 +23,7 @@ from collections.abc import Iterator, Sequence
 from apiserver.client import Object, is_finished
 from apiserver.nodes.pods.actions import RETRY_S, ActionFailure, PodAction, PodEvent, StepContext, Verb
 from apiserver.nodes.pods.container_tracker import ContainerTracker, Role, WaitingState
-from apiserver.nodes.pods.pod_size import PodSize, adopt_size
+from apiserver.nodes.pods.pod_size import PodSize, with_pod_resources
 from apiserver.nodes.pods.running_containers import RunningContainers
 from apiserver.nodes.reports import BackOff, format_delay, format_pod
 from apiserver.nodes.runtimes import Container, Sandbox
@@ -52,7 +52,7 @@ class PodStateMachine:
         due_s: The latest time at which to call `advance` again, or None to wait for a change.
         events: The pending events, which the caller sends and removes.
         is_terminating: Whether the pod is terminating, so that nothing more is started.
-        is_over: Whether all containers have exited for good.
+        is_over: Whether all containers have exited and will not be restarted.
         has_final_status: Whether an earlier kubelet has reported a terminal phase.
         is_rejected: Whether the kubelet rejected the pod at admission.
         is_restarting: Whether all containers are being stopped for a restart.
@@ -125,7 +125,7 @@ class PodStateMachine:
         sandbox = self.sandbox
         if sandbox is not None:  # Init containers do not run again once a main container has run.
             self.is_initialized = self.is_initialized or any(
-                _is_in(tracker, sandbox) for tracker in self.of_role("main")
+                _is_in_sandbox(tracker, sandbox) for tracker in self.of_role("main")
             )
         old = [container for found in by_name.values() for container in found[:-2]]
         kept = {container.sandbox_id for container in containers if container not in old}
@@ -263,8 +263,8 @@ class PodStateMachine:
                 yield from self._keep_running(tracker)
                 if not tracker.is_started:
                     return
-            elif not (_is_in(tracker, sandbox) and tracker.has_succeeded):
-                if _is_in(tracker, sandbox) and tracker.has_exited and not tracker.may_start:
+            elif not (_is_in_sandbox(tracker, sandbox) and tracker.has_succeeded):
+                if _is_in_sandbox(tracker, sandbox) and tracker.has_exited and not tracker.may_start:
                     self._terminate(self._context.now_s + self._running.grace_s)
                 elif not tracker.is_running:
                     yield from self._start(tracker)
@@ -400,7 +400,7 @@ class PodStateMachine:
         status = self.pod.get("status") or {}
         policy = spec.get("restartPolicy") or "Always"
         for field, role in CONTAINER_FIELDS:
-            known = {each["name"]: adopt_size(pod, each) for each in status.get(f"{field[:-1]}Statuses") or ()}
+            known = {each["name"]: with_pod_resources(pod, each) for each in status.get(f"{field[:-1]}Statuses") or ()}
             for container in spec.get(field) or ():
                 name: str = container["name"]
                 if name in self.trackers:
@@ -417,5 +417,5 @@ class PodStateMachine:
             yield action
 
 
-def _is_in(tracker: ContainerTracker, sandbox: Sandbox) -> bool:
+def _is_in_sandbox(tracker: ContainerTracker, sandbox: Sandbox) -> bool:
     return tracker.current is not None and tracker.current.sandbox_id == sandbox.id

@@ -1,7 +1,7 @@
 """Writes the status of one pod, and deletes the pod after it has terminated. Retries with backoff.
 
-A status that another client has overwritten is written again: controllers mark pods as not ready while their node does
-not respond. Upstream: pkg/kubelet/status/status_manager.go (needsReconcile).
+A status that another client has overwritten is written again: controllers mark pods as not ready while their node is
+unreachable. Upstream: pkg/kubelet/status/status_manager.go (needsReconcile).
 """
 
 from __future__ import annotations

@@ -19,7 +19,7 @@ RETRY_S = 30.0
 
 
 class _Forwarding(NamedTuple):
-    """A forwarding from a host port to a Service port."""
+    """A port forward from a host port to a Service port."""
 
     node_port: int
     address: str
@@ -30,7 +30,7 @@ class _Forwarding(NamedTuple):
 class NodePortForwarder:
     """Opens the TCP and UDP node ports of Services on 127.0.0.1.
 
-    If a port cannot be opened, for example because another cluster on the host uses it, an Event of the Service says why.
+    If a port cannot be opened, for example because another cluster on the host uses it, an Event on the Service gives the reason.
     """
 
     def __init__(self, node: NodeNamespace, services: Informer, recorder: EventRecorder, clock: TimerClock) -> None:

@@ -59,7 +59,7 @@ class RuleSet(NamedTuple):
 NO_RULES = RuleSet({}, set(), {})
 
 
-def build_base_table(nodes: str, service_range: str, *, hides_clients: bool) -> str:
+def build_base_table(nodes: str, service_range: str, *, masquerade_all: bool) -> str:
     """Builds the base table, without Services, as input for `nft -f -`.
 
     It rejects connections to Service IPs without endpoints.
@@ -67,10 +67,10 @@ def build_base_table(nodes: str, service_range: str, *, hides_clients: bool) -> 
     Args:
         nodes: The addresses that have NodePorts, as one address or an nftables set.
         service_range: The Service CIDR.
-        hides_clients: Masquerades clients behind the node's address. This is necessary if the kernel does not filter
+        masquerade_all: Masquerades clients behind the node's address. This is necessary if the kernel does not filter
             bridged packets, because responses would bypass conntrack. Hairpin connections are always masqueraded.
     """
-    hide = "goto hide_client" if hides_clients else "ip saddr . ip daddr vmap @selves"
+    hide = "goto hide_client" if masquerade_all else "ip saddr . ip daddr vmap @selves"
     return _BASE_TABLE.format(table=TABLE, nodes=nodes, services=service_range, hide=hide)
 
 

@@ -31,7 +31,7 @@ log = logging.getLogger(__name__)
 RETRY_S = 10.0
 """The backoff after rules could not be written or a gateway could not be opened."""
 BRIDGE_FILTER = "/proc/sys/net/bridge/bridge-nf-call-iptables"
-"""The sysctl that is 1 if the kernel filters bridged packets. It exists if br_netfilter is loaded, as by Docker."""
+"""The sysctl that is 1 if the kernel filters bridged packets. It exists if br_netfilter is loaded, e.g. by Docker."""
 
 
 class ServiceNetwork(NamedTuple):
@@ -123,7 +123,7 @@ class ServiceProxy:
                     try:
                         ports[key] = await gateways.replace_outside_endpoints(key, self._read(key))
                     except OSError as error:  # such as too many open files
-                        log.warning("a gateway for Service %s cannot be opened: %s", key, error)
+                        log.warning("failed to open a gateway for Service %s: %s", key, error)
                         self._clock.call_later(RETRY_S, self._wake, key)
                     if not ports.get(key):
                         ports.pop(key, None)
@@ -138,7 +138,7 @@ class ServiceProxy:
             if old is None:
                 masquerades = await self._node.run("sh", "-c", f"cat {BRIDGE_FILTER} || true") != b"1\n"
                 nodes = f"{{ {self._node.address}, {NODE_RANGE} }}"
-                commands = build_base_table(nodes, self._network.addresses, hides_clients=masquerades) + commands
+                commands = build_base_table(nodes, self._network.addresses, masquerade_all=masquerades) + commands
             if commands:
                 await self._node.run("nft", "-f", "-", stdin=commands.encode())
                 self._problem = ""
@@ -168,7 +168,7 @@ class ServiceProxy:
         try:
             await publish_dns_server(self._client, self._network.dns_address, endpoint)
         except (StatusError, ServerUnreachableError) as error:
-            log.warning("there is no Service for the DNS server: %s", error)
+            log.warning("failed to publish the Service for the DNS server: %s", error)
 
     def _open_dns(self) -> tuple[socket.socket, socket.socket, list[ServicePort]]:
         """Returns UDP and TCP sockets on a free port of the node, and the ServicePorts that forward port 53 to them."""

@@ -64,7 +64,7 @@ class NodeRegistration:
                 # 404: the namespace of the leases does not exist yet. 409: a concurrent write.
                 if isinstance(error, StatusError) and error.code not in (404, 409, 429) and error.code < 500:
                     raise
-                log.info("node %s cannot be registered yet: %s", self._name, error)
+                log.info("cannot register node %s yet: %s", self._name, error)
             failures += 1
             await self._clock.sleep(backoff_s(failures, INITIAL_BACKOFF_S, MAX_BACKOFF_S))
 

@@ -13,7 +13,7 @@ Upstream: pkg/kubelet/status, pkg/kubelet/nodestatus and pkg/kubelet/lifecycle.
 
 from apiserver.nodes.reports.admit import Rejection, ResizeRejection, find_rejection, find_resize_rejection
 from apiserver.nodes.reports.device_claims import ClaimRejectedError, claim_statuses, read_claims
-from apiserver.nodes.reports.log_query import LogQuery, RejectedError, read_log_query, reject_waiting
+from apiserver.nodes.reports.log_query import LogQuery, RejectedError, read_log_query, waiting_error
 from apiserver.nodes.reports.node_conditions import build_node_conditions, is_healthy, kubelet_version
 from apiserver.nodes.reports.pod_conditions import (
     build_pod_conditions,

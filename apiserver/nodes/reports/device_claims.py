@@ -33,13 +33,13 @@ async def read_claims(pod: Object, get: Callable[[str, str], Awaitable[Object]])
         with ignoring("NotFound"):
             if wanted.claim_name:
                 claim = await get(wanted.claim_name, pod["metadata"]["namespace"])
-        rejection = _reject_claim(pod, wanted, claim)
+        rejection = _claim_error(pod, wanted, claim)
         if rejection or claim is None:
             raise ClaimRejectedError(rejection)
         yield wanted.name, claim
 
 
-def _reject_claim(pod: Object, wanted: PodClaim, claim: Object | None) -> str:
+def _claim_error(pod: Object, wanted: PodClaim, claim: Object | None) -> str:
     """Returns the message for ClaimRejectedError, or "" if the pod may use the claim. `claim` is None if it is missing."""
     metadata, name = pod["metadata"], wanted.claim_name
     pod_key = f"{metadata['namespace']}/{metadata['name']}"

@@ -19,7 +19,7 @@ class RejectedError(Exception):
 _PULL_FAILURES = {"ErrImagePull": "image can't be pulled", "ImagePullBackOff": "trying and failing to pull image"}
 
 
-def reject_waiting(pod: str, container: str, reason: str) -> RejectedError:
+def waiting_error(pod: str, container: str, reason: str) -> RejectedError:
     """Returns the error for a log request for a waiting container.
 
     `reason` is the waiting reason in its status, or "" while it is being created.

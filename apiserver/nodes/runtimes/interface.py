@@ -260,7 +260,7 @@ class AttachedStreams(Protocol):
         """Waits for the process to exit. Returns its exit code, or 128 + the number of the signal that killed it."""
 
     async def close(self) -> None:
-        """Kills the command if it still runs. After `attach`, it only closes the streams, not the container."""
+        """Kills the command if it is still running. After `attach`, it only closes the streams, not the container."""
 
 
 # Images -------------------------------------------------------------------------------------------------------------
@@ -361,7 +361,7 @@ class Runtime(Protocol):
         """Sends SIGTERM, and after `grace_s` SIGKILL to all processes. Returns when none is left."""
 
     async def remove_container(self, container_id: str) -> None:
-        """Removes the container, and kills it first if it runs."""
+        """Removes the container, and kills it first if it is running."""
 
     async def list_containers(self) -> list[Container]: ...
 

@@ -23,7 +23,7 @@ BINARIES: Mapping[str, Mapping[str, tuple[str, ...]]] = {
 }
 """The required binaries, by runtime and Debian package."""
 SYSTEM_DIRS = "/usr/sbin:/sbin"
-"""Directories with binaries that unprivileged users often lack in their PATH."""
+"""Directories with binaries that are often missing from the PATH of unprivileged users."""
 PLUGIN_DIRS = ("/usr/lib/cni", "/opt/cni/bin")
 """The directories of the CNI plugins on Debian and on other distributions."""
 _PLUGINS = ("bridge", "host-local", "loopback")

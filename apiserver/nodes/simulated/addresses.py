@@ -1,7 +1,7 @@
 """IP addresses of simulated nodes and their pods.
 
 Node i has the i-th address of NODE_NETWORK, and the i-th /24 of POD_NETWORK for its pods. A pod gets the next free address;
-released addresses are reused as late as possible. The addresses are unique, but nothing can be reached there.
+released addresses are reused as late as possible. The addresses are unique, but not reachable.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class PodAddresses:
         self._by_address: dict[str, str] = {}
 
     def allocate(self, uid: str) -> str:
-        """Returns the pod's address, after choosing one if it has none. Raises AddressesExhaustedError."""
+        """Returns the pod's address, allocating one if it has none. Raises AddressesExhaustedError."""
         known = self._by_uid.get(uid)
         if known is not None:
             return known
@@ -51,7 +51,7 @@ class PodAddresses:
             if address not in self._by_address:
                 self.record(uid, address)
                 return address
-        raise AddressesExhaustedError("every pod address of the node is taken")
+        raise AddressesExhaustedError("the node has no free pod IP addresses")
 
     def record(self, uid: str, address: str) -> None:
         """Records an address that the pod already has, for example from an earlier run."""

@@ -14,7 +14,7 @@ from math import inf
 from typing import Any, NamedTuple
 
 from apiserver.client import Object
-from apiserver.nodes.pods import ActionFailure, reject_image
+from apiserver.nodes.pods import ActionFailure, validate_image_name
 from apiserver.nodes.simulated.annotations import (
     COMPLETE_AFTER,
     EXIT_CODE,
@@ -33,7 +33,7 @@ from apiserver.nodes.simulated.image_names import is_missing, not_found
 SUCCESS = Exit(0.0)
 QUICK_EXIT = Exit(1.0)
 TERMINATED = Exit(0.0, 143)
-"""The exit of a process that does not handle SIGTERM."""
+"""How a process exits if it does not handle SIGTERM."""
 
 
 class Behavior(NamedTuple):
@@ -142,7 +142,7 @@ def _default_behavior(image: str, words: tuple[str, ...], unknown: Exit) -> Beha
 
     `words` are command and args, or () for the image's entrypoint. `unknown` is the exit of an unknown command.
     """
-    pull_failure = reject_image(image)
+    pull_failure = validate_image_name(image)
     if pull_failure is None and is_missing(image):
         pull_failure = ActionFailure("", not_found(image))
     end = (
@@ -179,6 +179,6 @@ def validate_annotations(pod: Object) -> Iterator[str]:
     """Yields a message for each invalid annotation of the pod. Such annotations have no effect."""
     name, seconds = annotation_of(pod, SIMULATE), annotation_of(pod, START_AFTER)
     if name and name not in SIMULATIONS:
-        yield f"{SIMULATE}: {name!r} is unknown; there are: {', '.join(SIMULATIONS)}"
+        yield f"{SIMULATE}: {name!r} is unknown; valid values: {', '.join(SIMULATIONS)}"
     if seconds and seconds_of(pod, START_AFTER) is None:
         yield f"{START_AFTER}: {seconds!r} is not a number of seconds"

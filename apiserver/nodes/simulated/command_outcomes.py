@@ -125,5 +125,5 @@ def _commands(script: str) -> Iterator[tuple[str, list[str]]]:
             if words:
                 yield operator, words
             operator, words = token, []
-    except ValueError:  # a quotation mark is missing
+    except ValueError:  # unbalanced quotes
         yield ";", ["exit", "2"]

@@ -30,7 +30,7 @@ async def run_command(
 ) -> web.StreamResponse:
     """Serves an exec request. `callback` is None if the container has none. Raises RejectedError."""
     if callback is None:
-        message = "no command runs in a simulated pod, unless a callback handles it: PodSelection.on_exec"
+        message = "simulated pods cannot run commands without a callback: PodSelection.on_exec"
         raise RejectedError(400, message)
     if not _is_running(pod, container):
         raise RejectedError(500, f'container not found ("{container}")')

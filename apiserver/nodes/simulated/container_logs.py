@@ -18,7 +18,7 @@ from collections.abc import AsyncIterator, Callable
 from typing import NamedTuple
 
 from apiserver.client import Object
-from apiserver.nodes.reports import LogQuery, RejectedError, reject_waiting
+from apiserver.nodes.reports import LogQuery, RejectedError, waiting_error
 from apiserver.objects.meta import format_micro_time, parse_time
 
 LOGS = "nodes.kvcluster/logs"
@@ -177,7 +177,7 @@ def check_started(pod: Object, container: str, *, previous: bool) -> Object:
         raise RejectedError(404, f"container not found: {container}")
     waiting = ((status or {}).get("state") or {}).get("waiting")
     if status is None or (waiting is not None and not previous and not (status.get("lastState") or {})):
-        raise reject_waiting(pod["metadata"]["name"], container, (waiting or {}).get("reason") or "")
+        raise waiting_error(pod["metadata"]["name"], container, (waiting or {}).get("reason") or "")
     return status
 
 

@@ -104,5 +104,5 @@ def _parse_taint(spec: str) -> Object:
     name, _, effect = spec.rpartition(":")
     key, _, value = name.partition("=")
     if not key or effect not in EFFECTS:
-        raise ValueError(f"taint {spec!r}: write KEY=VALUE:EFFECT or KEY:EFFECT; effects are {', '.join(EFFECTS)}")
+        raise ValueError(f"taint {spec!r}: expected KEY=VALUE:EFFECT or KEY:EFFECT; effects are {', '.join(EFFECTS)}")
     return {"key": key, **({"value": value} if value else {}), "effect": effect}

@@ -68,7 +68,9 @@ def _load(source: Any) -> Objects:
     except ManifestError as error:
         if isinstance(source, str) and "\n" not in source and not Path(source).exists():
             known = ", ".join(PRESETS)
-            raise ManifestError(f"devices {source!r}: neither a file nor a preset; there are: {known}") from error
+            raise ManifestError(
+                f"devices {source!r}: neither a file nor a preset; available presets: {known}"
+            ) from error
         raise
     for obj in objects:
         _check(obj)
@@ -166,7 +168,7 @@ class NodeDevices:
             raise ValueError(f"{self._node} has no device {name!r}; there are: {names}")
         if len(found) > 1:
             drivers = ", ".join(key.driver for key in found)
-            raise ValueError(f"{self._node} has several devices {name!r}; name the driver, too: {drivers}")
+            raise ValueError(f"{self._node} has several devices named {name!r}; specify the driver: {drivers}")
         return found[0]
 
     def with_partitions(self, key: Key) -> frozenset[Key]:

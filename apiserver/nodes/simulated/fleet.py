@@ -95,7 +95,7 @@ class Fleet:
         if not 0 <= count <= MAX_NODES - first:
             raise ValueError(f"the number of nodes is {count}; it must be between 0 and {MAX_NODES - first}")
         self._client = client
-        self._features = current_features()  # for the calls of handles, which come from the tasks of users
+        self._features = current_features()  # for calls to handles, which come from user tasks
         self._clock: TimerClock = clock if clock is not None else LoopClock()
         self._informers = InformerFactory(client, self._clock)
         self._pods = self._informers.informer(PODS, field_selector="spec.nodeName!=")
@@ -165,7 +165,7 @@ class Fleet:
             ValueError: The fleet has no such node.
         """
         node = self._nodes.get(name)
-        return NodeHandle(node, self._nodes, self._client, self._clock, self._node_switched)
+        return NodeHandle(node, self._nodes, self._client, self._clock, self._node_health_changed)
 
     def pods(self, selector: str = "", *, namespace: str = "", name: str = "", container: str = "") -> PodSelection:
         """Selects existing and future pods for fault injection: `pods("app=web").crash_loop()`.
@@ -176,7 +176,7 @@ class Fleet:
             selector: A label selector.
             namespace: The namespace of the pods.
             name: The name of the pods, which may contain the wildcard `*`.
-            container: Limits the rules to the container of this name.
+            container: Limits the rules to the container with this name.
 
         Returns:
             The selection. Each of its methods adds a rule.
@@ -200,7 +200,7 @@ class Fleet:
             A handle for the new node.
 
         Raises:
-            ValueError: A node of this name already exists.
+            ValueError: A node with this name already exists.
             RuntimeError: The fleet has stopped.
         """
         await self.registered.wait()
@@ -228,7 +228,7 @@ class Fleet:
         if before != now:
             self._sizes.retry(node["metadata"]["name"])
 
-    def _node_switched(self, name: str) -> None:
+    def _node_health_changed(self, name: str) -> None:
         """Stops or continues the simulation of the pods of a node that has failed or recovered."""
         self._check_running()
         node = self._nodes.find(name)
@@ -257,7 +257,7 @@ class Fleet:
     def _check_running(self) -> None:
         if self.is_over:
             raise RuntimeError(
-                "these nodes were replaced when the cluster was reset; ask for the node or the pods again"
+                "these nodes were replaced when the cluster was reset; get a new node handle or pod selection"
             )
 
     def _rule_changed(self, rule: PodRule) -> None:

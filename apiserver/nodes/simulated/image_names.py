@@ -1,6 +1,6 @@
 """Decides from an image's name whether a simulated pull succeeds. Pure functions.
 
-No registry is contacted: an image exists unless its name says that it does not.
+No registry is contacted: an image exists unless its name marks it as missing.
 """
 
 from __future__ import annotations

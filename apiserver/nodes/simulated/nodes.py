@@ -193,7 +193,7 @@ class SimulatedNodes:
         if node is None:
             names = [known.name for known in self._nodes.values() if known.present]
             more = f" and {len(names) - MAX_NAMED} more" if len(names) > MAX_NAMED else ""
-            raise ValueError(f"{name!r} is not a simulated node; there are: {', '.join(names[:MAX_NAMED])}{more}")
+            raise ValueError(f"{name!r} is not a simulated node; available nodes: {', '.join(names[:MAX_NAMED])}{more}")
         return node
 
     def allocatable_of(self, name: str) -> Object:
@@ -211,9 +211,9 @@ class SimulatedNodes:
                 node.detection_timer.cancel()
 
     async def add(self, name: str, labels: Mapping[str, str], capacity: Mapping[str, str]) -> None:
-        """Registers another node. Raises ValueError if there is one of this name, or too many."""
+        """Registers another node. Raises ValueError if the name is taken or the fleet is full."""
         if self.find_present(name) is not None:
-            raise ValueError(f"there is a node {name!r} already")
+            raise ValueError(f"node {name!r} already exists")
         known = self._nodes.get(name)
         index = known.index if known is not None else 1 + max((each.index for each in self._nodes.values()), default=-1)
         await self._register(self._add(self._build_spec(name, index, labels, capacity)))
@@ -299,7 +299,7 @@ class SimulatedNodes:
             node for node in self._groups.pop(number)[0] if node.group == number
         ]  # Nodes that have moved to another group have renewed meanwhile.
         try:
-            renewed = await self._renew(LEASE_NAMESPACE, [node.name for node in due if self._only_renews(node)])
+            renewed = await self._renew(LEASE_NAMESPACE, [node.name for node in due if self._needs_only_renewal(node)])
         except Exception as error:  # a store error; each node retries on its own
             log.info("the leases of %d nodes were not renewed together: %s", len(due), error)
             renewed = set()
@@ -310,7 +310,7 @@ class SimulatedNodes:
             else:
                 self.queue.add(node.name)
 
-    def _only_renews(self, node: SimulatedNode) -> bool:
+    def _needs_only_renewal(self, node: SimulatedNode) -> bool:
         """Returns whether the node has nothing to do except renew its lease."""
         is_ready = node.present and not node.failed and node.published == node.uid
         return is_ready and node.name not in self._overwritten and not node.registration.is_report_due

@@ -55,7 +55,7 @@ class SimulatedPods:
         return await run_command(request, pod, container, self._find_callback("on_exec", pod, container))
 
     async def attach(self, request: web.BaseRequest, pod: Object, container: str) -> web.StreamResponse:
-        raise RejectedError(400, "simulated pods have no containers that could be attached to")
+        raise RejectedError(400, "simulated pods have no containers to attach to")
 
     async def read_usage(self) -> PodUsage:
         """Returns the usage of each container: from a rule, from the pod's annotations, or else from its requests."""

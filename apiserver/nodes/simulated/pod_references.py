@@ -63,7 +63,7 @@ class PodReferenceChecker:
         """
         mounts = [each for each in container.get("volumeMounts") or () if "subPathExpr" in each]
         services = (await self._client.list_all("services"))[0] if mounts else ()
-        env = [_without_file(each) for each in container.get("env") or ()]
+        env = [_stub_file_key_ref(each) for each in container.get("env") or ()]
         find = self._finder(pod, on_change)
         variables = await build_environment(_downward_source(pod), {**container, "env": env}, services, find)
         for mount in mounts:
@@ -133,7 +133,7 @@ def _downward_source(pod: Object) -> DownwardApiSource:
     return DownwardApiSource(pod, "", "", {})
 
 
-def _without_file(variable: Object) -> Object:
+def _stub_file_key_ref(variable: Object) -> Object:
     """Replaces a fileKeyRef with a placeholder value, because simulated pods have no files."""
     is_from_file = "fileKeyRef" in (variable.get("valueFrom") or {})
     return {"name": variable["name"], "value": variable["name"]} if is_from_file else variable

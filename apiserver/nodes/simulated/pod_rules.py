@@ -89,7 +89,7 @@ class PodSelection:
         selector: A label selector.
         namespace: The namespace of the pods.
         name: The name of the pods, which may contain the wildcard `*`.
-        container: Limits the rules to the container of this name.
+        container: Limits the rules to the container with this name.
 
     Raises:
         ValueError: The selector is invalid.
@@ -337,7 +337,7 @@ class PodRules:
         `method` is the name of PodSelection's method.
         """
         if not callable(function):
-            raise TypeError(f"{method} takes a function, not {function!r}")
+            raise TypeError(f"{method} expects a function, not {function!r}")
         self._check()
         rule = PodRule(method, pods, function, self._callbacks.remove)
         self._callbacks.append(rule)

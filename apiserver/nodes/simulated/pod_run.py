@@ -224,7 +224,7 @@ class PodRun:
     async def close(self, *, is_gone: bool) -> None:
         """Waits for the requests of a stopped simulation if the pod `is_gone`, and cancels them otherwise.
 
-        Often one of those requests has deleted the pod and still waits for its response.
+        Often one of those requests has deleted the pod and is still waiting for its response.
         """
         if is_gone:
             self._status.on_pod_delete()

@@ -39,7 +39,7 @@ class PodRuns:
         self._context = context
         self._random = random
         self._find_behaviors = find_behaviors
-        self._new: dict[str, tuple[Object, TimerHandle]] = {}  # The pods that start soon, by UID.
+        self._new: dict[str, tuple[Object, TimerHandle]] = {}  # The pods that are about to start, by UID.
         self._runs: dict[str, PodRun] = {}
         self._done: dict[str, set[object]] = {}  # the one-time rules that were applied, by pod
         self._closing = Tasks()
@@ -118,7 +118,7 @@ class PodRuns:
             self.stop(run.state_machine.pod)
 
     def _is_steady(self, pod: Object) -> bool:
-        """Returns whether the pod is in a steady state, in which nothing happens to it by itself."""
+        """Returns whether the pod is in a steady state, in which it does not change on its own."""
         status, spec = pod.get("status") or {}, pod["spec"]
         if is_deleting(pod) or is_finished(pod):
             return not is_deleting(pod)

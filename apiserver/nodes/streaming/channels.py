@@ -44,7 +44,7 @@ class ChannelSession:
 
     async def send_ready(self, number: int) -> None:
         """Sends an empty message, which signals to the client that it is connected."""
-        with suppress(OSError):  # it has disconnected already
+        with suppress(OSError):  # the client has already disconnected
             await self._socket.write(self._encode(number, b""), is_text=self._is_text)
 
     async def run(self) -> None:

@@ -33,7 +33,7 @@ CHANNELS = ("stdin", "stdout", "stderr", "error", "resize")
 SOCKET_PROTOCOLS = (V5, "v4.channel.k8s.io", "v4.base64.channel.k8s.io", "channel.k8s.io", "base64.channel.k8s.io", "")
 SPDY_PROTOCOLS = ("v4.channel.k8s.io",)
 OPEN_S = 30.0
-"""How long the server waits until the client has opened its streams."""
+"""How long the server waits for the client to open its streams."""
 READ_BYTES = 32 * 1024
 DROP_S = 0.01
 """The delay after each discarded chunk of output. Without it, a command that writes forever would hog this process."""
@@ -56,7 +56,7 @@ async def serve_attached(request: web.BaseRequest, start: Start) -> web.StreamRe
 
 
 async def _serve(request: web.BaseRequest, start: Start, *, is_command: bool) -> web.StreamResponse:
-    wanted = _wanted_streams(request.query)
+    wanted = _requested_streams(request.query)
     if not wanted - {"error", "resize"}:
         return web.Response(status=400, text="you must specify at least 1 of stdin, stdout, stderr")
     match request.headers.get("Upgrade", "").lower():
@@ -82,7 +82,7 @@ async def _serve(request: web.BaseRequest, start: Start, *, is_command: bool) ->
     return web.Response(status=400, text="the client has to upgrade the connection to a WebSocket or to SPDY/3.1")
 
 
-def _wanted_streams(query: Mapping[str, str]) -> set[str]:
+def _requested_streams(query: Mapping[str, str]) -> set[str]:
     requested = {name for name in ("input", "output", "error", "tty") if query.get(name) in ("1", "true")}
     names = {"input": "stdin", "output": "stdout", "error": "stderr", "tty": "resize"}
     return {names[name] for name in requested if (name, "tty" in requested) != ("error", True)} | {"error"}

@@ -47,7 +47,7 @@ class KubeletServer:
         access: Handles the requests for the pods that `find_pod` returns.
         find_pod: Returns a pod by namespace and name, or None if this kubelet does not run it. It may raise
             RejectedError.
-        handlers: The handlers of further paths.
+        handlers: The handlers for additional paths.
         check: Raises RejectedError to deny a request. With None, any client that can connect may do everything.
     """
 

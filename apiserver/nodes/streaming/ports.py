@@ -61,11 +61,11 @@ async def serve_ports(request: web.BaseRequest, connect: Connect) -> web.StreamR
             await connection.close_gracefully()
             return connection.response
         case "tcp":
-            return await _join_port(request, connect)
+            return await _tunnel_port(request, connect)
     return web.Response(status=400, text="the client has to upgrade the connection to a WebSocket or to SPDY/3.1")
 
 
-async def _join_port(request: web.BaseRequest, connect: Connect) -> web.StreamResponse:
+async def _tunnel_port(request: web.BaseRequest, connect: Connect) -> web.StreamResponse:
     try:
         reader, writer = await connect(_parse_port(request.query.get("port", "")))
     except (OSError, ValueError) as failure:

@@ -37,7 +37,7 @@ def _discovery(kubernetes_version: str) -> dict[str, dict[str, Any]]:
 
 
 def _read_discovery(discovery: dict[str, Any]) -> dict[str, Any]:
-    """Returns the fields of `Resource` that an entry of resources.json decides."""
+    """Returns the fields of `Resource` that come from an entry of resources.json."""
     subresources = discovery.get("subresources", {})
     return {
         "kind": discovery["kind"],

@@ -4,7 +4,7 @@
 
 A body may omit apiVersion and kind; values other than the resource's are rejected. Unknown and duplicate fields are
 dropped. The query parameter fieldValidation decides how they are reported: Ignore (not at all), Warn (in Warning
-headers; the default) or Strict (BadRequest). A value of a wrong type is always a BadRequest.
+headers; the default) or Strict (BadRequest). A value of the wrong type is always a BadRequest.
 
 Upstream: apiserver/pkg/endpoints/handlers/create.go, apimachinery/pkg/runtime/serializer/json.
 """
@@ -140,7 +140,7 @@ def decode_object(
 def _problems(unknown: list[str], parsed: Decoded | tuple[str, ...], *, is_custom: bool) -> list[str]:
     """Returns messages for duplicate and unknown fields, in the order in which Kubernetes reports them.
 
-    For a built-in kind, this is their order in the JSON body, and duplicates inside of unknown fields are not reported.
+    For a built-in kind, this is their order in the JSON body, and duplicates inside unknown fields are not reported.
     For custom resources and patches, duplicate fields come first.
     """
     if not isinstance(parsed, Decoded) or is_custom or not parsed.duplicates:

@@ -31,7 +31,7 @@ _TYPES = {
     "DeviceRequest": "DeviceClaim.requests.*.exactly DeviceClaim.requests.*.firstAvailable.*",
     "DeviceResult": "ResourceClaim.status.allocation.devices.results.*",
 }
-"""Maps the types with which the path of a gated field can start to the paths at which they occur."""
+"""Maps each root type of a gated field's path to the paths at which that type occurs."""
 _REMOVED = "EndpointSlice.endpoints.*.deprecatedTopology Node.spec.configSource Node.status.config"
 """The fields of removed features, which are dropped in every version."""
 
@@ -40,7 +40,7 @@ _ROOTS = frozenset(
     for paths in (_REMOVED, *_TYPES.values(), *(gate.fields for gate in GATES.values()))
     for path in paths.split()
 )
-"""The kinds and types with which a path starts."""
+"""The kinds and types at the root of a path."""
 
 _Tree = dict[str, Any]
 """Maps the name of a field, or "*", to a subtree. A disabled field is mapped to the name of its gate instead."""
@@ -93,7 +93,7 @@ def _drop_unused(obj: Object, old: Object, kind: str) -> None:
 
 @cache
 def _compile_check(features: FeatureSet, kind: str) -> Callable[[Object, Object], bool]:
-    """Returns a function of (obj, old) that tells whether `obj` has a disabled field in a part that it does not share.
+    """Returns a function of (obj, old) that checks `obj` for disabled fields, skipping subtrees shared with `old`.
 
     Every write is checked, and few have such a field. Generated code is several times faster than `_find_uses`.
     """
@@ -171,7 +171,7 @@ def _is_sidecar_policy(use: _Use) -> bool:
 
 
 def _drop(use: _Use) -> None:
-    """Removes the field, and what has no meaning without it."""
+    """Removes the field and any entries that depend on it."""
     use.holder.pop(use.field, None)
     if use.gate == "ContainerStopSignals" and not use.holder:
         use.ancestors[0].pop("lifecycle", None)

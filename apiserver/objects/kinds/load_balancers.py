@@ -1,4 +1,4 @@
-"""The addresses of the load balancer in the status of a Service or Ingress.
+"""Reads and validates status.loadBalancer of a Service or Ingress.
 
 Upstream: pkg/apis/core/validation (ValidateLoadBalancerStatus), pkg/printers/internalversion.
 """
@@ -27,7 +27,7 @@ def validate_load_balancer_entry(entry: Object, path: str) -> list[Cause]:
 
 
 def warnings_for_load_balancer(obj: Object) -> list[str]:
-    """Returns the warnings for IP addresses that are not in their standard form. They name the entry, not its field `ip`."""
+    """Returns warnings for non-canonical IP addresses. Their field path is that of the entry, without `.ip`."""
     return [
         warning
         for index, entry in enumerate(load_balancer_entries(obj))

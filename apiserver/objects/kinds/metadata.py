@@ -25,7 +25,7 @@ from apiserver.objects.meta import (
 
 CheckName = Callable[[str], list[str]]
 
-# Finalizers that need no qualified name.
+# Standard finalizers, which need no domain prefix.
 _STANDARD_FINALIZERS = ("kubernetes", "orphan", "foregroundDeletion")
 
 

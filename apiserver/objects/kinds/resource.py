@@ -13,7 +13,7 @@ The following hooks mutate `obj`, which is a private copy. No hook mutates `old`
     prepare_status_update(obj, old)   restores what a write to /status may not change, such as the spec
     prepare_delete(obj, now)          on the first delete, sets fields besides metadata.deletionTimestamp
     set_timestamps(obj, old, now)     sets server-side timestamps, after prepare_…; `old` is None on create
-    warn_status(obj)                  (optional) returns such warnings for a write to /status
+    warn_status(obj)                  (optional) returns warnings for a write to /status
 
 The following hooks are read-only. The validating hooks return or yield the errors:
 
@@ -194,7 +194,7 @@ class Resource:
     conversion: Mapping[str, Any] | None = None  # `spec.conversion.webhook` of the CRD
     # All versions in the CRD by apiVersion, including those that are not served.
     versions: Mapping[str, Resource] = field(default_factory=dict, repr=False)
-    prune: Callable[[Object], None] = strategy.no_defaults  # removes what the schema of a custom resource does not have
+    prune: Callable[[Object], None] = strategy.no_defaults  # prunes the unknown fields of a custom resource
     # Returns true only for a custom resource that fits `shape`. Validation reuses its work.
     conforms: Callable[[Object], bool] = lambda _: False
     hub: HubConversion | None = None  # set only for a view

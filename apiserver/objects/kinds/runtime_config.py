@@ -5,7 +5,7 @@
     apps/v1/daemonsets                       one resource
 
 The most specific key wins. Alpha and beta versions are never served, so enabling one only gives a warning.
-A version that the cluster's release of Kubernetes does not know is an error.
+A version unknown to the cluster's Kubernetes release is an error.
 
 Upstream: apiserver/pkg/server/resourceconfig, pkg/controlplane/apiserver/options.
 """

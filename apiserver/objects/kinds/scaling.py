@@ -33,7 +33,7 @@ def scale_table(resource: Resource) -> Table:
 
 
 def scale_of(resource: Resource, obj: Object) -> Object:
-    """Returns the Scale of an object. The resource must have scale paths.
+    """Returns the Scale of an object. The resource must define ScalePaths.
 
     As in Kubernetes, spec.replicas is omitted if it is 0.
     """

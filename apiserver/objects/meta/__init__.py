@@ -70,9 +70,9 @@ from apiserver.objects.meta.codec import (
     parse_json,
     reencode,
     shorten_floats,
+    shrink_to_fit,
     sorted_json,
     summarize_body,
-    trim,
 )
 from apiserver.objects.meta.cron import CronError, Schedule, parse_schedule
 from apiserver.objects.meta.field_set import Node as FieldNode
@@ -89,7 +89,7 @@ from apiserver.objects.meta.managed_fields import (
     apply_configuration,
     check_live,
     create_entries,
-    decode_known,
+    decode_stored_entries,
     encode_managed,
     equal_ignoring_times,
     update_entries,

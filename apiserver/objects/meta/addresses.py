@@ -56,7 +56,7 @@ def ip_error(text: str, *, is_canonical: bool = False) -> str:
     try:
         found = parse_ip(text)
     except ValueError:
-        return STRICT_ERRORS[0] if _has_zeros(text, parse_ip) else INVALID_IP
+        return STRICT_ERRORS[0] if _is_valid_without_zeros(text, parse_ip) else INVALID_IP
     if isinstance(found, IPv6Address) and found.ipv4_mapped:
         return STRICT_ERRORS[1]
     return f'must be in canonical form ("{found}")' if is_canonical and str(found) != text else ""
@@ -66,7 +66,7 @@ def cidr_error(text: str, *, is_canonical: bool = False) -> str:
     try:
         found = parse_cidr(text)
     except ValueError:
-        return STRICT_ERRORS[2] if _has_zeros(text, parse_cidr) else INVALID_CIDR
+        return STRICT_ERRORS[2] if _is_valid_without_zeros(text, parse_cidr) else INVALID_CIDR
     if isinstance(found.ip, IPv6Address) and found.ip.ipv4_mapped:
         return STRICT_ERRORS[3]
     if found.ip != found.network.network_address:
@@ -74,26 +74,26 @@ def cidr_error(text: str, *, is_canonical: bool = False) -> str:
     return f'must be in canonical form ("{found}")' if is_canonical and str(found) != text else ""
 
 
-def without_zeros(text: str) -> str:
+def strip_leading_zeros(text: str) -> str:
     """Strips leading zeros from an address or CIDR. Kubernetes ignores them where validation is not strict."""
     return _ZEROS.sub("", text)
 
 
 def parse_legacy_ip(text: str) -> IPv4Address | IPv6Address:
-    """Parses an address that may have leading zeros or be IPv4-mapped, and returns what it means. Raises ValueError."""
-    found = parse_ip(without_zeros(text))
+    """Parses an address that may have leading zeros or be IPv4-mapped, and normalizes it. Raises ValueError."""
+    found = parse_ip(strip_leading_zeros(text))
     return found.ipv4_mapped or found if isinstance(found, IPv6Address) else found
 
 
 def parse_legacy_cidr(text: str) -> IPv4Interface | IPv6Interface:
     """Parses a CIDR as `parse_legacy_ip` parses an address. Raises ValueError."""
-    found = parse_cidr(without_zeros(text))
+    found = parse_cidr(strip_leading_zeros(text))
     if isinstance(found, IPv6Interface) and found.ipv4_mapped and found.network.prefixlen >= _MAPPED_PREFIX:
         return IPv4Interface((found.ipv4_mapped, found.network.prefixlen - _MAPPED_PREFIX))
     return found
 
 
-def _invalidity() -> str:
+def _invalid_phrase() -> str:
     is_invalid = is_enabled("NonStandardAddressesInvalid")
     return "is invalid" if is_invalid else "will be considered invalid in a future Kubernetes release"
 
@@ -104,7 +104,7 @@ def ip_warnings(text: str) -> list[str]:
         return []
     error = ip_error(text)
     if error in STRICT_ERRORS:
-        return [f'non-standard IP address "{text}" {_invalidity()}: use "{parse_legacy_ip(text)}"']
+        return [f'non-standard IP address "{text}" {_invalid_phrase()}: use "{parse_legacy_ip(text)}"']
     if not error and str(parse_ip(text)) != text:
         return [f'IPv6 address "{text}" {_NOT_CANONICAL} ("{parse_ip(text)}")']
     return []
@@ -120,16 +120,16 @@ def cidr_warnings(text: str) -> list[str]:
         meanings = f'"{found.network}" or "{found.ip}/{found.max_prefixlen}"'
         warnings.append(f'CIDR value "{text}" is ambiguous in this context (should be {meanings}?)')
     if error in STRICT_ERRORS[2:4]:
-        warnings.append(f'non-standard CIDR value "{text}" {_invalidity()}: use "{found.network}"')
+        warnings.append(f'non-standard CIDR value "{text}" {_invalid_phrase()}: use "{found.network}"')
     if not warnings and str(found) != text:
         warnings.append(f'IPv6 CIDR value "{text}" {_NOT_CANONICAL} ("{found}")')
     return warnings
 
 
-def _has_zeros(text: str, parse: Callable[[str], object]) -> bool:
+def _is_valid_without_zeros(text: str, parse: Callable[[str], object]) -> bool:
     """Whether the string is valid without its leading zeros."""
     try:
-        parse(without_zeros(text))
+        parse(strip_leading_zeros(text))
     except ValueError:
         return False
     return True

@@ -109,7 +109,7 @@ def _is_closed(shape: Shape) -> bool:
 
 
 def _has_distinct_items(shape: Shape, items: list[Any]) -> bool:
-    """Returns whether each item of a SET or a LIST_MAP has an identity of its own."""
+    """Returns whether each item of a SET or a LIST_MAP has a unique key."""
     for item in items:
         if _check_identity(shape, item):
             return False
@@ -142,7 +142,7 @@ def _check_fields(shape: Shape, value: dict[str, Any], allow_duplicates: bool) -
         else:
             found = _check(below, inner, allow_duplicates)
         if found:
-            errors += _below(f".{key}", found)
+            errors += _prefix_paths(f".{key}", found)
             if len(errors) >= MAX_ERRORS:
                 break
     return errors
@@ -163,7 +163,7 @@ def _check_items(shape: Shape, items: list[Any], allow_duplicates: bool) -> list
                 errors.append(("", f"duplicate entries for key {render_step(label)}"))
             seen.add(label)
         if found := _check(shape.item or UNKNOWN, item, allow_duplicates):
-            errors += _below(render_step(shape.label_of(item)) if is_associative else f"[{index}]", found)
+            errors += _prefix_paths(render_step(shape.label_of(item)) if is_associative else f"[{index}]", found)
     return errors
 
 
@@ -192,7 +192,7 @@ def _check_scalar(kind: str, value: Any) -> str:
     return "" if isinstance(value, str) else f"expected string, got {_go_value(value)}"
 
 
-def _below(step: str, errors: list[_FieldError]) -> list[_FieldError]:
+def _prefix_paths(step: str, errors: list[_FieldError]) -> list[_FieldError]:
     return [((step[:MAX_PATH_CHARS] + path)[:MAX_PATH_CHARS], message) for path, message in errors]
 
 

@@ -58,8 +58,8 @@ def encode_sorted(obj: Any) -> bytes:
     return orjson.dumps(obj, option=orjson.OPT_SORT_KEYS)
 
 
-def trim(encoded: bytes) -> bytes:
-    """Copies bytes from orjson for long-term storage. The original occupies at least 4 KB, however short it is."""
+def shrink_to_fit(encoded: bytes) -> bytes:
+    """Copies bytes from orjson for long-term storage. The original occupies at least 4 KB, regardless of its length."""
     return bytes(memoryview(encoded))
 
 
@@ -158,7 +158,7 @@ def go_format(value: Any) -> str:
 
 
 def _format_float(value: float) -> str:
-    """Formats a float64 like %v, which uses an exponent from 1e+06 on and below 0.0001."""
+    """Formats a float64 like %v, which uses an exponent at or above 1e+06 and below 0.0001."""
     number = Decimal(repr(value)).normalize()
     if -4 <= number.adjusted() < 6:
         return f"{number:f}"

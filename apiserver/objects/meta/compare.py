@@ -142,11 +142,11 @@ def fields_of(shape: Shape, value: Any) -> Node:
 
 
 def _is_leaf(shape: Shape, value: Any) -> bool:
-    """Returns whether a value lacks the type in which its shape has fields or items."""
+    """Returns whether a value is a leaf: it is not the list or map that its shape describes."""
     return not isinstance(value, list if shape.kind in (LIST_MAP, SET) else dict)
 
 
-def by_current_schema(shape: Shape, fields: Node) -> Node:
+def adapt_to_schema(shape: Shape, fields: Node) -> Node:
     """Adapts a field set to the current schema: if a value has become atomic, the owner of a field in it owns all of it."""
     steps: Node = {}
     for label, node in fields.items():
@@ -157,12 +157,12 @@ def by_current_schema(shape: Shape, fields: Node) -> Node:
         if inner is None or inner.kind == LEAF_SHAPE:
             steps[label] = LEAF
         else:
-            steps[label] = by_current_schema(inner, node)
+            steps[label] = adapt_to_schema(inner, node)
     return steps
 
 
-def named_parents(shape: Shape, fields: Node) -> Node:
-    """Returns the field set with the parents that are struct fields as members too: `.spec` for `.spec.x`."""
+def with_struct_parents(shape: Shape, fields: Node) -> Node:
+    """Returns the field set with its parent struct fields added as members: `.spec` for `.spec.x`."""
     steps: Node = {}
     for label, node in fields.items():
         if label == SELF:
@@ -175,7 +175,7 @@ def named_parents(shape: Shape, fields: Node) -> Node:
         else:
             inner = shape.item if shape.kind == LIST_MAP and shape.item is not None else UNKNOWN
             member = SELF in node or not node
-        made = make_node(member, named_parents(inner, node))
+        made = make_node(member, with_struct_parents(inner, node))
         assert made is not None
         steps[label] = made
     return steps

@@ -78,7 +78,7 @@ class Schedule(NamedTuple):
                 return None
             if local.month not in self.months:
                 at = self._local_midnight(local.year + local.month // 12, local.month % 12 + 1, 1)
-            elif not self._is_day(local):
+            elif not self._matches_day(local):
                 tomorrow = local.date() + timedelta(days=1)
                 at = self._local_midnight(tomorrow.year, tomorrow.month, tomorrow.day)
             elif local.hour not in self.hours:
@@ -92,7 +92,7 @@ class Schedule(NamedTuple):
     def _local_midnight(self, year: int, month: int, day: int) -> datetime:
         return datetime(year, month, day, tzinfo=self.zone).astimezone(UTC)
 
-    def _is_day(self, local: datetime) -> bool:
+    def _matches_day(self, local: datetime) -> bool:
         of_month, of_week = local.day in self.days, local.isoweekday() % 7 in self.weekdays
         return (of_month or of_week) if self.either_day else (of_month and of_week)
 
@@ -153,7 +153,7 @@ def _parse_range(text: str, low: int, high: int, names: dict[str, int]) -> tuple
         start = _number(first, names, text)
         end = _number(last, names, text) if dash else start
         if slash and not dash:
-            end = high  # "N/step" means from N on
+            end = high  # "N/step" means from N to the maximum
     step = 1
     if slash:
         step = _number(step_text, {}, text)

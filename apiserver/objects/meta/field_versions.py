@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from apiserver.errors import StatusError
 from apiserver.objects.meta.apply_merge import remove
-from apiserver.objects.meta.compare import fields_of, named_parents
+from apiserver.objects.meta.compare import fields_of, with_struct_parents
 from apiserver.objects.meta.field_set import Node, difference, intersection, union
 from apiserver.objects.meta.objects import Object
 from apiserver.objects.meta.shape import Shape
@@ -31,7 +31,7 @@ class FieldVersion(NamedTuple):
         shape: The shape of its objects.
         convert: Converts an object of any version to this one, without mutating it. The object may lack any field except
             apiVersion and kind. Raises StatusError.
-        is_reset: Whether the write's reset fields, which it cannot change (such as status), are ignored in this version too.
+        is_reset: Whether the reset fields (those that the write cannot change, such as status) are also ignored in this version.
     """
 
     name: str
@@ -70,7 +70,7 @@ def prune(
     shape = version.shape
     with wrap_errors("failed to convert merged object to last applied version"):
         whole = start = version.convert(merged)
-    last = named_parents(shape, last)
+    last = with_struct_parents(shape, last)
     all_fields = _fields_in(shape, start)
     pruned = remove(shape, start, last)
     # Kubernetes visits the other versions in random order. The order here is the one that fails most often.
@@ -80,7 +80,7 @@ def prune(
         with wrap_errors(f"failed add back owned items: failed to convert pruned object at version {other.name}"):
             pruned = other.convert(pruned)
         present = all_fields if whole is start else _fields_in(other.shape, whole)
-        kept = union(_fields_in(other.shape, pruned), named_parents(other.shape, owned))
+        kept = union(_fields_in(other.shape, pruned), with_struct_parents(other.shape, owned))
         pruned = remove(other.shape, whole, difference(present, kept))
     with wrap_errors("failed add back dangling items: failed to convert pruned object to last applied version"):
         left = _fields_in(shape, version.convert(pruned))
@@ -88,4 +88,4 @@ def prune(
 
 
 def _fields_in(shape: Shape, obj: Object) -> Node:
-    return named_parents(shape, fields_of(shape, obj))
+    return with_struct_parents(shape, fields_of(shape, obj))

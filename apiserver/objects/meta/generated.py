@@ -17,7 +17,7 @@ from apiserver.objects.meta.patches import merge_patch
 
 
 def load_table(package: str, filename: str, key: str, version: str) -> dict[str, Any]:
-    """Returns the table `key` of a package's file, as it is in a version such as "1.34"."""
+    """Returns the table `key` from a package's data file, for a Kubernetes version such as "1.34"."""
     content = orjson.loads(files(package).joinpath(filename).read_bytes())
     table: dict[str, Any] = content[key]
     if version in content["older"]:

@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 from apiserver.errors import StatusError, bad_request
 from apiserver.objects.meta.apply_merge import find_schema_errors, fits_shape, format_errors, merge
 from apiserver.objects.meta.codec import parse_json
-from apiserver.objects.meta.compare import by_current_schema, compare, fields_of
+from apiserver.objects.meta.compare import adapt_to_schema, compare, fields_of
 from apiserver.objects.meta.field_set import (
     LEAF,
     SELF,
@@ -92,7 +92,7 @@ class WriteContext(NamedTuple):
         name = self.name or UNKNOWN_MANAGER
         return Manager(name, operation, self.api_version if operation == UPDATE else "", self.subresource)
 
-    def reached(self, fields: Node) -> Node:
+    def writable(self, fields: Node) -> Node:
         """Returns the subset of the fields that the write can change."""
         if self.only:
             return within_prefixes(fields, self.only)
@@ -220,12 +220,12 @@ def _find_others(shape: Shape, live: Object, managed: Managed, writer: WriteCont
     return managed, others
 
 
-def _by_current_schemas(shape: Shape, managed: Managed, others: OtherVersions) -> Managed:
+def _adapt_to_schemas(shape: Shape, managed: Managed, others: OtherVersions) -> Managed:
     """Adapts each manager's fields to values that have become atomic. Returns `managed` itself if nothing changes."""
     adapted = {}
     for manager, owned in managed.items():
         own_shape = others[owned.api_version][0].shape if owned.api_version in others else shape
-        adapted[manager] = owned._replace(fields=by_current_schema(own_shape, owned.fields))
+        adapted[manager] = owned._replace(fields=adapt_to_schema(own_shape, owned.fields))
     return managed if adapted == managed else adapted
 
 
@@ -239,7 +239,7 @@ def _compare_others(
             with wrap_errors("failed to convert new object"):
                 changed, removed = compare(version.shape, old, version.convert(new))
             if version.is_reset:
-                changed, removed = writer.reached(changed), writer.reached(removed)
+                changed, removed = writer.writable(changed), writer.writable(removed)
             changes[api_version] = changed, removed
     return changes
 
@@ -264,7 +264,7 @@ def _fields_of(shape: Shape, obj: Object) -> Node:
 
 def create_entries(shape: Shape, obj: Object, writer: WriteContext) -> list[Object]:
     """Returns the managedFields entries of a new object."""
-    fields = _strip(writer.reached(_fields_of(shape, obj)))
+    fields = _strip(writer.writable(_fields_of(shape, obj)))
     if not fields:
         return []
     return [_entry(writer.manager(UPDATE), Owned(fields, writer.now, writer.api_version))]
@@ -278,14 +278,14 @@ def update_entries(shape: Shape, old: Object, new: Object, writer: WriteContext,
     """
     known = (old.get("metadata") or {}).get("managedFields") or []
     if writer.subresource or requested is None or requested == known:
-        managed = decode_known(known)
+        managed = decode_stored_entries(known)
     elif is_reset(requested):
         return []
     else:
         try:
-            managed = decode_managed(requested) or decode_known(known)
+            managed = decode_managed(requested) or decode_stored_entries(known)
         except (ValueError, AttributeError, TypeError):
-            managed = decode_known(known)
+            managed = decode_stored_entries(known)
     if not managed:
         return []
     before = managed
@@ -295,10 +295,10 @@ def update_entries(shape: Shape, old: Object, new: Object, writer: WriteContext,
         return []
     if managed is before and (requested is None or requested == known):
         return list(known)
-    return encode_managed(_cap(managed))
+    return encode_managed(_cap_update_entries(managed))
 
 
-def decode_known(entries: Any) -> Managed:
+def decode_stored_entries(entries: Any) -> Managed:
     """Decodes stored entries. Returns {} if they are invalid."""
     try:
         return decode_managed(entries, trusted=True)
@@ -309,12 +309,12 @@ def decode_known(entries: Any) -> Managed:
 def _update(shape: Shape, old: Object, new: Object, managed: Managed, writer: WriteContext) -> Managed:
     managed, others = _find_others(shape, old, managed, writer)
     if not shape.present:  # only the shapes of custom resources change
-        managed = _by_current_schemas(shape, managed, others)
+        managed = _adapt_to_schemas(shape, managed, others)
     if others:
         for api_version, (changed, removed) in _compare_others(others, new, managed, writer).items():
             managed = _remove_ownership(managed, union(changed, removed), api_version)
     changed, removed = compare(shape, old, new)
-    changed, removed = _strip(writer.reached(changed)), _strip(writer.reached(removed))
+    changed, removed = _strip(writer.writable(changed)), _strip(writer.writable(removed))
     if removed:
         managed = _remove_ownership(managed, removed, writer.api_version)
     if changed:
@@ -339,7 +339,7 @@ def _remove_ownership(managed: Managed, fields: Node, api_version: str, keep: Ma
     return left
 
 
-def _cap(managed: Managed) -> Managed:
+def _cap_update_entries(managed: Managed) -> Managed:
     """If there are too many Update entries, merges the oldest ones of each version."""
     updaters = [manager for manager in managed if manager.operation == UPDATE]
     if len(updaters) <= MAX_UPDATE_MANAGERS:
@@ -385,11 +385,11 @@ def apply_configuration(
     if problems:
         raise _untyped("patch", config, problems)
     bare = _without_entries(live)
-    stored = decode_known((live.get("metadata") or {}).get("managedFields"))
+    stored = decode_stored_entries((live.get("metadata") or {}).get("managedFields"))
     known, others = _find_others(shape, bare, stored, writer)
-    managed = _by_current_schemas(shape, known, others)
+    managed = _adapt_to_schemas(shape, known, others)
     if not stored and live:
-        fields = in_order(_strip(writer.reached(fields_of_new(shape, live))))
+        fields = in_order(_strip(writer.writable(fields_of_new(shape, live))))
         before = writer._replace(name=BEFORE_FIRST_APPLY).manager(UPDATE)
         managed = {before: Owned(fields, writer.now, writer.api_version)} if fields else {}
     try:
@@ -422,14 +422,14 @@ def _apply(
     merged = merge(shape, live, config)
     named = fields_of(shape, config)
     owners = dict(managed)
-    fields = in_order(_strip(writer.reached(named)))
+    fields = in_order(_strip(writer.writable(named)))
     owners[manager] = Owned(fields, last.time if last is not None else "", writer.api_version)
     if last is not None and last.fields and (others or difference(last.fields, named)):
         with wrap_errors("failed to prune fields"):
             merged = _prune(shape, merged, last, {**owners, manager: owners[manager]._replace(fields=named)}, writer)
     changed, removed = compare(shape, live, merged)
     has_changes = bool(changed or removed)
-    changes = {writer.api_version: (writer.reached(changed), writer.reached(removed))}
+    changes = {writer.api_version: (writer.writable(changed), writer.writable(removed))}
     if others:
         changes |= _compare_others(others, merged, owners, writer)
     conflicts = {

@@ -13,7 +13,7 @@ from functools import lru_cache
 
 from apiserver.features import is_enabled
 
-NAME_ALPHABET = "bcdfghjklmnpqrstvwxz2456789"  # without vowels, to avoid words, and without similar characters
+NAME_ALPHABET = "bcdfghjklmnpqrstvwxz2456789"  # without vowels, to avoid words, and without look-alike characters
 RANDOM_CHARS = 5
 MAX_GENERATED_BASE = 58  # 63 - RANDOM_CHARS
 

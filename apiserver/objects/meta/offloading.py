@@ -24,7 +24,7 @@ _is_tentative = ContextVar("is_tentative", default=False)
 
 
 class TooSlowError(Exception):
-    """Raised by a function that `offload_if_slow` called on the event loop, to be called again in a thread."""
+    """Raised by a function that `offload_if_slow` called on the event loop, to request a retry in a thread."""
 
 
 def yaml_weight(body: bytes) -> int:

@@ -13,7 +13,7 @@ from apiserver.objects.meta.shape import LEAF, Shape
 
 
 def overlay(shape: Shape, obj: dict[str, Any], fields: dict[str, Any]) -> dict[str, Any]:
-    """Returns the object with these fields. The result may share values with both arguments.
+    """Returns the object with these fields merged in. The result may share values with both arguments.
 
     Raises ValueError for unknown fields, and for atomic lists, maps and structs, which would be replaced completely.
     """

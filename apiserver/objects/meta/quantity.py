@@ -62,10 +62,10 @@ def canonical_quantity(text: Quantity) -> str:
     """Returns the canonical form of a quantity. Raises ValueError with Kubernetes' message."""
     text = text if isinstance(text, str) else _format_number(text)
     value, family = _parse(text)
-    return text if _is_short(text, family) else format_quantity(value, family)
+    return text if _is_kept_verbatim(text, family) else format_quantity(value, family)
 
 
-def _is_short(text: str, family: str) -> bool:
+def _is_kept_verbatim(text: str, family: str) -> bool:
     """Whether kube-apiserver keeps a valid quantity as it was written."""
     match = _COMPONENTS.fullmatch(text)
     assert match is not None

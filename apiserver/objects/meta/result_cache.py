@@ -8,7 +8,7 @@ from typing import Any, Generic, TypeVar
 import orjson
 
 from apiserver.features import current_features
-from apiserver.objects.meta.codec import trim
+from apiserver.objects.meta.codec import shrink_to_fit
 
 T = TypeVar("T")
 
@@ -16,7 +16,7 @@ MAX_ENTRIES = 512
 MAX_BYTES = 8192
 """The size of the largest cached value, as JSON. Larger values rarely recur."""
 MAX_CACHE_BYTES, ENTRY_BYTES = 8 * 2**20, 160
-"""The memory of a SizedCache, and what each entry takes besides its data."""
+"""The memory limit of a SizedCache, and the overhead per entry."""
 
 
 class ResultCache(Generic[T]):
@@ -46,12 +46,12 @@ class ResultCache(Generic[T]):
             if len(self._results) >= MAX_ENTRIES:
                 self._results.clear()
             scope, encoded = key
-            self._results[scope, trim(encoded)] = result
+            self._results[scope, shrink_to_fit(encoded)] = result
         return result
 
 
 class SizedCache(Generic[T]):
-    """A cache that is limited by its memory, for large keys such as the JSON of a spec. It is cleared when it is full."""
+    """A cache with a memory limit, for large keys such as the JSON of a spec. It is cleared when it is full."""
 
     __slots__ = ("_results", "_size_bytes")
 
@@ -68,4 +68,4 @@ class SizedCache(Generic[T]):
             self._results.clear()
             self._size_bytes = 0
         self._size_bytes += size_bytes + ENTRY_BYTES
-        self._results[trim(key) if isinstance(key, bytes) else key] = result
+        self._results[shrink_to_fit(key) if isinstance(key, bytes) else key] = result

@@ -101,7 +101,7 @@ NOTHING = LabelSelector(is_nothing=True)
 
 
 def _is_in(value: str | None, values: tuple[str, ...]) -> bool:
-    """Does a binary search in the sorted `values`, because a selector can have thousands of values."""
+    """Binary-searches the sorted `values`, because a selector can have thousands of values."""
     if value is None or len(values) < MANY_VALUES:
         return value in values
     index = bisect_left(values, value)

@@ -2,7 +2,7 @@
 
 LEAF        one value: a scalar, or an atomic list, map or struct (lists are atomic by default)
 STRUCT      fields with names
-MAP         keys of any name
+MAP         arbitrary keys
 LIST_MAP    a list whose items are identified by some of their fields
 SET         a list whose items are identified by their values
 DEDUCED     without a schema: maps are granular, all other values are leaves

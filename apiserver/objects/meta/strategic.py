@@ -43,7 +43,7 @@ def strategic_merge(obj: Mapping[str, Any], patch: Any, schema: Type | None) -> 
 def _merge_map(original: dict[str, Any], patch: dict[str, Any], type_: Type | None) -> dict[str, Any]:
     directive = patch.get(_PATCH)
     if directive is not None:
-        return _directed_map(original, patch, type_, directive)
+        return _apply_map_directive(original, patch, type_, directive)
     merged = dict(original)
     if _RETAIN_KEYS in patch:
         _retain_keys(merged, patch)
@@ -68,7 +68,7 @@ def _merge_map(original: dict[str, Any], patch: dict[str, Any], type_: Type | No
     return merged
 
 
-def _directed_map(
+def _apply_map_directive(
     original: dict[str, Any], patch: dict[str, Any], type_: Type | None, directive: Any
 ) -> dict[str, Any]:
     rest = {key: value for key, value in patch.items() if key != _PATCH}

@@ -16,7 +16,7 @@ from typing import Any
 import orjson
 
 from apiserver.features import is_enabled
-from apiserver.objects.meta.codec import JSON_NAMES, deep_copy, go_float, trim
+from apiserver.objects.meta.codec import JSON_NAMES, deep_copy, go_float, shrink_to_fit
 from apiserver.objects.meta.quantity import canonical_quantity
 from apiserver.objects.meta.result_cache import ResultCache
 from apiserver.objects.meta.schema import (
@@ -159,7 +159,7 @@ def _decode_with_spec(obj: dict[str, Any], type_: Type, spec_type: Type, unknown
         found = len(unknown)
         _decode_struct(spec, spec_type, (None, "spec"), type_, unknown)
         if len(unknown) == found < MAX_UNKNOWN and key is not None:
-            _specs.keep(key, trim(orjson.dumps(spec)))
+            _specs.keep(key, shrink_to_fit(orjson.dumps(spec)))
     status = obj.pop("status", None)
     obj["spec"] = spec
     if status is not None:

@@ -25,7 +25,7 @@ _BAD_IN_ZONE = re.compile(rf"{_BAD_ESCAPE.pattern}|{_NOT_IN_HOST}")
 
 
 class Url(NamedTuple):
-    """A parsed URL. Two URLs are equal if Go prints them alike.
+    """A parsed URL. Two URLs are equal if Go formats them identically.
 
     Attributes:
         authority: The "//", if the URL has it, followed by any user information with its "@".

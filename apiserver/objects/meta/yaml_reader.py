@@ -5,7 +5,7 @@
     2020-01-01       a string, like every date
     <<: *defaults    a merge key: copies missing fields from another map
 
-Values are built directly from the parser's events, and counted. A value that aliases repeat is counted each time, because a few
+Values are built directly from the parser's events, and counted. An aliased value is counted once per use, because a few
 lines of aliases can represent more than fits into memory.
 
 Upstream: sigs.k8s.io/yaml (goyaml.v2, resolve.go).
@@ -93,7 +93,7 @@ def read_yaml(body: bytes, *, first_only: bool = False) -> tuple[Any, list[str]]
 
 
 def read_documents(body: bytes) -> list[Any]:
-    """Parses all documents of a file. The last of duplicate keys wins. Raises the errors of `read_yaml`."""
+    """Parses all documents of a file. For duplicate keys, the last one wins. Raises the errors of `read_yaml`."""
     documents = []
     reader = _Reader()
     for event in yaml.parse(_ChunkReader(body), Loader=_Loader):

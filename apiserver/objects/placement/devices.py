@@ -28,8 +28,8 @@ class DeviceSelector(Protocol):
     def matches(self, driver: str, device: Object) -> bool:
         """Whether the selector matches a device, an entry of `spec.devices` in a ResourceSlice of this driver.
 
-        Raises ValueError if the selector cannot be evaluated, for example because the device lacks an attribute. An
-        evaluation takes some microseconds: cache the result if the same device is checked often.
+        Raises ValueError if the selector cannot be evaluated, for example because an attribute is missing. An
+        evaluation takes a few microseconds: cache the result if the same device is checked often.
         """
 
 

@@ -39,7 +39,7 @@ def assignable_offsets(network: Network) -> range:
 
 
 def is_assignable(address: IPv4Address | IPv6Address, networks: Iterable[Network]) -> bool:
-    """Returns whether one of the networks can give this address to a Service."""
+    """Returns whether one of the networks can allocate this address to a Service."""
     return any(
         address in network and int(address) - int(network.network_address) in assignable_offsets(network)
         for network in networks

@@ -43,7 +43,7 @@ def is_bound_claim(claim: Object) -> bool:
 
 
 def waits_for_first_consumer(storage_class: Object | None) -> bool:
-    """Whether PVCs of this class are bound only after a pod that uses them was scheduled (WaitForFirstConsumer)."""
+    """Whether PVCs of this class are bound only after a pod that uses them is scheduled (WaitForFirstConsumer)."""
     return storage_class is not None and storage_class.get("volumeBindingMode") == "WaitForFirstConsumer"
 
 
@@ -120,7 +120,7 @@ def volume_matches_claim(volume: Object, claim: Object) -> bool:
 
 
 def smallest_volume(volumes: Iterable[Object]) -> Object | None:
-    """Returns the PV with the least capacity, or None if there is none."""
+    """Returns the PV with the smallest capacity, or None if there is none."""
     return min(volumes, key=lambda volume: (size_of_volume(volume), volume["metadata"]["name"]), default=None)
 
 

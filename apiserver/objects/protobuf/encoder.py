@@ -23,7 +23,7 @@ import orjson
 from apiserver.features import RELEASES, current_features
 from apiserver.objects.meta import Object, parse_time
 from apiserver.objects.protobuf.table import WireField, fields_of
-from apiserver.objects.protobuf.wire import BYTES, FIXED64, VARINT, delimited, heads_of, tag_of
+from apiserver.objects.protobuf.wire import BYTES, FIXED64, VARINT, delimited, field_headers, tag_of
 from kvcluster.encoding.varints import encode_varint
 
 Chunks = list[bytes]
@@ -113,12 +113,12 @@ def _put(field: WireField) -> Put:
     if kind[0] == "[" and kind[1:-1] in _NUMBERS:
         return _put_numbers(tag_of(number, VARINT))
     if kind[0] == "[":
-        return _put_list(number, body_of(kind[1:-1]))
+        return _put_list(number, value_encoder(kind[1:-1]))
     if kind == "{string}":
         return _put_string_map(number)
     if kind[0] == "{":
-        return _put_map(number, body_of(kind[1:-1]))
-    return put_body(number, body_of(kind))
+        return _put_map(number, value_encoder(kind[1:-1]))
+    return put_body(number, value_encoder(kind))
 
 
 _NUMBERS = ("boolean", "int32", "int64")
@@ -143,7 +143,7 @@ def _put_numbers(tag: bytes) -> Put:
 
 def put_body(number: int, make: Body) -> Put:
     """Returns a function that appends a length-delimited field."""
-    heads, tag = heads_of(number), tag_of(number, BYTES)
+    heads, tag = field_headers(number), tag_of(number, BYTES)
 
     def put(value: Any, chunks: Chunks) -> None:
         body = make(value)
@@ -154,7 +154,7 @@ def put_body(number: int, make: Body) -> Put:
 
 
 def _put_list(number: int, make: Body) -> Put:
-    heads, tag = heads_of(number), tag_of(number, BYTES)
+    heads, tag = field_headers(number), tag_of(number, BYTES)
 
     def put(values: list[Any], chunks: Chunks) -> None:
         for value in values:
@@ -181,8 +181,8 @@ def _put_map(number: int, make: Body) -> Put:
 
 def _put_string_map(number: int) -> Put:
     """Returns the encoder of a map from strings to strings, such as labels."""
-    heads, tag = heads_of(number), tag_of(number, BYTES)
-    key_heads, value_heads = heads_of(1), heads_of(2)
+    heads, tag = field_headers(number), tag_of(number, BYTES)
+    key_heads, value_heads = field_headers(1), field_headers(2)
     slow = _put_map(number, str.encode)
 
     def put(values: Object, chunks: Chunks) -> None:
@@ -202,7 +202,7 @@ def _put_string_map(number: int) -> Put:
 # Values -------------------------------------------------------------------------------------------------------------
 
 
-def body_of(kind: str) -> Body:
+def value_encoder(kind: str) -> Body:
     """Returns the function that encodes the values of a type."""
     found = _BODIES.get(kind)
     return found if found is not None else writer(kind)

@@ -81,7 +81,7 @@ def tag_of(number: int, wire_type: int) -> bytes:
     return encode_varint(number << 3 | wire_type)
 
 
-def heads_of(number: int) -> list[bytes]:
+def field_headers(number: int) -> list[bytes]:
     """Returns the encoded tag and length for each length from 0 to 127."""
     tag = tag_of(number, BYTES)
     return [tag + encode_varint(length) for length in range(128)]

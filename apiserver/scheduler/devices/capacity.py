@@ -1,8 +1,8 @@
 """DRA consumable capacity: computes how much of a device's capacity a request consumes.
 
 A device publishes capacities such as {"memory": {"value": "80Gi", "requestPolicy": {…}}}. A request names some of them, and
-the policy rounds the amount up: to one of `validValues`, or to `validRange.min` plus a multiple of `validRange.step`. Of the
-other capacities, the request consumes the policy's `default`, or everything.
+the policy rounds the amount up: to one of `validValues`, or to `validRange.min` plus a multiple of `validRange.step`. For any
+other capacity, the request consumes the policy's `default`, or all of it.
 
 Amounts are integers: billionths, the precision of a Kubernetes quantity.
 
@@ -26,7 +26,7 @@ _MAX = 2**63 - 1
 
 
 class CapacityError(Exception):
-    """A request that the arithmetic of a device's policy cannot represent."""
+    """A capacity request cannot be represented in the range arithmetic of a device's policy."""
 
 
 @lru_cache(maxsize=4096, typed=True)

@@ -81,5 +81,5 @@ class DevicesInUse:
                 if not pool.whole and not pool.shares:
                     del self._pools[id]
 
-    def of_pool(self, id: PoolId) -> PoolUse:
+    def pool_use(self, id: PoolId) -> PoolUse:
         return self._pools.get(id, NOTHING)

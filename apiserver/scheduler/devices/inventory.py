@@ -1,4 +1,4 @@
-"""The device inventory: ResourceSlices, DeviceClasses and DeviceTaintRules, and the pools that each node reaches.
+"""The device inventory: ResourceSlices, DeviceClasses and DeviceTaintRules, and the pools accessible from each node.
 
 Upstream: k8s.io/dynamic-resource-allocation/resourceslice/tracker, and GatherPools in the package structured.
 """
@@ -16,7 +16,7 @@ MAX_NODES = 20_000
 
 
 class NodePools(NamedTuple):
-    """The pools that a node with these labels reaches, in the order in which their devices are tried."""
+    """The pools accessible from a node with these labels, in the order in which their devices are tried."""
 
     labels: dict[str, str]
     pools: list[Pool]
@@ -25,7 +25,7 @@ class NodePools(NamedTuple):
 class DeviceInventory:
     """An index of ResourceSlices, DeviceClasses and DeviceTaintRules, updated incrementally from informer events.
 
-    The methods `set_…` add an object or replace the one with the same name.
+    The `set_…` methods add an object or replace the one with the same name.
     """
 
     def __init__(self) -> None:
@@ -85,7 +85,7 @@ class DeviceInventory:
             self._found.pop(name, None)
 
     def pools_for(self, node: NodeLike) -> list[Pool]:
-        """Returns the pools that the node reaches, in the order in which their devices are tried."""
+        """Returns the pools accessible from the node, in the order in which their devices are tried."""
         found = self._found.get(node.name)
         if found is None or (found.labels is not node.labels and found.labels != node.labels):
             if len(self._found) >= MAX_NODES:

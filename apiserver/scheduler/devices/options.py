@@ -109,7 +109,7 @@ class Options:
         for pool in self._pools:
             devices, has_errors = request.criteria.choose(pool)
             self.has_errors |= has_errors
-            taken = self._in_use.of_pool(pool.id).whole
+            taken = self._in_use.pool_use(pool.id).whole
             if taken and not request.is_admin:
                 devices = [device for device in devices if device.id[2] not in taken]
             found = found + devices if found else devices

@@ -97,7 +97,7 @@ class Slice:
         return has_changed
 
     def devices_for(self, node: NodeLike) -> list[PoolDevice]:
-        """Returns the devices that the node reaches."""
+        """Returns the devices accessible from the node."""
         if self.spec.get("perDeviceNodeSelection"):
             return [device for device in self.devices if _selects(device.body, node)]
         return self.devices if _selects(self.spec, node) else []

@@ -1,6 +1,6 @@
 """The backtracking search that allocates devices to all of a pod's ResourceClaims on one node.
 
-Requests are served in their order, alternatives in the order of preference, and devices in the order of the inventory. The first
+Requests are processed in order, alternatives in the order of preference, and devices in the order of the inventory. The first
 solution is taken. If a later request finds nothing, the search backtracks. The devices of one request are
 always taken in the inventory's order, since another order would give the same allocation.
 
@@ -114,6 +114,6 @@ def allocate(
             if Search(options, usage).run():
                 return DeviceChoice(needs, usage.picks, node.name)
         except TooManyStepsError:
-            problem = f"timed out trying to allocate devices: there is no result after {MAX_STEPS} steps"
+            problem = f"timed out trying to allocate devices: no result after {MAX_STEPS} steps"
             raise DeviceAllocationError(f"node {node.name}: {problem}") from None
     return INVALID_POOLS if any(pool.problem and not pool.is_incomplete for pool in pools) else NO_DEVICES

@@ -55,7 +55,7 @@ class PartialAllocation:
         if holders and (not request.is_admin or request.claim in holders):
             return IN_USE
         consumed = self._needs.consumption(request, device) or {}
-        use, name = self._in_use.of_pool(device.id[:2]), device.id[2]
+        use, name = self._in_use.pool_use(device.id[:2]), device.id[2]
         if name in use.whole and not request.is_admin:
             return IN_USE
         if device.taints and not request.criteria.tolerates(device):
@@ -142,7 +142,7 @@ class PartialAllocation:
 def _free_counters(pool: Pool, in_use: DevicesInUse) -> Counter[CounterName]:
     """Returns a pool's counters minus their allocated use. They can be negative if the driver changed the slices."""
     free = Counter(pool.counters)
-    use = in_use.of_pool(pool.id)
+    use = in_use.pool_use(pool.id)
     for name in {**use.whole, **use.shares}:
         for device in pool.users.get(name, ()):
             for counter, amount in device.consumes:

@@ -118,7 +118,7 @@ class NodePorts:
 
 
 class NodeDeclaredFeatures:
-    """Filters out nodes whose kubelet lacks a feature that the pod needs."""
+    """Filters out nodes whose kubelet does not declare a feature that the pod needs."""
 
     name = "NodeDeclaredFeatures"
     events = ("Node/Add", "Node/Update")

@@ -32,7 +32,7 @@ def _importance(pod: PodInfo) -> tuple[int, str]:
     return -pod.priority, pod.start_time
 
 
-def _protected(pods: Iterable[PodInfo], pdbs: Iterable[dict[str, Any]]) -> list[PodInfo]:
+def _pdb_violating_pods(pods: Iterable[PodInfo], pdbs: Iterable[dict[str, Any]]) -> list[PodInfo]:
     """Returns the pods whose deletion would violate a PDB, if all of these pods were deleted in this order."""
     rules = [
         (pdb["metadata"]["namespace"], label_selector_of((pdb.get("spec") or {}).get("selector")), pdb) for pdb in pdbs
@@ -63,7 +63,7 @@ def select_victims(
     rejection = check(node_copy) if lower else NO_VICTIMS
     if rejection is not None:
         return rejection
-    protected = _protected(lower, pdbs)
+    protected = _pdb_violating_pods(lower, pdbs)
     victims = []
     for other in protected + [each for each in lower if each not in protected]:
         node_copy.add_pod(other)
@@ -81,7 +81,7 @@ def rank(candidate: Candidate) -> tuple[Any, ...]:
     return candidate.violations, priorities[0] if priorities else 0, sum(priorities), len(victims)
 
 
-def best_of(candidates: Sequence[Candidate]) -> Candidate:
+def best_candidate(candidates: Sequence[Candidate]) -> Candidate:
     ranks = list(map(rank, candidates))
     lowest = min(ranks)
     equal = [candidate for candidate, found in zip(candidates, ranks, strict=True) if found == lowest]
@@ -89,7 +89,7 @@ def best_of(candidates: Sequence[Candidate]) -> Candidate:
 
 
 def nominate_best(candidates: Sequence[Candidate]) -> Nomination:
-    best = best_of(candidates)
+    best = best_candidate(candidates)
     return Nomination(best.node_name, best.victims, candidates=tuple(candidates))
 
 

@@ -8,7 +8,7 @@
     pre_bind     writes the allocations and reserves the claims for the pod (claim_writer.py); then waits until the drivers have
                  prepared devices with binding conditions
 
-Preemption does not help a pod that lacks devices. The order and wording of the reasons are kube-scheduler's.
+Preemption does not help a pod that is waiting for devices. The order and wording of the reasons are kube-scheduler's.
 
 Upstream: pkg/scheduler/framework/plugins/dynamicresources.
 """
@@ -210,7 +210,7 @@ class DynamicResources:
         return SUCCESS
 
     def _is_available(self, claim: Object, node: NodeInfo) -> bool:
-        """Returns whether the node reaches the devices of an allocated claim."""
+        """Returns whether the node can access the devices of an allocated claim."""
         selector = (allocation_of(claim) or {}).get("nodeSelector")
         return selector_matches(selector, node.name, node.labels) and self._is_usable(claim)
 

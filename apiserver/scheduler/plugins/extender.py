@@ -171,7 +171,7 @@ class Extender:
         """Rejects a node that the extender has not seen, because the node was infeasible when the request was sent."""
         result = self._result
         is_known = result is None or result.pod != pod.key or node_name in result.sent_nodes
-        return SUCCESS if is_known else unschedulable("the nodes have changed meanwhile")
+        return SUCCESS if is_known else unschedulable("the nodes changed after the extender was called")
 
     # ---- preemption and binding ----
 

@@ -88,15 +88,15 @@ class AffinityTracker:
         if pod.terms or self._pod.terms:
             labels, pods = self._nodes[node_name]
             pods[pod.key] = pod
-            self._sum_up(pod, labels, 1)
+            self._update_sums(pod, labels, 1)
 
     def remove_pod(self, pod: PodInfo, node_name: str) -> None:
         if pod.terms or self._pod.terms:
             labels, pods = self._nodes[node_name]
             del pods[pod.key]
-            self._sum_up(pod, labels, -1)
+            self._update_sums(pod, labels, -1)
 
-    def _sum_up(self, pod: PodInfo, labels: Mapping[str, str], sign: int) -> None:
+    def _update_sums(self, pod: PodInfo, labels: Mapping[str, str], sign: int) -> None:
         for index, key, amount in self._contributions(pod, labels):
             domain = labels.get(key)
             if domain is not None:

@@ -44,7 +44,7 @@ class _MissingPreScore:
 
 
 def find_missing_states(points: Mapping[str, Sequence[str]]) -> Iterator[_MissingPreFilter | _MissingPreScore]:
-    """Yields a stand-in for each plugin that lacks its state. `points` has the plugins of each extension point."""
+    """Yields a stand-in for each plugin whose cycle state is missing. `points` has the plugins of each extension point."""
     for name in points["filter"]:
         if name in _NEED_PRE_FILTER and name not in points["pre_filter"]:
             yield _MissingPreFilter(name)

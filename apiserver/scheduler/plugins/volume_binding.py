@@ -48,7 +48,7 @@ NO_VOLUME = unresolvable("node(s) didn't find available persistent volumes to bi
 NO_CAPACITY = unresolvable("node(s) did not have enough free storage")
 
 ByHost = Mapping[str, list[Object]]
-"""The available PVs, by the only host that reaches them. The key "" holds the PVs that several hosts may reach."""
+"""The available PVs, by the only host that can access them. The key "" holds PVs accessible from several hosts."""
 
 
 class VolumeReservation(NamedTuple):
@@ -89,7 +89,7 @@ class PodVolumes(NamedTuple):
 
 
 def _host_of(volume: Object) -> str:
-    """Returns the only host that reaches the PV, such as the host of a local disk, or "" if there may be several."""
+    """Returns the only host that can access the PV, such as the host of a local disk, or "" if there may be several."""
     terms = ((volume["spec"].get("nodeAffinity") or {}).get("required") or {}).get("nodeSelectorTerms") or []
     if len(terms) == 1:
         for rule in terms[0].get("matchExpressions") or ():
@@ -285,7 +285,7 @@ def _rejection(pod: PodInfo, name: str, claim: Object | None) -> str:
 
 
 def _choose(volumes: ByHost, node: NodeInfo, excluded: Collection[Object | None]) -> Object | None:
-    """Returns the smallest PV that the node reaches and that is not in `excluded`, or None."""
+    """Returns the smallest PV that the node can access and that is not in `excluded`, or None."""
     reachable = [*volumes.get(node.labels.get(HOSTNAME) or node.name, ()), *volumes.get("", ())]
     return smallest_volume(
         volume for volume in reachable if volume not in excluded and volume_fits_node(volume, node.name, node.labels)

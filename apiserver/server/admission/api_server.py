@@ -1,7 +1,7 @@
 """ApiServerAddresses admission plugin: only administrators may change the endpoints of default/kubernetes.
 
 Unlike other endpoints, these may have loopback addresses, because the API server may listen on loopback. Without this
-plugin, the owner of the namespace could use the Service to reach any process on the API server's host, such as the
+plugin, the namespace owner could use the Service to reach any process on the API server's host, such as the
 store.
 """
 

@@ -1,6 +1,6 @@
 """Admission of CertificateSigningRequests (CSRs), PodCertificateRequests and ClusterTrustBundles.
 
-    create                  records the requesting user, whatever the body says
+    create                  records the requesting user, overriding the request body
     update of /approval     needs the verb `approve` on the signer, or on all signers of its domain (DOMAIN/*)
     update of /status       needs the verb `sign` in the same way, if the certificate or a condition changes
 

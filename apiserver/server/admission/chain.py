@@ -91,7 +91,7 @@ class Attributes:
         return self._namespace_object
 
 
-class Companion(NamedTuple):
+class RelatedUpdate(NamedTuple):
     """Another changed object to store in the same transaction. `obj` has the resourceVersion that was read."""
 
     resource_name: str
@@ -104,7 +104,7 @@ Step = Callable[[Attributes], Awaitable[Any]]
 class Reinvoke(NamedTuple):
     """The reinvocation request that a mutating step may return.
 
-    `step` replaces that step in the second pass. `is_needed` says that all steps must run again, because this one has
+    `step` replaces that step in the second pass. `is_needed` means that all steps must run again, because this one has
     changed the object.
     """
 
@@ -160,7 +160,7 @@ class Plugin(NamedTuple):
     """An admission plugin: its steps for the mutate, validate and account phases.
 
     `name` is the upstream name, by which the plugin can be disabled. `account` steps may run several times, and return
-    a list of Companions.
+    a list of RelatedUpdates.
     """
 
     name: str

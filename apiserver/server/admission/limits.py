@@ -76,7 +76,9 @@ async def _check_pod(attributes: Attributes) -> None:
         if any(limit.get("type") == "Pod" for limit in limits):
             consumers["Pod"] = [{field: pod_quantities(pod["spec"], field) for field in ("requests", "limits")}]
         pairs = [(limit, consumer) for limit in limits for consumer in consumers.get(limit["type"], ())]
-        _reject_any(attributes, [message for limit, consumer in pairs for message in _violations(limit, consumer)])
+        _reject_violations(
+            attributes, [message for limit, consumer in pairs for message in _violations(limit, consumer)]
+        )
 
 
 async def _check_pvc(attributes: Attributes) -> None:
@@ -85,10 +87,12 @@ async def _check_pvc(attributes: Attributes) -> None:
         return
     for limits in await _limit_range_items(attributes):
         pvc_limits = [limit for limit in limits if limit.get("type") == "PersistentVolumeClaim"]
-        _reject_any(attributes, [message for limit in pvc_limits for message in _pvc_violations(limit, requests)])
+        _reject_violations(
+            attributes, [message for limit in pvc_limits for message in _pvc_violations(limit, requests)]
+        )
 
 
-def _reject_any(attributes: Attributes, causes: list[str]) -> None:
+def _reject_violations(attributes: Attributes, causes: list[str]) -> None:
     unique = list(dict.fromkeys(causes))
     if unique:
         raise reject(attributes, unique[0] if len(unique) == 1 else f"[{', '.join(unique)}]")
@@ -120,7 +124,7 @@ def _bound_violations(
 ) -> Iterator[str]:
     """Yields a message for each quantity that is outside a bound.
 
-    `specified` has pairs of "request" or "limit" and a resource list. The first list must contain the resource.
+    `specified` holds pairs of "request" or "limit" and a resource list. The first list must contain the resource.
     """
     prefix = f"{bound} {name} usage per {kind} is {canonical_quantity(quantity)}"
     first, resource_list = specified[0]

@@ -48,15 +48,15 @@ class MatchRule(NamedTuple):
 
     def matches(self, operation: str, resource: Resource, subresource: str) -> bool:
         return (
-            _has(self.operations, operation)
-            and _has(self.groups, resource.group)
-            and _has(self.versions, resource.version)
+            _matches_value(self.operations, operation)
+            and _matches_value(self.groups, resource.group)
+            and _matches_value(self.versions, resource.version)
             and self.scope in ("*", "Namespaced" if resource.namespaced else "Cluster")
             and any(_matches_resource(pattern, resource.plural, subresource) for pattern in self.resources)
         )
 
 
-def _has(values: Sequence[str], value: str) -> bool:
+def _matches_value(values: Sequence[str], value: str) -> bool:
     return "*" in values or value in values
 
 
@@ -75,7 +75,7 @@ def _parse_rules(rules: Iterable[Object] | None) -> tuple[MatchRule, ...]:
     )  # fmt: skip
 
 
-def _is_own_write(operation: str, resource: Resource, subresource: str) -> bool:
+def _is_internal_update(operation: str, resource: Resource, subresource: str) -> bool:
     """Returns whether this is the server's internal update for a create-only subresource, such as pods/binding."""
     declared = resource.find_subresource(subresource) if operation == UPDATE and subresource else None
     return declared is not None and not {"patch", "update"} & set(declared.verbs)
@@ -94,7 +94,10 @@ class AdmissionMatcher:
 
     def may_match(self, operation: str, versions: Iterable[Resource], subresource: str) -> bool:
         """Returns whether any request for the resource, in any version, can match. The result is cached (`Chain`)."""
-        if any(version.group == EXEMPT_GROUP or _is_own_write(operation, version, subresource) for version in versions):
+        if any(
+            version.group == EXEMPT_GROUP or _is_internal_update(operation, version, subresource)
+            for version in versions
+        ):
             return False
         return any(rule.matches(operation, version, subresource) for version in versions for rule in self._rules)
 

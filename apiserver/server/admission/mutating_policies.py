@@ -32,7 +32,7 @@ from apiserver.server.admission.reviews import as_review_object
 
 
 class MutationError(Exception):
-    """A policy could not be evaluated, or its result does not fit the object."""
+    """A policy could not be evaluated, or its result cannot be applied to the object."""
 
 
 class MutatingPolicies(Policies):

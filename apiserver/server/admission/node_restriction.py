@@ -1,4 +1,4 @@
-"""NodeRestriction admission plugin: a kubelet writes only its own Node and pods, whatever its roles allow.
+"""NodeRestriction admission plugin: a kubelet writes only its own Node and pods, regardless of its RBAC roles.
 
 The plugin is enabled with the authorization mode Node, which decides what a kubelet may read. `node_credentials` has
 its rules for tokens and certificates. The rules and messages follow upstream and the responses of kube-apiserver
@@ -33,14 +33,14 @@ _OWN_DOMAINS = ("kubelet.kubernetes.io", "node.kubernetes.io")
 """The Kubernetes label domains in which a kubelet may set labels on its node."""
 
 
-def _is_in(label: str, domains: Collection[str]) -> bool:
+def _is_in_domains(label: str, domains: Collection[str]) -> bool:
     domain = label.rpartition("/")[0]
     return any(domain == each or domain.endswith(f".{each}") for each in domains)
 
 
 def _is_reserved(label: str) -> bool:
     """Returns whether only administrators may set this label of a node, so that pods can trust it."""
-    return _is_in(label, _DOMAINS) and label not in _OWN_LABELS and not _is_in(label, _OWN_DOMAINS)
+    return _is_in_domains(label, _DOMAINS) and label not in _OWN_LABELS and not _is_in_domains(label, _OWN_DOMAINS)
 
 
 def _changed_reserved_labels(new: Object, old: Object) -> str:

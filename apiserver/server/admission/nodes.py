@@ -1,4 +1,4 @@
-"""TaintNodesByCondition admission plugin: taints new nodes until a controller finds them ready.
+"""TaintNodesByCondition admission plugin: taints new nodes until a controller sees that they are ready.
 
 Simulated nodes are ready when they register, so they are not tainted. Removing the taint would double the cost of
 registering a node.

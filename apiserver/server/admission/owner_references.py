@@ -1,4 +1,4 @@
-"""OwnerReferencesPermissionEnforcement admission plugin: owner references must not give users more power to delete.
+"""OwnerReferencesPermissionEnforcement admission plugin: prevents privilege escalation via ownerReferences.
 
     changing the owners of an object       needs the verb `delete` on that object
     setting blockOwnerDeletion to true     needs the verb `update` on the subresource `finalizers` of that owner

@@ -133,7 +133,7 @@ def _host_paths(pod: Pod) -> PodViolation | None:
     return PodViolation("hostPath volumes", _named("volume", names)) if names else None
 
 
-def _uses(what: str, found: dict[str, set[str]], show: Callable[[Iterable[str]], str]) -> str:
+def _format_uses(what: str, found: dict[str, set[str]], show: Callable[[Iterable[str]], str]) -> str:
     """Formats a phrase such as `uses hostPort 80`. `found` has the values of each container or volume."""
     used = sorted(set().union(*found.values()))
     return f"{'use' if len(found) > 1 else 'uses'} {what}{'s' if len(used) > 1 else ''} {show(used)}"
@@ -146,7 +146,7 @@ def _host_ports(pod: Pod) -> PodViolation | None:
     }
     bad = {name: used for name, used in ports.items() if used}
     return (
-        PodViolation("hostPort", f"{_named('container', list(bad))} {_uses('hostPort', bad, ', '.join)}")
+        PodViolation("hostPort", f"{_named('container', list(bad))} {_format_uses('hostPort', bad, ', '.join)}")
         if bad
         else None
     )
@@ -261,7 +261,7 @@ def _restricted_capabilities(pod: Pod) -> PodViolation | None:
 def _volume_types(pod: Pod) -> PodViolation | None:
     bad = {volume["name"]: volume.keys() - _VOLUMES - {"name"} for volume in pod.spec.get("volumes") or ()}
     bad = {name: kinds for name, kinds in bad.items() if kinds}
-    detail = f"{_named('volume', list(bad))} {_uses('restricted volume type', bad, quoted)}" if bad else ""
+    detail = f"{_named('volume', list(bad))} {_format_uses('restricted volume type', bad, quoted)}" if bad else ""
     return PodViolation("restricted volume types", detail) if bad else None
 
 

@@ -217,7 +217,7 @@ async def _add_default_tolerations(seconds: Mapping[str, int], attributes: Attri
 
 
 def default_tolerations(not_ready_s: int = TOLERATION_SECONDS, unreachable_s: int = TOLERATION_SECONDS) -> Plugin:
-    """Builds the DefaultTolerationSeconds plugin. The arguments say how long pods stay on a node with each taint."""
+    """Builds the DefaultTolerationSeconds plugin. The arguments are the tolerationSeconds for each taint."""
     seconds = dict(zip(NODE_FAILURE_TAINTS, (not_ready_s, unreachable_s), strict=True))
     step = PluginStep(partial(_add_default_tolerations, seconds), (CREATE, UPDATE), PODS)
     return Plugin("DefaultTolerationSeconds", (step,))

@@ -20,14 +20,14 @@ from apiserver.objects.placement import (
     missing_quantities,
     usage_of,
 )
-from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Companion, Plugin, PluginStep, reject
+from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, RelatedUpdate, reject
 
 QUOTAS = "resourcequotas"
 _CHARGED_ON_UPDATE = ("services", "persistentvolumeclaims", "persistentvolumeclaims/status", "pods/resize")
-"""The resources whose usage can change by an update."""
+"""The resources whose usage can change in an update."""
 
 
-async def _charge(attributes: Attributes) -> list[Companion]:
+async def _charge(attributes: Attributes) -> list[RelatedUpdate]:
     name = attributes.resource.full_name
     namespace = attributes.namespace
     objects = attributes.objects
@@ -38,13 +38,13 @@ async def _charge(attributes: Attributes) -> list[Companion]:
     changed = []
     for quota in quotas:
         delta = _usage_increase(usage, before if _was_in_scope(quota, name, attributes) else {})
-        new = _charged(attributes, quota, delta)
+        new = _add_usage(attributes, quota, delta)
         if new is not quota:
-            changed.append(Companion(QUOTAS, new))
+            changed.append(RelatedUpdate(QUOTAS, new))
     return changed
 
 
-async def _charge_moved_pod(attributes: Attributes) -> list[Companion]:
+async def _charge_moved_pod(attributes: Attributes) -> list[RelatedUpdate]:
     """Charges a pod update that adds or removes activeDeadlineSeconds. No other update changes the quota scope."""
     had, has = ("activeDeadlineSeconds" in pod["spec"] for pod in (attributes.old or attributes.obj, attributes.obj))
     return await _charge(attributes) if has != had else []
@@ -54,7 +54,7 @@ def _was_in_scope(quota: Object, name: str, attributes: Attributes) -> bool:
     return attributes.old is not None and is_in_scope(quota, name, attributes.old)
 
 
-def _hard(quota: Object) -> Object:
+def _hard_limits(quota: Object) -> Object:
     """Returns the limits in the status. A quota has no effect until the controller has copied its limits there."""
     return (quota.get("status") or {}).get("hard") or {}
 
@@ -62,9 +62,9 @@ def _hard(quota: Object) -> Object:
 def _applies_to(quota: Object, name: str, attributes: Attributes) -> bool:
     """Returns whether the quota limits the object.
 
-    Raises Forbidden if the object lacks a quantity, or the quota's usage is unknown.
+    Raises Forbidden if the object omits a required quantity, or the quota's usage is unknown.
     """
-    limited = sorted(each for each in _hard(quota) if name in counted_resources(each))
+    limited = sorted(each for each in _hard_limits(quota) if name in counted_resources(each))
     if not limited or not is_in_scope(quota, name, attributes.obj):
         return False
     if name == "pods" and not attributes.subresource and _was_in_scope(quota, name, attributes):
@@ -105,12 +105,12 @@ async def _devices(attributes: Attributes) -> DeviceObjects:
     return DeviceObjects(classes, pods, await known(RESOURCE_CLAIMS, namespace))
 
 
-def _charged(attributes: Attributes, quota: Object, delta: Object) -> Object:
+def _add_usage(attributes: Attributes, quota: Object, delta: Object) -> Object:
     """Returns the quota with the added usage, or the same object if nothing is added.
 
     Raises Forbidden if the quota is exceeded.
     """
-    hard, used = _hard(quota), quota["status"].get("used") or {}
+    hard, used = _hard_limits(quota), quota["status"].get("used") or {}
     requested = {name: quantity for name, quantity in delta.items() if name in hard}
     if not requested:
         return quota

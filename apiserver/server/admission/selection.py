@@ -14,7 +14,7 @@ NOT_IMPLEMENTED = (
     "AlwaysDeny", "EventRateLimit", "ImagePolicyWebhook", "NamespaceAutoProvision", "PodNodeSelector",
     "PodTolerationRestriction",
 )  # fmt: skip
-"""The plugins of kube-apiserver that this server lacks. All are off by default. They can be disabled, but not enabled."""
+"""The plugins of kube-apiserver that are not implemented. All are off by default. They can be disabled, but not enabled."""
 _WITHOUT_EFFECT = ("JobValidation", "PodGroupProtection", "PodGroupWorkloadExists")
 """The plugins that are on by default, but act only on pod groups, which are not served."""
 

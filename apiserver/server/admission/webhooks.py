@@ -49,7 +49,7 @@ Call = Callable[[Object, Object, float], Awaitable[object]]
 
 
 class CallError(Exception):
-    """A webhook could not be called. The message is the one that a Go client would give."""
+    """A webhook could not be called. The message matches that of a Go client."""
 
 
 class Webhook:

@@ -60,7 +60,7 @@ class Repairs(NamedTuple):
 
 
 class AddressTakenError(Exception):
-    """A requested address is in use or outside of the networks; the message says which."""
+    """A requested address is in use or outside the Service CIDRs; the message says which."""
 
 
 def ip_version(ip: str) -> int:

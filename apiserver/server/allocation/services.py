@@ -26,7 +26,7 @@ from apiserver.objects.kinds.core.service_update import (
     NODE_PORT,
     addresses_of,
     has_node_ports,
-    needs_health_port,
+    needs_health_check_node_port,
 )
 from apiserver.objects.meta import Object, parse_legacy_ip
 from apiserver.objects.meta import invalid as invalid_value
@@ -249,7 +249,7 @@ class ServiceAllocator:
         needs_node_ports = has_node_ports(spec) and (
             spec["type"] == NODE_PORT or spec.get("allocateLoadBalancerNodePorts") is not False
         )
-        checks_health = needs_health_port(spec)
+        checks_health = needs_health_check_node_port(spec)
         usable = {  # validation rejects the others
             "ports": spec.get("ports") if has_node_ports(spec) else [],
             "healthCheckNodePort": spec.get("healthCheckNodePort") if checks_health else 0,

@@ -57,9 +57,11 @@ def check_access(config: AccessConfig, host: str) -> None:
     """Raises ValueError for contradictory settings, and for an unprotected server on a non-loopback address."""
     unknown = [mode for mode in config.authorization_modes if mode not in MODES]
     if unknown or not config.authorization_modes:
-        raise ValueError(f"authorization mode {', '.join(unknown) or '(none)'}: expected some of {', '.join(MODES)}")
+        raise ValueError(
+            f"authorization mode {', '.join(unknown) or '(none)'}: expected one or more of {', '.join(MODES)}"
+        )
     if len(set(config.authorization_modes)) != len(config.authorization_modes):
-        raise ValueError("authorization modes: each may be named once")
+        raise ValueError("authorization modes: duplicates are not allowed")
     if config.tls_private_key_file and not config.tls_cert_file:
         raise ValueError("a TLS private key file requires a TLS certificate file")
     if bool(config.proxy_client_cert_file) != bool(config.proxy_client_key_file):

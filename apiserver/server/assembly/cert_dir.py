@@ -5,7 +5,7 @@
     front-proxy-ca.crt, front-proxy-ca.key  the CA of the client certificate for aggregated API servers
 
 Existing files are used, and missing ones are generated. The only file that is ever replaced is a serving certificate that
-we generated. If a CA's certificate is there without its key (kubeadm's external CA mode), or the key alone, we generate
+we generated. If a CA's certificate exists without its key (kubeadm's external CA mode), or the key alone, we generate
 kvcluster-ca.crt and kvcluster-ca.key beside it.
 
 Upstream: the file names are those of kubeadm.
@@ -35,7 +35,7 @@ CLUSTER_CA, FRONT_PROXY_CA, SERVING = "ca", "front-proxy-ca", "apiserver"
 
 
 class CertDir:
-    """Reads and completes a certificate directory. All methods raise OSError, and PkiError for files that cannot be used."""
+    """Reads a certificate directory and generates missing files. Methods raise OSError, or PkiError for invalid files."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -59,7 +59,7 @@ class CertDir:
     def ensure_serving(self, ca: KeyPair, names: Sequence[str]) -> KeyPair:
         """Returns the serving certificate. It is generated if it is missing.
 
-        A generated certificate is also replaced if it lacks one of `names` or expires soon.
+        A generated certificate is also replaced if it does not cover all `names` or expires soon.
         """
         found = self._find(SERVING)
         if found is not None and (not is_generated(found, ca) or covers(found, names)):

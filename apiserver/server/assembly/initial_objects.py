@@ -1,6 +1,6 @@
 """The objects that must exist before the first request, as Kubernetes 1.36 creates them.
 
-namespaces                               in a whole cluster with ServiceAccounts, so that pods need not wait for them
+namespaces                               optionally with default ServiceAccounts, so that pods need not wait for them
 priority classes, ServiceCIDR            as kube-apiserver creates them
 default/kubernetes and its endpoints     the address of this server
 ConfigMaps in kube-system                which client certificates the server accepts; legacy token tracking
@@ -65,7 +65,7 @@ class ServerNetwork(NamedTuple):
 class InitialObject(NamedTuple):
     """An object to create at startup.
 
-    `update` takes the wanted object and the stored object. It returns the updated object, or None if no update is
+    `update` takes the desired object and the stored object. It returns the updated object, or None if no update is
     needed. Without `update`, an existing object is never changed.
     """
 

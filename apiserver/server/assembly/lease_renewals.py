@@ -27,7 +27,7 @@ async def renew_leases(
     The writes of this task are attributed to `user` and `user_agent`. Propagates store errors.
     """
     resource = registry.catalog.builtin(*LEASES)
-    if registry.has_steps(UPDATE, resource):
+    if registry.has_admission_steps(UPDATE, resource):
         return set()
     renew = _renewal(user_agent.partition("/")[0], registry.clock.now_s())
     cache, store = await registry.cache(resource), registry.store(resource)

@@ -91,7 +91,7 @@ class RepairLoop:
                 subscriptions.callback(cache.unsubscribe, subscriber)
                 subscriber.attach(on_change, on_change)
             await self._repair(objects)
-            await self._wait(GRACE_S + 1)  # an IPAddress without a Service becomes stale without a change
+            await self._wait(GRACE_S + 1)  # an IPAddress without a Service becomes stale over time, with no event
             if not is_changed and not self._is_address_written:
                 await self._repair(objects)
                 await self._wakeup.wait()

@@ -115,7 +115,7 @@ class ApiServer:
         self.control: Extension | None = None
         """The handler for requests below /kvcluster/, which inspect and control this server's cluster."""
         self.may_be_healthy = asyncio.Event()
-        """The event that health checks wait for. A command clears it while it starts more than the server."""
+        """The event that health checks wait for. A command clears it while other components are starting."""
         self.may_be_healthy.set()
         self._pipeline: Pipeline | None = None
         self._interceptor: Interceptor | None = None

@@ -92,7 +92,7 @@ class ApiServerTls:
                 try:
                     load_ca_bundle(self.context, trusted)
                 except ValueError as error:
-                    raise OSError(f"{file}: not certificates in PEM: {error}") from error
+                    raise OSError(f"{file}: invalid PEM certificates: {error}") from error
         self._mtimes = self._read_mtimes()
 
     def _read_mtimes(self) -> tuple[int, ...]:

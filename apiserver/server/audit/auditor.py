@@ -4,7 +4,7 @@
     ResponseStarted     when a watch, a log or another long response starts
     ResponseComplete    when the response is complete
 
-An event has the fields of audit.k8s.io/v1. It contains the request's body from the level Request on. Only RequestResponse adds
+An event has the fields of audit.k8s.io/v1. It includes the request body at level Request and above. Only RequestResponse adds
 the response's body, and so the contents of Secrets that are read. Requests of the cluster's own components are logged too.
 
 Upstream: apiserver/pkg/endpoints/filters/audit.go.

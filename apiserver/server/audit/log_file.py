@@ -108,4 +108,4 @@ class LogFile:
     def _fail(self, reason: str) -> None:
         if not self._is_failing:
             self._is_failing = True
-            log.error("audit log: events are lost: %s", reason)
+            log.error("audit log: dropping events: %s", reason)

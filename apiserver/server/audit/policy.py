@@ -108,7 +108,7 @@ def load_policy(path: str) -> AuditPolicy:
     try:
         documents = load_documents(read_file(path))
         if len(documents) != 1:
-            raise AuditPolicyError(f"{len(documents)} documents, where one is expected")
+            raise AuditPolicyError(f"{len(documents)} documents found, expected one")
         return parse_policy(documents[0])
     except OSError as error:
         raise AuditPolicyError(f"audit policy {path}: {error.strerror}") from None
@@ -123,7 +123,7 @@ def parse_policy(document: Any) -> AuditPolicy:
         raise AuditPolicyError(f"expected apiVersion {API_VERSION} and kind Policy")
     rules = policy.get("rules")
     if not isinstance(rules, list) or not rules:
-        raise AuditPolicyError("rules: there are none, so nothing would be logged")
+        raise AuditPolicyError("rules: must not be empty, or nothing would be logged")
     stages = _strings(policy, "omitStages", "omitStages", STAGES)
     omits_managed_fields = _flag(policy, "omitManagedFields", False, "omitManagedFields")
     return AuditPolicy(
@@ -148,7 +148,7 @@ def _parse_rule(document: Any, field_path: str, stages: tuple[str, ...], omits_m
     for path in paths:
         if path != "*" and (not path.startswith("/") or "*" in path[:-1]):
             raise AuditPolicyError(
-                f"{field_path}.nonResourceURLs: {path!r} has to begin with /, and * may only be its end"
+                f"{field_path}.nonResourceURLs: {path!r} must begin with /, and * is only allowed at the end"
             )
     return AuditRule(
         LEVELS.index(level),
@@ -168,7 +168,7 @@ def _parse_resource(document: Any, field_path: str) -> GroupResources:
     group = found.get("group") or ""
     special = ("", "*") if is_enabled("AuditGroupWildcard") else ("",)
     if not isinstance(group, str) or (group not in special and check_dns1123_subdomain(group)):
-        raise AuditPolicyError(f"{field_path}.group: {group!r} is not the name of an API group; leave out its version")
+        raise AuditPolicyError(f"{field_path}.group: {group!r} is not the name of an API group; omit the version")
     resources = _strings(found, "resources", f"{field_path}.resources")
     names = _strings(found, "resourceNames", f"{field_path}.resourceNames")
     if names and not resources:

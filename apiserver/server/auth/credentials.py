@@ -92,7 +92,7 @@ def parse_tokens(content: str, path: str = "") -> dict[str, User]:
         if not line:
             continue
         if not _CSV_LINE.fullmatch(line):
-            raise TokenFileError(f"token file '{path}': line {number} has a misplaced quote, such as one after a blank")
+            raise TokenFileError(f"token file '{path}': line {number} has a misplaced quote, for example after a space")
         (record,) = csv.reader([line])
         if len(record) < 3:
             raise TokenFileError(

@@ -1,6 +1,6 @@
 """Prevents privilege escalation: users may only grant permissions that they have.
 
-The granted rules are split into single permissions (one verb, group, resource and name), which the user must have. Source:
+The granted rules are split into individual permissions (one verb, group, resource and name), which the user must have. Source:
 Kubernetes' documentation of privilege escalation prevention.
 
 Upstream: pkg/registry/rbac/validation (ConfirmNoEscalation).
@@ -26,8 +26,8 @@ _FIELDS = (
 )
 
 
-def break_down(rule: PolicyRule) -> list[PolicyRule]:
-    """Splits a rule into single permissions."""
+def split_rule(rule: PolicyRule) -> list[PolicyRule]:
+    """Splits a rule into individual permissions."""
     single: list[PolicyRule] = []
     names = rule.get("resourceNames") or []
     verbs = rule.get("verbs") or []
@@ -57,13 +57,13 @@ def _request(permission: PolicyRule) -> AuthorizationRequest:
 
 
 def find_missing(held: Iterable[PolicyRule], wanted: Iterable[PolicyRule]) -> list[PolicyRule]:
-    """Returns the single permissions in `wanted` that are not in `held`."""
+    """Returns the individual permissions in `wanted` that are not in `held`."""
     grants = Grants(list(held))
-    return [single for rule in wanted for single in break_down(rule) if not grants.allows(_request(single))]
+    return [single for rule in wanted for single in split_rule(rule) if not grants.allows(_request(single))]
 
 
 def _compact(rules: list[PolicyRule]) -> list[PolicyRule]:
-    """Combines single permissions that differ only in their verb."""
+    """Combines individual permissions that differ only in their verb."""
     compact: dict[tuple[str, ...], PolicyRule] = {}
     non_resource_rules: list[PolicyRule] = []
     for rule in rules:

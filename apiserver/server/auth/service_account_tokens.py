@@ -28,7 +28,7 @@ Claims = dict[str, Any]
 Lookup = Callable[[str, str, str], Awaitable[Object | None]]
 """A function from (plural, namespace, name) to the current object of the core group, or None."""
 LabelSecret = Callable[[Object, dict[str, str]], Awaitable[None]]
-"""A function that adds labels to a stored Secret. It raises nothing."""
+"""A function that adds labels to a stored Secret. It never raises."""
 
 LEGACY_ISSUER = "kubernetes/serviceaccount"
 LEGACY_PREFIX = "kubernetes.io/serviceaccount/"
@@ -57,7 +57,7 @@ _SIGNATURE_ONLY: Any = {f"verify_{claim}": False for claim in ("exp", "nbf", "ia
 
 
 class InvalidTokenError(Exception):
-    """A token of this server is not valid. The message never contains the token."""
+    """A token issued by this server is invalid. The message never contains the token."""
 
 
 class Verified(NamedTuple):

@@ -33,7 +33,7 @@ _VERSION_PRIORITY = 15
 async def sync_api_services(registry: Registry, catalog: Catalog, *, is_starting: bool = False) -> None:
     """Creates missing APIServices, and deletes those of custom resources that are no longer served.
 
-    A server that `is_starting` also deletes those of built-in groups, which another version of Kubernetes has left.
+    A server that `is_starting` also deletes those of built-in groups, left behind by another Kubernetes version.
     """
     managed = (ALWAYS, ON_START) if is_starting else (ALWAYS,)
     resource = registry.catalog.builtin(GROUP, "v1", "apiservices")

@@ -217,7 +217,7 @@ class CustomResources:
                 continue
             depends_on = (crd["spec"], status["acceptedNames"], bool(metadata.get("deletionTimestamp")))
             if known is None or known[0] != depends_on:
-                known = (depends_on, _declare(crd, depends_on, known))
+                known = (depends_on, _build_resources(crd, depends_on, known))
             declared[metadata["uid"]] = known
             if self._settled.get(metadata["uid"]) == version:
                 self._published[metadata["uid"]] = version  # this version needs no more work
@@ -279,7 +279,7 @@ class CustomResources:
             del metadata["finalizers"]
 
 
-def _declare(crd: Object, depends_on: Any, known: tuple[Any, list[Resource]] | None) -> list[Resource]:
+def _build_resources(crd: Object, depends_on: Any, known: tuple[Any, list[Resource]] | None) -> list[Resource]:
     from apiserver.objects.kinds.custom.resources import as_terminating, declare_custom  # noqa: PLC0415 - only CRDs need it
 
     is_terminating = depends_on[-1]

@@ -75,7 +75,7 @@ class EmptyResources:
     def _on_change(self, plural: str, objects: list[Object]) -> None:
         if self.is_empty(plural) == bool(objects):
             (self._empty.discard if objects else self._empty.add)(plural)
-            self._registry.renew_admission()
+            self._registry.invalidate_admission_chain()
 
     def is_empty(self, plural: str) -> bool:
         """Returns whether the resource has no objects."""

@@ -26,7 +26,7 @@ log = logging.getLogger(__name__)
 RETRY_S = 0.5
 """The backoff between attempts to reach the store."""
 PROPAGATION_TIMEOUT_S = 1.0
-"""The maximum time that a write waits to take effect."""
+"""The maximum time to wait for a write to take effect."""
 
 OnChange = Callable[[list[Object]], object]
 
@@ -83,7 +83,7 @@ class ConfigurationWatch:
             log.exception("%s cannot be used", self.resource.plural)
 
     def _reuse_decoded(self, items: Sequence[Stored]) -> None:
-        """Gives relisted objects the decoded form of their equals from before. Decoding a large CRD is slow."""
+        """Reuses the decoded form of objects that are unchanged after a relist. Decoding a large CRD is slow."""
         for stored in items:
             old = self._items.get(stored.key, stored)
             if old is not stored and old.revision == stored.revision and old.value == stored.value:
@@ -153,7 +153,7 @@ class ConfigurationWatches:
             if objects or not was_empty:  # most relists, such as those after a reset, find no objects again
                 was_empty = not objects
                 configure(objects)
-                self._registry.renew_admission()
+                self._registry.invalidate_admission_chain()
 
         self.add("admissionregistration.k8s.io", plural, on_change)
 

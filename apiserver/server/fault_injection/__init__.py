@@ -6,7 +6,7 @@
 
 interceptor  attaches the request log and the faults to a server
 request_log  records the requests
-activity     tells whether a client is idle, and releases its Leases
+activity     reports whether a client is idle, and releases its Leases
 faults       fails, delays, hangs, cuts or fences requests
 watches      drops or expires watches, or delays their events
 matching     selects requests by verb, resource, name and client

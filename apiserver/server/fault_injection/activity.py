@@ -22,12 +22,12 @@ from apiserver.server.http import Request, Response, Serve
 from apiserver.server.registry import Registry, Write, edited
 
 ROUTINE_RESOURCES = ("events", "leases")
-"""The resources that clients write even if they have no work."""
+"""The resources that clients write even when they are idle."""
 LEASE_GROUP = "coordination.k8s.io"
 
 
 class ClientActivity:
-    """An Interceptor for the requests of one user. Requests and watch events for ROUTINE_RESOURCES are no activity.
+    """An Interceptor for the requests of one user. Requests and watch events for ROUTINE_RESOURCES do not count as activity.
 
     Attributes:
         user: The name of the user.
@@ -41,7 +41,7 @@ class ClientActivity:
         self._watches = watches
         self._in_flight = 0
         self._active_s = self._changed_s = monotonic()
-        self._leases: dict[tuple[str, str], None] = {}  # the namespaces and names of those that the user has written
+        self._leases: dict[tuple[str, str], None] = {}  # (namespace, name) of each Lease that the user has written
 
     async def __call__(self, request: Request, serve: Serve) -> Response:
         self.requests += 1
@@ -58,12 +58,12 @@ class ClientActivity:
             self._in_flight -= 1
             self._active_s = monotonic()
             if request.method != "GET":
-                self._note_change()
+                self._record_change()
         if isinstance(response.stream, WatchBody):
-            response.stream.on_delivery = self._note_change
+            response.stream.on_delivery = self._record_change
         return response
 
-    def _note_change(self) -> None:
+    def _record_change(self) -> None:
         self._active_s = self._changed_s = monotonic()
 
     @property
@@ -88,7 +88,7 @@ class ClientActivity:
         return monotonic() - (self._changed_s if ignore_reads else self._active_s)
 
     async def release_leases(self) -> None:
-        """Clears the holder of the Leases that the user has written, as a leader does that shuts down gracefully.
+        """Clears the holder of the Leases that the user has written, as a leader does on graceful shutdown.
 
         The next candidate then need not wait for the lease duration. Call it after the user's process has exited.
         """

@@ -89,7 +89,7 @@ class ApiFaults:
     def _add_trigger(self, title: str, action: FaultAction, requests: FaultMatch) -> FaultRule:
         """Adds a rule for the one request that starts a longer fault: the first that matches, or the `nth`."""
         if "times" in requests:
-            raise ValueError(f"{title} starts at one request: leave out times")
+            raise ValueError(f"{title} is triggered by a single request: omit times")
         return self._add(title, action, requests if "nth" in requests else {**requests, "times": 1})
 
     # ---- request faults ----
@@ -214,7 +214,7 @@ class ApiFaults:
         return self._add("lose_response", action, requests)
 
     def fence(self, **requests: Unpack[FaultMatch]) -> FaultRule:
-        """Serves one request without responding, and then serves no further request of its user.
+        """Serves one request without responding, and then blocks all further requests from its user.
 
         Use it to test a crash at an exact point: wait for the rule, and then kill the client. To the cluster, the client
         has died right after this request, however long the kill takes. Its requests hang until the rule ends; then their
@@ -334,10 +334,10 @@ class ApiFaults:
         return held
 
     def lag(self, resource_version: int | str, **watches: Unpack[WatchMatch]) -> FaultRule:
-        """Shows clients an older state, as an API server does whose watch cache lags behind.
+        """Serves stale state to clients, like an API server whose watch cache lags behind.
 
         Use it to test a controller that restarts and first sees objects that it has already changed or deleted. As in
-        Kubernetes, only lists with `resourceVersion=0` can be stale, with which client-go's informers start. The watches
+        Kubernetes, only lists with `resourceVersion=0` can be stale; client-go's informers start with one. The watches
         that follow these lists receive their events when the rule ends.
 
         Args:
@@ -376,4 +376,4 @@ class ApiFaults:
 
 def _check_delay(seconds: float) -> None:
     if seconds <= 0:
-        raise ValueError(f"seconds {seconds!r}: a delay must be longer than 0")
+        raise ValueError(f"seconds {seconds!r}: the delay must be positive")

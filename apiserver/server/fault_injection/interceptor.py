@@ -62,7 +62,7 @@ class ApiFaultInjector:
         serve = partial(self.faults, serve=serve)
         if request.is_from_component:
             response = await self.requests(request, serve)
-            self._has_activity = self._has_activity or not _is_startup(request, response)
+            self._has_activity = self._has_activity or not _is_routine(request, response)
             return response
         self._clients_in_flight += 1
         try:
@@ -99,7 +99,7 @@ class ApiFaultInjector:
         self._server.interceptor = None
 
 
-def _is_startup(request: Request, response: Response) -> bool:
-    """Returns whether a component without work sends such a request. Nodes try to create objects that exist already."""
+def _is_routine(request: Request, response: Response) -> bool:
+    """Returns whether this is routine traffic of an idle component, such as a node creating an existing object."""
     is_duplicate = request.info.verb == "create" and response.status == HTTPStatus.CONFLICT
     return request.method == "GET" or request.info.resource in ROUTINE_RESOURCES or is_duplicate

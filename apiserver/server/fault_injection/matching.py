@@ -52,7 +52,7 @@ class Match(TypedDict, total=False):
     """The name of the authenticated user, such as "system:serviceaccount:shop:operator"."""
 
 
-def is_own(user_agent: str) -> bool:
+def is_builtin_component(user_agent: str) -> bool:
     """Returns whether a request comes from the cluster's own scheduler, controllers or nodes."""
     return OWN_VERSION in f"{user_agent}/"
 
@@ -78,11 +78,9 @@ class RequestMatcher:
     ) -> None:
         plural, _, suffix = resource.partition("/")
         if suffix and subresource:
-            raise ValueError(
-                f"resource {resource!r} names a subresource already; leave out subresource={subresource!r}"
-            )
+            raise ValueError(f"resource {resource!r} already names a subresource; omit subresource={subresource!r}")
         if verb and "*" not in verb and verb not in VERBS:
-            raise ValueError(f"there is no verb {verb!r}; the verbs are {', '.join(VERBS)}")
+            raise ValueError(f"unknown verb {verb!r}; expected one of {', '.join(VERBS)}")
         if plural and "*" not in plural:
             plural = _find_plural(plural, catalog)
         fields = {
@@ -106,7 +104,7 @@ class RequestMatcher:
         `read_name` returns the object's name. It is called lazily, since it may decode a body.
         """
         if self._agent is None:
-            if self._user is None and is_own(user_agent):
+            if self._user is None and is_builtin_component(user_agent):
                 return False
         elif not self._agent(user_agent) and not self._agent(user_agent.partition("/")[0]):
             return False

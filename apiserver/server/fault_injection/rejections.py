@@ -93,9 +93,9 @@ def build_rejection(status: int, reason: str, message: str, retry_after_s: int |
     a 429 always has.
     """
     if status not in ERRORS:
-        raise ValueError(f"status {status!r}: an API server fails with one of {', '.join(map(str, ERRORS))}")
+        raise ValueError(f"status {status!r}: it must be one of {', '.join(map(str, ERRORS))}")
     if retry_after_s is not None and (not isinstance(retry_after_s, int) or retry_after_s < 1):
-        raise ValueError(f"retry_after {retry_after_s!r}: the header has whole seconds, at least 1")
+        raise ValueError(f"retry_after {retry_after_s!r}: it must be in whole seconds, at least 1")
     retry_s = retry_after_s or (RETRY_AFTER_S if status == 429 else None)
 
     def make(request: Request, catalog: Catalog) -> StatusError:

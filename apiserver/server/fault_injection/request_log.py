@@ -19,7 +19,7 @@ from typing import Any, Unpack
 
 from apiserver.objects.meta import format_local_time, format_micro_time
 from apiserver.server.fault_injection.contents import find_metadata, object_name
-from apiserver.server.fault_injection.matching import Match, RequestMatcher, is_own
+from apiserver.server.fault_injection.matching import Match, RequestMatcher, is_builtin_component
 from apiserver.server.http import Request, Response, Serve, decode_content
 from apiserver.server.registry import Registry
 from kvcluster.timing.clock import Clock
@@ -91,7 +91,7 @@ class LoggedRequest:
 
     @property
     def has_generated_name(self) -> bool:
-        """Whether this is a create that leaves the name to the server. generateName has no effect beside a name."""
+        """Whether this is a create that leaves the name to the server. generateName is ignored if a name is set."""
         return self.verb == "create" and not self._sent_name
 
     @property
@@ -221,7 +221,7 @@ class RequestLog:
             self._add(LoggedRequest(number, time_s, clock.monotonic_s() - started_s, request, response))
 
     def _add(self, logged: LoggedRequest) -> None:
-        (self._own if is_own(logged.user_agent) else self._requests).append(logged)
+        (self._own if is_builtin_component(logged.user_agent) else self._requests).append(logged)
         size = logged.kept_bytes
         if size:
             self._with_bodies.append(logged)

@@ -129,7 +129,7 @@ class RequestRule(FaultRule):
             if number is not None and (not isinstance(number, int) or number < 1):
                 raise ValueError(f"{field} {number!r}: it must be a whole number, at least 1")
         if nth is not None and times is not None:
-            raise ValueError("nth means one request: leave out times")
+            raise ValueError("nth selects a single request: omit times")
         if not 0 < probability <= 1:
             raise ValueError(f"probability {probability!r}: it must be above 0 and at most 1")
         super().__init__(title, RequestMatcher(catalog, **match), on_end)

@@ -1,4 +1,4 @@
-"""Response body streams that a fault cuts, loses, delays or terminates."""
+"""Response body streams that a fault truncates, drops, delays or terminates."""
 
 from __future__ import annotations
 

@@ -101,7 +101,7 @@ class WatchFaults:
     async def expire(self, **match: Unpack[WatchMatch]) -> FaultRule:
         rule = self.add("expire_watches", match)
         # Bump the revision, so that every existing resourceVersion is too old, while a new list gets a valid one.
-        oldest = await self._registry.raise_revision()
+        oldest = await self._registry.bump_revision()
         if rule.is_over:
             return rule
         self._expired[rule] = oldest

@@ -48,7 +48,7 @@ async def authenticate_and_authorize(request: Request, auth: AuthChain) -> None:
 async def identify(request: Request) -> User:
     """Authenticates a request ahead of the pipeline, for middleware. Returns the user before impersonation.
 
-    The name is empty if the credentials or the origin are invalid, for which the pipeline rejects the request later.
+    The name is empty if the credentials or the origin are invalid; the pipeline rejects such a request later.
     """
     if request.user is ANONYMOUS_USER:
         try:
@@ -143,7 +143,7 @@ def check_origin(headers: Mapping[str, str], *, is_open: bool = True, may_be_san
     Sec-Fetch-Site instead of Origin. `may_be_sandboxed` says that the request is for the pod that served the page.
 
     `is_open` says that the server needs no credentials. It then listens on a loopback address, which browsers on the
-    same host can reach too. A page of another site is recognized by its Origin; a page whose domain resolves to this
+    same host can reach too. A cross-site page is recognized by its Origin; a page whose domain resolves to this
     host (DNS rebinding), by that domain in the Host header. Kubernetes clients send no Origin, and address the server
     by an IP address or a local name.
     """
@@ -184,7 +184,7 @@ def _is_local_origin(origin: str, host: str) -> bool:
 
 @lru_cache(maxsize=256)
 def _is_local(host: str) -> bool:
-    """Returns whether a Host header has an IP address, or a name that cannot be a public one."""
+    """Returns whether a Host header has an IP address, or a name that cannot be a public domain."""
     name = host.rpartition(":")[0] if host.rpartition(":")[2].isdigit() else host
     name = name.strip("[]").rstrip(".").lower()
     if "." not in name and ":" not in name:

@@ -221,9 +221,9 @@ class HttpServer:
         for connection in self.connections:
             if connection.expires_s <= now_s:
                 connection.expire()
-        self._limit_unread()
+        self._enforce_buffer_limit()
 
-    def _limit_unread(self) -> None:
+    def _enforce_buffer_limit(self) -> None:
         transports = [each.transport for each in self.connections if each.transport is not None]
         unread = [(transport.get_write_buffer_size(), transport) for transport in transports]
         excess = sum(size for size, _ in unread) - MAX_UNREAD_BYTES

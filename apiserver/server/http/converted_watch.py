@@ -81,7 +81,7 @@ class _Translator:
     async def __call__(self, lines: bytes) -> bytes:
         events = [parse_json(line) for line in lines.splitlines()]
         stored: list[Stored] = [
-            _restore(event["object"]) for event in events if event["type"] not in (BOOKMARK, "ERROR")
+            _to_stored(event["object"]) for event in events if event["type"] not in (BOOKMARK, "ERROR")
         ]
         views = iter(await self._registry.views(self._resource, stored))
         return b"".join([self._encode(event["type"], event["object"], views) for event in events])
@@ -118,7 +118,7 @@ def _object_key(obj: Object) -> tuple[str, str]:
     return obj["metadata"].get("namespace", ""), obj["metadata"]["name"]
 
 
-def _restore(obj: Object) -> Stored:
+def _to_stored(obj: Object) -> Stored:
     return Stored(b"", encode_value(obj), int(obj["metadata"]["resourceVersion"]))
 
 
@@ -162,7 +162,7 @@ class ConvertedWatch:
             self._sink.deliver(EncodedLines(0, encode_error(error, self._translate.format), 1))
         except Exception as error:
             if not isinstance(error, ServerUnreachableError):
-                log.exception("objects of a watch cannot be converted")
+                log.exception("failed to convert the objects of a watch")
             self._sink.abort()  # otherwise the client would wait forever
             return
         self._sink.finish()

@@ -37,7 +37,7 @@ CHUNK_BYTES = 1024 * 1024
 """The chunk size for writing a large body."""
 GZIP_BYTES = 128 * 1024
 THREAD_BYTES = 512 * 1024
-"""The body size from which compression runs in a thread."""
+"""The minimum body size for compressing in a thread."""
 MAX_AUDIT_ID = 64
 SERVER = "kvcluster"
 LAST_CHUNK = b"0\r\n\r\n"

@@ -1,7 +1,7 @@
 """Health checks: /healthz, /livez and /readyz, with the check names of kube-apiserver.
 
 Each check also has its own path (/readyz/etcd), and can be excluded (?exclude=etcd). `?verbose` lists the results.
-Only the checks of the store can fail, because the server listens only after its startup is complete.
+Only the store checks can fail, because the server listens only after its startup is complete.
 
 Upstream: apiserver/pkg/server/healthz.
 """
@@ -47,7 +47,7 @@ class HealthChecks:
     """Serves the health endpoints of one server.
 
     Attributes:
-        latest: Whether each (check, endpoint) has passed the last time, for /metrics/slis.
+        latest: Whether each (check, endpoint) passed on its last run, for /metrics/slis.
         counts: The number of results for each (check, endpoint, whether it has passed).
     """
 

@@ -476,7 +476,7 @@ def error_response(error: Exception, accept: str = "") -> Response:
     if isinstance(error, KvClusterError | OSError):
         return status_response(service_unavailable(f"the store cannot be reached: {error}"), accept)
     if isinstance(error, orjson.JSONEncodeError) and "Recursion limit" in str(error):
-        return status_response(bad_request("the object has too many levels"), accept)
+        return status_response(bad_request("the object is nested too deeply"), accept)
     log.exception("a request failed", exc_info=error)
     return status_response(internal_error(f"{type(error).__name__}: {error}"), accept)
 

@@ -1,6 +1,6 @@
 """Finds the handler of a request to a resource.
 
-A path that the resource does not have is a 404, and a method that the path does not have is a 405. Kubernetes registers each
+An unknown path under a resource returns 404, and an unsupported method returns 405. Kubernetes registers each
 path of a built-in resource, but dispatches requests to custom resources by their verb, so the two differ in details.
 
 Upstream: apiserver/pkg/endpoints/installer.go and apiextensions-apiserver/pkg/apiserver.
@@ -30,7 +30,7 @@ def find_handler(resource: Resource, request: Request, handlers: Handlers) -> Ha
         handlers: The handlers of subresources that are not fields of their object, and of resources that are not stored.
 
     Raises:
-        StatusError: NotFound, MethodNotAllowed, or BadRequest for a write to a custom resource that lacks the name.
+        StatusError: NotFound, MethodNotAllowed, or BadRequest for a write to a custom resource without a name.
     """
     info = request.info
     if not resource.namespaced:
@@ -90,7 +90,7 @@ def _check_custom_path(resource: Resource, info: RequestInfo) -> None:
 def find_target(resource: Resource, request: Request) -> RequestTarget:
     """Returns the object or collection that a request addresses.
 
-    Also makes the checks that depend on the individual request, which the cached result of `find_handler` cannot cover.
+    Also runs the checks that depend on the individual request, which the cached result of `find_handler` cannot cover.
 
     Raises:
         StatusError: NotFound or MethodNotAllowed.

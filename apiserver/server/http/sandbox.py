@@ -41,7 +41,7 @@ def sandbox_headers(headers: Iterable[tuple[str, str]]) -> list[tuple[str, str]]
 
 
 def key_of(info: RequestInfo) -> str:
-    """Returns the key of a backend: the path segment after …/proxy/ in its pages' requests. It begins with "~"."""
+    """Returns the key of a backend: the path segment after …/proxy/ in requests from its pages. It begins with "~"."""
     backend = "/".join((info.group, info.resource, info.namespace, info.name))
     return f"~{hmac.digest(_SECRET, backend.encode(), 'sha256').hex()[:32]}"
 

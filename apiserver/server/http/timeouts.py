@@ -1,7 +1,7 @@
 """Request timeouts.
 
-The caller that serves requests checks the deadlines once a second: a timer for each request costs more than many
-responses.
+The caller that serves requests checks the deadlines once a second: a per-request timer often costs more than the
+response.
 
 Upstream: apiserver/pkg/server/filters/timeout.go.
 """

@@ -11,7 +11,7 @@ event.
     initial chunks, each when the client has read the previous one ──▶ attach ──▶ changes, pushed ──▶ end
 
 The watch cache hands the lines of changes straight to the sink, which is the connection, or a bounded queue for a caller in the
-same process. A watch has no task of its own while nothing happens.
+same process. An idle watch has no task of its own.
 
 Upstream: apiserver/pkg/endpoints/handlers/watch.go.
 """

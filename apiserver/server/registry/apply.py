@@ -20,11 +20,11 @@ from apiserver.objects.meta import (
 from apiserver.server.admission import WriteOptions
 from apiserver.server.registry.field_versions import VersionConverter
 from apiserver.server.registry.metadata import (
+    build_write_context,
     check_names,
     clear_revision,
     has_same_content,
     has_same_metadata,
-    writer_of,
 )
 from apiserver.server.registry.registry import MAX_CONFLICTS, Registry
 from apiserver.server.registry.writes import Write
@@ -50,7 +50,7 @@ async def apply_object(
     """
     check_configuration(config, resource.api_version, resource.kind)
     now = format_time(registry.clock.now_s())
-    writer = writer_of(resource, subresource, options, now, VersionConverter(registry, resource, subresource))
+    writer = build_write_context(resource, subresource, options, now, VersionConverter(registry, resource, subresource))
     shape = resource.shape
 
     def change(live: Object) -> Object:

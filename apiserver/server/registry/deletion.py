@@ -1,6 +1,6 @@
-"""Graceful deletion and finalizers: decides what a delete request does with an object.
+"""Graceful deletion and finalizers: decides how a delete request affects an object.
 
-    KEEP         nothing: the object is being deleted already, and the request does not shorten its grace period
+    KEEP         nothing: the object is already being deleted, and the request does not shorten its grace period
     MARK         set the deletionTimestamp: finalizers or a grace period delay the removal, which other clients complete
     REMOVE       remove the object
     MARK_FIRST   mark the object, so that watches see it, and then remove it; for a pod that no node has to stop
@@ -70,7 +70,7 @@ def check_preconditions(resource: Resource, obj: Object, options: DeleteOptions)
     ):
         if not expected or expected == current_value:
             continue
-        if resource.has_spec_finalizers:  # Kubernetes has another message for namespaces
+        if resource.has_spec_finalizers:  # Kubernetes uses a different message for namespaces
             message = (
                 f"Precondition failed: {field} in precondition: {expected}, {field} in object meta: {current_value}"
             )
@@ -133,7 +133,7 @@ def plan(resource: Resource, obj: Object, options: DeleteOptions, now_s: float) 
         return MARK if grace_s > 0 or metadata.get("finalizers") else MARK_FIRST
     if not metadata.get("finalizers"):
         return REMOVE
-    _mark_held(obj, now_s)
+    _mark_finalizing(obj, now_s)
     return MARK
 
 
@@ -166,7 +166,7 @@ def _mark_graceful(
     return MARK
 
 
-def _mark_held(obj: Object, now_s: float) -> None:
+def _mark_finalizing(obj: Object, now_s: float) -> None:
     """Marks an object that has finalizers, but no grace period."""
     metadata = obj["metadata"]
     if not metadata.get("deletionTimestamp"):

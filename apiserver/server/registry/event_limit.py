@@ -1,6 +1,6 @@
 """Limits the number of stored events: they are kept for an hour, and a busy cluster creates thousands per minute.
 
-This applies to every resource whose objects have a lifetime: the oldest objects above the limit are deleted.
+This applies to every resource whose objects have a TTL: the oldest objects above the limit are deleted.
 """
 
 from __future__ import annotations

@@ -182,7 +182,7 @@ def restore(obj: Object, old: Object) -> None:
 # Field managers -------------------------------------------------------------------------------------------------------
 
 
-def writer_of(
+def build_write_context(
     resource: Resource, subresource: str, options: WriteOptions, now: str, find_version: FindVersion
 ) -> WriteContext:
     """Returns the field manager's WriteContext for a request. `resource` is in the requested version."""

@@ -4,7 +4,7 @@
     update   read → change → metadata → the same steps → store; retried on a conflict
     delete   read → preconditions → admission → decide (deletion.py) → remove, or mark as being deleted
 
-Admission plugins run twice: they change the object before it is prepared, and check it after it is validated. Quotas that count
+Admission has two phases: mutating, before the object is prepared, and validating, after it is validated. Quotas that count
 the object are stored in the same transaction. An update without changes keeps the resourceVersion. An update that removes the
 last finalizer of a deleted object removes the object. A dry run does everything except storing.
 
@@ -53,9 +53,9 @@ from apiserver.server.admission import (
     UPDATE,
     Attributes,
     Chain,
-    Companion,
     DeleteOptions,
     Plugin,
+    RelatedUpdate,
     Step,
     Steps,
     WriteOptions,
@@ -66,6 +66,7 @@ from apiserver.server.registry.field_versions import VersionConverter, run_conve
 from apiserver.server.registry.leases import Leases
 from apiserver.server.registry.metadata import (
     Identities,
+    build_write_context,
     check_identity,
     check_namespace,
     check_new_revision,
@@ -76,7 +77,6 @@ from apiserver.server.registry.metadata import (
     restore,
     track_create,
     track_update,
-    writer_of,
 )
 from apiserver.server.registry.resources import ServedResources, as_served
 from apiserver.server.registry.writes import Write, changed_to_hub, copy_shared_fields
@@ -151,16 +151,16 @@ class Registry(ServedResources):
     def new_uid(self, resource: Resource, namespace: str, name: str) -> str:
         return self.identities.uid(resource, namespace, name)
 
-    def renew_admission(self) -> None:
+    def invalidate_admission_chain(self) -> None:
         """Invalidates the cached admission chain. Call it when webhooks or policies change."""
         self._chain.clear()
 
-    def has_steps(self, operation: str, resource: Resource) -> bool:
+    def has_admission_steps(self, operation: str, resource: Resource) -> bool:
         """Returns whether admission plugins, webhooks or policies are called for these requests."""
         return any(self._chain[operation, resource, ""])
 
     def serve(self, catalog: Catalog) -> list[WatchCache]:
-        self.renew_admission()
+        self.invalidate_admission_chain()
         return super().serve(catalog)
 
     async def relist(self) -> None:
@@ -304,7 +304,7 @@ class Registry(ServedResources):
         if has_new_spec and write.sets_defaults:
             resource.defaults(obj)
         if options.tracks_fields and not write.is_internal:
-            writer = writer_of(served, subresource, options, now, VersionConverter(self, served, subresource))
+            writer = build_write_context(served, subresource, options, now, VersionConverter(self, served, subresource))
             if resource.conversion is None:
                 track_update(served, obj, old, writer)
             else:
@@ -321,7 +321,7 @@ class Registry(ServedResources):
                 obj["metadata"]["generation"] = old["metadata"].get("generation", 0) + 1
         if resource.set_timestamps is not None:
             resource.set_timestamps(obj, old, now)
-        find_causes = partial(_causes_of_update, write, old, before.is_checked)
+        find_causes = partial(_find_update_errors, write, old, before.is_checked)
         return await self._reserve_and_store(attributes, find_causes, steps, before)
 
     # ---- the last steps of a create or update ----
@@ -351,7 +351,7 @@ class Registry(ServedResources):
             causes = await offload(LARGE_BYTES + 1, find_causes, obj)
         else:
             causes = find_causes(obj)
-        if causes and (errors := _warn_of_ratcheted(causes, attributes.options.warn)):
+        if causes and (errors := _warn_about_ratcheted(causes, attributes.options.warn)):
             raise invalid(resource.stored.group, resource.kind, attributes.name, errors)
         if resource.canonicalize is not None:
             resource.canonicalize(obj)
@@ -364,32 +364,32 @@ class Registry(ServedResources):
         for validate in steps.validate:
             await validate(attributes)
         if steps.account:
-            stored = await self._store_accounted(attributes, steps.account, before)
+            stored = await self._store_with_quotas(attributes, steps.account, before)
         else:
             stored = await self._store(attributes, before)
         if stored is not None:
             stored.is_checked = True
         return stored
 
-    async def _store_accounted(
+    async def _store_with_quotas(
         self, attributes: Attributes, steps: Sequence[Step], before: Stored | None
     ) -> Stored | None:
-        """Stores an object together with the companions that `steps` return, such as quotas."""
-        if not await self._companions(attributes, steps):
+        """Stores an object together with the other objects that `steps` update, such as ResourceQuotas."""
+        if not await self._collect_quota_updates(attributes, steps):
             return await self._store(attributes, before)
         namespace, name = attributes.namespace, attributes.name
         # The lock avoids conflicts between the writes of this server.
         async with self._quota_locks.setdefault(namespace, asyncio.Lock()):
             for _ in range(MAX_CONFLICTS):
-                stored = await self._store(attributes, before, await self._companions(attributes, steps))
+                stored = await self._store(attributes, before, await self._collect_quota_updates(attributes, steps))
                 if stored is not None or before is not None:
                     return stored
                 if await self.store(attributes.resource).find(namespace, name) is not None:
                     return None
         raise conflict(attributes.resource.group, attributes.resource.plural, name)
 
-    async def _companions(self, attributes: Attributes, steps: Sequence[Step]) -> list[Replacement]:
-        return [self._replacement(companion) for step in steps for companion in await step(attributes)]
+    async def _collect_quota_updates(self, attributes: Attributes, steps: Sequence[Step]) -> list[Replacement]:
+        return [self._replacement(related) for step in steps for related in await step(attributes)]
 
     async def _store(
         self, attributes: Attributes, before: Stored | None, also: Sequence[Replacement] = ()
@@ -505,9 +505,9 @@ class Registry(ServedResources):
 
     # ---- the store ----
 
-    def _replacement(self, companion: Companion) -> Replacement:
-        obj = companion.obj
-        store, metadata = self.store(self._by_name[companion.resource_name]), obj["metadata"]
+    def _replacement(self, related: RelatedUpdate) -> Replacement:
+        obj = related.obj
+        store, metadata = self.store(self._by_name[related.resource_name]), obj["metadata"]
         key = store.key(metadata.get("namespace", ""), metadata["name"])
         return Replacement(key, encode_value(obj), int(metadata["resourceVersion"]))
 
@@ -571,7 +571,7 @@ def _prepare_update(resource: Resource, subresource: str, obj: Object, old: Obje
         resource.prepare_update(obj, old)
 
 
-def _warn_of_ratcheted(causes: list[Cause], warn: Callable[[str], object]) -> list[Cause]:
+def _warn_about_ratcheted(causes: list[Cause], warn: Callable[[str], object]) -> list[Cause]:
     """Reports ratcheted causes (errors in unchanged fields) as warnings, and returns the other causes."""
     for cause in causes:
         if cause.reason == RATCHETED:
@@ -579,7 +579,7 @@ def _warn_of_ratcheted(causes: list[Cause], warn: Callable[[str], object]) -> li
     return [cause for cause in causes if cause.reason != RATCHETED]
 
 
-def _causes_of_update(write: Write, old: Object, is_checked: bool, obj: Object) -> list[Cause]:
+def _find_update_errors(write: Write, old: Object, is_checked: bool, obj: Object) -> list[Cause]:
     """Returns the field errors of an updated object. `is_checked` is as in Stored."""
     resource = write.resource.rules
     causes = _validate_update(write, old, is_checked, obj)

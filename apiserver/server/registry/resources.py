@@ -187,7 +187,7 @@ class ServedResources:
         foreign = [each for each in items if each.obj["apiVersion"] != resource.api_version]
         if not foreign:
             return {}
-        objects = [_as_decoded(resource, each.obj) for each in foreign]
+        objects = [_prune_and_default(resource, each.obj) for each in foreign]
         converted = await self._convert(webhook, objects, resource.api_version)
         for obj in converted:
             resource.prune(obj)
@@ -195,7 +195,7 @@ class ServedResources:
 
     async def _convert(self, webhook: Mapping[str, Any], objects: Sequence[Object], api_version: str) -> Objects:
         if self.call_webhook is None:
-            raise service_unavailable("this server calls no webhooks")
+            raise service_unavailable("this server does not call webhooks")
         return await convert_by_webhook(self.call_webhook, webhook, objects, api_version)
 
     async def to_stored(self, resource: Resource, obj: Object) -> Object:
@@ -253,7 +253,7 @@ class ServedResources:
         """Returns the objects of a namespace, with a consistent read."""
         return [one.obj for one in (await self.list(self._by_name[resource_name], namespace)).items]
 
-    # ---- changes of the store ----
+    # ---- store changes ----
 
     async def relist(self) -> None:
         """Clears all watch caches after the store was restored to another state. All watches terminate with 410.
@@ -273,7 +273,7 @@ class ServedResources:
         """Waits until the watch caches have received every change that the store has now."""
         await self._store_watch.catch_up()
 
-    async def raise_revision(self) -> int:
+    async def bump_revision(self) -> int:
         """Increases the store's revision without changing an object.
 
         Returns the new revision once all watch caches have reached it.
@@ -284,13 +284,13 @@ class ServedResources:
         return revision
 
 
-def _as_decoded(resource: Resource, stored: Object) -> Object:
+def _prune_and_default(resource: Resource, stored: Object) -> Object:
     """Returns a stored custom resource with the pruning and defaults of the version in which it is stored."""
     return resource.versions.get(stored["apiVersion"], resource).from_hub(deep_copy(stored))
 
 
 def as_served(resource: Resource, stored: Stored) -> Stored:
-    """Returns a stored object in the version of the resource. A conversion by a webhook must be cached already."""
+    """Returns a stored object in the version of the resource. A webhook conversion must already be cached."""
     if resource.hub is None or stored.origin is not None:
         return stored
     return stored.view(resource, resource.from_hub, resource.hub.needs_no_conversion)

@@ -2,7 +2,7 @@
 
     write_as("ada", "kubectl/v1.37", manager="kubectl-edit")        # every later write of this task has this author
 
-A write of any other task is the API server's own.
+Writes from any other task are attributed to the API server.
 """
 
 from __future__ import annotations

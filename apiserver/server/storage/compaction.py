@@ -3,7 +3,7 @@
 The history thus covers at least one interval, and at most two. An interval ends early when the store has grown by
 MAX_GROWTH_BYTES, which limits the memory for the history of a busy cluster.
 
-Of several API servers only one compacts: the first that writes the key compact_rev_key after an interval.
+With several API servers, only one compacts: the first that writes the key compact_rev_key after an interval.
 
 Upstream: apiserver/pkg/storage/etcd3/compact.go.
 """
@@ -22,7 +22,7 @@ log = logging.getLogger(__name__)
 
 KEY = b"compact_rev_key"
 MAX_GROWTH_BYTES = 256 * 1024 * 1024
-"""Size of the changes after which the history is compacted before an interval is over."""
+"""The growth of the store that triggers an early compaction."""
 CHECKS = 20
 """The number of times that the size of the store is read per interval."""
 

@@ -10,7 +10,7 @@ from typing import Any
 
 import orjson
 
-from apiserver.objects.meta import trim
+from apiserver.objects.meta import shrink_to_fit
 
 MAX_INTERNED_BYTES = 400
 """The maximum encoded size of an interned subtree. Larger ones are rarely equal, so only their children are compared.
@@ -67,6 +67,6 @@ def interned_copy(obj: Any, former: Any = None, original: Any = None, level: int
                 continue
             interned = _subtrees.get(encoded)
             if interned is None:
-                interned = _subtrees[trim(encoded)] = interned_copy(value, old, older, level + 1)
+                interned = _subtrees[shrink_to_fit(encoded)] = interned_copy(value, old, older, level + 1)
             copy[key] = interned
     return copy

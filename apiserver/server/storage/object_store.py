@@ -8,7 +8,7 @@ If the store's leader fails during a write, the client does not learn whether th
 "leader changed" or a lost connection. Then this module reads the key, for up to RETRY_FOR_S:
 
     the key has not changed            → write again (if the first write arrives late, its condition fails)
-    it has the written value           → the write happened. So that no two writers write equal values, each value has a uid
+    it has the written value           → the write happened. Each value has a uid, so no two writers write equal values
     it has another value               → another write came first
 
 One case remains in which a client gets an error for a write that succeeded: a creation fails with "already exists" if another
@@ -107,7 +107,7 @@ class ObjectStore:
         return None if found.kv is None else self.read(found.kv)
 
     def read(self, kv: KeyValue) -> Stored | None:
-        """Returns the object in a key, or None if its value cannot be read."""
+        """Returns the object stored under a key, or None if its value cannot be read."""
         value = kv.value if kv.value.startswith(b"{") else self._to_json(kv.value)
         return None if value is None else Stored(kv.key, value, kv.mod_revision)
 

@@ -3,7 +3,7 @@
     stopped ──start──▶ opening ──▶ open ──the store compacted missing changes, or lost data──▶ opening …
 
 All caches advance together: they have every change up to `revision`. A consistent read queries the store for its newest revision
-(concurrent reads share one request), and waits until the watch has reached it. Writes outside of the prefix raise the store's
+(concurrent reads share one request), and waits until the watch has reached it. Writes outside the prefix bump the store's
 revision without an event for this watch; then a progress notification is requested. etcd before 3.4.31 and 3.5.13 sends
 it too early (etcd issue 15220), so with these versions the caller must read from the store instead.
 
@@ -139,7 +139,7 @@ class StoreWatch:
             generation = self.generation
             try:
                 await self._watch()
-                log.warning("the watch of the store was closed; relisting")
+                log.warning("the store watch was closed; relisting")
             except CompactedError:
                 log.info("the store compacted changes that the watch had not delivered; relisting")
             except (KvClusterError, OSError, TimeoutError) as error:

@@ -20,7 +20,7 @@ from collections.abc import Callable, Hashable
 
 import orjson
 
-from apiserver.objects.meta import Object, deep_copy, trim
+from apiserver.objects.meta import Object, deep_copy, shrink_to_fit
 from apiserver.server.storage.interning import interned_copy
 from kvcluster.encoding.packed import Packed
 
@@ -33,13 +33,13 @@ _MARGIN = 5
 def encode_value(obj: Object) -> bytes:
     """Returns the bytes to store: JSON without the resourceVersion, with kind, apiVersion and metadata first.
 
-    Raises TypeError for an object with more than about 240 levels.
+    Raises TypeError for an object with more than about 240 levels of nesting.
     """
     metadata = obj["metadata"]
     if "resourceVersion" in metadata:
         metadata = {key: value for key, value in metadata.items() if key != "resourceVersion"}
     ordered = {**_FIRST, **obj, "metadata": metadata}
-    return orjson.dumps([[[[[ordered]]]]])[_MARGIN:-_MARGIN]  # slicing copies the bytes, as `trim` does
+    return orjson.dumps([[[[[ordered]]]]])[_MARGIN:-_MARGIN]  # slicing copies the bytes, as `shrink_to_fit` does
 
 
 MAX_REVISION = 2**63 - 1
@@ -143,7 +143,7 @@ class Stored:
         return type(self._value) is Packed
 
     def pack(self, packed: Packed) -> None:
-        """Replaces the stored bytes by their compressed form, for an object that is rarely read."""
+        """Replaces the stored bytes with their compressed form, for an object that is rarely read."""
         self._value = packed
 
     @property
@@ -162,7 +162,7 @@ class Stored:
         offset = value.find(_METADATA)
         # Splicing is safe only if `"metadata":{` is at the top level, that is, after a single opening brace.
         if offset < 0 or value.count(b"{", 0, offset) != 1:
-            return trim(orjson.dumps(self.obj))
+            return shrink_to_fit(orjson.dumps(self.obj))
         offset += len(_METADATA)
         comma = b"" if value[offset : offset + 1] == b"}" else b","
         return b'%b"resourceVersion":"%d"%b%b' % (value[:offset], self.revision, comma, value[offset:])
@@ -227,7 +227,7 @@ class Stored:
         return labels
 
     def set_decoded(self, obj: Object) -> None:
-        """Sets the decoded object. The caller may not change it any more."""
+        """Sets the decoded object. The caller must not mutate it afterwards."""
         if obj is not self._obj:
             obj["metadata"]["resourceVersion"] = str(self.revision)
             self._keep(obj)

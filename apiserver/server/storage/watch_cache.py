@@ -281,7 +281,7 @@ class WatchCache:
         return self._objects.get(self._prefix + path.encode())
 
     def known(self, kv: KeyValue) -> Stored | None:
-        """Returns this version of the object if it is cached, and so may be decoded already."""
+        """Returns this version of the object if it is cached, and so may already be decoded."""
         stored = self._objects.get(kv.key)
         return stored if stored is not None and stored.revision == kv.mod_revision else None
 
@@ -367,7 +367,7 @@ class WatchCache:
         self._expected.pop(key, None)
 
     def add(self, stored: Stored, obj: Object) -> Stored:
-        """Caches the decoded object of a write, which saves decoding it. Returns `stored` or its equal in the cache."""
+        """Caches the decoded object of a write, which saves decoding it. Returns `stored` or its cached equivalent."""
         known = self._objects.get(stored.key)
         if known is not None and known.revision == stored.revision:
             if not self._keeps_decoded:

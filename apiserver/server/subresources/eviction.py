@@ -196,7 +196,7 @@ def _check_pdb(pdb: Object) -> None:
         cause = "DisruptedPods map too big - too many evictions not confirmed by PDB controller"
         raise forbidden("policy", "poddisruptionbudget", name, cause)
     if not allowed:
-        raise _too_many(_denial_message(pdb), 0)
+        raise _too_many_requests(_denial_message(pdb), 0)
 
 
 def _denial_message(pdb: Object) -> str:
@@ -215,7 +215,7 @@ def _denial_message(pdb: Object) -> str:
     return f"{rejected} ({reason}): {message}" if message else rejected
 
 
-def _too_many(cause: str, retry_after_s: int) -> StatusError:
+def _too_many_requests(cause: str, retry_after_s: int) -> StatusError:
     details: Object = {"causes": [{"reason": "DisruptionBudget", "message": cause}]}
     if retry_after_s:
         details["retryAfterSeconds"] = retry_after_s
@@ -223,7 +223,7 @@ def _too_many(cause: str, retry_after_s: int) -> StatusError:
 
 
 def _still_processing(name: str) -> StatusError:
-    return _too_many(f"The disruption budget {name} is still being processed by the server.", RETRY_AFTER_S)
+    return _too_many_requests(f"The disruption budget {name} is still being processed by the server.", RETRY_AFTER_S)
 
 
 def _set_not_allowed(pdb: Object, now: str) -> None:

@@ -2,7 +2,7 @@
 
     options (422) ─► container: the only one, or the one named (400) ─► node: none yet = status 204 ─► its kubelet ─► text/plain
 
-The message of a kubelet's error is passed on, as kube-apiserver does. Each log has a connection of its own.
+The message of a kubelet's error is passed on, as kube-apiserver does. Each log uses its own connection.
 
 Upstream: pkg/registry/core/pod/rest/log.go. The messages follow pkg/apis/core/validation.
 """

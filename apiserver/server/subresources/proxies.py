@@ -116,14 +116,14 @@ async def _find_pod(registry: Registry, pod: Object, scheme: str, port: str) -> 
     address = (pod.get("status") or {}).get("podIP", "")
     node = await registry.find_cached("nodes", "", pod["spec"].get("nodeName", ""))
     socket = "" if node is None else socket_of(node)
-    if not number.isdecimal() or not address or (not socket and not _is_public(address)):
+    if not number.isdecimal() or not address or (not socket and not _is_proxyable(address)):
         raise bad_request("address not allowed")
     host = f"[{address}]" if ":" in address else address
     metadata = pod["metadata"]
     return Upstream(f"{scheme}://{host}:{number}", "", socket, f"{metadata['namespace']}/{metadata['name']}")
 
 
-def _is_public(address: str) -> bool:
+def _is_proxyable(address: str) -> bool:
     """Returns whether a pod IP may be proxied to. To prevent SSRF, it must not point to the API server's host."""
     try:
         parsed = ipaddress.ip_address(address)

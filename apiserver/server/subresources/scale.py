@@ -28,7 +28,7 @@ from apiserver.objects.meta import (
     Shape,
     WriteContext,
     apply_configuration,
-    decode_known,
+    decode_stored_entries,
     deep_copy,
     difference,
     encode_managed,
@@ -103,7 +103,7 @@ async def patch_scale(registry: Registry, request: Request, target: RequestTarge
         def edit(live: Object, writer: WriteContext) -> tuple[Object, list[Object] | None]:
             scale: Object = decoded_patch.apply(live)
             if not isinstance(scale, dict) or not isinstance(scale.get("metadata"), dict):
-                raise bad_request("the patch does not leave an object with metadata")
+                raise bad_request("the result of the patch is not an object with metadata")
             try:
                 warnings = decode_object(
                     scale, schema, "v1", "Scale", decoded_patch.duplicates, options.field_validation
@@ -132,8 +132,8 @@ async def _write_scale(
 
     def change(obj: Object) -> None:
         writer = WriteContext(options.manager, SCALE_VERSION, "scale", format_time(registry.clock.now_s()), _STATUS)
-        parents = decode_known(obj["metadata"].get("managedFields"))
-        entries = encode_managed(_as_scales(resource, parents))
+        parents = decode_stored_entries(obj["metadata"].get("managedFields"))
+        entries = encode_managed(_to_scale_entries(resource, parents))
         live = scale_of(resource, obj)
         if resource.is_custom and find_field(obj, paths.spec_replicas) is None:
             live["spec"]["replicas"] = _UNSET
@@ -152,7 +152,7 @@ async def _write_scale(
             if metadata.get(field):
                 obj["metadata"][field] = metadata[field]
         apply_scale(resource, obj, scale)
-        managed = encode_managed(_as_parents(resource, parents, decode_known(written)))
+        managed = encode_managed(_to_workload_entries(resource, parents, decode_stored_entries(written)))
         if managed:
             obj["metadata"]["managedFields"] = managed
         else:
@@ -174,7 +174,7 @@ async def _write_scale(
 
 
 def _apply_to_scale(target: RequestTarget, config: Object, *, force: bool) -> Edit:
-    """Returns the edit of a server-side apply.
+    """Returns the `edit` function for a server-side apply.
 
     For a custom resource, Kubernetes fails whenever its field manager converts a Scale (upstream: crConverter).
     """
@@ -213,7 +213,7 @@ def _replicas_path(resource: Resource, api_version: str) -> tuple[str, ...]:
     return tuple(f"f:{step}" for step in parse_path(version.scale.spec_replicas))
 
 
-def _as_scales(resource: Resource, parents: Managed) -> Managed:
+def _to_scale_entries(resource: Resource, parents: Managed) -> Managed:
     """Returns the managedFields entries that own the replicas, converted to entries of a Scale."""
     return {
         manager._replace(api_version=SCALE_VERSION if manager.api_version else ""): Owned(
@@ -224,7 +224,7 @@ def _as_scales(resource: Resource, parents: Managed) -> Managed:
     }
 
 
-def _as_parents(resource: Resource, parents: Managed, scales: Managed) -> Managed:
+def _to_workload_entries(resource: Resource, parents: Managed, scales: Managed) -> Managed:
     """Returns the workload's managedFields entries, with the ownership of the replicas taken from the Scale's entries."""
     remaining = {
         manager: owned for manager, owned in scales.items() if has_field(owned.fields, ("f:spec", "f:replicas"))

@@ -151,7 +151,7 @@ class Upgrade(NamedTuple):
 async def upgrade(
     upstream: Upstream, tls: ssl.SSLContext | None, method: str, target: str, headers: Iterable[tuple[str, str]]
 ) -> Upgrade:
-    """Sends an upgrade request on a connection of its own. Raises ConnectionError, and what `request_upgrade` raises."""
+    """Sends an upgrade request on its own connection. Raises ConnectionError and the errors of `request_upgrade`."""
     reader = asyncio.StreamReader(MAX_HEAD_BYTES)
     transport, protocol = await connect(upstream, tls, lambda: asyncio.StreamReaderProtocol(reader))
     writer = asyncio.StreamWriter(transport, protocol, reader, asyncio.get_running_loop())
@@ -176,13 +176,13 @@ async def request_upgrade(
 ) -> tuple[int, HTTPMessage]:
     """Sends a request on a new connection. Returns the status and the headers of the response, whose body follows.
 
-    Raises ValueError if the server does not respond in HTTP, and for a header with several lines.
+    Raises ValueError if the response is not HTTP, or if a header contains a line break.
     """
     from http.client import parse_headers  # noqa: PLC0415 - clusters start faster without it
 
     lines = [f"{name}: {value}" for name, value in headers]
     if any("\r" in line or "\n" in line for line in lines):  # a username from a certificate may contain newlines
-        raise ValueError("a header has several lines")
+        raise ValueError("a header contains a line break")
     writer.write("\r\n".join([f"{method} {target} HTTP/1.1", *lines, "", ""]).encode())
     try:
         first, _, rest = (await reader.readuntil(b"\r\n\r\n")).partition(b"\r\n")
@@ -190,5 +190,5 @@ async def request_upgrade(
         raise ValueError("the server closed the connection") from None
     protocol, _, status = first.partition(b" ")
     if not protocol.startswith(b"HTTP/") or not status[:3].isdigit():
-        raise ValueError("the server does not respond in HTTP")
+        raise ValueError("the response is not HTTP")
     return int(status[:3]), parse_headers(BytesIO(rest))

@@ -69,7 +69,7 @@ class ServiceAddresses:
             self._named[service] = url.rstrip("/")
 
     def set_baseline(self) -> None:
-        """Makes the current overrides those that `reset` restores."""
+        """Saves the current overrides as the baseline that `reset` restores."""
         self._baseline = dict(self._named)
 
     def reset(self) -> None:
@@ -88,7 +88,7 @@ class ServiceAddresses:
 
         `port` is a port number or name of the Service, or "" for the unnamed port.
 
-        `only_in_cluster` ignores the type ExternalName, and endpoints with a host name. Use it for requests of users, who
+        `only_in_cluster` ignores the type ExternalName, and endpoints with a host name. Use it for user requests, who
         must not reach every host that the API server can.
         """
         named = self.find_override(namespace, name)
@@ -107,7 +107,7 @@ class ServiceAddresses:
         own = [each for each in slices if (each["metadata"].get("labels") or {}).get(SERVICE_LABEL) == name]
         if only_in_cluster:
             own = [each for each in own if each.get("addressType") != "FQDN"]
-        ready = list(_ready(own, ports[0].get("name", ""))) if ports else []
+        ready = list(_ready_endpoints(own, ports[0].get("name", ""))) if ports else []
         if not ready:
             raise service_unavailable(f'no endpoints available for service "{name}"')
         endpoint, number = SystemRandom().choice(ready)  # as in kube-apiserver
@@ -123,7 +123,7 @@ class ServiceAddresses:
         return found._replace(socket=socket, pod=f"{namespace}/{target['name']}") if socket else found
 
 
-def _ready(slices: list[Object], port_name: str) -> Iterator[tuple[Object, int]]:
+def _ready_endpoints(slices: list[Object], port_name: str) -> Iterator[tuple[Object, int]]:
     """Yields the ready endpoints, with the number of their port."""
     for each in slices:
         number = next((port["port"] for port in each.get("ports") or () if port.get("name", "") == port_name), None)

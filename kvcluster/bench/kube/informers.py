@@ -15,7 +15,7 @@ from typing import Any
 
 from kvcluster.bench.connections import LoadError
 from kvcluster.bench.kube.api import TRANSPORT_ERRORS, Api, unreachable
-from kvcluster.bench.kube.lines import bookmark_of, make_receiver, parse_line
+from kvcluster.bench.kube.lines import make_receiver, parse_bookmark, parse_line
 from kvcluster.bench.kube.objects import collection_path
 from kvcluster.bench.watching import BatchCache, EventReader, Watchers, WriteReport
 from kvcluster.bench.workloads import WorkerContext
@@ -78,7 +78,7 @@ class Informers(EventReader):
     def _receiver(self, number: int) -> Any:
         def on_non_event(line: bytes) -> None:
             try:
-                self._versions[number] = bookmark_of(line)
+                self._versions[number] = parse_bookmark(line)
             except ValueError as error:
                 self._context.recorder.fail(f"a watch failed: {error}")
 

@@ -64,7 +64,7 @@ def parse_line(line: bytes, since_ns: int) -> Batch | None:
     return Batch((revision,), (b"",), () if event["type"] == "DELETED" else (header[0],), len(line))
 
 
-def bookmark_of(line: bytes) -> str:
+def parse_bookmark(line: bytes) -> str:
     """Returns the resourceVersion of a bookmark line. Raises ValueError, describing the line, for any other line."""
     try:
         event = json.loads(line)

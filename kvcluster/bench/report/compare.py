@@ -50,7 +50,7 @@ def compare(a: Runs, b: Runs) -> list[Row]:
     """Compares the runs of two sides, each with at least one run."""
     spreads_a, spreads_b = _spreads(a), _spreads(b)
     return [
-        Row(name, spreads_a[name], spreads_b[name], *_judge(name, spreads_a[name], spreads_b[name]))
+        Row(name, spreads_a[name], spreads_b[name], *_compare_spreads(name, spreads_a[name], spreads_b[name]))
         for name in spreads_a
         if name in spreads_b
     ]
@@ -62,7 +62,7 @@ def _spreads(runs: Runs) -> dict[str, Spread]:
     return {name: Spread(min(found), median(found), max(found)) for name, found in values.items()}
 
 
-def _judge(name: str, a: Spread, b: Spread) -> tuple[float | None, str]:
+def _compare_spreads(name: str, a: Spread, b: Spread) -> tuple[float | None, str]:
     better = METRICS[name].better
     ratio = b.median / a.median if a.median else (1.0 if not b.median else None)
     if not better:

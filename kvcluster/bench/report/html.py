@@ -47,7 +47,7 @@ def build_html(result: Mapping[str, Any]) -> str:
     ]
     if result.get("interrupted"):
         fragments.append(
-            f'<p class="bad">Interrupted: {escape(result["interrupted"])}. What follows was measured until then.</p>'
+            f'<p class="bad">Interrupted: {escape(result["interrupted"])}. The results below are partial.</p>'
         )
     fragments += ['<div class="cards">', *(_card(*card) for card in _cards(result)), "</div>"]
     generator = result.get("generator", {})

@@ -93,7 +93,7 @@ def plot_latency(axes: Any, result: Mapping[str, Any]) -> None:
     axes.set_xlabel("seconds")
     axes.set_xlim(left=0)
     axes.set_yscale("log")
-    _log_numbers(axes)
+    _format_log_axis(axes)
     axes.legend(frameon=False, ncols=3, loc="lower right", bbox_to_anchor=(1.0, 0.99), borderaxespad=0)
 
 
@@ -110,12 +110,12 @@ def plot_percentiles(axes: Any, result: Mapping[str, Any]) -> None:
     axes.set_xticks([100 / (100 - percent) for percent in ticks], [f"{percent:g} %" for percent in ticks])
     axes.minorticks_off()
     axes.set_yscale("log")
-    _log_numbers(axes)
+    _format_log_axis(axes)
     axes.set_title("latency by percentile, ms", loc="left")
     axes.set_xlabel("percentile")
 
 
-def _log_numbers(axes: Any) -> None:
+def _format_log_axis(axes: Any) -> None:
     from matplotlib.ticker import FuncFormatter, LogLocator, NullFormatter
 
     axes.yaxis.set_major_locator(LogLocator(base=10, subs=(1.0, 2.0, 5.0), numticks=12))
@@ -127,7 +127,7 @@ def _log_numbers(axes: Any) -> None:
 PLOTS: tuple[Callable[[Any, Mapping[str, Any]], None], ...] = (plot_throughput, plot_latency, plot_percentiles)
 
 
-def _plots_of(result: Mapping[str, Any]) -> list[Callable[[Any, Mapping[str, Any]], None]]:
+def _available_plots(result: Mapping[str, Any]) -> list[Callable[[Any, Mapping[str, Any]], None]]:
     """Returns the plot functions for which the result has data."""
     if not result.get("timeline") or not any(row["ops"] for row in result["timeline"]):
         return []
@@ -137,7 +137,7 @@ def _plots_of(result: Mapping[str, Any]) -> list[Callable[[Any, Mapping[str, Any
 def draw_png(result: Mapping[str, Any], path: Path) -> None:
     """Draws all plots into one PNG file. Raises PlotsMissingError, OSError."""
     pyplot = _pyplot()
-    plots = _plots_of(result)
+    plots = _available_plots(result)
     figure, all_axes = pyplot.subplots(1, max(len(plots), 1), figsize=(5 * max(len(plots), 1), 3.6), squeeze=False)
     figure.suptitle(_headline(result), x=0.01, ha="left", fontsize=11)
     for plot, axes in zip(plots, all_axes[0], strict=False):
@@ -157,7 +157,7 @@ def draw_svgs(result: Mapping[str, Any]) -> list[str]:
     """Returns each plot as an <svg> element. Raises PlotsMissingError."""
     pyplot = _pyplot()
     svgs = []
-    for plot in _plots_of(result):
+    for plot in _available_plots(result):
         figure, axes = pyplot.subplots(figsize=(6.4, 3.4))
         plot(axes, result)
         figure.tight_layout()

@@ -23,7 +23,7 @@ def build_text(result: Mapping[str, Any]) -> str:
     latency = result["latency_ms"]
     lines = []
     if result.get("interrupted"):
-        lines += [f"INTERRUPTED: {result['interrupted']}", "What follows was measured until then.", ""]
+        lines += [f"INTERRUPTED: {result['interrupted']}", "The results below are partial.", ""]
     lines += [
         "Summary:",
         *_rows(

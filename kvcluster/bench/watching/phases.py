@@ -5,7 +5,7 @@
 
 After each phase the writer reports what it has written. A reader waits for these events until none has arrived for QUIET_S.
 
-So nothing of the warm-up is measured, not even its late deliveries. Without a warm-up, its steps are skipped.
+So no warm-up event is measured, even if it is delivered late. Without a warm-up, its steps are skipped.
 """
 
 from __future__ import annotations

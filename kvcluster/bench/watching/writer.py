@@ -1,4 +1,4 @@
-"""The writer of watch benchmarks: numbers its puts, adds a timestamp to each, and records which of them failed.
+"""The writer for watch benchmarks: numbers its puts, adds a timestamp to each, and records which of them failed.
 
     closed loop   `clients` callers, each with one put in flight; the timestamp is the time of sending
     open loop     put i is due at start + i / rate; that is its timestamp, so latencies show when a server stalls
@@ -116,7 +116,7 @@ class TimestampWriter:
         self._write(number, written_ns, partial(self._done, number, callback))
 
     def _done(self, number: int, callback: Callable[[], None], error: str | None) -> None:
-        if number not in self._in_flight:  # it was counted as failed already
+        if number not in self._in_flight:  # it was already counted as failed
             return
         self._in_flight.remove(number)
         if error is None:

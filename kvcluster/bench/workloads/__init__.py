@@ -85,6 +85,6 @@ def module_of(workload: str) -> ModuleType:
     return importlib.import_module(f"kvcluster.bench.workloads.{workload.replace('-', '_')}")
 
 
-def processes_of(plan: Plan) -> int:
+def count_processes(plan: Plan) -> int:
     processes = getattr(module_of(plan.workload), "processes", None)
     return int(processes(plan)) if processes is not None else plan.workers

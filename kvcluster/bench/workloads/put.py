@@ -6,7 +6,7 @@ Upstream: etcd's tools/benchmark/cmd/put.go.
 from __future__ import annotations
 
 from kvcluster.bench.workloads import BenchWorkload, WorkerContext
-from kvcluster.bench.workloads.unary import PUT, Unary, key_numbers, make_key, put_template, ring_of, ring_size
+from kvcluster.bench.workloads.unary import PUT, Unary, cycle_requests, key_numbers, make_key, put_template, ring_size
 
 
 def make(context: WorkerContext) -> BenchWorkload:
@@ -23,4 +23,4 @@ def make(context: WorkerContext) -> BenchWorkload:
 
         return Unary(context, "puts", source)
     numbers = key_numbers(plan, context.index, ring_size(plan))
-    return Unary(context, "puts", ring_of(PUT, [template.fill(make_key(plan, number)) for number in numbers]))
+    return Unary(context, "puts", cycle_requests(PUT, [template.fill(make_key(plan, number)) for number in numbers]))

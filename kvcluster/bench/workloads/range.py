@@ -10,12 +10,12 @@ from collections.abc import Iterator
 from kvcluster import pb
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.workloads import BenchWorkload, WorkerContext
-from kvcluster.bench.workloads.unary import RANGE, Unary, key_numbers, make_key, put_template, ring_of, ring_size
+from kvcluster.bench.workloads.unary import RANGE, Unary, cycle_requests, key_numbers, make_key, put_template, ring_size
 
 
 def make(context: WorkerContext) -> BenchWorkload:
     plan = context.plan
-    ring = ring_of(RANGE, range_requests(plan, context.index))
+    ring = cycle_requests(RANGE, range_requests(plan, context.index))
     return Unary(context, "ranges", ring, check=_check_found, fill=fill_requests(plan))
 
 
@@ -44,4 +44,4 @@ def fill_requests(plan: Plan) -> Iterator[bytes]:
 def _check_found(caller: int, payload: bytes) -> str | None:
     """Checks that the response has kvs (field 2, after the header). Parsing it would take longer than the read."""
     at = payload[1] + 2
-    return None if payload[at : at + 1] == b"\x12" else "a response without the key"
+    return None if payload[at : at + 1] == b"\x12" else "the response does not contain the key"

@@ -192,7 +192,7 @@ def put_template(plan: Plan) -> Template:
     return Template(lambda key: pb.PutRequest(key=key, value=value).SerializeToString(), len(make_key(plan, 0)))
 
 
-def ring_of(path: str, requests: Iterable[bytes]) -> Source:
+def cycle_requests(path: str, requests: Iterable[bytes]) -> Source:
     """Returns a source that cycles through the requests, shared by all callers."""
     next_request = cycle([(path, request) for request in requests]).__next__
     return lambda caller: next_request()

@@ -223,7 +223,7 @@ async def test_the_scheduler_can_load_a_third_party_plugin(tmp_path: Path):
         (("up", "--host", "0.0.0.0", "--port", "0"), 1, "(--tls --authorization-mode RBAC), or pass --insecure"),
         (("up", "--detach", "--exit-with-stdin"), 2, "a cluster in the background has no standard input"),
         (("up", "--time", "never"), 2, "--time: time is 'never'; it must be one of: real, manual, auto"),
-        (("up", "--processes", "--seed", "1"), 2, "leave out --processes"),
+        (("up", "--processes", "--seed", "1"), 2, "omit --processes"),
         (("up", "--test-api", "--host", "0.0.0.0", "--insecure"), 2, "any remote client could control the cluster"),
         (("serve",), 2, "--etcd-servers"),
         (("serve", "--etcd-servers", "http://127.0.0.1:1", "--port", "0"), 1, "127.0.0.1:1"),

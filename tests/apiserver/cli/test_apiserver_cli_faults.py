@@ -22,7 +22,7 @@ paused controllers
 $ start controllers
 started controllers
 $ kill node-7
-apiserver: 'node-7' is not a simulated node; there are: node-0
+apiserver: 'node-7' is not a simulated node; available nodes: node-0
 $ kill node-0/gpu-3
 killed node-0/gpu-3
 $ start node-0/gpu-3

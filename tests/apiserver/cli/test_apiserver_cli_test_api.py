@@ -187,7 +187,7 @@ def test_an_earlier_state_is_restored(kube: Kube):
         ("delay", {"resource": "jobs"}, 400, "the argument 'seconds' is missing"),
         ("restore", {"snapshot": "x"}, 404, "there is no snapshot 'x'"),
         ("rules/x/end", {}, 404, "there is no rule 'x'"),
-        ("nodes/node-7/fail", {}, 400, "'node-7' is not a simulated node; there are: node-0, node-1"),
+        ("nodes/node-7/fail", {}, 400, "'node-7' is not a simulated node; available nodes: node-0, node-1"),
         ("nodes/node-0/explode", {}, 404, "there are: cordon, device, devices, drain, fail, recover, remove, uncordon"),
         (
             "wait",

@@ -79,7 +79,7 @@ def test_exec_plugin_supplies_the_token(tmp_path):
                 "cluster": {"server": "https://h"},
                 "user": {"client-certificate-data": "eA==", "client-key-data": "eA=="},
             },
-            "do not load",
+            "cannot load client-certificate",
         ),
     ],
 )

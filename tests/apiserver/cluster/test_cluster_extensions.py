@@ -78,7 +78,7 @@ def test_a_controller_runs_beside_the_built_in_ones():
             "weight 0 is not between 1 and 100",
         ),
         ({"controllers": ["jobs"]}, ValueError, "'jobs' is not a controller; there are: deployment-controller,"),
-        ({"controllers": [Favourite]}, TypeError, "by its name, or given as a subclass of Controller"),
+        ({"controllers": [Favourite]}, TypeError, "must be a name or a subclass of Controller"),
     ],
 )
 def test_invalid_plugins_and_controllers_are_rejected_before_the_start(

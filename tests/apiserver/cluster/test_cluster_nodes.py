@@ -114,7 +114,7 @@ def test_draining_fails_if_a_disruption_budget_never_allows_it(kube: LocalCluste
 
 
 def test_the_error_for_an_unknown_node_names_the_known_ones(kube: LocalCluster):
-    with pytest.raises(ValueError, match="'x' is not a simulated node; there are: node-0, node-1, node-2"):
+    with pytest.raises(ValueError, match="'x' is not a simulated node; available nodes: node-0, node-1, node-2"):
         kube.node("x")
 
 
@@ -123,7 +123,7 @@ def test_handles_of_nodes_and_pods_are_invalid_after_a_reset(kube: LocalCluster)
     with web.hold():
         kube.reset()
     for use in (node.fail, web.crash_loop, lambda: web.on_logs(str)):
-        with pytest.raises(RuntimeError, match="ask for the node or the pods again"):
+        with pytest.raises(RuntimeError, match="get a new node handle or pod selection"):
             use()
 
 

@@ -10,10 +10,10 @@ from apiserver.controllers.autoscaling.replicas import (
     Sample,
     ScaledWorkload,
     Tolerance,
-    by_average,
-    by_per_pod_average,
-    by_total,
-    by_utilization,
+    replicas_for_average,
+    replicas_for_per_pod_average,
+    replicas_for_total,
+    replicas_for_utilization,
 )
 from apiserver.objects.meta import format_time
 
@@ -69,32 +69,32 @@ STARTING = _pod("c", ready="False", age_s=60, ready_for_s=60)
     ],
 )
 def test_utilization_is_relative_to_the_requests_of_ready_pods(pods, samples, target, expected):
-    assert by_utilization(_load(*pods), _samples(**samples), "cpu", target).replicas == expected
+    assert replicas_for_utilization(_load(*pods), _samples(**samples), "cpu", target).replicas == expected
 
 
 def test_proposals_contain_the_average_usage():
-    proposal = by_utilization(_load(A, B), _samples(a=900, b=300), "cpu", 50)
+    proposal = replicas_for_utilization(_load(A, B), _samples(a=900, b=300), "cpu", 50)
     assert (proposal.usage, proposal.percent) == (600, 60)
-    assert by_average(_load(A, B), _samples(a=900, b=300), 300) == (4, 600, None)
+    assert replicas_for_average(_load(A, B), _samples(a=900, b=300), 300) == (4, 600, None)
 
 
 def test_utilization_of_a_single_container():
     pod = _pod("a")
     pod["spec"]["containers"].append({"name": "log", "resources": {}})
-    assert by_utilization(_load(pod), _samples(a=900), "cpu", 30, container="web").replicas == 3
+    assert replicas_for_utilization(_load(pod), _samples(a=900), "cpu", 30, container="web").replicas == 3
     with pytest.raises(MetricError, match="missing request for cpu in container log of Pod a"):
-        by_utilization(_load(pod), _samples(a=900), "cpu", 30)
+        replicas_for_utilization(_load(pod), _samples(a=900), "cpu", 30)
 
 
 def test_object_and_external_metrics():
-    assert by_total(_load(A, B), 3000, 1000).replicas == 6  # three times the target, with two pods
-    assert by_total(_load(A, B), 1050, 1000).replicas == 2
-    assert by_per_pod_average(_load(A, B), 5000, 1000) == (5, 2500, None)
+    assert replicas_for_total(_load(A, B), 3000, 1000).replicas == 6  # three times the target, with two pods
+    assert replicas_for_total(_load(A, B), 1050, 1000).replicas == 2
+    assert replicas_for_per_pod_average(_load(A, B), 5000, 1000) == (5, 2500, None)
 
 
 def test_the_tolerance_for_scaling_up_can_be_set():
-    assert by_average(_load(A, B, up=0.5), _samples(a=140, b=140), 100).replicas == 2
-    assert by_average(_load(A, B, up=0.0), _samples(a=101, b=101), 100).replicas == 3
+    assert replicas_for_average(_load(A, B, up=0.5), _samples(a=140, b=140), 100).replicas == 2
+    assert replicas_for_average(_load(A, B, up=0.0), _samples(a=101, b=101), 100).replicas == 3
 
 
 @pytest.mark.parametrize(
@@ -106,7 +106,7 @@ def test_the_tolerance_for_scaling_up_can_be_set():
 )
 def test_without_usable_samples_no_number_is_proposed(pods, samples, message):
     with pytest.raises(MetricError, match=message):
-        by_utilization(_load(*pods), _samples(**samples), "cpu", 50)
+        replicas_for_utilization(_load(*pods), _samples(**samples), "cpu", 50)
 
 
 # Limits ---------------------------------------------------------------------------------------------------------------

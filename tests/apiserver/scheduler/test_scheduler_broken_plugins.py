@@ -97,7 +97,7 @@ async def test_a_faulty_plugin_delays_only_the_pods_it_fails_for(api, client, ru
     [
         (
             type("Idle", (), {"name": "Idle"}),
-            "plugin Idle implements no extension point; known ones: pre_enqueue, sort_key",
+            "plugin Idle implements no extension point; expected one of: pre_enqueue, sort_key",
         ),
         (
             type("Nameless", (), {"filter": lambda *_: SUCCESS}),

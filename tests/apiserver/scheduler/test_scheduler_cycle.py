@@ -187,7 +187,7 @@ def test_a_plugin_can_be_disabled_for_one_extension_point():
 
 
 def test_an_unknown_plugin_is_rejected():
-    with pytest.raises(PluginError, match="plugin Nonsense is not known"):
+    with pytest.raises(PluginError, match="plugin Nonsense is unknown"):
         build_profiles(SchedulerConfig(plugins=["Nonsense=3"]), None)
 
 

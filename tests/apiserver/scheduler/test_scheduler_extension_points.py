@@ -57,7 +57,7 @@ def test_helper_methods_are_accepted(helper: str):
     ("methods", "message"),
     [
         ({"sign": succeed, "close": succeed_later}, "implements no extension point"),
-        ({"filter": succeed_later}, "async method 'filter', which must be a plain one"),
+        ({"filter": succeed_later}, "async method 'filter', which must be synchronous"),
         ({"track": succeed}, "'track', which is never called without 'sign'"),
         ({"filter": succeed, "normalize_scores": succeed}, "never called without 'score'"),
     ],

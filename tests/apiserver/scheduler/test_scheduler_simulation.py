@@ -34,7 +34,7 @@ def test_each_placement_has_a_reason():
     assert placements["default/a"][0] == "large"
     assert placements["default/a"][1].startswith("better than small: NodeResourcesFit +")
     assert placements["default/b"] == ("large", "the only node that fits")
-    assert placements["default/d"] == ("", "waits for its scheduling gates")
+    assert placements["default/d"] == ("", "blocked by scheduling gates")
     assert "default/c" not in placements, "a pod that has a node was placed again"
 
 

@@ -13,7 +13,7 @@ from aiohttp import web
 
 from apiserver.cluster import AsyncLocalCluster
 from kvcluster.bench import BenchProgress, LoadError, Plan, run_plan
-from kvcluster.bench.kube.lines import bookmark_of, make_receiver, parse_line
+from kvcluster.bench.kube.lines import make_receiver, parse_bookmark, parse_line
 from kvcluster.bench.kube.objects import WRITE_TIME_ANNOTATION, verb_of
 from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.watching import BatchCache, Deliveries, Watchers, format_header
@@ -88,12 +88,12 @@ def test_bookmarks_errors_and_invalid_lines_are_passed_on():
     lines = [line("BOOKMARK", 12), gone + b"\n", b"garbage\n", b'{"type": []}\n', b"[]\n"]
     informers.receive[0](b"".join(lines))
     assert [each + b"\n" for each in informers.non_events] == lines
-    assert bookmark_of(informers.non_events[0]) == "12"
+    assert parse_bookmark(informers.non_events[0]) == "12"
     for other, text in zip(
         informers.non_events[1:], ("too old", "garbage", "not an event", "not an event"), strict=True
     ):
         with pytest.raises(ValueError, match=text):
-            bookmark_of(other)
+            parse_bookmark(other)
 
 
 def test_objects_are_created_updated_and_deleted_in_cycles():

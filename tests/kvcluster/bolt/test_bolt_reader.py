@@ -41,5 +41,5 @@ def test_corrupt_files_raise_only_bolt_errors(changes: list[tuple[int, int]], is
 
 @pytest.mark.parametrize("data", [b"", bytes(PAGE_BYTES * 4), b"x" * PAGE_BYTES * 2])
 def test_files_of_other_formats_are_rejected(data: bytes):
-    with pytest.raises(BoltError, match="no page of a bbolt database is valid"):
+    with pytest.raises(BoltError, match="no valid bbolt meta page found"):
         BoltReader(data)

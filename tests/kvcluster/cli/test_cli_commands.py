@@ -86,14 +86,14 @@ def test_up_status_down(kvcluster: Command, tmp_path: Path):
 
         second = kvcluster("up", "--base-port", "0")
         assert second.code == 1
-        assert re.fullmatch(r"kvcluster: a cluster is running already \(m0 pid .*\); stop it with: .*\n", second.err)
+        assert re.fullmatch(r"kvcluster: a cluster is already running \(m0 pid .*\); stop it with: .*\n", second.err)
 
         os.kill(members[0]["pid"], signal.SIGKILL)
         status = kvcluster("status", "--json")
         assert status.code == 1 and json.loads(status.out)[0]["alive"] is False
         again = kvcluster("up")
         assert again.code == 0, again.err
-        assert again.out.startswith("started m0\nm0 had lost the data: removed from the cluster, added as")
+        assert again.out.startswith("started m0\nm0 had no data: removed from the cluster, added as")
         assert [member["alive"] for member in json.loads(kvcluster("status", "--json").out)] == [True] * 3
     finally:
         down = kvcluster("down")

@@ -13,7 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvcluster.cli.config_file import read_config_file
-from kvcluster.cli.flags import FLAGS, IGNORED, REJECTED, canonical, help_text, parse_flags, variable_of
+from kvcluster.cli.flags import FLAGS, IGNORED, REJECTED, canonical, env_var_name, help_text, parse_flags
 from kvcluster.cli.logs import JsonFormatter, set_up_logs
 from kvcluster.cli.serving import build_config
 from kvcluster.errors import ConfigError
@@ -130,7 +130,7 @@ def test_environment_variables_apply_unless_there_is_a_flag() -> None:
     flags, ignored = parse_flags(["--snapshot-count", "9"], environment)
     assert (flags["name"], flags["max-txn-ops"], flags["snapshot-count"], flags["auto-tls"]) == ("a", 7, 9, True)
     assert ignored == ["logger"]
-    assert variable_of("listen-client-urls") == "ETCD_LISTEN_CLIENT_URLS"
+    assert env_var_name("listen-client-urls") == "ETCD_LISTEN_CLIENT_URLS"
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ import pytest
 
 from kvcluster import errors, pb
 from kvcluster.client import Channel, Endpoint, RpcError, UnavailableError, parse_endpoints, prefix_end
-from kvcluster.client.errors import error_of, error_of_reason, is_retryable
+from kvcluster.client.errors import error_from_cancel_reason, error_of, is_retryable
 from kvcluster.client.remote import receive_snapshot
 from kvcluster.wire import SERVER_STREAM, ClientConnection, RpcMethod, ServerConnection, ServiceCall
 
@@ -79,11 +79,14 @@ def test_every_error_class_with_a_message_is_found_by_it():
 
 
 def test_error_of_a_cancelled_watch():
-    compacted = error_of_reason("", 7)
+    compacted = error_from_cancel_reason("", 7)
     assert isinstance(compacted, errors.CompactedError) and compacted.compact_revision == 7
-    assert type(error_of_reason("etcdserver: mvcc: required revision has been compacted", 0)) is errors.CompactedError
-    assert type(error_of_reason("mvcc: watcher range is empty", 0)) is errors.WatchRangeEmptyError
-    unknown = error_of_reason("because", 0)
+    assert (
+        type(error_from_cancel_reason("etcdserver: mvcc: required revision has been compacted", 0))
+        is errors.CompactedError
+    )
+    assert type(error_from_cancel_reason("mvcc: watcher range is empty", 0)) is errors.WatchRangeEmptyError
+    unknown = error_from_cancel_reason("because", 0)
     assert type(unknown) is errors.WatchCanceledError and str(unknown) == "because"
 
 

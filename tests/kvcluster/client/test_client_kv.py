@@ -266,7 +266,7 @@ async def test_invalid_compares_raise_value_error(client: Client, key: Key):
         await client.txn([Compare(key("a"), "color", "==", 1)])
     with pytest.raises(ValueError, match="compare result '~'"):
         await client.txn([Compare(key("a"), "mod", "~", 1)])
-    with pytest.raises(ValueError, match="not of its type"):
+    with pytest.raises(ValueError, match="has the wrong type"):
         await client.txn([Compare(key("a"), "value", "==", 1)])
 
 

@@ -47,7 +47,7 @@ async def test_a_data_directory_belongs_to_one_cluster_at_a_time(tmp_path: Path)
         (error,) = filter(None, results)
         assert isinstance(error, ClusterError) and "another command is starting the cluster in" in str(error)
         with pytest.raises(
-            ClusterError, match=f"in use; the cluster in {tmp_path / 'data'} needs it. Is it running already"
+            ClusterError, match=f"in use; the cluster in {tmp_path / 'data'} needs it. Is it already running"
         ):
             await third.start()
     finally:
@@ -111,7 +111,7 @@ async def test_members_begin_with_a_snapshot(tmp_path: Path):
     as_strings = {"state_dir": str(state), "data_dir": str(data), "snapshot": str(snapshot)}
     async with ProcessCluster(members=1, base_port=0, **as_strings) as cluster:
         assert ProcessCluster.attach(str(state)).client_urls == cluster.client_urls
-    with pytest.raises(ClusterError, match="has data already"):
+    with pytest.raises(ClusterError, match="already contains data"):
         await ProcessCluster(base_port=0, state_dir=state, data_dir=data, snapshot=snapshot).start()
 
 
@@ -157,7 +157,7 @@ async def test_members_without_their_data_do_not_vote_but_are_replaced(tmp_path:
         await client.put(b"a", b"1")
     shutil.rmtree(data / "m1")
     (data / "m2").rename(data / "elsewhere")
-    with pytest.raises(ClusterError, match="has no data of m1, m2 any more, and 1 of 3 members are too few"):
+    with pytest.raises(ClusterError, match="has lost the data of m1, m2, and 1 of 3 members are too few"):
         await ProcessCluster(**options).start()
     (data / "elsewhere").rename(data / "m2")
     async with ProcessCluster(**options) as cluster:

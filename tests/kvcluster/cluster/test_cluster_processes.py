@@ -334,7 +334,7 @@ async def test_a_second_cluster_in_the_same_directory_is_rejected(tmp_path: Path
     directory = tmp_path / "state"
     async with ProcessCluster(members=1, base_port=0, state_dir=directory) as cluster:
         second = ProcessCluster(members=1, base_port=0, state_dir=directory)
-        with pytest.raises(ClusterError, match=rf"running already \(m0 pid {cluster.members[0].pid}\).*kvcluster down"):
+        with pytest.raises(ClusterError, match=rf"already running \(m0 pid {cluster.members[0].pid}\).*kvcluster down"):
             await second.start()
         await second.stop()
         assert [row.alive for row in await cluster.status()] == [True], "the first cluster was affected"

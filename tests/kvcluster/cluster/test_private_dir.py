@@ -14,11 +14,11 @@ import pytest
 
 from kvcluster.process.private_dir import (
     PrivateDir,
+    find_temp_files,
     is_locked,
     keep_private,
     open_private_file,
     private_paths,
-    temp_files_of,
     try_lock,
     write_private_file,
 )
@@ -170,7 +170,7 @@ def test_concurrent_writers_of_a_file_do_not_mix_their_data(tmp_path: Path):
 def test_temporary_files_of_killed_processes_are_removed(tmp_path: Path):
     path = tmp_path / "token"
     with open_private_file(path):
-        (draft,) = temp_files_of(path)
+        (draft,) = find_temp_files(path)
         os.utime(draft, (0, 0))
         write_private_file(path, "other")
         assert draft.exists(), "its process is running"

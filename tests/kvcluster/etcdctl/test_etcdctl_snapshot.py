@@ -184,7 +184,7 @@ def test_a_corrupt_snapshot_is_rejected(tmp_path: Path):
         (bytes(512 + 32), "its hash does not match"),
         (
             bytes(512) + hashlib.sha256(bytes(512)).digest(),
-            "not a snapshot of etcd: no page of a bbolt database is valid",
+            "not an etcd snapshot: no valid bbolt meta page found",
         ),
     ):
         with pytest.raises(CorruptSnapshotError, match=error):

@@ -125,7 +125,7 @@ def test_all_members_skip_an_unreadable_entry(three: Network):
     for op, payload in ((99, b"x"), (ops.PUT, b"\xff"), (ops.PUT + ops.AUTHORIZED, b""), (ops.MEMBERSHIP, b"[]")):
         leader.propose(op, payload, results)
     three.pump()
-    assert [str(result.error) for result in results] == ["kvcluster: an entry of the log cannot be read"] * 4
+    assert [str(result.error) for result in results] == ["kvcluster: a log entry cannot be decoded"] * 4
     put(leader, b"a")
     three.tick()
     assert [three[id].store.revision for id in (1, 2, 3)] == [2, 2, 2]

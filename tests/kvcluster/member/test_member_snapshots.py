@@ -259,5 +259,5 @@ def test_backup_with_an_impossible_lease_is_corrupt() -> None:
         for _ in writer.write(name, [item]):
             pass
     writer.finish()
-    with pytest.raises(CorruptSnapshotError, match="not a snapshot of etcd"):
+    with pytest.raises(CorruptSnapshotError, match="not an etcd snapshot"):
         convert_backup(b"".join(writer.chunks), ())

@@ -565,7 +565,7 @@ def test_an_invalid_secret_file_is_reported(tmp_path: Path):
         read_secret(str(file))
     file.write_bytes(bytes(31))
     file.chmod(0o600)
-    with pytest.raises(ConfigError, match="has 31 bytes; at least 32 random ones are needed"):
+    with pytest.raises(ConfigError, match="has 31 bytes; at least 32 random bytes are required"):
         read_secret(str(file))
     file.write_bytes(bytes(32))
     read_secret(str(file))

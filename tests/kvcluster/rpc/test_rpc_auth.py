@@ -329,9 +329,9 @@ def test_jwt_public_key_can_be_in_a_certificate(key_files: dict[str, str], tmp_p
         ("jwt,sign-method=ES256,color=red", "invalid option"),
         ("jwt,sign-method=none,pub-key={public}", "sign-method must be one of"),
         ("jwt,sign-method=ES256,pub-key=/nowhere", "cannot read /nowhere"),
-        ("jwt,sign-method=ES256,priv-key={private},pub-key={other}", "do not belong together"),
+        ("jwt,sign-method=ES256,priv-key={private},pub-key={other}", "do not match"),
         ("jwt,sign-method=ES256,priv-key={garbage}", "not a private key in PEM format"),
-        ("jwt,sign-method=RS256,priv-key={private}", "these keys do not work"),
+        ("jwt,sign-method=RS256,priv-key={private}", "the keys cannot be used"),
         ("jwt,sign-method=HS256,priv-key={empty}", "is empty"),
     ],
 )

@@ -82,7 +82,7 @@ async def test_data_directory_of_etcd_is_rejected(start: StartServer, tmp_path: 
     database.parent.mkdir(parents=True)
     database.touch()
     with pytest.raises(
-        ConfigError, match=f"has the data of etcd; `kvcluster snapshot restore --skip-hash-check {database}`"
+        ConfigError, match=f"contains etcd data; `kvcluster snapshot restore --skip-hash-check {database}`"
     ):
         await start(data_dir=str(tmp_path))
 
@@ -91,7 +91,7 @@ async def test_data_directory_of_a_whole_cluster_is_rejected(start: StartServer,
     """Otherwise an empty store would be created between the members' directories."""
     (tmp_path / "members.json").touch()
     with pytest.raises(
-        ConfigError, match=f"has the data of a cluster; start it with `kvcluster up --data-dir {tmp_path}`"
+        ConfigError, match=f"contains a cluster's data; start it with `kvcluster up --data-dir {tmp_path}`"
     ):
         await start(data_dir=str(tmp_path))
     assert len(find_files(tmp_path, "*")) == 1

@@ -218,5 +218,5 @@ async def test_member_stops_after_a_failed_fsync(disk: Disk):
         disk.on_sync = fail
         with pytest.raises(StoppedError):
             await client.put(b"k", b"v")
-        with pytest.raises(OSError, match="the log cannot be written any more: .*Input/output error"):
+        with pytest.raises(OSError, match="the log can no longer be written: .*Input/output error"):
             await asyncio.shield(driver.failed)

@@ -197,4 +197,4 @@ async def test_member_that_raises_is_stopped(
     assert [type(applied.error) for applied in results] == [StoppedError]
     put(driver, b"b", results)
     assert type(results[1].error) is StoppedError
-    assert "has to stop" in caplog.text
+    assert "is stopping after a fatal error" in caplog.text

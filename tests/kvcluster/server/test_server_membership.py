@@ -395,7 +395,7 @@ async def test_joining_needs_a_member_that_responds():
     cluster = Cluster(free_ports(2))
     cluster.add_url("m0")
     cluster.add_url("m1")
-    with pytest.raises(ConfigError, match="no member of the cluster responds"):
+    with pytest.raises(ConfigError, match="no cluster member is reachable"):
         await cluster.start("m1")
 
 

@@ -29,7 +29,7 @@ from kvcluster.security.tls import (
     ReloadingTls,
     build_peer_client_context,
     build_server_context,
-    common_name_of,
+    extract_common_name,
 )
 from kvcluster.server import Server
 from tests.ports import free_ports
@@ -256,8 +256,8 @@ async def test_common_name_of_the_certificate_is_the_user(start: StartServer, au
 def test_last_common_name_of_a_certificate_counts():
     """As in etcd and in our API server: whoever signs certificates may look at the same name."""
     subject = ((("commonName", "root"),), (("organizationName", "dev"),), (("commonName", "alice"),))
-    assert common_name_of({"subject": subject}) == "alice"
-    assert common_name_of({"subject": subject[1:2]}) == common_name_of(None) == ""
+    assert extract_common_name({"subject": subject}) == "alice"
+    assert extract_common_name({"subject": subject[1:2]}) == extract_common_name(None) == ""
 
 
 async def test_auto_tls_creates_a_certificate(start: StartServer):
@@ -315,13 +315,13 @@ async def test_new_files_for_connections_between_members_are_loaded(authority: A
         callers: asyncio.Queue[str] = asyncio.Queue()
 
         async def note(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            callers.put_nowait(common_name_of(writer.get_extra_info("peercert")))
+            callers.put_nowait(extract_common_name(writer.get_extra_info("peercert")))
             writer.transport.abort()
 
         other = await asyncio.start_server(note, "127.0.0.1", 0, ssl=build_server_context(files))
         for port in (int(urls["m0"].rsplit(":", 1)[1]), other.sockets[0].getsockname()[1]):
             _, writer = await asyncio.open_connection("127.0.0.1", port, ssl=server.driver.peers.client_context)
-            assert common_name_of(writer.get_extra_info("peercert")) == "renewed"
+            assert extract_common_name(writer.get_extra_info("peercert")) == "renewed"
             writer.transport.abort()
         assert await callers.get() == "renewed"
         other.close()

@@ -154,7 +154,7 @@ def add_bare_image(name: str) -> None:
 
 
 class BuildError(Exception):
-    """The image could not be built. The engine has printed the details."""
+    """The image could not be built. The build tool has printed the details."""
 
 
 def find_engine() -> str | None:
@@ -184,7 +184,7 @@ def build_image(name: str, directory: str | Path) -> list[str]:
     """
     engine = find_engine()
     if engine is None:
-        raise BuildError("no tool to build images is installed; for example: apt-get install buildah")
+        raise BuildError("no image build tool is installed; for example: apt-get install buildah")
     with tempfile.TemporaryDirectory() as scratch:
         file = Path(scratch) / "image.tar"
         for command in ENGINES[engine](full_name(name), Path(directory), file):

@@ -105,7 +105,7 @@ def lock_dir() -> Iterator[Path]:
 
 
 class Containerd:
-    """A containerd that stops with its node.
+    """A containerd process that is stopped together with its node.
 
     Args:
         node: A started node that runs images.
@@ -146,7 +146,7 @@ class Containerd:
                     if running.exited.done():
                         raise RuntimeFailure("", f"containerd has exited: {self._last_line()}")
         except TimeoutError:
-            raise RuntimeFailure("", f"containerd does not respond after {START_S:g} s: {self._last_line()}") from None
+            raise RuntimeFailure("", f"containerd did not respond within {START_S:g} s: {self._last_line()}") from None
         await self._load_pause(busybox)
         self._supervisor_task = asyncio.create_task(self._keep_running(running, proxy))
 
@@ -156,7 +156,7 @@ class Containerd:
             code = await running.exited
             if not self._node.is_running:
                 return
-            log.warning("containerd has exited with code %s and is restarted: %s", code, self._last_line())
+            log.warning("containerd exited with code %s and will be restarted: %s", code, self._last_line())
             await asyncio.sleep(RESTART_S)
             with contextlib.suppress(RuntimeFailure):
                 running = await self._run(proxy)

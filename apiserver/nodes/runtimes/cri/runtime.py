@@ -158,7 +158,7 @@ class CriRuntime:
         try:
             response = await self._call("Status", pb.CriId(), pb.CriStatusResponse)
         except RuntimeFailure as failure:
-            return [f"The container runtime does not respond: {failure.message}"]
+            return [f"The container runtime is not responding: {failure.message}"]
         return [f"{each.type} is false: {each.message}" for each in response.status.conditions if not each.status]
 
     # Changes ----------------------------------------------------------------------------------------------------------

@@ -88,7 +88,7 @@ class SpdyClientSession(asyncio.Protocol):
             head, _, data = self._head.partition(b"\r\n\r\n")
             if head.split(b" ", 2)[1] != b"101":
                 message = (data or head.partition(b"\r\n")[0]).decode(errors="replace").strip()
-                self.accepted.set_exception(RuntimeFailure("", f"the runtime rejects the stream: {message}"))
+                self.accepted.set_exception(RuntimeFailure("", f"the runtime rejected the stream: {message}"))
                 return
             self.accepted.set_result(None)
         try:

@@ -31,7 +31,7 @@ from apiserver.nodes.runtimes.sandbox.launch import ProcessSpec
 
 
 async def open_node() -> NodeNamespace | BareNode:
-    """Starts a node with namespaces, or without them if the host forbids them. `limitations` then says what does not work."""
+    """Starts a node with namespaces, or without them if the host forbids them. `limitations` then lists what does not work."""
     try:
         return await open_namespace()
     except NamespacesRejectedError as rejected:
@@ -48,6 +48,6 @@ async def open_namespace(*, runs_images: bool = False) -> NodeNamespace:
         await forward_egress(node)
     except (OSError, subprocess.CalledProcessError) as error:
         missing = missing_packages("process")
-        hint = f"apt-get install {' '.join(missing)}" if missing else f"`nft` does not run here: {error}"
+        hint = f"apt-get install {' '.join(missing)}" if missing else f"cannot run `nft`: {error}"
         node.limitations = f"Services have no addresses, and pods cannot reach other networks: {hint}"
     return node

@@ -212,7 +212,7 @@ def _close_all(descriptors: Iterable[int]) -> None:
 
 
 def _adapt(spec: ProcessSpec, variables: dict[str, str]) -> ProcessSpec:
-    """Adapts a spec to run without namespaces. A working directory that the host lacks is looked up under $POD_ROOT."""
+    """Adapts a spec to run without namespaces. A working directory missing on the host is looked up under $POD_ROOT."""
     directory = spec.directory if os.path.isdir(spec.directory) else variables["POD_ROOT"] + spec.directory
     env = {**variables, **spec.env}
     return spec._replace(user=0, group=0, volumes=None, files={}, directory=directory, env=env)

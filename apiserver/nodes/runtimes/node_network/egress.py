@@ -1,6 +1,6 @@
 """Rootless TCP egress from pods and node processes to the host's networks, such as the internet.
 
-The node's network is not connected with the host's, because this would need root. So the node's kernel redirects every
+The node's network is not connected to the host's, because that would need root. So the node's kernel redirects every
 connection to an outside address to one listener, and this process makes the same connection from the host.
 """
 

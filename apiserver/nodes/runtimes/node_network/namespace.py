@@ -39,7 +39,7 @@ POD_CIDR = IPv4Network("10.244.0.0/16")
 NODE_RANGE = IPv4Network("10.244.255.0/24")
 """The range for node addresses, at the end of the pod CIDR. All nodes share one network."""
 MAX_REQUESTS = 32
-"""The maximum number of concurrent requests to the init process. Further ones are queued in this process."""
+"""The maximum number of concurrent requests to the init process. Additional ones are queued in this process."""
 CODE_DIR = str(Path(__file__).resolve().parents[4])
 _IMPORT_PREFIX = f"import os, sys; sys.path.append({CODE_DIR!r}); from apiserver.nodes.runtimes.sandbox."
 _INIT_SCRIPT = _IMPORT_PREFIX + "node_init import main; main()"
@@ -145,7 +145,7 @@ class NodeNamespace:
         else:
             command += ["--map-root-user", *(["--map-auto"] if self._runs_images else [])]
         if user != os.getuid():
-            command = ["setpriv", f"--reuid={user}", f"--regid={_group_of(user)}", "--clear-groups", *command]
+            command = ["setpriv", f"--reuid={user}", f"--regid={_primary_group(user)}", "--clear-groups", *command]
         return [*command, *python, _INIT_SCRIPT]
 
     async def close(self) -> None:
@@ -378,7 +378,7 @@ class NodeNamespace:
         return exit_future
 
 
-def _group_of(user: int) -> int:
+def _primary_group(user: int) -> int:
     """Returns the user's primary group, which a process needs to get subordinate IDs."""
     try:
         return pwd.getpwuid(user).pw_gid

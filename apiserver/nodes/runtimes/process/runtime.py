@@ -341,7 +341,7 @@ class ProcessRuntime:
         try:
             return await asyncio.shield(starting)
         except asyncio.CancelledError:  # For example, a probe has timed out.
-            self._watchers.start(_close_started(starting))
+            self._watchers.start(_kill_when_started(starting))
             raise
 
     async def _exec(self, container_id: str, command: Sequence[str], tty: bool, stdin: bool) -> AttachedStreams:
@@ -413,7 +413,7 @@ def _hold_volumes(config: ContainerConfig, directory: str) -> list[int]:
     return held
 
 
-async def _close_started(starting: asyncio.Task[AttachedStreams]) -> None:
+async def _kill_when_started(starting: asyncio.Task[AttachedStreams]) -> None:
     """Kills a command whose caller was cancelled, as soon as it has started."""
     with contextlib.suppress(RuntimeFailure, OSError):
         await (await starting).close()
@@ -421,11 +421,11 @@ async def _close_started(starting: asyncio.Task[AttachedStreams]) -> None:
 
 @contextlib.asynccontextmanager
 async def _opened(stdio: ParentStdio) -> AsyncIterator[StdioFds]:
-    """Yields the child's ends of its streams, and closes them after its start."""
+    """Yields the child's ends of its streams, and closes them once it has started."""
     streams = await stdio.open()
     try:
         yield streams
-        stdio.take_terminal()
+        stdio.receive_terminal()
     finally:
         for descriptor in set(streams):
             os.close(descriptor)

@@ -163,7 +163,7 @@ class Readers(NamedTuple):
 class ParentStdio:
     """The parent's ends of a child's standard streams. With a terminal, there is always stdin and never stderr.
 
-    The child opens the terminal, because it must belong to the container. Call `take_terminal` after its start.
+    The child opens the terminal, because it must belong to the container. Call `receive_terminal` after its start.
     """
 
     def __init__(self, *, terminal: bool, stdin: bool, log: ContainerLog | None = None) -> None:
@@ -193,7 +193,7 @@ class ParentStdio:
             child_fds.append(child_end)
         return StdioFds(stdin, *child_fds)
 
-    def take_terminal(self) -> None:
+    def receive_terminal(self) -> None:
         """Receives the terminal from the child, if it has one. Raises ProcessLookupError if it was killed first."""
         if self._new_terminal is not None:
             with self._new_terminal:
@@ -201,7 +201,7 @@ class ParentStdio:
                 try:
                     _, (self.terminal,), _, _ = socket.recv_fds(self._new_terminal, 100, 1)
                 except BlockingIOError:
-                    raise ProcessLookupError(errno.ESRCH, "the process was killed while it started") from None
+                    raise ProcessLookupError(errno.ESRCH, "the process was killed during startup") from None
             os.set_inheritable(self.terminal, False)
             self.stdin = Input(os.dup(self.terminal))
             TerminalTransport(self.terminal, self.stdout)

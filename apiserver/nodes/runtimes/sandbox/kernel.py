@@ -1,4 +1,4 @@
-"""Wrappers for the Linux system calls that `os` lacks in Python 3.11 or in conda-forge's build.
+"""Wrappers for the Linux system calls missing from `os` in Python 3.11 or in conda-forge's build.
 
 They call the C library. Each raises OSError.
 """
@@ -54,7 +54,7 @@ def _check(result: int, *names: str) -> None:
 
 
 def call(number: int, *arguments: object) -> int:
-    """Makes a system call that the C library lacks."""
+    """Makes a system call that has no wrapper in the C library."""
     result = int(_libc.syscall(number, *arguments))
     _check(result)
     return result
@@ -84,7 +84,7 @@ def unshare_users() -> None:
     unshare(CLONE_NEWUSER)
     os.close(ready)
     if os.waitpid(child, 0)[1]:
-        raise PermissionError(errno.EPERM, "cannot keep the ids of users in a user namespace")
+        raise PermissionError(errno.EPERM, "cannot map user IDs in the user namespace")
 
 
 def pidfd_open(process: int) -> int:
@@ -160,7 +160,7 @@ def pivot_root(directory: str, old: str) -> None:
 
 
 def detach(target: str) -> None:
-    """Unmounts a directory and everything mounted in it, as soon as it is no longer used."""
+    """Lazily unmounts a directory and all its submounts (MNT_DETACH)."""
     _check(_libc.umount2(os.fsencode(target), _MNT_DETACH), target)
 
 

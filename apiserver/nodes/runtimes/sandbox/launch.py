@@ -99,10 +99,10 @@ def run(streams: LaunchFds, namespaces: dict[int, int], allowed: AllowedPaths | 
         with open(streams.spec, "rb") as file:
             file.seek(0)
             spec = decode_spec(file.read())
-        close_others(*streams, *namespaces.values(), *(allowed.opened if allowed else ()))
+        close_inherited_fds(*streams, *namespaces.values(), *(allowed.opened if allowed else ()))
         if spec.oom_score > 0:
             _raise_oom_score(spec.oom_score)
-        _take_streams(streams)
+        _redirect_stdio(streams)
         if allowed is None:  # Otherwise the supervisor has already blocked keyrings.
             join_new_keyring()
         sys.meta_path.clear()  # from now on, a container may have replaced the files of Python's modules
@@ -111,7 +111,7 @@ def run(streams: LaunchFds, namespaces: dict[int, int], allowed: AllowedPaths | 
         if spec.volumes is not None:
             change_root(spec.volumes, dict(spec.files), spec.hidden, read_only=spec.read_only)
         if spec.terminal:
-            _take_terminal()
+            _set_up_terminal()
         if namespaces:
             kernel.drop_admin_capabilities()
         if allowed is not None:
@@ -159,7 +159,7 @@ def _open_all_but(hidden: Sequence[str], directory: str = "/") -> Iterator[int]:
                 os.close(descriptor)
 
 
-def close_others(*kept: int) -> None:
+def close_inherited_fds(*kept: int) -> None:
     """Closes inherited files, such as the terminal in which the cluster was started. The standard streams stay open."""
     for number in map(int, os.listdir("/dev/fd")):
         if number > 2 and number not in kept:
@@ -182,7 +182,7 @@ def _find(name: str, path: str) -> str:
     raise FileNotFoundError(errno.ENOENT, "executable file not found in $PATH", name)
 
 
-def _take_streams(streams: LaunchFds) -> None:
+def _redirect_stdio(streams: LaunchFds) -> None:
     os.setsid()
     for number, descriptor in enumerate((streams.stdin, streams.stdout, streams.stderr)):
         os.dup2(descriptor, number)
@@ -191,7 +191,7 @@ def _take_streams(streams: LaunchFds) -> None:
         signal.signal(each, signal.SIG_DFL)
 
 
-def _take_terminal() -> None:
+def _set_up_terminal() -> None:
     """Makes the standard streams a terminal, which other workloads of the container can open, too."""
     terminal = send_terminal(0)
     for number in (0, 1, 2):

@@ -93,7 +93,7 @@ class MemoryVolumes:
 
 
 def mount_memory(directory: str, options: str, sub_path: str) -> str:
-    """Mounts a tmpfs, unless there is one. Creates `sub_path` in it, and returns the resolved sub-path."""
+    """Mounts a tmpfs, unless already mounted. Creates `sub_path` in it, and returns the resolved sub-path."""
     root = os.path.realpath(directory)
     if not os.path.ismount(root):
         kernel.mount(MEMORY_VOLUME, root, "tmpfs", options=options)

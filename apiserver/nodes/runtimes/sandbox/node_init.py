@@ -12,7 +12,7 @@ It processes messages from two unix sockets, one at a time:
                a message {"exited": [[PID, exit code], …]} when workloads have exited
     sockets    [pod or "", family, type]             →  a new socket of that pod's network, or of the node's; or an error message
 
-Only the standard library is loaded, so that it starts at once and needs little memory (python -I -S).
+Only the standard library is loaded, so that it starts quickly and needs little memory (python -I -S).
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ import socket
 import sys
 
 from apiserver.nodes.runtimes.sandbox import kernel, netlink
-from apiserver.nodes.runtimes.sandbox.launch import LaunchFds, close_others, run
+from apiserver.nodes.runtimes.sandbox.launch import LaunchFds, close_inherited_fds, run
 from apiserver.nodes.runtimes.sandbox.mounts import (
     MemoryVolumes,
     bind,
@@ -36,7 +36,7 @@ from apiserver.nodes.runtimes.sandbox.mounts import (
     protect_new_mounts,
 )
 from apiserver.nodes.runtimes.sandbox.safe_open import resolve_beneath
-from apiserver.nodes.runtimes.sandbox.usage import read_own_memory, read_usage, read_written
+from apiserver.nodes.runtimes.sandbox.usage import read_layer_bytes, read_own_memory, read_usage
 
 BRIDGE = "pods0"
 MAX_MESSAGE_BYTES = 65536
@@ -189,11 +189,11 @@ class NodeInit:
             usage = read_usage(processes or self._workloads, self._processes)
             for process in self._workloads.intersection(usage):
                 time_ns, memory_bytes = usage[process]
-                usage[process] = time_ns, memory_bytes + read_written(process, self._processes)
+                usage[process] = time_ns, memory_bytes + read_layer_bytes(process, self._processes)
             json.dump(usage, found)
 
     def do_memory(self, process: int) -> int:
-        written_bytes = read_written(process, self._processes) if process in self._workloads else 0
+        written_bytes = read_layer_bytes(process, self._processes) if process in self._workloads else 0
         return read_own_memory(process, self._processes, written_bytes)
 
     # The loop ---------------------------------------------------------------------------------------------------------
@@ -266,7 +266,7 @@ def main() -> None:
     The arguments are the descriptors of the two sockets, and "has-mounts" if it has its own mount namespace.
     """
     descriptors = [*map(int, sys.argv[1:3])]
-    close_others(*descriptors)
+    close_inherited_fds(*descriptors)
     _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))  # for all pods, and inherited by them
     requests, sockets = (socket.socket(fileno=number) for number in descriptors)

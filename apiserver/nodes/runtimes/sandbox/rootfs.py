@@ -109,7 +109,7 @@ def change_root(
         if os.path.lexists(_HOST_ROOT + path):
             _mask_path(path, _HOST_ROOT + path)
     kernel.make_tree_read_only(_HOST_ROOT, kernel.MS_NODEV)
-    kernel.detach(_LAYERS)  # mounts of its contents stay
+    kernel.detach(_LAYERS)  # existing mounts of its contents remain
     os.rmdir(_LAYERS)
     if read_only:
         for path in ("/", *view.overlays, *(file.target for file in file_volumes)):

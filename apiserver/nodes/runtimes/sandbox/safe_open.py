@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Literal
 
-_ESCAPES_VOLUME = "leads out of its volume"
+_ESCAPES_VOLUME = "escapes its volume"
 _MAX_LINKS = 40
 """The maximum number of symlinks to follow, as in the kernel."""
 
@@ -73,7 +73,7 @@ def open_beneath(
             parent, opened = opened, os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=opened)
             os.close(parent)
             if stat.S_ISLNK(os.fstat(opened).st_mode):
-                raise OSError(errno.ELOOP, "is a link, which is not followed here", path)
+                raise OSError(errno.ELOOP, "is a symlink, which is not followed here", path)
         yield opened
     finally:
         os.close(opened)
@@ -90,7 +90,7 @@ def make_dir(volume: str, path: str) -> str:
 
 
 def _create_if_missing(name: str, parent: int, *, is_file: bool, mode: int | None) -> None:
-    """Creates a file or directory, unless there is one."""
+    """Creates a file or directory, unless it already exists."""
     try:
         os.stat(name, dir_fd=parent, follow_symlinks=False)
         return
@@ -102,7 +102,7 @@ def _create_if_missing(name: str, parent: int, *, is_file: bool, mode: int | Non
         else:
             os.mkdir(name, dir_fd=parent)
             descriptor = os.open(name, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=parent)
-    except FileExistsError:  # another workload was faster
+    except FileExistsError:  # another workload created it first
         return
     if mode is not None:
         os.fchmod(descriptor, mode)

@@ -105,7 +105,7 @@ def install_notify_filter() -> int:
 def find_syscall_table() -> SyscallTable:
     name = os.uname().machine
     if name not in _TABLES:
-        raise OSError(errno.ENOSYS, f"on {name}, pods cannot be kept from changing other processes")
+        raise OSError(errno.ENOSYS, f"on {name}, pods cannot be isolated from other processes")
     return _TABLES[name]
 
 
@@ -115,7 +115,7 @@ def _install_rules(rules: Sequence[tuple[int, int, int]], table: SyscallTable, f
         (BPF_LOAD, 0, 0, 4),  # the architecture
         (BPF_JEQ, 1, 0, table.architecture),
         (BPF_RET, 0, 0, _RET_ENOSYS),
-        (BPF_LOAD, 0, 0, 0),  # the number of the call
+        (BPF_LOAD, 0, 0, 0),  # the system call number
     ]
     for comparison, number, action in ((_BPF_JGT, _MAX_NUMBER, _RET_ENOSYS), *rules):
         instructions += (comparison, 0, 1, number), (BPF_RET, 0, 0, action)

@@ -15,7 +15,7 @@ import threading
 from typing import NoReturn
 
 from apiserver.nodes.runtimes.sandbox import kernel
-from apiserver.nodes.runtimes.sandbox.launch import AllowedPaths, LaunchFds, close_others, run
+from apiserver.nodes.runtimes.sandbox.launch import AllowedPaths, LaunchFds, close_inherited_fds, run
 from apiserver.nodes.runtimes.sandbox.seccomp import handle_notifications, install_notify_filter
 
 KILL_ALL = signal.SIGQUIT
@@ -30,7 +30,7 @@ def main() -> NoReturn:
     lifeline, spec, error_pipe = map(int, sys.argv[1:4])
     allowed = AllowedPaths(*json.loads(sys.argv[4]))
     kept = lifeline, spec, error_pipe, *allowed.opened
-    close_others(*kept)
+    close_inherited_fds(*kept)
     for descriptor in kept:
         os.set_inheritable(descriptor, False)
     if sys.platform == "linux":
@@ -38,7 +38,7 @@ def main() -> NoReturn:
         try:
             calls = install_notify_filter()
         except OSError as error:  # for example, in a container whose manager intercepts system calls
-            details = [error.errno, f"cannot keep it from changing other processes: {error.strerror}", ""]
+            details = [error.errno, f"cannot isolate it from other processes: {error.strerror}", ""]
             os.write(error_pipe, json.dumps(details).encode())
             os._exit(128)
     signal.pthread_sigmask(signal.SIG_BLOCK, _HANDLED)

@@ -34,7 +34,7 @@ def read_own_memory(workload: int, directory: str = "/proc", written_bytes: int 
     """Returns the private memory of a process tree in bytes. It is slower than `read_usage`.
 
     Memory that the processes share counts once. File-backed mappings do not count, because the kernel can drop them.
-    `written_bytes` is from `read_written`. The processes may have mapped those files, so only the larger of the two
+    `written_bytes` is from `read_layer_bytes`. The processes may have mapped those files, so only the larger of the two
     counts.
     """
     sizes_kb = {"Pss_Anon": 0, "Pss_Shmem": 0}
@@ -47,7 +47,7 @@ def read_own_memory(workload: int, directory: str = "/proc", written_bytes: int 
     return (sizes_kb["Pss_Anon"] << 10) + max(sizes_kb["Pss_Shmem"] << 10, written_bytes)
 
 
-def read_written(workload: int, directory: str) -> int:
+def read_layer_bytes(workload: int, directory: str) -> int:
     """Returns the bytes in a container's writable layer, which is in memory.
 
     The result is 0 for workloads that see the host's own files.

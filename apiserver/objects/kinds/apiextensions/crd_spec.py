@@ -53,11 +53,11 @@ def validate_spec(spec: Object) -> list[Cause]:
     causes += validate_names(names, "spec.names")
     causes += _validate_conversion(spec.get("conversion") or {})
     if spec.get("preserveUnknownFields"):
-        causes += _reject_preserving(spec)
+        causes += _reject_preserve_unknown_fields(spec)
     return causes
 
 
-def _reject_preserving(spec: Object) -> Causes:
+def _reject_preserve_unknown_fields(spec: Object) -> Causes:
     """Rejects spec.preserveUnknownFields, and the features that conflict with it."""
     schemas = [find_field(version, "schema.openAPIV3Schema") for version in spec.get("versions") or ()]
     if any("default" in node for schema in schemas for node in walk(schema)):

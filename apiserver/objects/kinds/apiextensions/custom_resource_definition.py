@@ -50,7 +50,7 @@ from apiserver.objects.meta import (
 _TYPE_NAME = "apiextensions.v1.CustomResourceDefinition"
 _PROPS = "apiextensions.v1.JSONSchemaProps"
 
-# Go tells an empty list or map from an absent one, and some checks of a schema reject the empty one (reflect.DeepEqual).
+# Go distinguishes an empty list or map from an absent one, and some checks of a schema reject the empty one (reflect.DeepEqual).
 # Decoding keeps an empty keyword only where validation rejects it, so none is ever stored.
 _NEVER_EMPTY = frozenset({"dependencies"})
 _NEVER_EMPTY_IN_METADATA = _NEVER_EMPTY | {"required", "x-kubernetes-list-map-keys", "x-kubernetes-validations"}
@@ -66,7 +66,7 @@ def _crd_type(version: str) -> Type:
     """Returns the CRD type of schemas.json, extended to decode the nested schemas that it declares as raw JSON."""
     crd_type = copy(types_of(version).get(_TYPE_NAME))
     crd_type.decode = _decode
-    types_of(version).get(_PROPS).keeps_empty = True  # `_decode_raw` decides
+    types_of(version).get(_PROPS).keeps_empty = True  # `_decode_raw` drops empty values
     return crd_type
 
 

@@ -144,22 +144,26 @@ def _validate_template_update(template: Object, old: Object) -> list[Cause]:
         return []
     is_suspended, is_new = bool(old["spec"].get("suspend")), status.get("startTime") is None
     is_stopped = is_suspended and (is_new or is_condition_true(old, "Suspended")) and not status.get("active")
-    may_move = is_stopped if is_enabled("MutableSchedulingDirectivesForSuspendedJobs") else is_suspended and is_new
+    may_change_scheduling = (
+        is_stopped if is_enabled("MutableSchedulingDirectivesForSuspendedJobs") else is_suspended and is_new
+    )
     may_resize = is_stopped and is_enabled("MutablePodResourcesForSuspendedJobs")
-    if _immutable_fields(template, may_move, may_resize) == _immutable_fields(before, may_move, may_resize):
+    if _immutable_fields(template, may_change_scheduling, may_resize) == _immutable_fields(
+        before, may_change_scheduling, may_resize
+    ):
         return []
     if may_resize:
         return [invalid("spec.template.spec", template.get("spec"), "field is immutable")]
     return [invalid("spec.template", template, "field is immutable")]
 
 
-def _immutable_fields(template: Object, may_move: bool, may_resize: bool) -> Object:
-    """Returns a template without scheduling directives and metadata (`may_move`), or container resources."""
+def _immutable_fields(template: Object, may_change_scheduling: bool, may_resize: bool) -> Object:
+    """Returns the template without its mutable fields: scheduling directives and metadata, or container resources."""
     spec = dict(nested(template, "spec"))
     if may_resize:
         for field in ("containers", "initContainers"):
             spec[field] = [{**container, "resources": None} for container in spec.get(field) or ()]
-    if not may_move:
+    if not may_change_scheduling:
         return {**template, "spec": spec}
     spec["affinity"] = {name: value for name, value in nested(spec, "affinity").items() if name != "nodeAffinity"}
     return {"spec": {name: value for name, value in spec.items() if name not in _SCHEDULING_DIRECTIVES}}

@@ -63,7 +63,7 @@ def _validate(endpoints: Object) -> Causes:
 
 def _warn(endpoints: Object, old: Object | None) -> list[str]:
     if (endpoints["metadata"].get("labels") or {}).get("endpoints.kubernetes.io/managed-by") == "endpoint-controller":
-        return []  # it writes standard addresses
+        return []  # the controller writes only canonical addresses
     return [
         warning
         for index, subset in enumerate(endpoints.get("subsets") or ())

@@ -11,7 +11,7 @@ from apiserver.objects.kinds.core.persistent_volume_claim import (
     access_modes,
     format_access_modes,
     format_phase,
-    warnings_for_old_class,
+    warnings_for_class_annotation,
 )
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import enum
@@ -154,7 +154,7 @@ def _source(spec: Object) -> Object:
 
 
 def _warn(volume: Object, old: Object | None) -> list[str]:
-    found, spec = warnings_for_old_class(volume), volume.get("spec") or {}
+    found, spec = warnings_for_class_annotation(volume), volume.get("spec") or {}
     if spec.get("persistentVolumeReclaimPolicy") == "Recycle":
         message = "The Recycle reclaim policy is deprecated. Instead, the recommended approach is to use dynamic provisioning."
         found.append(f"spec.persistentVolumeReclaimPolicy: {message}")

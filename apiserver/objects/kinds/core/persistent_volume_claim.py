@@ -210,7 +210,7 @@ def _validate_status(claim: Object, old: Object) -> Causes:
 # Warnings -------------------------------------------------------------------------------------------------------------
 
 
-def warnings_for_old_class(obj: Object) -> list[str]:
+def warnings_for_class_annotation(obj: Object) -> list[str]:
     """Returns warnings for PVCs and PVs that name their StorageClass in the deprecated annotation."""
     if BETA_CLASS not in (obj["metadata"].get("annotations") or {}):
         return []
@@ -272,5 +272,7 @@ RESOURCE = declare(
     validate=lambda claim: validate_claim_spec(claim.get("spec") or {}, "spec"),
     validate_update=_validate_update,
     validate_status=_validate_status,
-    warn=lambda claim, old: warnings_for_old_class(claim) + warnings_for_claim_spec(claim.get("spec") or {}, "spec"),
+    warn=lambda claim, old: (
+        warnings_for_class_annotation(claim) + warnings_for_claim_spec(claim.get("spec") or {}, "spec")
+    ),
 )

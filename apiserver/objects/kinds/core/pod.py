@@ -18,7 +18,7 @@ from apiserver.objects.kinds.core.pod_subresources import SUBRESOURCE_STRATEGIES
 from apiserver.objects.kinds.core.pod_update import validate_update
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.pod_template.annotations import validate_pod_annotations
-from apiserver.objects.kinds.pod_template.containers import trimmed_image
+from apiserver.objects.kinds.pod_template.containers import validate_image_whitespace
 from apiserver.objects.kinds.pod_template.resources import default_pod_resources
 from apiserver.objects.kinds.pod_template.security import set_profiles
 from apiserver.objects.kinds.pod_template.template import (
@@ -43,7 +43,7 @@ def _default(pod: Object) -> None:
             if spec.get("hostNetwork"):
                 for port in container.get("ports") or ():
                     port["hostPort"] = port.get("hostPort") or port.get("containerPort", 0)
-    if "resources" in spec and not is_enabled("PodLevelResourcesFixDefaulting"):  # otherwise this follows admission
+    if "resources" in spec and not is_enabled("PodLevelResourcesFixDefaulting"):  # otherwise done after admission
         default_pod_resources(spec)
     default_pod_spec(spec)
 
@@ -123,12 +123,12 @@ def _validate(pod: Object) -> list[Cause]:
         for index, container in enumerate(spec.get(field) or ()):
             image = container.get("image")
             if image and (image[0].isspace() or image[-1].isspace()):
-                causes += trimmed_image(container, f"spec.{field}[{index}]")
+                causes += validate_image_whitespace(container, f"spec.{field}[{index}]")
     annotations = pod["metadata"].get("annotations")
     if annotations:
         causes += validate_pod_annotations(annotations, spec, "metadata.annotations")
     if not spec.get("serviceAccountName"):
-        causes += _tokens_without_account(spec)
+        causes += _validate_token_projections(spec)
     if spec.get("schedulingGates") and spec.get("nodeName"):
         causes.append(forbidden("spec.nodeName", "cannot be set until all schedulingGates have been cleared"))
     if spec.get("ephemeralContainers") and "resourceVersion" not in pod["metadata"]:
@@ -136,7 +136,7 @@ def _validate(pod: Object) -> list[Cause]:
     return causes
 
 
-def _tokens_without_account(spec: Object) -> list[Cause]:
+def _validate_token_projections(spec: Object) -> list[Cause]:
     return [
         forbidden(
             f"spec.volumes[{index}].projected.sources[{position}].serviceAccountToken",

@@ -47,7 +47,7 @@ def _prepare_with(take: Callable[[Object, Object], None]) -> Callable[[Object, O
 # Ephemeral containers -------------------------------------------------------------------------------------------------
 
 
-def _take_ephemeral_containers(spec: Object, new: Object) -> None:
+def _copy_ephemeral_containers(spec: Object, new: Object) -> None:
     restore(spec, new if new.get("ephemeralContainers") else {}, "ephemeralContainers")
 
 
@@ -80,7 +80,7 @@ _POD_LEVEL_DISABLED = forbidden(
 )
 
 
-def _take_resources(spec: Object, new: Object) -> None:
+def _copy_resources(spec: Object, new: Object) -> None:
     if new.get("resources") is not None and is_enabled("InPlacePodLevelResourcesVerticalScaling"):
         spec["resources"] = new["resources"]  # otherwise preserved, for old clients that omit the field
     default_pod_resources(spec)
@@ -92,7 +92,7 @@ def _take_resources(spec: Object, new: Object) -> None:
 def _prepare_resize(pod: Object, old: Object) -> None:
     """Prepares a resize. Does nothing if containers were added, removed or moved, which validation rejects."""
     if not any(_validate_container_order(pod["spec"], old["spec"])):
-        _prepare_with(_take_resources)(pod, old)
+        _prepare_with(_copy_resources)(pod, old)
 
 
 def _validate_container_order(spec: Object, before: Object) -> Iterator[Cause]:
@@ -125,14 +125,14 @@ def _validate_resize(pod: Object, old: Object) -> list[Cause]:
     if spec.get("resources") or before.get("resources"):
         if not is_enabled("InPlacePodLevelResourcesVerticalScaling"):
             return [*causes, _POD_LEVEL_DISABLED] if is_enabled("PodLevelResizeErrorNamesGate") else [_POD_LEVEL_FIXED]
-        causes += _resized_pod(spec.get("resources"), before.get("resources"))
+        causes += _validate_pod_level_resize(spec.get("resources"), before.get("resources"))
     misplaced = list(_validate_container_order(spec, before))
     return causes + (
-        misplaced or [cause for field in _CONTAINER_LISTS for cause in _resized_containers(spec, before, field)]
+        misplaced or [cause for field in _CONTAINER_LISTS for cause in _validate_container_resize(spec, before, field)]
     )
 
 
-def _resized_pod(new: Object | None, old: Object | None) -> Iterator[Cause]:
+def _validate_pod_level_resize(new: Object | None, old: Object | None) -> Iterator[Cause]:
     """Validates a change of pod-level resources."""
     new, old = new or {}, old or {}
     yield from _validate_none_removed(new, old, "spec.resources", "pod-level resource")
@@ -140,7 +140,7 @@ def _resized_pod(new: Object | None, old: Object | None) -> Iterator[Cause]:
         yield forbidden("spec", f"{_ONLY_CPU_AND_MEMORY} are mutable at pod-level")
 
 
-def _resized_containers(spec: Object, before: Object, field: str) -> Iterator[Cause]:
+def _validate_container_resize(spec: Object, before: Object, field: str) -> Iterator[Cause]:
     may_resize_init = is_enabled("InPlacePodVerticalScalingInitContainers")
     for index, (container, old) in enumerate(zip(spec.get(field) or (), before.get(field) or (), strict=True)):
         path = f"spec.{field}[{index}]"
@@ -185,7 +185,7 @@ _RESIZED_FIELDS: Object = {"*": {f"f:{field}": {} for field in _RESIZED}}
 
 SUBRESOURCE_STRATEGIES = {
     "ephemeralcontainers": SubresourceStrategy(
-        drop_on_update(_prepare_with(_take_ephemeral_containers), "Pod"),
+        drop_on_update(_prepare_with(_copy_ephemeral_containers), "Pod"),
         _validate_ephemeral_containers,
         {"f:spec": {"f:ephemeralContainers": {}}},
     ),

@@ -45,8 +45,8 @@ def validate_update(pod: Object, old: Object) -> list[Cause]:
     problems = _validate_deadline(spec.get("activeDeadlineSeconds"), before.get("activeDeadlineSeconds"))
     if problems:
         return causes + problems
-    tolerations = {_without_seconds(each) for each in spec.get("tolerations") or ()}
-    if any(_without_seconds(each) not in tolerations for each in before.get("tolerations") or ()):
+    tolerations = {_without_toleration_seconds(each) for each in spec.get("tolerations") or ()}
+    if any(_without_toleration_seconds(each) not in tolerations for each in before.get("tolerations") or ()):
         why = "existing toleration can not be modified except its tolerationSeconds"
         causes.append(forbidden("spec.tolerations", why))
     gates = [gate.get("name") for gate in before.get("schedulingGates") or ()]
@@ -73,7 +73,7 @@ def _validate_deadline(new: int | None, old: int | None) -> list[Cause]:
     return [] if old is None or new <= old else [invalid(path, new, "must be less than or equal to previous value")]
 
 
-def _without_seconds(toleration: Object) -> frozenset[tuple[str, str]]:
+def _without_toleration_seconds(toleration: Object) -> frozenset[tuple[str, str]]:
     return frozenset(item for item in toleration.items() if item[0] != "tolerationSeconds")
 
 
@@ -104,13 +104,13 @@ def _validate_only_narrowed(rest: Object, old: Object) -> list[Cause]:
         restore(rest, old, "nodeSelector")
     affinity, previous = rest.get("affinity") or {}, old.get("affinity") or {}
     if affinity.get("nodeAffinity") != previous.get("nodeAffinity"):
-        causes += _narrowed_affinity(affinity.get("nodeAffinity") or {}, previous.get("nodeAffinity") or {})
+        causes += _validate_affinity_narrowed(affinity.get("nodeAffinity") or {}, previous.get("nodeAffinity") or {})
         if {**affinity, "nodeAffinity": None} == {**previous, "nodeAffinity": None}:
             restore(rest, old, "affinity")
     return causes
 
 
-def _narrowed_affinity(new: Object, old: Object) -> list[Cause]:
+def _validate_affinity_narrowed(new: Object, old: Object) -> list[Cause]:
     field = "requiredDuringSchedulingIgnoredDuringExecution"
     where = f"spec.affinity.nodeAffinity.{field}"
     terms = (new.get(field) or {}).get("nodeSelectorTerms") or []

@@ -14,9 +14,9 @@ from apiserver.objects.kinds.core.service_update import (
     LOAD_BALANCER,
     NODE_PORT,
     is_externally_accessible,
-    mirror_address,
-    needs_health_port,
+    needs_health_check_node_port,
     prepare_update,
+    sync_cluster_ips,
     validate_update,
 )
 from apiserver.objects.kinds.declare import declare
@@ -93,7 +93,7 @@ def _default(service: Object) -> None:
 def _prepare_create(service: Object) -> None:
     service["status"] = {"loadBalancer": {}}
     if service["spec"].get("clusterIP"):
-        mirror_address(service["spec"])
+        sync_cluster_ips(service["spec"])
 
 
 # Validation -----------------------------------------------------------------------------------------------------------
@@ -243,7 +243,7 @@ def _traffic_policies(spec: Object, type_: str) -> Causes:
     elif external:
         yield invalid("spec.externalTrafficPolicy", external, "may only be set for externally-accessible services")
     health = spec.get("healthCheckNodePort", 0)
-    if health and not needs_health_port(spec):
+    if health and not needs_health_check_node_port(spec):
         why = "may only be set when `type` is 'LoadBalancer' and `externalTrafficPolicy` is 'Local'"
         yield invalid("spec.healthCheckNodePort", health, why)
     yield from choice(internal, "spec.internalTrafficPolicy", _TRAFFIC_POLICIES, optional=type_ == EXTERNAL_NAME)

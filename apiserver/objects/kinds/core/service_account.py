@@ -12,7 +12,7 @@ from apiserver.objects.meta import Object
 _ENFORCE_SECRETS = "kubernetes.io/enforce-mountable-secrets"
 
 
-def _keep_names(account: Object) -> None:
+def _keep_only_secret_names(account: Object) -> None:
     """Keeps only the names of the secrets, which are always in the namespace of the account."""
     secrets = account.get("secrets")
     if secrets:
@@ -31,7 +31,7 @@ RESOURCE = declare(
     "v1 serviceaccounts",
     table=ONLY_AGE,
     returns_deleted=True,
-    prepare_create=_keep_names,
-    prepare_update=lambda account, old: _keep_names(account),
+    prepare_create=_keep_only_secret_names,
+    prepare_update=lambda account, old: _keep_only_secret_names(account),
     warn=_warn,
 )

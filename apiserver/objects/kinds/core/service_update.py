@@ -24,7 +24,7 @@ def is_externally_accessible(spec: Object) -> bool:
     return has_node_ports(spec) or (spec.get("type") == CLUSTER_IP and bool(spec.get("externalIPs")))
 
 
-def needs_health_port(spec: Object) -> bool:
+def needs_health_check_node_port(spec: Object) -> bool:
     return spec.get("type") == LOAD_BALANCER and spec.get("externalTrafficPolicy") == "Local"
 
 
@@ -39,10 +39,14 @@ def prepare_update(service: Object, old: Object) -> None:
             if not spec.get(field):
                 restore(spec, before, field)
         _keep_node_ports(spec, before)
-    if not spec.get("healthCheckNodePort") and needs_health_port(spec) and needs_health_port(before):
+    if (
+        not spec.get("healthCheckNodePort")
+        and needs_health_check_node_port(spec)
+        and needs_health_check_node_port(before)
+    ):
         restore(spec, before, "healthCheckNodePort")
     _normalize_cluster_ips(spec, before)
-    mirror_address(spec)
+    sync_cluster_ips(spec)
 
 
 def _drop_type_dependent_fields(spec: Object, before: Object) -> None:
@@ -57,7 +61,7 @@ def _drop_type_dependent_fields(spec: Object, before: Object) -> None:
                 port.pop("nodePort", None)
     if is_externally_accessible(before) and not is_externally_accessible(spec):
         _drop_unchanged(spec, before, "externalTrafficPolicy")
-    if needs_health_port(before) and not needs_health_port(spec):
+    if needs_health_check_node_port(before) and not needs_health_check_node_port(spec):
         _drop_unchanged(spec, before, "healthCheckNodePort")
     if now != LOAD_BALANCER and was == LOAD_BALANCER:
         _drop_unchanged(spec, before, "allocateLoadBalancerNodePorts", "loadBalancerClass")
@@ -92,7 +96,7 @@ def _normalize_cluster_ips(spec: Object, before: Object) -> None:
         spec.pop("clusterIP", None)
 
 
-def mirror_address(spec: Object) -> None:
+def sync_cluster_ips(spec: Object) -> None:
     """Sets clusterIP from clusterIPs, or the reverse, if only one of them is set."""
     if spec["type"] == EXTERNAL_NAME:
         return

@@ -59,7 +59,7 @@ def type_of(
     fields = {}
     for key, inner in typed_properties(schema, is_resource=is_resource).items():
         escaped = escape(key)
-        if escaped is None or not (only is None or escaped in only or key in only):  # a keyword has both names
+        if escaped is None or not (only is None or escaped in only or key in only):  # keywords match either form
             continue
         if (found := type_of(inner, f"{name}.{escaped}", only=only)) is not None:
             fields[escaped] = found

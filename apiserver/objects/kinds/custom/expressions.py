@@ -46,7 +46,7 @@ from apiserver.objects.meta.cel import (
     Program,
     all_true,
 )
-from apiserver.objects.meta.cel.functions.strings import trim
+from apiserver.objects.meta.cel.functions.strings import trim_space
 from apiserver.objects.meta.cel.values import Invalid
 from apiserver.objects.meta.codec import go_quote
 from apiserver.objects.meta.structural import Schema, is_unchanged, old_items
@@ -89,7 +89,7 @@ class _Variables(dict[str, Any]):
         except EvaluationError as error:
             if not is_optional:
                 raise
-            value = Invalid(str(error))  # `oldSelf.hasValue()` is true nevertheless
+            value = Invalid(str(error))  # `oldSelf.hasValue()` is still true
         value = self[name] = Optional(value) if is_optional else value
         return value
 
@@ -342,5 +342,5 @@ def _message(rule: ValidationRule, data: _Variables, budget: Budget) -> str:
         message = rule.message_expression.program.evaluate(data, budget)
     except EvaluationError:
         return ""
-    message = trim(message) if isinstance(message, str) else ""
+    message = trim_space(message) if isinstance(message, str) else ""
     return message if "\n" not in message and len(message.encode()) <= MAX_MESSAGE_BYTES else ""

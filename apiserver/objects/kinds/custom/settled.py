@@ -1,4 +1,4 @@
-"""A cache that skips decoding for fields of custom resources that it would not change, such as an unchanged spec.
+"""A cache of custom resource fields for which decoding is a no-op and can be skipped, such as an unchanged spec.
 
 Every write is pruned and defaulted twice: when the request is decoded, and when the result is read from the store. A
 top-level field is "settled" if it was once read from the store and these steps had nothing to change. A field with the

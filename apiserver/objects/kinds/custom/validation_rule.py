@@ -31,7 +31,7 @@ from apiserver.objects.meta.cel import (
 from apiserver.objects.meta.structural import Schema, resolve_field_path
 
 COMPILED_BYTES = 8192
-"""The typical memory of a compiled expression, which limits their number in the cache."""
+"""The typical memory usage of a compiled expression, which determines the cache size."""
 
 _WORD = re.compile(r"\w+", re.ASCII)
 _cache: SizedCache[Compiled] = SizedCache()
@@ -130,7 +130,7 @@ def _compile_cached(
 
 
 def _structure(type_: CelType) -> Hashable:
-    """Returns all that a type consists of, including the sizes and fields that `==` on types ignores."""
+    """Returns the full structure of a type, including the sizes and fields that `==` on types ignores."""
     if isinstance(type_, StructType):
         return type_.name, *((name, _structure(field)) for name, field in (type_.fields or {}).items())
     return type_.name, type_.size, *map(_structure, type_.parameters)

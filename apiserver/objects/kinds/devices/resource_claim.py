@@ -66,7 +66,7 @@ def _default(claim: Object) -> None:
 
 
 def device_id(device: Object) -> str:
-    """Returns the ID of an allocated device or of a share of it: "DRIVER/POOL/DEVICE[/SHARE]"."""
+    """Returns the ID of an allocated device or device share: "DRIVER/POOL/DEVICE[/SHARE]"."""
     segments = [device.get(field, "") for field in ("driver", "pool", "device")]
     return "/".join([*segments, device["shareID"]] if device.get("shareID") else segments)
 

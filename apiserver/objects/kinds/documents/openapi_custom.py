@@ -3,7 +3,7 @@
     published_name(resource)             "com.example.stable.v1.CronTab" for CronTab in stable.example.com/v1
     published_schema(resource, V2)       the schema of the whole object, which is published under that name
 
-The v3 schema is complete. The v2 schema leaves out what v2 does not support or what makes kubectl reject valid objects: the type
+The v3 schema is complete. The v2 schema omits features that are unsupported in v2 or make kubectl reject valid objects: the type
 of multi-typed values, the properties of objects with unknown fields, and allOf, anyOf, oneOf and not. In both, `metadata` is
 an ObjectMeta, and embedded resources have apiVersion, kind and metadata.
 

@@ -1,4 +1,4 @@
-"""Ingress (networking.k8s.io/v1): routes HTTP requests from outside to services, by host and path.
+"""Ingress (networking.k8s.io/v1): routes external HTTP requests to Services, by host and path.
 
 Upstream: pkg/apis/networking/validation, pkg/registry/networking/ingress.
 """

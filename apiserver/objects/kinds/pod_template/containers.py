@@ -162,7 +162,7 @@ def _ephemeral(given: list[Object], path: str, pod: PodContext, names: dict[str,
     for index, container in enumerate(given):
         where = f"{path}[{index}]"
         yield from _validate_common_fields(container, where, pod)
-        yield from trimmed_image(container, where)
+        yield from validate_image_whitespace(container, where)
         yield from _unique_name(container, where, names)
         target = container.get("targetContainerName")
         if target and target not in targets:
@@ -180,7 +180,7 @@ def _ephemeral(given: list[Object], path: str, pod: PodContext, names: dict[str,
             )
 
 
-def trimmed_image(container: Object, path: str) -> list[Cause]:
+def validate_image_whitespace(container: Object, path: str) -> list[Cause]:
     """Rejects an image name with surrounding whitespace. Templates are exempt, because old ones may have such names."""
     image = container.get("image", "")
     if image == image.strip():

@@ -38,7 +38,7 @@ def default_environment(variables: list[Object]) -> None:
 
 
 def validate_environment(variables: list[Object], path: str, volumes: Mapping[str, Object]) -> Causes:
-    """Validates `env`. `volumes` has the volumes of the pod by name."""
+    """Validates `env`. `volumes` holds the pod's volumes, by name."""
     for index, variable in enumerate(variables):
         name, source = variable.get("name", ""), variable.get("valueFrom")
         if not name or check_env_name(name):

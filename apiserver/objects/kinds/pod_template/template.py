@@ -1,6 +1,6 @@
 """Defaults, validation and warnings for a PodSpec and a PodTemplateSpec.
 
-The other modules of this directory handle the larger fields of the spec.
+The other modules of this package handle the larger fields of the spec.
 
 Upstream: pkg/apis/core/v1/defaults.go, pkg/apis/core/validation, pkg/api/pod/warnings.go.
 """

@@ -43,7 +43,7 @@ def _validate(storage_class: Object) -> list[Cause]:
 
 
 def _topology(term: Object) -> dict[str, set[str]]:
-    """Returns the set of values for each key of a topology term."""
+    """Returns the set of values for each key in a topology term."""
     return {each.get("key", ""): set(each.get("values") or ()) for each in term.get("matchLabelExpressions") or ()}
 
 

@@ -27,7 +27,7 @@ MAX_FORMAT_NAME = 64
 
 
 class Size(NamedTuple):
-    """The least and the greatest number of characters, bytes or items of a value."""
+    """The minimum and maximum number of characters, bytes or items of a value."""
 
     min: int
     max: int

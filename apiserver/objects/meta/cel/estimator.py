@@ -104,7 +104,7 @@ class _Elements(NamedTuple):
 
 
 class _Estimate:
-    """What is known about a value.
+    """The size information for a value.
 
     Attributes:
         size: The size, if the expression determines it or it has been looked up.

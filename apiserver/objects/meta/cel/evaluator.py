@@ -40,12 +40,12 @@ MAP_COST = 30
 STRUCT_COST = 40
 
 MAX_INDENTATION, MAX_NESTED_NODES, MAX_LINES = 12, 40, 500
-"""Beyond these limits, a node gets a function of its own.
+"""Beyond these limits, a node becomes a separate function.
 
 Python limits nested blocks (to 20) and recursion, and compiling a very long function takes quadratic time.
 """
 MAX_TERMS = 32
-"""More terms of `||` or `&&` are grouped, so that the groups can get functions of their own."""
+"""Longer chains of `||` or `&&` are split into groups, which can be compiled as separate functions."""
 
 _GLOBALS = {**vars(runtime), "CostError": CostError, "to_key": to_key}
 """The names that generated code can use."""
@@ -65,7 +65,7 @@ class Function:
         node: A checked tree whose constants are folded.
         variables: The names of the variables in `data`.
         scope: The names of the variables of the enclosing macros.
-        cost: What the start of a path costs; see `_Generator._path`.
+        cost: The cost of the start of a path; see `_Generator._path`.
 
     Attributes:
         call: The function. It takes the Evaluation, `data`, and a value for each name in `scope`.

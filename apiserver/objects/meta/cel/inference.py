@@ -1,4 +1,4 @@
-"""Type inference for CEL: which types are assignable to each other, and what the type variables stand for.
+"""Type inference for CEL: checks assignability and binds type variables.
 
 Upstream: cel-go's checker/types.go.
 """

@@ -97,7 +97,7 @@ def too_deep(source: str) -> CompileError:
 
 
 def _scan(source: str) -> list[Token]:
-    """Splits the source into tokens. The last two stand for its end, so that the parser can always look ahead."""
+    """Splits the source into tokens. The last two are EOF tokens, so that the parser can always look ahead."""
     tokens = []
     for found in _TOKENS.finditer(source):
         kind = found.lastgroup or ""

@@ -1,4 +1,4 @@
-"""The operations that the code of a compiled CEL expression calls. Those that take the Evaluation charge their cost.
+"""Runtime helpers for compiled CEL expressions. Those that take the Evaluation charge their cost.
 
 Upstream: cel-go's package interpreter.
 """

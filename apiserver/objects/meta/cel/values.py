@@ -1,4 +1,4 @@
-"""CEL runtime values that JSON does not have, and CEL equality.
+"""CEL runtime values with no JSON equivalent, and CEL equality.
 
 Lists are Python lists, maps and objects are dicts, null is None. Values of other types have classes with a `cel_type`. A
 class with its own equality has a method `equals(other, run)`, and a list with its own `+` has `concatenate(other)`.
@@ -83,13 +83,13 @@ class LazyObject(dict[str, Any]):
 
 
 class _ListKey(list[Any]):
-    """A list that is the key of a map. As with a pointer in Go, an equal list is another key."""
+    """A list used as a map key. It is compared by identity, like a pointer in Go."""
 
     __hash__ = object.__hash__  # type: ignore[assignment]
 
 
 class _MapKey(dict[Any, Any]):
-    """A map that is the key of a map. An equal map is another key."""
+    """A map used as a map key. It is compared by identity."""
 
     __hash__ = object.__hash__  # type: ignore[assignment]
 
@@ -123,7 +123,7 @@ CHARACTER = 0.1
 
 
 def integer_bounds(kind: type) -> tuple[int, int]:
-    """Returns the lowest value of `int` or `Uint`, and the first value that is too high."""
+    """Returns the inclusive lower bound and the exclusive upper bound of `int` or `Uint`."""
     return (0, 2**64) if kind is Uint else (-(2**63), 2**63)
 
 

@@ -39,7 +39,7 @@ def old_items(items: list[Any], old: Any, schema: Schema) -> list[Any]:
     """Returns the old item for each item of a list, or None where there is none."""
     if schema.list_type != MAP or not isinstance(old, list):
         return [None] * len(items)
-    by_key = {_key_of(item, schema.list_keys): item for item in reversed(old)}  # the first of duplicates wins
+    by_key = {_key_of(item, schema.list_keys): item for item in reversed(old)}  # the first duplicate wins
     by_key.pop(None, None)
     return [by_key.get(_key_of(item, schema.list_keys)) for item in items]
 

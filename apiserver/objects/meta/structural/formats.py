@@ -14,7 +14,7 @@ from collections.abc import Callable
 from functools import cache
 
 from apiserver.features import is_enabled
-from apiserver.objects.meta.addresses import parse_cidr, parse_ip, without_zeros
+from apiserver.objects.meta.addresses import parse_cidr, parse_ip, strip_leading_zeros
 from apiserver.objects.meta.names import check_dns1123_label, check_dns1123_subdomain
 from apiserver.objects.meta.structural.mail import is_mail_address
 from apiserver.objects.meta.times import parse_duration_ns
@@ -160,9 +160,9 @@ FORMATS: dict[str, Callable[[str], bool]] = {
     "uri": _parses(parse_request_uri),
     "email": is_mail_address,
     "hostname": _is_hostname,
-    "ipv4": _parses(lambda text: parse_ip(without_zeros(text)), "."),
+    "ipv4": _parses(lambda text: parse_ip(strip_leading_zeros(text)), "."),
     "ipv6": _parses(parse_ip, ":"),
-    "cidr": _parses(lambda text: parse_cidr(without_zeros(text))),
+    "cidr": _parses(lambda text: parse_cidr(strip_leading_zeros(text))),
     "mac": _is_mac,
     "uuid": _matches(_UUID % ("[0-9a-f]", "[0-9a-f]")),
     "uuid3": _matches(_UUID % ("3", "[0-9a-f]")),
@@ -189,12 +189,12 @@ NUMBER_FORMATS = {"integer": ("int32", "int64"), "number": ("float", "double")}
 
 
 def find_format(name: str) -> Callable[[str], bool] | None:
-    """Returns the predicate of a string format, or None. Dashes in the name do not count: date-time is datetime."""
+    """Returns the predicate of a string format, or None. Dashes in the name are ignored: date-time is datetime."""
     return _NAME_FORMATS.get(name) or FORMATS.get(name.replace("-", ""))
 
 
 def is_checked_format(name: str, type_: str) -> bool:
-    """Returns whether validation heeds the format in a schema of this type. Upstream: StripUnsupportedFormatsPostProcess."""
+    """Returns whether validation enforces the format in a schema of this type. Upstream: StripUnsupportedFormatsPostProcess."""
     if type_ not in ("", "string") and is_enabled("NumberFormats"):
         return name in NUMBER_FORMATS.get(type_, ())
     return find_format(name) is not None and (name not in _NAME_FORMATS or is_enabled("NameFormats"))

@@ -152,7 +152,7 @@ def _bracket(inside: str) -> list[Step]:
     raise PathError(f"invalid array index {inside}")
 
 
-# Steps: each finds the values that one value leads to ----------------------------------------------------------------
+# Steps: each maps one input value to its result values ----------------------------------------------------------------
 
 
 def _field(escaped: str) -> Step:

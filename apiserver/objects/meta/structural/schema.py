@@ -116,7 +116,7 @@ class Schema:
         self._summarize_children()
 
     def _summarize_children(self) -> None:
-        """Records what the nested schemas have, so that walks through a value can skip the other fields."""
+        """Records which features the nested schemas use, so that traversals can skip irrelevant fields."""
         self.holds_unique: bool = self.list_type in (SET, MAP)
         self.holds_defaults: bool = False
         self.holds_rules: bool = bool(self.rules) or any(each.holds_rules for each in self.all_of)

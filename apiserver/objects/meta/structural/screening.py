@@ -1,13 +1,13 @@
 """Compiles a schema to a predicate that recognizes valid values quickly.
 
 Almost all values are valid, and need none of the paths, messages and match counts of values.py. The predicate may reject a valid
-value, which is then validated in full, but it never accepts an invalid one. It knows only the common keywords.
+value, which is then validated in full, but it never accepts an invalid one. It handles only the common keywords.
 
 A strict predicate does the work of several passes in one. It accepts only a value that *conforms* to the schema:
 
 - It is valid, and has exactly the declared types.
 - Pruning and defaulting would not change it, and it has no embedded resource.
-- Each item of a list of type `set` or `map` has an identity of its own. So the value also fits its merge schema.
+- Each item of a list of type `set` or `map` is unique. So the value also fits its merge schema.
 
 Each object and array becomes a Python function that checks its scalars inline. No text of the schema is part of the source
 (see meta/source.py).
@@ -39,7 +39,7 @@ from apiserver.objects.meta.structural.schema import MAP, SET, Schema
 Screen = Callable[[Any], bool]
 
 MAX_INLINED = 32
-"""The number of properties that a function looks for one by one. It finds the others by the fields of the value."""
+"""The maximum number of properties that are checked inline. The rest are found by iterating over the value's fields."""
 
 _GLOBALS = {"has_distinct_items": has_distinct_items, "has_match": has_match}
 """The names that generated code can use."""
@@ -127,7 +127,7 @@ class _Generator:
             self._require(self._other_field(schema))
 
     def _other_field(self, schema: Schema) -> str:
-        """Returns the condition for the field `key` with the value `inner`, which has no code of its own."""
+        """Returns the condition for the field `key` with the value `inner`, which is not checked inline."""
         if schema.additional is not None:
             unknown = self._condition(schema.additional, "inner")
         elif self._is_strict:
@@ -188,12 +188,12 @@ class _Generator:
 
 
 def _is_unusual(schema: Schema) -> bool:
-    """Returns whether the schema has keywords that only the full validation knows."""
+    """Returns whether the schema has keywords that only full validation supports."""
     return bool(schema.has_operators or schema.int_or_string or (schema.enum and schema.type != "string"))
 
 
 def _screen_unusual(schema: Schema, is_valid: Screen, value: Any) -> bool:
-    """Screens an unusual value strictly. A map or list passes only if the schema says nothing about its content."""
+    """Screens an unusual value strictly. A map or list passes only if the schema does not constrain its content."""
     if value is None:
         has_type = schema.nullable
     elif type(value) in (dict, list):

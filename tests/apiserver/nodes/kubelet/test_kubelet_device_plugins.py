@@ -221,7 +221,7 @@ async def test_monitoring_agents_can_query_device_assignments(api, client, plugi
         ({"name": "disk"}, 'the ResourceName "disk" is invalid'),
         ({"version": "v1"}, 'requested API version "v1" is not supported by kubelet'),
         ({"socket": "missing.sock"}, "No such file or directory"),
-        ({"socket": "link.sock"}, "leads out of its volume"),
+        ({"socket": "link.sock"}, "escapes its volume"),
     ],
 )
 async def test_invalid_registrations_are_rejected(plugin, tmp_path, start_kubelet, eventually, options, why):

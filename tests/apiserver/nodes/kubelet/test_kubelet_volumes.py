@@ -53,7 +53,7 @@ def test_a_sub_path_cannot_leave_its_volume(tmp_path: Path):
     (volume / "current").symlink_to("a")
     assert make_dir(str(volume), "current/b") == "a/b"
     for path in ("out/secret", "../secret", "/etc"):
-        with pytest.raises(PermissionError, match="leads out of its volume"):
+        with pytest.raises(PermissionError, match="escapes its volume"):
             make_dir(str(volume), path)
 
 

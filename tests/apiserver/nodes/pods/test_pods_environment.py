@@ -94,7 +94,7 @@ async def test_variables_can_come_from_a_file_that_an_init_container_has_written
     for key, path, message in (
         ("NONE", "app.env", 'environment variable key "NONE" not found in file "app.env"'),
         ("SIZE", "bad.env", "invalid environment variable format at line 2"),
-        ("A", "link.env", "leads out of its volume"),
+        ("A", "link.env", "escapes its volume"),
     ):
         with pytest.raises(RuntimeFailure, match=message):
             await read(key, path)

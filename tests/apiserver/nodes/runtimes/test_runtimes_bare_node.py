@@ -104,7 +104,7 @@ async def test_links_in_volumes_lead_neither_workloads_nor_volumes_to_files_of_t
     await pods.open()
     inside = [Mount(str(tmp_path / "data"), "/data"), Mount("/dev/null", "/data/link/new/file")]
     for mounts in ([Mount(str(tmp_path / "data"), "/part", sub_path="link")], inside):
-        with pytest.raises(RuntimeFailure, match="is a link, which is not followed here"):
+        with pytest.raises(RuntimeFailure, match="is a symlink, which is not followed here"):
             await pods.start("touch", "/dev/null", mounts=mounts)
     assert list((tmp_path / "home").iterdir()) == []
 
@@ -264,7 +264,7 @@ asyncio.run(main())
 def test_no_workload_runs_that_could_change_others():
     """The kernel allows only one seccomp listener, which here belongs to the container in which the node runs."""
     ended = subprocess.run([sys.executable, "-c", HANDLED_BY_ANOTHER], capture_output=True, text=True, timeout=WAIT_S)
-    assert "cannot keep it from changing other processes: Device or resource busy" in ended.stdout, ended.stderr
+    assert "cannot isolate it from other processes: Device or resource busy" in ended.stdout, ended.stderr
 
 
 async def test_exec_has_the_variables_of_the_container(pods):

@@ -129,7 +129,7 @@ async def test_a_container_cannot_replace_a_sub_path_by_a_link(pods, home, part)
     await pods.open()
     replace = "mv /data/part /data/old; ln -s .. /data/part"
     await pods.end(await pods.start("sh", "-c", replace, mounts=[Mount(str(home / "data"), "/data")]))
-    with pytest.raises(RuntimeFailure, match="is a link, which is not followed here"):
+    with pytest.raises(RuntimeFailure, match="is a symlink, which is not followed here"):
         await pods.start("cat", "/t/letter", mounts=[Mount(str(home / "data"), "/t", sub_path=part)])
 
 
@@ -179,7 +179,7 @@ async def test_a_volume_in_memory_is_shared_by_the_containers_of_a_pod(pods, sha
     fill = "cat /cache/a/b/new; head -c 2000000 /dev/zero > /cache/big 2>/dev/null || echo full"
     await pods.end(await pods.start("sh", "-c", fill, name="other", mounts=[cache]))
     assert pods.log("other") == ["stdout F kept", "stdout F full"]
-    with pytest.raises(RuntimeFailure, match="leads out of its volume"):
+    with pytest.raises(RuntimeFailure, match="escapes its volume"):
         await pods.runtime.mount_memory(*where, "out/app")
 
 

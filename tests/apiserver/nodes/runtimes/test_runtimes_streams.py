@@ -25,7 +25,7 @@ def test_workloads_can_use_a_terminal(new_loop):
         child = await ends.open()
         readers = ends.attach()
         terminal = send_terminal(child.stdin)
-        ends.take_terminal()
+        ends.receive_terminal()
         os.write(terminal, b"name?\n")
         assert await readers.stdout.readline() == b"name?\r\n"
         await ends.write(b"kim\n")
@@ -43,7 +43,7 @@ async def test_a_workload_that_is_killed_before_it_has_its_terminal_stops_nothin
     ends = ParentStdio(terminal=True, stdin=True)
     await ends.open()
     with pytest.raises(ProcessLookupError):
-        ends.take_terminal()
+        ends.receive_terminal()
     ends.close()
 
 

@@ -6,7 +6,7 @@ from math import inf
 
 import pytest
 
-from apiserver.nodes.pods import reject_image
+from apiserver.nodes.pods import validate_image_name
 from apiserver.nodes.simulated.command_outcomes import predict_exit
 from apiserver.nodes.simulated.image_names import is_missing
 from tests.apiserver.nodes.simulated.conftest import container_status, create_pod
@@ -68,13 +68,13 @@ def test_without_a_command_the_image_determines_the_behavior():
     "image", ["nginx:does-not-exist", "nosuchimage", "nonexistent:1", "registry.invalid/app", "web:404", "nginx:1.161"]
 )
 def test_some_names_mean_images_that_do_not_exist(image):
-    assert is_missing(image) and reject_image(image) is None
+    assert is_missing(image) and validate_image_name(image) is None
 
 
 def test_images_with_other_valid_names_exist():
     names = ["nginx", "localhost:5000/a/b_c:1.0", "ghcr.io/a/b@sha256:" + "0" * 64, "cache-invalidator:v1", "app:1404"]
-    assert [image for image in names if is_missing(image) or reject_image(image)] == []
-    assert all(map(reject_image, ["Web:1", "web::1", ""]))
+    assert [image for image in names if is_missing(image) or validate_image_name(image)] == []
+    assert all(map(validate_image_name, ["Web:1", "web::1", ""]))
 
 
 # On a node ------------------------------------------------------------------------------------------------------------

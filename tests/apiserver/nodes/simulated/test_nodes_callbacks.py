@@ -91,7 +91,7 @@ def test_an_error_in_the_callback_is_shown_to_the_client(kube, kubectl):
     assert "the on_logs callback raised KeyError('nothing')" in kubectl("logs", "db").stderr
     kube.pods(name="db").on_logs(lambda pod, container: [5])
     assert "the log must consist of strings, not 5" in kubectl("logs", "db").stderr
-    with pytest.raises(TypeError, match="on_logs takes a function, not 'text'"):
+    with pytest.raises(TypeError, match="on_logs expects a function, not 'text'"):
         kube.pods().on_logs("text")
 
 
@@ -115,7 +115,7 @@ def test_large_and_binary_data_pass_unchanged(kube):
 
 
 def test_a_command_without_a_callback_is_rejected(kube, kubectl):
-    assert "unless a callback handles it: PodSelection.on_exec" in kubectl("exec", "db", "--", "ls").stderr
+    assert "without a callback: PodSelection.on_exec" in kubectl("exec", "db", "--", "ls").stderr
     kube.pods().on_exec(lambda *_: None)
     assert (
         "it must return a string or (exit code, stdout, stderr), not None" in kubectl("exec", "db", "--", "ls").stderr

@@ -105,7 +105,7 @@ async def test_a_failed_device_is_tainted_and_a_removed_one_changes_the_generati
     assert [each["spec"].get("devices") for each in api.all("resourceslices")] == [
         each["spec"].get("devices") for each in first
     ]
-    with pytest.raises(ValueError, match="write KEY=VALUE:EFFECT"):
+    with pytest.raises(ValueError, match="expected KEY=VALUE:EFFECT"):
         await gpu.fail("broken")
 
 

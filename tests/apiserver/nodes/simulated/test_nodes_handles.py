@@ -118,7 +118,7 @@ async def test_nodes_can_be_added_and_removed(fleet, api, eventually, client):
     spec = {"nodeName": "big", "containers": [{"name": "c", "image": "i"}]}
     await client.create("pods", {"kind": "Pod", "metadata": {"name": "p", "namespace": "default"}, "spec": spec})
     await eventually(lambda: running(api) == ["p"])
-    with pytest.raises(ValueError, match="there is a node 'big' already"):
+    with pytest.raises(ValueError, match="node 'big' already exists"):
         await nodes.add_node("big")
     await node.remove()
     assert [each["metadata"]["name"] for each in api.all("nodes")] == ["node-0"]
@@ -126,5 +126,5 @@ async def test_nodes_can_be_added_and_removed(fleet, api, eventually, client):
 
 async def test_the_error_for_an_unknown_node_names_the_known_ones(fleet):
     nodes = await fleet(2)
-    with pytest.raises(ValueError, match="'node-7' is not a simulated node; there are: node-0, node-1"):
+    with pytest.raises(ValueError, match="'node-7' is not a simulated node; available nodes: node-0, node-1"):
         nodes.node("node-7")

@@ -232,7 +232,7 @@ async def test_an_annotation_can_delay_the_start(fleet, client, pod, eventually,
 @pytest.mark.parametrize(
     ("name", "value", "text"),
     [
-        ("simulate", "crashloop", "'crashloop' is unknown; there are: hold,"),
+        ("simulate", "crashloop", "'crashloop' is unknown; valid values: hold,"),
         ("start-after-seconds", "soon", "'soon' is not"),
     ],
 )

@@ -141,7 +141,7 @@ async def test_certificate_files_are_reloaded_when_they_change(tmp_path):
 
 async def test_a_client_ca_file_without_certificates_is_an_error(start, tmp_path):
     (tmp_path / "ca.crt").write_text("nonsense")
-    with pytest.raises(OSError, match=r"ca\.crt: not certificates in PEM"):
+    with pytest.raises(OSError, match=r"ca\.crt: invalid PEM certificates"):
         await start(AccessConfig(tls=True, client_ca_file=str(tmp_path / "ca.crt")))
 
 

@@ -112,7 +112,7 @@ def test_a_full_disk_is_logged_once_and_raises_nothing(caplog: pytest.LogCapture
         log.write(b"two\n")
         log.close()
     assert [record.getMessage() for record in caplog.records] == [
-        "audit log: events are lost: [Errno 28] No space left on device"
+        "audit log: dropping events: [Errno 28] No space left on device"
     ]
 
 

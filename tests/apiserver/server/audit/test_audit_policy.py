@@ -69,14 +69,14 @@ def test_rules_inherit_options_and_add_their_omitted_stages():
     ("document", "text"),
     [
         ({"kind": "Policy"}, "expected apiVersion audit.k8s.io/v1"),
-        (policy(), "rules: there are none"),
+        (policy(), "rules: must not be empty"),
         (policy({"level": "All"}), r"rules\[0\].level: 'All' is not one of None, Metadata, Request, RequestResponse"),
         (policy({"level": "None", "verb": ["get"]}), r"rules\[0\]: unknown field verb"),
         (policy({"level": "None", "verbs": "get"}), r"rules\[0\].verbs: expected a list"),
         (policy({"level": "None", "omitStages": ["End"]}), "'End' is not one of RequestReceived"),
-        (policy({"level": "None", "nonResourceURLs": ["/a*b"]}), "has to begin with /"),
+        (policy({"level": "None", "nonResourceURLs": ["/a*b"]}), "must begin with /"),
         (policy({"level": "None", "nonResourceURLs": ["/a"], "namespaces": ["b"]}), "not for both"),
-        (policy({"level": "None", "resources": [{"group": "apps/v1"}]}), "leave out its version"),
+        (policy({"level": "None", "resources": [{"group": "apps/v1"}]}), "omit the version"),
         (policy({"level": "None", "resources": [{"resourceNames": ["a"]}]}), "needs at least one resource"),
     ],
 )

@@ -163,8 +163,8 @@ async def test_a_lagging_server_shows_an_older_state_and_then_catches_up(
     ("start", "message"),
     [
         (lambda faults: faults.fence(verb="create"), "fence needs user="),
-        (lambda faults: faults.fence(user="tester", times=2), "leave out times"),
-        (lambda faults: faults.hold_events(after={"verb": "make"}), "there is no verb"),
+        (lambda faults: faults.fence(user="tester", times=2), "omit times"),
+        (lambda faults: faults.hold_events(after={"verb": "make"}), "unknown verb"),
         (lambda faults: faults.lag("yesterday"), "must be a whole number"),
         (lambda faults: faults.lag(0), "at least 1"),
     ],

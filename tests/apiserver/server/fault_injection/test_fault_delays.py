@@ -95,7 +95,7 @@ async def test_the_client_reports_a_cut_response_as_an_unreachable_server(
 
 @pytest.mark.parametrize("seconds", [0, -1])
 async def test_a_delay_must_be_positive(faults: ApiFaults, seconds: Any):
-    with pytest.raises(ValueError, match="a delay must be longer than 0"):
+    with pytest.raises(ValueError, match="the delay must be positive"):
         faults.delay(seconds)
 
 

@@ -64,12 +64,12 @@ async def test_an_invalid_response_to_an_upgrade_is_an_error(response: bytes):
     with far, closing(writer):
         far.sendall(response)
         far.shutdown(socket.SHUT_WR)
-        with pytest.raises(ValueError, match="closed the connection|not respond in HTTP"):
+        with pytest.raises(ValueError, match="closed the connection|response is not HTTP"):
             await request_upgrade(reader, writer, "GET", "/", [])
 
 
 async def test_a_name_of_several_lines_adds_no_headers_to_an_upgrade():
     near, far = socket.socketpair()
     reader, writer = await asyncio.open_connection(sock=near)
-    with far, closing(writer), pytest.raises(ValueError, match="several lines"):
+    with far, closing(writer), pytest.raises(ValueError, match="line break"):
         await request_upgrade(reader, writer, "GET", "/", [("X-Remote-User", "ada\r\nX-Remote-Group: system:masters")])

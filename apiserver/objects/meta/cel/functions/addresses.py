@@ -12,7 +12,13 @@ from math import ceil
 from typing import Any
 
 from apiserver.objects.meta.addresses import parse_address
-from apiserver.objects.meta.cel.functions.declaring import declare, double_traversal, parsing, succeeds, traversal
+from apiserver.objects.meta.cel.functions.declaring import (
+    declare,
+    double_traversal,
+    parse_predicate,
+    parsing,
+    traversal,
+)
 from apiserver.objects.meta.cel.types import CelType
 from apiserver.objects.meta.cel.values import CHARACTER, equal_within_type, no_overload
 from apiserver.objects.meta.codec import go_quote
@@ -120,7 +126,7 @@ def _is_link_local_multicast(ip: Ip) -> bool:
 
 
 FUNCTIONS = (
-    declare("isIP(string) bool", succeeds(_ip), traversal, work=parsing),
+    declare("isIP(string) bool", parse_predicate(_ip), traversal, work=parsing),
     declare("ip(string) net.IP", _ip, traversal, work=parsing),
     declare("ip.isCanonical(string) bool", lambda text: str(_ip(text).address) == text, double_traversal, work=parsing),
     declare("string(net.IP) string", lambda ip: str(ip.address)),
@@ -130,7 +136,7 @@ FUNCTIONS = (
     declare("<net.IP>.isLinkLocalMulticast() bool", _is_link_local_multicast),
     declare("<net.IP>.isLinkLocalUnicast() bool", lambda ip: ip.address.is_link_local),
     declare("<net.IP>.isGlobalUnicast() bool", _is_global_unicast),
-    declare("isCIDR(string) bool", succeeds(_cidr), traversal, work=parsing),
+    declare("isCIDR(string) bool", parse_predicate(_cidr), traversal, work=parsing),
     declare("cidr(string) net.CIDR", _cidr, traversal, work=parsing),
     declare("string(net.CIDR) string", lambda cidr: f"{cidr.address}/{cidr.length}"),
     declare("<net.CIDR>.containsIP(net.IP) bool", _contains_ip, _contains_ip_cost),

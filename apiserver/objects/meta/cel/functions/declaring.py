@@ -73,7 +73,7 @@ def declare(
     )
 
 
-def succeeds(parse: Callable[..., Any]) -> Callable[..., bool]:
+def parse_predicate(parse: Callable[..., Any]) -> Callable[..., bool]:
     """Returns a predicate that is true if a string can be parsed."""
 
     def is_valid(*arguments: Any) -> bool:

@@ -49,7 +49,7 @@ def _timestamp(value: int, offset_s: int = 0) -> Timestamp:
     raise OverflowError("timestamp overflow")
 
 
-def _later(time: Timestamp, nanoseconds: int) -> Timestamp:
+def _add_nanoseconds(time: Timestamp, nanoseconds: int) -> Timestamp:
     return _timestamp(time + nanoseconds, time.offset_s)
 
 
@@ -134,7 +134,7 @@ def _string_to_timestamp(text: str) -> Timestamp:
         time = parse_timestamp(text)
     except ValueError:
         raise _not_convertible("google.protobuf.Timestamp") from None
-    return _later(time, 0)
+    return _add_nanoseconds(time, 0)
 
 
 def _int_to_duration(_: int) -> Duration:
@@ -198,10 +198,10 @@ def _bounded(function: Callable[[int, int], int], bound: Callable[[int], int]) -
 def _times() -> list[Overload]:
     timestamp, duration = "timestamp", "duration"
     return [
-        declare(f"_+_({timestamp}, {duration}) {timestamp}", _later),
-        declare(f"_+_({duration}, {timestamp}) {timestamp}", lambda one, other: _later(other, one)),
+        declare(f"_+_({timestamp}, {duration}) {timestamp}", _add_nanoseconds),
+        declare(f"_+_({duration}, {timestamp}) {timestamp}", lambda one, other: _add_nanoseconds(other, one)),
         declare(f"_+_({duration}, {duration}) {duration}", lambda one, other: Duration(_int(int(one) + int(other)))),
-        declare(f"_-_({timestamp}, {duration}) {timestamp}", lambda one, other: _later(one, _int(-other))),
+        declare(f"_-_({timestamp}, {duration}) {timestamp}", lambda one, other: _add_nanoseconds(one, _int(-other))),
         declare(f"_-_({timestamp}, {timestamp}) {duration}", lambda one, other: Duration(_int(int(one) - int(other)))),
         declare(f"_-_({duration}, {duration}) {duration}", lambda one, other: Duration(_int(int(one) - int(other)))),
     ]

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from apiserver.objects.meta.cel.functions.declaring import declare, parsing, search, succeeds, traversal
+from apiserver.objects.meta.cel.functions.declaring import declare, parse_predicate, parsing, search, traversal
 from apiserver.objects.meta.cel.types import CelType
 from apiserver.objects.meta.cel.values import NONE, Evaluation, Optional, equal_within_type, no_overload
 from apiserver.objects.meta.codec import go_quote
@@ -248,7 +248,7 @@ def _named(name: str) -> Optional:
 _Q, _V = "kubernetes.Quantity", "kubernetes.Semver"
 
 FUNCTIONS = (
-    declare("isQuantity(string) bool", succeeds(Quantity.parse), traversal, work=parsing),
+    declare("isQuantity(string) bool", parse_predicate(Quantity.parse), traversal, work=parsing),
     declare(f"quantity(string) {_Q}", Quantity.parse, traversal, work=parsing),
     declare(f"sign({_Q}) int", lambda quantity: _compare(quantity.value, 0)),
     declare(f"<{_Q}>.isInteger() bool", _is_integer),
@@ -265,8 +265,8 @@ FUNCTIONS = (
             declare(f"<{type_}>.isGreaterThan({type_}) bool", lambda left, right: left.compare(right) > 0),
         )
     ),
-    declare("isSemver(string) bool", succeeds(_semver), traversal, work=parsing),
-    declare("isSemver(string, bool) bool", succeeds(_semver), traversal, work=parsing),
+    declare("isSemver(string) bool", parse_predicate(_semver), traversal, work=parsing),
+    declare("isSemver(string, bool) bool", parse_predicate(_semver), traversal, work=parsing),
     declare(f"semver(string) {_V}", _semver, traversal, work=parsing),
     declare(f"semver(string, bool) {_V}", _semver, traversal, work=parsing),
     *(declare(f"<{_V}>.{name}() int", _version_field(at)) for at, name in enumerate(("major", "minor", "patch"))),

@@ -38,8 +38,8 @@ _QUOTED = str.maketrans({
 })  # fmt: skip
 
 
-def trim(text: str) -> str:
-    """Strips white space like Go's strings.TrimSpace."""
+def trim_space(text: str) -> str:
+    """Strips whitespace like Go's strings.TrimSpace."""
     return text.strip(_SPACE)
 
 
@@ -163,7 +163,7 @@ FUNCTIONS = (
     declare("<string>.lastIndexOf(string, int) int", _last_index_of, scalar_traversal, work=_backward_work),
     declare("<string>.lowerAscii() string", lambda text: text.translate(_LOWER), traversal),
     declare("<string>.upperAscii() string", lambda text: text.translate(_UPPER), traversal),
-    declare("<string>.trim() string", trim, traversal),
+    declare("<string>.trim() string", trim_space, traversal),
     declare("<string>.substring(int) string", _substring, traversal),
     declare("<string>.substring(int, int) string", _substring, traversal),
     declare("<string>.replace(string, string) string", str.replace, double_traversal, work=_replaced_work),

@@ -24,11 +24,11 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _RFC3339 = re.compile(
     r"(\d{4})-(\d\d)-(\d\d)T(\d\d?):(\d\d):(\d\d)(?:[.,](\d+))?(?:Z|([+-])([01]\d|2[0-4]):([0-5]\d|60))", re.ASCII
 )
-"""What Go's time.Parse accepts as RFC 3339."""
+"""The RFC 3339 syntax that Go's time.Parse accepts."""
 _NUMBER = re.compile(r"[+-]?[0-9]{1,18}")
 _CYCLE_YEARS = 400
 _CYCLE_S = 146_097 * 24 * 3600
-"""The calendar repeats every 400 years. Python's dates lack the years 0 and 10000, so we compute in another cycle."""
+"""The calendar repeats every 400 years. Python does not support the years 0 and 10000, so we compute in another cycle."""
 
 
 def parse_timestamp(text: str) -> Timestamp:

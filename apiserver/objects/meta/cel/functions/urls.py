@@ -5,7 +5,7 @@ Upstream: Kubernetes' CEL library `url`.
 
 from __future__ import annotations
 
-from apiserver.objects.meta.cel.functions.declaring import declare, parsing, succeeds, traversal
+from apiserver.objects.meta.cel.functions.declaring import declare, parse_predicate, parsing, traversal
 from apiserver.objects.meta.cel.types import CelType
 from apiserver.objects.meta.cel.values import equal_within_type
 from apiserver.objects.meta.urls import Url, parse_query, parse_request_uri, parse_url, split_host
@@ -29,7 +29,7 @@ def _size(url: Url) -> int:
 
 
 FUNCTIONS = (
-    declare("isURL(string) bool", succeeds(parse_request_uri), work=parsing),
+    declare("isURL(string) bool", parse_predicate(parse_request_uri), work=parsing),
     declare("url(string) kubernetes.URL", _url, traversal, work=parsing),
     declare("<kubernetes.URL>.getScheme() string", lambda url: url.scheme),
     declare("<kubernetes.URL>.getHost() string", lambda url: url.host),

@@ -154,6 +154,6 @@ def _write_admin_kubeconfig(path: Path, server: ApiServer) -> None:
     from apiserver.cluster import write_kubeconfig
 
     try:
-        write_kubeconfig(path, server.url, server.credentials, holds=True)
+        write_kubeconfig(path, server.url, server.credentials, lock=True)
     except ValueError as cause:
         raise UsageError(f"--admin-kubeconfig: {cause}") from cause

@@ -181,7 +181,7 @@ async def _bring_up(
 ) -> None:  # fmt: skip
     """Runs the cluster. Releases `name_lock` once the cluster's files exist."""
     async with cluster, AsyncExitStack() as stack:
-        write_kubeconfig(kubeconfig, cluster.url, cluster.credentials, holds=True)
+        write_kubeconfig(kubeconfig, cluster.url, cluster.credentials, lock=True)
         name_lock.close()
         try:
             client = cluster.client()

@@ -45,8 +45,8 @@ def _encode(data: bytes) -> str:
     return base64.b64encode(data).decode()
 
 
-def write_kubeconfig(path: Path, url: str, credentials: Credentials = Credentials(), *, holds: bool = False) -> None:
-    """Writes the file with mode 0600. With `holds`, the file stays locked until this process exits.
+def write_kubeconfig(path: Path, url: str, credentials: Credentials = Credentials(), *, lock: bool = False) -> None:
+    """Writes the file with mode 0600. With `lock`, the file stays locked until this process exits.
 
     Raises ValueError for ~/.kube/config, for an existing file that is neither empty nor the kubeconfig of a local
     cluster, and for a file that another cluster has locked.
@@ -63,7 +63,7 @@ def write_kubeconfig(path: Path, url: str, credentials: Credentials = Credential
             raise ValueError(f"{path} is the kubeconfig of a cluster that is running; choose a different file")
     path.parent.mkdir(parents=True, exist_ok=True)
     write_private_file(path, yaml.safe_dump(build_kubeconfig(url, credentials), sort_keys=False))
-    if holds:
+    if lock:
         try_lock(path)
 
 

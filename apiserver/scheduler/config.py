@@ -42,7 +42,7 @@ class ProfileConfig(NamedTuple):
             or replacements for them.
         args: The arguments of plugins, by plugin name: those of kube-scheduler for a built-in plugin, and keyword
             arguments for a third-party one.
-        left_out: Plugins to disable at individual extension points, as (extension point, plugin name or "*").
+        disabled_at: Plugins to disable at individual extension points, as (extension point, plugin name or "*").
         enabled_at: Plugins to enable at individual extension points, as (extension point, plugin name, weight). An extension
             point is the name of a method, such as "pre_filter".
 
@@ -55,7 +55,7 @@ class ProfileConfig(NamedTuple):
     enabled: tuple[tuple[str, int | None], ...] = ()
     disabled: tuple[str, ...] = ()
     args: Mapping[str, dict[str, Any]] = MappingProxyType({})
-    left_out: tuple[tuple[str, str], ...] = ()
+    disabled_at: tuple[tuple[str, str], ...] = ()
     enabled_at: tuple[tuple[str, str, int], ...] = ()
 
 
@@ -234,7 +234,7 @@ def _build_profile(
             plugins,
             [name for name, _ in everywhere],
             enabled=[name for point, name, _ in single if point == method],
-            disabled=[registry.resolve(name) for point, name in config.left_out if point == method],
+            disabled=[registry.resolve(name) for point, name in config.disabled_at if point == method],
         )
         for method in [*POINTS.values(), *(point for point, _, _ in single)]
     }

@@ -96,7 +96,9 @@ def _to_profile(profile: Object) -> ProfileConfig:
         enabled=tuple(_entries(profile, "multiPoint", "enabled")),
         disabled=tuple(name for name, _ in _entries(profile, "multiPoint", "disabled")),
         args={entry["name"]: entry.get("args") or {} for entry in profile.get("pluginConfig", ())},
-        left_out=tuple((points[point], name) for point in points for name, _ in _entries(profile, point, "disabled")),
+        disabled_at=tuple(
+            (points[point], name) for point in points for name, _ in _entries(profile, point, "disabled")
+        ),
         enabled_at=tuple((points[point], *each) for point in points for each in _entries(profile, point, "enabled")),
     )
 

@@ -24,7 +24,7 @@ from apiserver.nodes.runtimes.node_network.namespace import CODE_DIR, RunningPro
 from apiserver.nodes.runtimes.sandbox.launch import AllowedPaths, ProcessSpec
 from apiserver.nodes.runtimes.sandbox.rootfs import Volume
 from apiserver.nodes.runtimes.sandbox.safe_open import make_dir, open_beneath, path_of
-from apiserver.nodes.runtimes.sandbox.usage import read_own_memory, read_usage
+from apiserver.nodes.runtimes.sandbox.usage import read_private_memory, read_usage
 from apiserver.protocols.forwarding import POD_CLIENTS
 from kvcluster.process.private_dir import PrivateDir, private_paths, remove_dir
 
@@ -183,8 +183,8 @@ class BareNode:
     async def read_usage(self, *processes: int) -> dict[int, tuple[int, int]]:
         return read_usage(processes or self._supervisors)
 
-    async def read_own_memory(self, process: int) -> int:
-        return read_own_memory(process)
+    async def read_private_memory(self, process: int) -> int:
+        return read_private_memory(process)
 
 
 def _link(volume: Volume, host_paths: dict[str, str]) -> None:

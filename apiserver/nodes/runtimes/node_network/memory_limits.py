@@ -72,14 +72,14 @@ class MemoryLimits:
         for process, (own_bytes, pod, _) in limits.items():
             if process not in usage:  # it has exited, and `remove` was not called
                 self._limits.pop(process, None)
-            elif usage[process][1] > own_bytes and await self._node.read_own_memory(process) > own_bytes:
+            elif usage[process][1] > own_bytes and await self._node.read_private_memory(process) > own_bytes:
                 await self._kill(process)
             else:
                 pods.setdefault(pod, []).append(process)
         for members in pods.values():
             pod_bytes = max(limits[process].pod_bytes for process in members)
             if sum(usage[process][1] for process in members) > pod_bytes:
-                used = {process: await self._node.read_own_memory(process) for process in members}
+                used = {process: await self._node.read_private_memory(process) for process in members}
                 if sum(used.values()) > pod_bytes:
                     await self._kill(max(used, key=used.__getitem__))
 

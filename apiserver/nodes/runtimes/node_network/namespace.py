@@ -330,7 +330,7 @@ class NodeNamespace:
             file.seek(0)
             return {int(process): (used[0], used[1]) for process, used in json.load(file).items()}
 
-    async def read_own_memory(self, process: int) -> int:
+    async def read_private_memory(self, process: int) -> int:
         """Returns the private memory of a workload in bytes (sandbox/usage.py), or 0 if it has exited."""
         return int(await self._request("memory", process))
 

@@ -36,7 +36,7 @@ from apiserver.nodes.runtimes.sandbox.mounts import (
     protect_new_mounts,
 )
 from apiserver.nodes.runtimes.sandbox.safe_open import resolve_beneath
-from apiserver.nodes.runtimes.sandbox.usage import read_layer_bytes, read_own_memory, read_usage
+from apiserver.nodes.runtimes.sandbox.usage import read_layer_bytes, read_private_memory, read_usage
 
 BRIDGE = "pods0"
 MAX_MESSAGE_BYTES = 65536
@@ -194,7 +194,7 @@ class NodeInit:
 
     def do_memory(self, process: int) -> int:
         written_bytes = read_layer_bytes(process, self._processes) if process in self._workloads else 0
-        return read_own_memory(process, self._processes, written_bytes)
+        return read_private_memory(process, self._processes, written_bytes)
 
     # The loop ---------------------------------------------------------------------------------------------------------
 

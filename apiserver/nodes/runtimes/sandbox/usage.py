@@ -30,7 +30,7 @@ def read_usage(workloads: Collection[int], directory: str = "/proc") -> dict[int
     return found
 
 
-def read_own_memory(workload: int, directory: str = "/proc", written_bytes: int = 0) -> int:
+def read_private_memory(workload: int, directory: str = "/proc", written_bytes: int = 0) -> int:
     """Returns the private memory of a process tree in bytes. It is slower than `read_usage`.
 
     Memory that the processes share counts once. File-backed mappings do not count, because the kernel can drop them.

@@ -58,7 +58,7 @@ _EMPTY_TO_BE_STRUCTURAL = {
 _ALLOWED_IF_ZERO = {"additionalProperties": False, "x-kubernetes-list-map-keys": [], "x-kubernetes-validations": []}
 
 _structural: SizedCache[bool] = SizedCache()
-"""The JSON of structural schemas. A schema is checked when it is written, and again for the CRD's status."""
+"""Caches which schemas are structural, by their JSON. A schema is checked when it is written, and again for the CRD's status."""
 
 
 def check_keywords(schema: Object, path: str) -> tuple[list[Cause], set[str]]:

@@ -64,7 +64,7 @@ class SharedContainerd:
         self.node = NodeNamespace(runs_images=True, user=user, python=python)
         for method in (
             "read_usage",
-            "read_own_memory",
+            "read_private_memory",
             "mount_memory",
             "resolve",
             "bind",

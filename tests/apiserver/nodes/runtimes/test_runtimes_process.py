@@ -105,7 +105,7 @@ async def test_memory_that_processes_share_is_counted_once(pods, node):
     fork = "import os; x = b'1' * (64 << 20); [os.fork() or os.read(0, 1) for _ in '123']; print('ready', flush=True); input()"
     await pods.ready(await pods.start("python3", "-S", "-c", fork, stdin=True))
     ((pid, (_, used_bytes)),) = (await node.read_usage()).items()
-    assert 64 << 20 < await node.read_own_memory(pid) < 128 << 20 < used_bytes
+    assert 64 << 20 < await node.read_private_memory(pid) < 128 << 20 < used_bytes
 
 
 async def test_files_that_a_container_writes_count_as_its_memory(pods):

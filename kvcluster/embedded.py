@@ -184,8 +184,8 @@ class EmbeddedClient(UnaryCalls, Watch):
 
     # -- reads ------------------------------------------------------------------------------------------------------
 
-    async def _readable(self, serializable: bool) -> Member:
-        """Returns a member whose store can be read now. Raises the read barrier's error, or TimeoutError."""
+    async def _wait_readable(self, serializable: bool) -> Member:
+        """Returns a member once its store can be read. Raises the read barrier's error, or TimeoutError."""
         self._reads += 1
         if self._reads % YIELD_EVERY == 0:
             await asyncio.sleep(0)
@@ -234,7 +234,7 @@ class EmbeddedClient(UnaryCalls, Watch):
     async def get(self, key: bytes, *, revision: int = 0, serializable: bool = False) -> GetResult:
         if not key:
             raise EmptyKeyError
-        store = (await self._readable(serializable)).store
+        store = (await self._wait_readable(serializable)).store
         if revision > 0:
             kvs = store.range(key, revision=revision).kvs
             kv = kvs[0] if kvs else None
@@ -245,7 +245,7 @@ class EmbeddedClient(UnaryCalls, Watch):
     async def range(self, key: bytes, range_end: bytes = b"", **options: Unpack[RangeOptions]) -> RangeResult:
         request = codec.build_range(key, range_end, options)
         check_range(request)
-        found = select_range((await self._readable(request.serializable)).store, request)
+        found = select_range((await self._wait_readable(request.serializable)).store, request)
         return RangeResult([_to_key_value(kv) for kv in found.kvs], found.count, found.more, found.revision)
 
     # -- writes -----------------------------------------------------------------------------------------------------
@@ -298,9 +298,9 @@ class EmbeddedClient(UnaryCalls, Watch):
         return codec.decode_put_if(pb.TxnResponse.FromString(applied.body), applied.revision)
 
     async def delete_if(self, key: bytes, *, mod_revision: int) -> PutIfResult:
-        return await self._swap(key, codec.build_delete_if(key, mod_revision))
+        return await self._compare_and_swap(key, codec.build_delete_if(key, mod_revision))
 
-    async def _swap(self, key: bytes, request: pb.TxnRequest) -> PutIfResult:
+    async def _compare_and_swap(self, key: bytes, request: pb.TxnRequest) -> PutIfResult:
         if not key:
             raise EmptyKeyError
         applied = await self._propose(ops.TXN, request.SerializeToString(), request)
@@ -321,7 +321,7 @@ class EmbeddedClient(UnaryCalls, Watch):
         watcher.attach(self._host())
         self._watchers[watcher] = None
         if progress_notify:
-            watcher.notify_every(self._progress_interval_s)
+            watcher.start_progress_notifications(self._progress_interval_s)
         return watcher
 
     def _unregister(self, watcher: EmbeddedWatcher) -> None:
@@ -421,7 +421,7 @@ class EmbeddedWatcher(Watcher):
         self._queue.fail(error)
         self._on_close(self)
 
-    def notify_every(self, interval_s: float) -> None:
+    def start_progress_notifications(self, interval_s: float) -> None:
         """Sends a progress notification after each interval without events."""
         self._ticker = asyncio.get_running_loop().call_later(interval_s, self._notify, interval_s)
 
@@ -459,7 +459,7 @@ class EmbeddedWatcher(Watcher):
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
-        if self._queue.is_over or not self._wants_progress:
+        if self._queue.is_finished or not self._wants_progress:
             return
         if self._is_synced() and not self._queue.is_full:
             self._wants_progress = False
@@ -483,7 +483,7 @@ class EmbeddedWatcher(Watcher):
         if not self._has_received and self._is_synced() and not self._queue.is_full:
             self._put_progress()
         self._has_received = False
-        self.notify_every(interval_s)
+        self.start_progress_notifications(interval_s)
 
     def _stop_timers(self) -> None:
         for timer in (self._timer, self._ticker):

@@ -23,7 +23,7 @@ import subprocess
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from kvcluster.process.private_dir import keep_private
+from kvcluster.process.private_dir import hide_from_pods
 from kvcluster.process.user_files import read_file, read_text_file
 from kvcluster.security.trust import build_client_context, load_certificate
 
@@ -161,7 +161,7 @@ def _select(file: Path, context: str) -> tuple[str, dict[str, Any], dict[str, An
 def _read(file: Path) -> dict[str, Any]:
     import yaml  # noqa: PLC0415 - PyYAML is slow to load
 
-    keep_private(file)
+    hide_from_pods(file)
     try:
         document = yaml.safe_load(read_text_file(file)) or {}  # an empty file is one without clusters
     except OSError as error:

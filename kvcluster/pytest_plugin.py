@@ -210,7 +210,7 @@ def etcd_arguments() -> dict[str, Any]:
     return {}
 
 
-def _load(package: str, name: str) -> Any:
+def _import_class(package: str, name: str) -> Any:
     """Imports a class of this project. Fails the test if a package of the user's project shadows it."""
     module = import_module(package)
     if not hasattr(module, name):
@@ -220,7 +220,9 @@ def _load(package: str, name: str) -> Any:
     return getattr(module, name)
 
 
-def _add_details(request: pytest.FixtureRequest, arguments: dict[str, Any], describe: Callable[[str], str]) -> None:
+def _add_report_section(
+    request: pytest.FixtureRequest, arguments: dict[str, Any], describe: Callable[[str], str]
+) -> None:
     request.node.stash.setdefault(DETAILS, {})[f"{request.fixturename}: {_format_arguments(arguments)}"] = describe
 
 
@@ -246,7 +248,7 @@ def kube_session(request: pytest.FixtureRequest, kube_arguments: dict[str, Any])
     Yields:
         A running `LocalCluster`.
     """
-    factory = _load("apiserver", "LocalCluster")
+    factory = _import_class("apiserver", "LocalCluster")
     arguments = _build_kube_defaults(request.config, kube_arguments)
     if real := request.getfixturevalue("_real_session"):
         real.apply(real.cluster, arguments)
@@ -268,23 +270,23 @@ def kube(request: pytest.FixtureRequest, kube_arguments: dict[str, Any]) -> Iter
     Yields:
         A running `LocalCluster`.
     """
-    factory = _load("apiserver", "LocalCluster")
+    factory = _import_class("apiserver", "LocalCluster")
     defaults, marked = _build_kube_defaults(request.config, kube_arguments), _read_markers(request.node, "kube")
     arguments = defaults | marked
     if real := request.getfixturevalue("_real_session"):
         real.check_marker(marked)
         with real.open_test(arguments) as cluster:
-            _add_details(request, {"namespace": cluster.namespace}, partial(_describe_unready, cluster))
+            _add_report_section(request, {"namespace": cluster.namespace}, partial(_describe_unready, cluster))
             yield cluster
     elif "kube_session" in request.fixturenames and arguments == defaults:
         cluster = request.getfixturevalue("kube_session")
         cluster.set_baseline()
-        _add_details(request, arguments, partial(_describe_kube, cluster))
+        _add_report_section(request, arguments, partial(_describe_kube, cluster))
         yield cluster
         cluster.reset()
     else:
         cluster = request.getfixturevalue("_clusters").get(factory, arguments)
-        _add_details(request, arguments, partial(_describe_kube, cluster))
+        _add_report_section(request, arguments, partial(_describe_kube, cluster))
         yield cluster
 
 
@@ -299,8 +301,8 @@ def etcd(request: pytest.FixtureRequest, etcd_arguments: dict[str, Any]) -> Clus
         A running `Cluster`.
     """
     arguments = {"seed": SEED, **etcd_arguments, **_read_markers(request.node, "etcd")}
-    cluster: Cluster = request.getfixturevalue("_clusters").get(_load("kvcluster", "Cluster"), arguments)
-    _add_details(request, arguments, partial(_describe_etcd, cluster))
+    cluster: Cluster = request.getfixturevalue("_clusters").get(_import_class("kvcluster", "Cluster"), arguments)
+    _add_report_section(request, arguments, partial(_describe_etcd, cluster))
     return cluster
 
 
@@ -354,16 +356,18 @@ def pytest_load_initial_conftests(
     not send the `kube` fixture to a real cluster either.
     """
     restart = _join_kubeconfig(list(early_config.invocation_params.args))
-    if restart and OPTIONS["--kubeconfig"] in _rename(args, parser):  # this run then loads and does nothing
+    if restart and OPTIONS["--kubeconfig"] in _expand_short_names(args, parser):  # this run then loads and does nothing
         early_config.stash[RESTART_ARGUMENTS] = restart
         args.clear()
         early_config.known_args_namespace = parser.parse_known_args(["--noconftest", "--capture=no"])
     given = _find_short_names(args)
     if given:  # otherwise pytest mistakes a value for a test path, and looks for conftest.py there
-        early_config.known_args_namespace.file_or_dir = parser.parse_known_args(_rename(args, parser)).file_or_dir
+        early_config.known_args_namespace.file_or_dir = parser.parse_known_args(
+            _expand_short_names(args, parser)
+        ).file_or_dir
     yield
     if given:
-        args[:] = _rename(args, parser)
+        args[:] = _expand_short_names(args, parser)
         early_config.stash[TAKEN_OPTIONS] = _find_short_names(args)
 
 
@@ -392,7 +396,7 @@ def _find_short_names(args: list[str]) -> list[str]:
     return [name for name in OPTIONS if any(each.partition("=")[0] == name for each in args)]
 
 
-def _rename(args: list[str], parser: pytest.Parser) -> list[str]:
+def _expand_short_names(args: list[str], parser: pytest.Parser) -> list[str]:
     """Returns the command line with the registered names in place of the short names that the parser does not know."""
     unknown = parser.parse_known_and_unknown_args(args)[1]
     renamed = []

@@ -101,7 +101,7 @@ def up(
         from apiserver.cli.detached import run_detached
 
         arguments = [argument for argument in sys.argv[2:] if argument != "--detach"]
-        code = run_detached(state_dir, arguments, as_json=options.json, keeps_data=options.data_dir is not None)
+        code = run_detached(state_dir, arguments, as_json=options.json, is_persistent=options.data_dir is not None)
     else:
         from apiserver.cli.up import run_up
 
@@ -311,25 +311,25 @@ ComponentNames = Annotated[
 @app.command()
 def kill(names: ComponentNames, kubeconfig: RunningCluster = None) -> None:
     """Kill components of a running cluster. They stay down until `apiserver start`."""
-    from apiserver.cli.running_clusters import run_change
+    from apiserver.cli.running_clusters import run_component_action
 
-    raise typer.Exit(run_change("kill", names, kubeconfig))
+    raise typer.Exit(run_component_action("kill", names, kubeconfig))
 
 
 @app.command()
 def pause(names: ComponentNames, kubeconfig: RunningCluster = None) -> None:
     """Pause components of a running cluster. They do not respond until `apiserver start`."""
-    from apiserver.cli.running_clusters import run_change
+    from apiserver.cli.running_clusters import run_component_action
 
-    raise typer.Exit(run_change("pause", names, kubeconfig))
+    raise typer.Exit(run_component_action("pause", names, kubeconfig))
 
 
 @app.command()
 def start(names: ComponentNames, kubeconfig: RunningCluster = None) -> None:
     """Restart killed components, and resume paused ones."""
-    from apiserver.cli.running_clusters import run_change
+    from apiserver.cli.running_clusters import run_component_action
 
-    raise typer.Exit(run_change("start", names, kubeconfig))
+    raise typer.Exit(run_component_action("start", names, kubeconfig))
 
 
 @app.command(add_help_option=False, context_settings={"allow_extra_args": True, "ignore_unknown_options": True})
@@ -504,7 +504,7 @@ def nodes(
 
 
 @app.command(name="kubeconfig")
-def kubeconfig_of(
+def create_kubeconfig(
     server: Annotated[str, typer.Option(help="URL of the API server: https://HOST:PORT.")],
     cert_dir: Annotated[Path, typer.Option(help="The --cert-dir of the API server.")],
     user: Annotated[str, typer.Option(help="Name of the user.")],

@@ -50,7 +50,7 @@ def run_on_cluster(kubeconfig: Path | None, command: Callable[[Client], Awaitabl
 def find_addresses(state_dir: Path | None) -> Addresses:
     """Returns the addresses of the background cluster. Raises ClusterError if there is none, or if it is not ready."""
     directory = open_dir(state_dir)
-    (process,) = directory.check_members()
+    (process,) = directory.require_members()
     if not is_alive(process.pid, process.started):
         raise ClusterError(f"the cluster has exited unexpectedly; its log: {process.log}")
     if not directory.ready_file.exists():

@@ -24,7 +24,7 @@ from kvcluster.process.private_dir import write_private_file
 from kvcluster.terminal import echo
 
 
-def run_detached(state_dir: Path | None, arguments: Sequence[str], *, as_json: bool, keeps_data: bool) -> int:
+def run_detached(state_dir: Path | None, arguments: Sequence[str], *, as_json: bool, is_persistent: bool) -> int:
     """Runs `apiserver up` with these arguments in the background, and prints its addresses when it is ready.
 
     Returns 0, or the exit code of the process if it exits before it is ready.
@@ -55,7 +55,7 @@ def run_detached(state_dir: Path | None, arguments: Sequence[str], *, as_json: b
             async with connect(addresses.kubeconfig) as client:
                 await show_overview(client, addresses)
             state_dir_flag = "" if state_dir is None else f" --state-dir {state_dir}"
-            data_warning = "" if keeps_data else "; the data is in memory only"
+            data_warning = "" if is_persistent else "; the data is in memory only"
             echo(f"  apiserver down{state_dir_flag}   # stops it{data_warning}")
         return 0
 

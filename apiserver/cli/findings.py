@@ -63,15 +63,15 @@ def summarize(manifests: Sequence[Manifest], findings: Sequence[Finding]) -> str
 
 def to_markdown(title: str, manifests: Sequence[Manifest], findings: Sequence[Finding]) -> str:
     """Returns a Markdown heading, and a table with a row for each finding."""
-    lines = [f"### {'❌' if findings else '✅'} {_code(title)}", "", summarize(manifests, findings), ""]
+    lines = [f"### {'❌' if findings else '✅'} {_code_span(title)}", "", summarize(manifests, findings), ""]
     if findings:
         lines += ["| Problem | Object | File | Why |", "|---|---|---|---|"]
     for problem, manifest, message, _ in findings:
-        lines.append(f"| {' | '.join((problem, *map(_code, (manifest.name, manifest.file, message))))} |")
+        lines.append(f"| {' | '.join((problem, *map(_code_span, (manifest.name, manifest.file, message))))} |")
     return "\n".join([*lines, "", ""])
 
 
-def _code(text: str) -> str:
+def _code_span(text: str) -> str:
     """Returns a Markdown code span. Its fence is longer than any run of backticks in the string."""
     if not text:
         return ""

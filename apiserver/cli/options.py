@@ -153,6 +153,6 @@ class UpOptions(NamedTuple):
         return bool(self.node_count) and self.from_snapshot is None and self.time == "real" and not self.test_api
 
     @property
-    def is_idle(self) -> bool:
+    def is_api_server_only(self) -> bool:
         """Whether only the store and the API server run, so that the data of a snapshot does not change by itself."""
         return self.from_snapshot is not None and not self.node_count

@@ -60,7 +60,7 @@ def run_history(kubeconfig: Path | None, reference: str, namespace: str) -> int:
     return run_on_cluster(kubeconfig, command)
 
 
-def run_change(verb: str, names: list[str], kubeconfig: Path | None) -> int:
+def run_component_action(verb: str, names: list[str], kubeconfig: Path | None) -> int:
     """Kills, pauses or starts each component in turn (see cluster/control.py). `verb` is a key of PAST_TENSE."""
 
     async def command(client: Client) -> int:

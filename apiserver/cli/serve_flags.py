@@ -173,7 +173,7 @@ def parse_flags(arguments: Sequence[str]) -> tuple[ServeOptions, dict[str, str]]
     unsupported: dict[str, object] = {}
     if arguments and arguments[-1] == "--":
         arguments = arguments[:-1]
-    for name, raw in read_flags(arguments, _split, _is_switch):
+    for name, raw in read_flags(arguments, _split_flag, _is_switch):
         setting = _settings().get(name)
         if setting is None:
             unsupported[name] = _parse_typed(name, UPSTREAM_FLAGS[name].type, raw)
@@ -191,7 +191,7 @@ def parse_flags(arguments: Sequence[str]) -> tuple[ServeOptions, dict[str, str]]
     return build(ServeOptions, values), ignored
 
 
-def _split(argument: str) -> tuple[str, str | None]:
+def _split_flag(argument: str) -> tuple[str, str | None]:
     """Returns the name of the flag in an argument, and its value if the argument has one. Raises ConfigError."""
     if not argument.startswith("-") or not argument.strip("-"):
         raise ConfigError(f'"{argument}" is not a flag; a switch takes its value as in --anonymous-auth=false')

@@ -9,7 +9,7 @@
     GET  /requests?verb=patch                                               kube.requests.filter(verb="patch")
     GET  /                                                                  the methods and their arguments
 
-Every method has a path. It takes the arguments of the Python method, and returns the result as JSON. A method that waits, such as
+Every method has a path. It accepts the Python method's arguments, and returns the result as JSON. A method that waits, such as
 `advance`, is cancelled when its client disconnects.
 Rules and snapshots get an id: GET and DELETE /rules/1, POST /rules/1/wait, POST /restore {"snapshot": "2"}.
 
@@ -97,7 +97,7 @@ def call_method(method: ApiMethod, arguments: dict[str, Any]) -> Any:
     return method.call(*positional, **arguments)
 
 
-class MethodServer:
+class ApiHandler:
     """The request handler of the test API. The cluster runs in the same event loop."""
 
     def __init__(self, cluster: AsyncLocalCluster) -> None:
@@ -125,7 +125,7 @@ class MethodServer:
 
     async def _dispatch(self, request: web.BaseRequest) -> Any:
         """Validates the request, calls the method, and returns its result as a JSON value."""
-        path = self.address.open(request.path.rstrip("/"), request.url.host, request.remote)
+        path = self.address.authenticate(request.path.rstrip("/"), request.url.host, request.remote)
         body = await request.read()
         if body and request.content_type != "application/json":
             raise StatusError(415, "UnsupportedMediaType", "the arguments must be sent as application/json", {})
@@ -138,12 +138,12 @@ class MethodServer:
             rule = self._rule(path[1])
             if request.method == "DELETE":
                 rule.end()
-            return _describe(path[1], rule)
+            return _describe_rule(path[1], rule)
         if path == ["requests"]:
             path = ["requests", "filter"]
         if request.method != "POST" and not (request.method == "GET" and path[-1:] in READ_ONLY):
             raise StatusError(405, "MethodNotAllowed", "methods are called with POST", {})
-        result = call_method(self._find(path, arguments), self._with_snapshot(arguments))
+        result = call_method(self._find_method(path, arguments), self._resolve_snapshot(arguments))
         if path in (["reset"], ["restore"]):
             result = asyncio.shield(self._restore(result))
         return self._encode(await result if inspect.isawaitable(result) else result)
@@ -153,7 +153,7 @@ class MethodServer:
         await restoring
         self._rules.clear()  # a restore cancels all rules
 
-    def _find(self, path: Sequence[str], arguments: dict[str, Any]) -> ApiMethod:
+    def _find_method(self, path: Sequence[str], arguments: dict[str, Any]) -> ApiMethod:
         """Returns the method at this path, and pops the pod selection arguments.
 
         Raises LookupError, which lists the methods.
@@ -181,7 +181,7 @@ class MethodServer:
             raise LookupError(f"there is no rule {id!r}; `reset` and `restore` remove all rules")
         return self._rules[id]
 
-    def _with_snapshot(self, arguments: dict[str, Any]) -> dict[str, Any]:
+    def _resolve_snapshot(self, arguments: dict[str, Any]) -> dict[str, Any]:
         """Returns the arguments with a snapshot ID replaced by its snapshot."""
         id = arguments.get("snapshot")
         if id is None:
@@ -195,7 +195,7 @@ class MethodServer:
         if isinstance(result, FaultRule | PodRule):
             id = next(self._ids)
             self._rules[id] = result
-            return _describe(id, result)
+            return _describe_rule(id, result)
         if isinstance(result, ClusterSnapshot):
             id = next(self._ids)
             self._snapshots[id] = result
@@ -213,7 +213,7 @@ class MethodServer:
         return result if result is None or isinstance(result, dict | str | int | float) else str(result)
 
 
-def _describe(id: str, rule: FaultRule | PodRule) -> dict[str, Any]:
+def _describe_rule(id: str, rule: FaultRule | PodRule) -> dict[str, Any]:
     found: dict[str, Any] = {"id": id, "is_over": rule.is_over}
     return {**found, "hits": rule.hits} if isinstance(rule, FaultRule) else found
 
@@ -235,7 +235,7 @@ def _describe_request(request: LoggedRequest) -> dict[str, Any]:
 async def serve_test_api(cluster: AsyncLocalCluster) -> AsyncIterator[str]:
     """Serves the test API inside the block, and yields its URL. The current state becomes the baseline for `reset`."""
     await cluster.set_baseline()
-    methods = MethodServer(cluster)
+    methods = ApiHandler(cluster)
     server = web.Server(methods.handle, access_log=None, handler_cancellation=True)
     listener = await asyncio.get_running_loop().create_server(server, HOST, 0, backlog=BACKLOG)
     try:

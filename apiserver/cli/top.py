@@ -17,12 +17,12 @@ from rich.text import Text
 from apiserver.cli.clusters import run_on_cluster
 from apiserver.cli.overview import draw_bar, new_table
 from apiserver.client import Client, InformerFactory, Object, Objects, is_finished, is_ready, key_of
-from apiserver.diagnosis.changes import find_rejected, query_server
+from apiserver.diagnosis.changes import find_unreadable_kinds, query_server
 from apiserver.diagnosis.known_objects import RESOURCES
 from apiserver.diagnosis.progress import ReadinessExplainer
-from apiserver.diagnosis.readiness import classify_pod, find_state
+from apiserver.diagnosis.readiness import classify_pod, describe_unready_state
 from apiserver.objects.kinds.core.pod_row import TABLE, pod_status
-from apiserver.objects.placement import count_resources, pod_requests
+from apiserver.objects.placement import parse_resource_list, pod_requests
 from kvcluster.terminal import new_console, sanitize
 
 REFRESH_S = 1.0
@@ -62,7 +62,7 @@ def _draw_nodes(nodes: Objects, pods: Objects, max_rows: int) -> Group:
         requested: Counter[str] = Counter()
         for pod in pods_by_node[name]:
             requested.update(pod_requests(pod["spec"]))
-        allocatable = count_resources((node.get("status") or {}).get("allocatable"))
+        allocatable = parse_resource_list((node.get("status") or {}).get("allocatable"))
         bars = [
             draw_bar(requested[resource], allocatable.get(resource, 0), BAR_WIDTH) for resource in ("cpu", "memory")
         ]
@@ -75,7 +75,7 @@ def _draw_nodes(nodes: Objects, pods: Objects, max_rows: int) -> Group:
 
 def _draw_pods(pods: Objects, max_rows: int) -> Group:
     def order(pod: Object) -> tuple[bool, str]:
-        return bool(find_state("Pod", pod)), pod["metadata"].get("creationTimestamp", "")
+        return bool(describe_unready_state("Pod", pod)), pod["metadata"].get("creationTimestamp", "")
 
     counts = Counter(map(pod_status, pods))
     title = ", ".join(f"{count} {status}" for status, count in counts.most_common()) or "none"
@@ -146,7 +146,7 @@ def run_top(kubeconfig: Path | None, namespace: str | None) -> int:
     """Refreshes the tables until Ctrl-C; without a terminal, prints all rows once. Returns the exit code."""
 
     async def command(client: Client) -> int:
-        rejected = await find_rejected(client, RESOURCES, namespace)
+        rejected = await find_unreadable_kinds(client, RESOURCES, namespace)
         if "Pod" in rejected:
             raise rejected["Pod"]
         async with InformerFactory(client) as informers:

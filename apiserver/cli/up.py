@@ -54,7 +54,7 @@ from kvcluster.configuration.settings import arguments_of
 from kvcluster.errors import ConfigError
 from kvcluster.process.child import exit_with_stdin
 from kvcluster.process.listening import is_loopback
-from kvcluster.process.private_dir import PrivateDir, is_locked, keep_private, try_lock, write_private_file
+from kvcluster.process.private_dir import PrivateDir, hide_from_pods, is_locked, try_lock, write_private_file
 from kvcluster.process.user_files import read_text_file
 from kvcluster.terminal import echo
 from kvcluster.timing.virtual_clock import VirtualClock
@@ -88,7 +88,7 @@ def _choose_port(options: UpOptions) -> int:
     return API_PORT if not options.json and _is_free(options.server.host, API_PORT) else 0
 
 
-def _build(
+def _build_cluster(
     options: UpOptions, runtime: str, directory: Path, clock: VirtualClock | None
 ) -> AsyncLocalCluster | SupervisedCluster:
     """Creates the cluster, in this process or as several processes. `directory` holds the store's Unix sockets."""
@@ -106,7 +106,7 @@ def _build(
         return AsyncLocalCluster(
             nodes=options.node_count, devices=options.devices, members=options.members,
             runtime=options.runtime.kind, runtime_socket=options.runtime.socket, host=server.host, port=port,
-            store_port=options.store_port, socket_dir=directory, scheduler=None if options.is_idle else config,
+            store_port=options.store_port, socket_dir=directory, scheduler=None if options.is_api_server_only else config,
             access=access, controllers=options.controllers or None, cloud=options.cloud, time=clock or "real",
             seed=options.seed, server=server,
             snapshot=options.from_snapshot, tune_gc=True,
@@ -119,7 +119,7 @@ def _build(
         port=port,
         store_port=options.store_port,
         socket_dir=directory,
-        scheduler_args=None if options.is_idle else arguments_of(options.scheduler),
+        scheduler_args=None if options.is_api_server_only else arguments_of(options.scheduler),
         server=server._replace(access=access),
         controllers=options.controllers,
         cloud=options.cloud,
@@ -128,11 +128,13 @@ def _build(
     )
 
 
-async def _show_snapshot(store_urls: Sequence[str], tls: TlsConfig, catalog: Catalog, *, is_idle: bool) -> None:
+async def _show_snapshot(
+    store_urls: Sequence[str], tls: TlsConfig, catalog: Catalog, *, is_api_server_only: bool
+) -> None:
     """Reports how the cluster treats the data of --from-snapshot, and which objects are unreadable.
 
-    Prints to stderr, which is also visible with `--json` and `--detach`. `is_idle` means that no scheduler, controllers
-    or nodes run.
+    Prints to stderr, which is also visible with `--json` and `--detach`. `is_api_server_only` means that no scheduler,
+    controllers or nodes run.
     """
     by_reason: defaultdict[str, list[str]] = defaultdict(list)
     async with await kvcluster.connect(store_urls, tls=tls) as store:
@@ -141,7 +143,7 @@ async def _show_snapshot(store_urls: Sequence[str], tls: TlsConfig, catalog: Cat
     for reason, keys in by_reason.items():
         more = f", and {len(keys) - MAX_NAMES} more" if len(keys) > MAX_NAMES else ""
         echo(f"Left out ({reason}): {', '.join(keys[:MAX_NAMES])}{more}", file=sys.stderr)
-    if is_idle:
+    if is_api_server_only:
         echo(
             "No scheduler, controllers or nodes run, so only you change the objects. --nodes 3 starts them.",
             file=sys.stderr,
@@ -190,7 +192,9 @@ async def _bring_up(
             await _wait_ready("devices", wait_devices(client, options.node_count, DeviceSource(options.devices)))
             if options.from_snapshot is not None:
                 catalog = catalog_of(options.server.version)
-                await _show_snapshot(cluster.store_urls, cluster.store_tls, catalog, is_idle=options.is_idle)
+                await _show_snapshot(
+                    cluster.store_urls, cluster.store_tls, catalog, is_api_server_only=options.is_api_server_only
+                )
             if options.has_system_pods:
                 await stack.enter_async_context(keep_system_pods(client.with_user_agent(KUBELET_AGENT)))
             applied = await ObjectCommands(client).apply(objects)
@@ -259,7 +263,7 @@ def run_up(options: UpOptions, log_level: str, *, is_version_given: bool) -> int
         except (ConfigError, OSError) as error:
             return fail(f"--data-dir: {error}", 2)
         options = options._replace(server=options.server._replace(version=version))
-    if options.is_idle:
+    if options.is_api_server_only:
         if options.controllers != ("*",):
             return fail("--controllers: with --from-snapshot, controllers run only if there are --nodes", 2)
         options = options._replace(controllers=())
@@ -286,9 +290,11 @@ def run_up(options: UpOptions, log_level: str, *, is_version_given: bool) -> int
                 os.makedirs(kubeconfig.parent, exist_ok=True)
                 await lock_names(kubeconfig.parent, name_lock)
                 kubeconfig = find_free_kubeconfig(kubeconfig)
-                keep_private(kubeconfig.parent)
-            keep_private(kubeconfig)  # must precede any pod; the file is only written after the nodes have started
-            await _bring_up(_build(options, runtime, kubeconfig.parent, clock), options, kubeconfig, objects, name_lock)
+                hide_from_pods(kubeconfig.parent)
+            hide_from_pods(kubeconfig)  # must precede any pod; the file is only written after the nodes have started
+            await _bring_up(
+                _build_cluster(options, runtime, kubeconfig.parent, clock), options, kubeconfig, objects, name_lock
+            )
 
     if options.exits_with_stdin:
         exit_with_stdin()

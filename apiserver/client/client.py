@@ -103,7 +103,7 @@ class Client:
         Raises:
             StatusError: NotFound if the object does not exist.
         """
-        query = _pairs(resourceVersion=resource_version)
+        query = _nonempty_pairs(resourceVersion=resource_version)
         return await self._call("GET", path_of(resource, namespace, name), query)
 
     async def get_subresource(
@@ -148,7 +148,7 @@ class Client:
         Returns:
             The List object as the server sends it: `items`, and `metadata` with `resourceVersion` and `continue`.
         """
-        query = _pairs(
+        query = _nonempty_pairs(
             labelSelector=label_selector,
             fieldSelector=field_selector,
             limit=limit,
@@ -243,7 +243,7 @@ class Client:
             StatusError: Expired (410) if `resource_version` is too old. Invalid if `initial_events` is set and the
                 server does not support streaming lists.
         """
-        query = _pairs(
+        query = _nonempty_pairs(
             watch="true",
             resourceVersion=resource_version,
             labelSelector=label_selector,
@@ -274,8 +274,8 @@ class Client:
             query: The query parameters. Empty values are omitted.
             body: The request body, which is sent as JSON.
         """
-        headers = (*_pairs(Accept=accept), *(() if body is None else _JSON))
-        return await self._call(method, path, _pairs(**query), body, headers)
+        headers = (*_nonempty_pairs(Accept=accept), *(() if body is None else _JSON))
+        return await self._call(method, path, _nonempty_pairs(**query), body, headers)
 
     # ------------------------------------------------------------------------------------------------ writing
 
@@ -303,8 +303,8 @@ class Client:
             StatusError: AlreadyExists if the name is taken. Invalid if validation fails.
         """
         obj = as_object(obj)
-        query = _pairs(dryRun="All" if dry_run else "", fieldManager=field_manager)
-        query += _pairs(fieldValidation="Strict" if strict else "")
+        query = _nonempty_pairs(dryRun="All" if dry_run else "", fieldManager=field_manager)
+        query += _nonempty_pairs(fieldValidation="Strict" if strict else "")
         return await self._call("POST", path_of(resource, namespace or _namespace(obj)), query, obj)
 
     async def update(
@@ -322,7 +322,7 @@ class Client:
             StatusError: Conflict if the object's resourceVersion is not the stored one.
         """
         obj = as_object(obj)
-        query = _pairs(dryRun="All" if dry_run else "", fieldManager=field_manager)
+        query = _nonempty_pairs(dryRun="All" if dry_run else "", fieldManager=field_manager)
         return await self._call("PUT", path_of(resource, _namespace(obj), _name(obj)), query, obj)
 
     async def update_status(self, resource: Named, obj: Object | Model) -> Object:
@@ -379,8 +379,10 @@ class Client:
         media_type = PATCH_MEDIA_TYPES.get(patch_type)
         if media_type is None:
             raise ValueError(f"patch_type {patch_type!r}: expected one of {', '.join(PATCH_MEDIA_TYPES)}")
-        query = _pairs(fieldManager=field_manager, force="true" if force else "", dryRun="All" if dry_run else "")
-        query += _pairs(fieldValidation="Strict" if strict else "")
+        query = _nonempty_pairs(
+            fieldManager=field_manager, force="true" if force else "", dryRun="All" if dry_run else ""
+        )
+        query += _nonempty_pairs(fieldValidation="Strict" if strict else "")
         path = path_of(resource, namespace, name, subresource)
         return await self._call("PATCH", path, query, patch, (("Content-Type", media_type),))
 
@@ -492,7 +494,7 @@ class Client:
             grace_period_s: Seconds that a pod's containers get to terminate. Defaults to the pod's own grace period.
             propagation_policy: What happens to dependents. Defaults to the policy of the resource.
         """
-        query = _pairs(labelSelector=label_selector, fieldSelector=field_selector)
+        query = _nonempty_pairs(labelSelector=label_selector, fieldSelector=field_selector)
         options = _delete_options(grace_period_s, "", "", propagation_policy)
         return await self._call("DELETE", path_of(resource, namespace), query, options)
 
@@ -610,7 +612,7 @@ class Client:
         Yields:
             The lines, without line endings.
         """
-        query = _pairs(
+        query = _nonempty_pairs(
             container=container,
             follow="true" if follow else "",
             previous="true" if previous else "",
@@ -659,7 +661,7 @@ class Client:
         return decoded
 
 
-def _pairs(**query: str | int) -> list[tuple[str, str]]:
+def _nonempty_pairs(**query: str | int) -> list[tuple[str, str]]:
     return [(name, str(value)) for name, value in query.items() if value]
 
 

@@ -94,7 +94,7 @@ def _read_aggregated(groups: Iterable[Object]) -> Discovery:
                     frozenset((entry.get("singularResource") or "", *(entry.get("shortNames") or ()))),
                 )
                 found.append(served)
-    return _discovery(found, failed)
+    return _build_discovery(found, failed)
 
 
 async def _read_unaggregated(client: Client, apis: Object) -> Discovery:
@@ -114,10 +114,10 @@ async def _read_unaggregated(client: Client, apis: Object) -> Discovery:
             failed.append(f"{group_name}/{version}: {error}" if group_name else f"{version}: {error}")
             continue
         found += _resources(group_name, version, document)
-    return _discovery(found, failed)
+    return _build_discovery(found, failed)
 
 
-def _discovery(found: list[ServedResource], failed: list[str]) -> Discovery:
+def _build_discovery(found: list[ServedResource], failed: list[str]) -> Discovery:
     """Builds the result from the resources of all versions. In `found`, each group's preferred version comes first."""
     preferred: dict[tuple[str, str], ServedResource] = {}
     for served in found:

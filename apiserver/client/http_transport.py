@@ -96,9 +96,9 @@ class HttpTransport:
             ServerUnreachableError: The connection failed, or `request_timeout_s` passed.
         """
         try:
-            async with self._open().request(
+            async with self._ensure_session().request(
                 method,
-                self._address(path, query),
+                self._build_url(path, query),
                 headers=dict(headers),
                 data=body or None,
                 ssl=self._ssl,
@@ -110,7 +110,7 @@ class HttpTransport:
                     received["Warning"] = ", ".join(received.getall("Warning"))
                 return HttpResponse(response.status, received, await response.read())
         except (TimeoutError, aiohttp.ClientError, OSError) as error:
-            raise ServerUnreachableError(f"{method} {self._base}{path}: {_describe(error)}") from error
+            raise ServerUnreachableError(f"{method} {self._base}{path}: {_describe_error(error)}") from error
 
     async def stream(self, method: str, path: str, *, query: Pairs = (), headers: Pairs = ()) -> LineStream:
         """Sends a request and returns the open response, such as a watch. The caller must close it.
@@ -120,16 +120,16 @@ class HttpTransport:
         """
         limit_s = next((float(value) + self._watch_grace_s for name, value in query if name == "timeoutSeconds"), None)
         try:
-            response = await self._open().request(
+            response = await self._ensure_session().request(
                 method,
-                self._address(path, query),
+                self._build_url(path, query),
                 headers=dict(headers),
                 ssl=self._ssl,
                 timeout=aiohttp.ClientTimeout(total=limit_s, sock_connect=CONNECT_TIMEOUT_S),
                 allow_redirects=False,
             )
         except (TimeoutError, aiohttp.ClientError, OSError) as error:
-            raise ServerUnreachableError(f"{method} {self._base}{path}: {_describe(error)}") from error
+            raise ServerUnreachableError(f"{method} {self._base}{path}: {_describe_error(error)}") from error
         return _HttpStream(response)
 
     async def close(self) -> None:
@@ -138,7 +138,7 @@ class HttpTransport:
             await self._session.close()
             self._session = None
 
-    def _open(self) -> aiohttp.ClientSession:
+    def _ensure_session(self) -> aiohttp.ClientSession:
         # Created lazily, because a session is bound to the running event loop.
         if self._session is None:
             connector = aiohttp.TCPConnector(limit=0)
@@ -147,7 +147,7 @@ class HttpTransport:
             )
         return self._session
 
-    def _address(self, path: str, query: Pairs) -> str:
+    def _build_url(self, path: str, query: Pairs) -> str:
         return f"{self._base}{path}?{urlencode(query)}" if query else f"{self._base}{path}"
 
 
@@ -169,11 +169,11 @@ class _HttpStream:
             async for line in split_lines(self._response.content.iter_any()):
                 yield line
         except (TimeoutError, aiohttp.ClientError, OSError) as error:
-            raise ServerUnreachableError(f"the response was interrupted: {_describe(error)}") from error
+            raise ServerUnreachableError(f"the response was interrupted: {_describe_error(error)}") from error
 
     async def close(self) -> None:
         self._response.close()
 
 
-def _describe(error: BaseException) -> str:
+def _describe_error(error: BaseException) -> str:
     return str(error) or type(error).__name__

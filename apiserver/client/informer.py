@@ -233,24 +233,24 @@ class Informer:
         for obj in self.store.objects():
             key = key_of(obj)
             if key not in fresh:
-                self._removed(key, None)
+                self._handle_delete(key, None)
         for key, obj in fresh.items():
-            self._changed(key, obj)
+            self._handle_change(key, obj)
         self._synced.set()
 
     def apply(self, event_type: str, obj: Object) -> None:
         """Applies one watch event from the reflector to the cache, and notifies the handlers."""
         key = key_of(obj)
         if event_type == "DELETED":
-            self._removed(key, obj)
+            self._handle_delete(key, obj)
         else:
-            self._changed(key, obj)
+            self._handle_change(key, obj)
 
-    def _changed(self, key: str, obj: Object) -> None:
+    def _handle_change(self, key: str, obj: Object) -> None:
         old = self.store.find(key)
         if old is not None and old["metadata"].get("uid") != obj["metadata"].get("uid"):
             # The object was deleted and recreated while no watch was open, so report a delete and an add.
-            self._removed(key, None)
+            self._handle_delete(key, None)
             old = None
         if old is None:
             self.store.set(key, obj)
@@ -259,7 +259,7 @@ class Informer:
             self.store.set(key, obj)
             self._notify(self._on_update, old, obj)
 
-    def _removed(self, key: str, last: Object | None) -> None:
+    def _handle_delete(self, key: str, last: Object | None) -> None:
         old = self.store.remove(key)
         if old is not None:
             self._notify(self._on_delete, last or old)

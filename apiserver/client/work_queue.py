@@ -105,7 +105,7 @@ class WorkQueue(Generic[Key]):
                 return
             pending[1].cancel()
         clock = self._clock.routine if is_routine else self._clock
-        self._delayed[key] = (due_s, clock.call_later(delay_s, self._due, key))
+        self._delayed[key] = (due_s, clock.call_later(delay_s, self._on_delay_elapsed, key))
 
     def add_rate_limited(self, key: Key) -> None:
         """Adds the key after its backoff, which grows with each call. Call it when a reconcile fails."""
@@ -217,6 +217,6 @@ class WorkQueue(Generic[Key]):
                 getter.set_result(None)
                 return
 
-    def _due(self, key: Key) -> None:
+    def _on_delay_elapsed(self, key: Key) -> None:
         self._delayed.pop(key, None)
         self.add(key)

@@ -411,9 +411,9 @@ class AsyncLocalCluster:
         )
         await self._store.start()
         if self._snapshot is not None:
-            from kvcluster.server import check_hash
+            from kvcluster.server import extract_database
 
-            await self._store.snapshots.load(check_hash(read_file(self._snapshot)))
+            await self._store.snapshots.load(extract_database(read_file(self._snapshot)))
             await self._store.faults.free_quota()  # a snapshot includes the alarms of its cluster
         access = self._store_access = StoreAccess(
             self._member_count, self._socket_dir, self._store_port, is_secured=not self._access.is_open

@@ -76,7 +76,7 @@ class BuiltinComponents:
 
     def _start_garbage_collector(self) -> None:
         if self._manager is not None:
-            self._manager.begin_collecting()
+            self._manager.start_garbage_collector()
 
     def _connect(self, name: str, user_agent: str) -> Client:
         """Returns a client for a component. Its informers share the server's objects and never mutate them."""

@@ -158,10 +158,12 @@ class LocalControl(Control):
     async def change(self, name: str, verb: str) -> None:
         store, running = self._store, self._components
         if name in COMPONENTS:
-            await call({"kill": running.kill_one, "pause": running.pause_one, "start": running.start_one}, verb, name)
+            await apply_verb(
+                {"kill": running.kill_one, "pause": running.pause_one, "start": running.start_one}, verb, name
+            )
         elif store is not None and name in [row.name for row in await store.status()]:
             start = store.faults.resume if store.is_paused(name) else store.start_member
-            await call({"kill": store.faults.kill, "pause": store.faults.pause, "start": start}, verb, name)
+            await apply_verb({"kill": store.faults.kill, "pause": store.faults.pause, "start": start}, verb, name)
         else:
             await NodeControl(self._find_nodes()).change(name, verb)
 
@@ -194,12 +196,12 @@ class NodeControl(Control):
             else:
                 (node.recover if verb == "start" else node.fail)()
         elif nodes is not None:
-            await call({"kill": nodes.kill, "pause": nodes.pause, "start": nodes.start}, verb, name)
+            await apply_verb({"kill": nodes.kill, "pause": nodes.pause, "start": nodes.start}, verb, name)
         else:
             raise LookupError(f"the cluster runs no nodes, and {name} is not one of its other components")
 
 
-async def call(changes: Changes, verb: str, name: str) -> None:
+async def apply_verb(changes: Changes, verb: str, name: str) -> None:
     """Calls the function for `verb` with a component's name, and awaits the result if necessary."""
     changing = changes[verb](name)
     if changing is not None:

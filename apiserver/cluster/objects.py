@@ -29,7 +29,7 @@ from apiserver.client import (
     load_manifests,
 )
 from apiserver.cluster.pod_logs import find_newest_pod, read_log
-from apiserver.cluster.states import Until, describe_state, is_in_state, name_state
+from apiserver.cluster.states import Until, describe_state, format_wait_target, is_in_state
 from apiserver.cluster.waiting import wait_for
 from apiserver.cluster.webhooks import WebhookEndpoint, prepare_webhooks
 from apiserver.diagnosis.changes import find_alarms
@@ -99,7 +99,7 @@ class ObjectCommands:
         return await self._find(partial(Discovery.find_kind, group=group, kind=kind), unknown)
 
     def _all_namespaces(self) -> Sequence[str | None]:
-        """Returns the namespaces to read if the caller names none. On a real cluster, they are those of the test."""
+        """Returns the namespaces to read if the caller names none. On a real cluster, these are the test's namespaces."""
         return [None]
 
     async def _list(self, resource: ServedResource, namespace: str | None, label_selector: str = "") -> list[Object]:
@@ -479,7 +479,7 @@ class ObjectCommands:
         self, reference: str, kind: str, obj: Object | None, until: Until, timeout_s: float
     ) -> TimeoutError:
         why = await self._explain(kind, obj, until) or describe_state(obj)
-        failure = "does not exist" if until == "exists" else f"is not {name_state(until)}"
+        failure = "does not exist" if until == "exists" else f"is not {format_wait_target(until)}"
         return TimeoutError(sanitize(f"{reference} {failure} after {timeout_s:g} s: {why}"))
 
     async def install_webhooks(

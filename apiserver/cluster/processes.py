@@ -25,7 +25,7 @@ from pathlib import Path
 
 from apiserver.client import Client, HttpTransport, LoopClock, ServerUnreachableError, load_kubeconfig
 from apiserver.cluster.components import keep_running
-from apiserver.cluster.control import COMPONENTS, Control, call, forward_request, serve_control
+from apiserver.cluster.control import COMPONENTS, Control, apply_verb, forward_request, serve_control
 from apiserver.cluster.data_version import record_version
 from apiserver.cluster.runtimes import add_implied_controllers, check_cloud, check_runtime
 from apiserver.cluster.store_access import HOST, StoreAccess
@@ -464,7 +464,9 @@ class ProcessControl(Control):
     async def change(self, name: str, verb: str) -> None:
         cluster = self._cluster
         if name in (*COMPONENTS, *(member.name for member in cluster.store.members)):
-            await call({"kill": cluster.kill, "pause": cluster.pause, "start": cluster.restart_or_resume}, verb, name)
+            await apply_verb(
+                {"kill": cluster.kill, "pause": cluster.pause, "start": cluster.restart_or_resume}, verb, name
+            )
             return
         request = Request("POST", f"/kvcluster/{name}/{verb}", {}, {}, b"", LOOPBACK_USER)
         response = await forward_request(self._nodes, request)

@@ -72,7 +72,7 @@ class RealNodes:
         self._kubelet_tasks: dict[str, asyncio.Task[None]] = {}
         self._start: Callable[[str], None] | None = None
         self.kubelets: dict[str, Kubelet] = {}  # the running kubelets, by node name
-        self.limitations = ""  # a message about what does not work on this host
+        self.limitations = ""  # describes the limitations of this host
 
     async def run(self) -> None:
         """Registers the nodes and runs their pods until cancelled."""

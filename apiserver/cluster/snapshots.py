@@ -127,7 +127,9 @@ class ClusterSnapshots:
         await components.supervisor.stop()
         if injector is not None:
             injector.restart()
-        await server.drain_writes(0.0)  # a write continues without its client, and would change the restored store
+        await server.drain_writes(
+            0.0
+        )  # a write continues after its client disconnects, and would change the restored store
         async with server.custom_resources.suspended():
             await self._store.snapshots.restore(snapshot.store)
             server.registry.identities.restore(snapshot.identities)

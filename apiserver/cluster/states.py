@@ -11,7 +11,7 @@ from apiserver.diagnosis.conditions import explain_staleness, list_conditions, m
 Until = str | Callable[[Object], object]
 
 
-def name_state(until: Until) -> str:
+def format_wait_target(until: Until) -> str:
     """Returns the state itself if it is a string; otherwise the name of a function, or the source line of a lambda."""
     if isinstance(until, str):
         return until

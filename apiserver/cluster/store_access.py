@@ -58,7 +58,7 @@ class StoreAccess:
         """Returns store.sock, store-2.sock, … in `directory`, or in a temporary one if a path is too long or in use."""
         names = ["store.sock", *(f"store-{number}.sock" for number in range(2, self._member_count + 1))]
         paths = [directory / name for name in names]
-        if any(len(str(path).encode()) > MAX_SOCKET_PATH_BYTES or _is_served(path) for path in paths):
+        if any(len(str(path).encode()) > MAX_SOCKET_PATH_BYTES or _has_listener(path) for path in paths):
             return [self._private_dir() / name for name in names]
         directory.mkdir(parents=True, exist_ok=True)
         return paths
@@ -94,7 +94,7 @@ class StoreAccess:
             self._private = None
 
 
-def _is_served(path: Path) -> bool:
+def _has_listener(path: Path) -> bool:
     with socket.socket(socket.AF_UNIX) as probe:
         probe.settimeout(1.0)
         try:

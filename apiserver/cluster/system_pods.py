@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 from apiserver.client import MIRROR, Client, Object, ServerUnreachableError, is_deleting
 from apiserver.errors import StatusError, ignoring
-from apiserver.nodes.reports import build_pod_conditions, keep_times
+from apiserver.nodes.reports import build_pod_conditions, preserve_timestamps
 from apiserver.objects.meta import format_time
 from apiserver.objects.placement import is_external_node
 
@@ -61,7 +61,7 @@ async def find_system_pods(client: Client, node: str) -> list[SystemPod]:
 
 @asynccontextmanager
 async def keep_system_pods(client: Client) -> AsyncIterator[None]:
-    """Creates the mirror pods, and keeps reconciling them inside the block."""
+    """Creates the mirror pods, and reconciles them periodically inside the block."""
 
     async def update() -> None:
         try:
@@ -104,7 +104,7 @@ async def update_system_pods(client: Client) -> None:
             pod = await client.create("pods", _build(each, node))
         before = pod.get("status") or {}
         status = _build_status(each, pod, node)
-        keep_times(status, before)
+        preserve_timestamps(status, before)
         if any(before.get(field) != value for field, value in status.items()):
             await client.patch_status("pods", each.name, {"status": status}, NAMESPACE, patch_type="merge")
 

@@ -24,7 +24,7 @@ from apiserver.controllers import Controller
 from apiserver.diagnosis.dependents import NO_BALANCER
 from apiserver.diagnosis.known_objects import RESOURCES
 from apiserver.diagnosis.progress import Unready, find_unready
-from apiserver.diagnosis.readiness import SCALED, find_state
+from apiserver.diagnosis.readiness import SCALED, describe_unready_state
 from apiserver.errors import StatusError
 from apiserver.nodes.simulated import DeviceSource
 
@@ -194,7 +194,7 @@ async def wait_workloads(client: Client, applied: Iterable[Object]) -> list[Unre
             waited = [each for each in objects if each["metadata"]["uid"] in uids_by_kind[kind]]
             ready[kind] = sum(map(_count_ready, waited))
             report_progress(ready.total())
-            return not any(find_state(kind, each) for each in waited)
+            return not any(describe_unready_state(kind, each) for each in waited)
 
         with suppress(TimeoutError):
             async with stall_timeout() as report_progress:

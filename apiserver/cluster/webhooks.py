@@ -90,6 +90,6 @@ def _ensure_certificate(cert_dir: Path, host: str) -> bytes:
         pair = pki.make_self_signed([host, "localhost"])
         cert_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
         pki.write_pair(cert_dir, "tls", pair)
-    elif not pki.covers(pair, [host]):
+    elif not pki.is_valid_for(pair, [host]):
         raise ValueError(f"{cert_dir / 'tls.crt'} is not valid for {host}, or expires soon; choose another directory")
     return pki.extract_certificate(pair)

@@ -15,7 +15,7 @@ from hashlib import sha256
 
 from apiserver.client import Object, Objects, is_deleting, is_finished
 from apiserver.controllers.controller import ControllerContext, ObjectController, delete_object, if_changed
-from apiserver.controllers.volume_protection import CLAIMS, PODS, VOLUMES, claims_of, index_by_claim, pods_with
+from apiserver.controllers.volume_protection import CLAIMS, PODS, VOLUMES, claims_of, index_by_claim, pods_with_claim
 from apiserver.errors import ignoring
 
 ATTACHMENTS = "storage.k8s.io/v1/volumeattachments"
@@ -103,7 +103,7 @@ class AttachDetachController(ObjectController):
         """Returns the pods that use the volume, by node name."""
         claim = volume["spec"].get("claimRef") or {}
         found: dict[str, Objects] = {}
-        for pod in pods_with(f"{claim.get('namespace')}/{claim.get('name')}", self._pods):
+        for pod in pods_with_claim(f"{claim.get('namespace')}/{claim.get('name')}", self._pods):
             node = self._nodes.get(pod["spec"].get("nodeName") or "")
             if node is not None and _attach_state(node)[0] and not is_finished(pod):
                 found.setdefault(node["metadata"]["name"], []).append(pod)

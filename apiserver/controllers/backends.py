@@ -27,7 +27,7 @@ class Backend(NamedTuple):
     terminating: bool
     ports: tuple[BackendPort, ...]
 
-    def describe(self, service: Object) -> Object:
+    def endpoint_fields(self, service: Object) -> Object:
         """Returns the fields that EndpointSlices and Endpoints share: targetRef, nodeName and hostname.
 
         The hostname is set only if the pod's subdomain is the Service's name.

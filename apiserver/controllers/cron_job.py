@@ -22,7 +22,7 @@ from zoneinfo import ZoneInfo
 
 from apiserver.client import Object, Objects, controller_of, is_deleting, reference_to
 from apiserver.controllers.controller import ControllerContext, ObjectController, if_changed
-from apiserver.controllers.job_status import find_true, is_finished
+from apiserver.controllers.job_status import find_true_condition, is_finished
 from apiserver.controllers.ownership import controller_reference, owner_of
 from apiserver.controllers.pod_control import is_namespace_terminating
 from apiserver.errors import StatusError
@@ -60,10 +60,10 @@ class CronJobController(ObjectController):
         uid = cron_job["metadata"]["uid"]
         jobs = [job for job in self._jobs.owned_by(uid) if (controller_of(job) or {}).get("uid") == uid]
         self._update_active(cron_job, jobs)
-        jobs = await self._clean_up(cron_job, jobs)
+        jobs = await self._prune_finished_jobs(cron_job, jobs)
         wait_s = None
         if not is_deleting(cron_job) and not cron_job["spec"].get("suspend"):
-            wait_s = await self._run_due(cron_job, jobs)
+            wait_s = await self._create_due_job(cron_job, jobs)
         if cron_job["status"] != before:
             await self._update_status(CRON_JOBS, cron_job, cron_job["status"])
         if wait_s is not None:
@@ -80,7 +80,7 @@ class CronJobController(ObjectController):
                 message = f"Active job went missing: {reference.get('name', '')}"
                 self._recorder.event(cron_job, "Normal", "MissingJob", message)
             elif is_finished(job):
-                condition = "Complete" if find_true(job, "Complete") else "Failed"
+                condition = "Complete" if find_true_condition(job, "Complete") else "Failed"
                 message = f"Saw completed job: {job['metadata']['name']}, condition: {condition}"
                 self._recorder.event(cron_job, "Normal", "SawCompletedJob", message)
             else:
@@ -94,25 +94,25 @@ class CronJobController(ObjectController):
                 message = f"Saw a job that the controller did not create or forgot: {job['metadata']['name']}"
                 self._recorder.event(cron_job, "Warning", "UnexpectedJob", message)
         _set_or_remove(status, "active", kept)
-        done = [job["status"]["completionTime"] for job in jobs if find_true(job, "Complete")]
+        done = [job["status"]["completionTime"] for job in jobs if find_true_condition(job, "Complete")]
         latest = max([*done, status.get("lastSuccessfulTime") or ""])
         _set_or_remove(status, "lastSuccessfulTime", latest)
 
-    async def _clean_up(self, cron_job: Object, jobs: Objects) -> Objects:
+    async def _prune_finished_jobs(self, cron_job: Object, jobs: Objects) -> Objects:
         """Deletes finished Jobs beyond the history limits. Returns the remaining Jobs."""
         deleted = set()
         for type, field, default in (
             ("Complete", "successfulJobsHistoryLimit", 3),
             ("Failed", "failedJobsHistoryLimit", 1),
         ):
-            finished = [job for job in jobs if find_true(job, type)]
+            finished = [job for job in jobs if find_true_condition(job, type)]
             finished.sort(key=lambda job: (job["status"].get("startTime") or "", job["metadata"]["name"]))
             for job in finished[: max(len(finished) - cron_job["spec"].get(field, default), 0)]:
                 await self._delete(cron_job, job)
                 deleted.add(job["metadata"]["uid"])
         return [job for job in jobs if job["metadata"]["uid"] not in deleted]
 
-    async def _run_due(self, cron_job: Object, jobs: Objects) -> float | None:
+    async def _create_due_job(self, cron_job: Object, jobs: Objects) -> float | None:
         """Creates the Job that is due. Returns the seconds until the next scheduled time, or None if there is none."""
         spec, status = cron_job["spec"], cron_job["status"]
         now_s = self._clock.now_s()
@@ -124,7 +124,7 @@ class CronJobController(ObjectController):
                 reason, message = "UnknownTimeZone", f"invalid timeZone: {spec['timeZone']}: {error}"
             self._recorder.event(cron_job, "Warning", reason, message)
             return None
-        due_s = self._find_due(cron_job, schedule, now_s)
+        due_s = self._latest_due_time(cron_job, schedule, now_s)
         next_s = schedule.next_after(now_s)
         if next_s is None:
             # This is upstream's message for a schedule that never fires.
@@ -157,7 +157,7 @@ class CronJobController(ObjectController):
         await self._create(cron_job, name, due_s)
         return wait_s
 
-    def _find_due(self, cron_job: Object, schedule: Schedule, now_s: float) -> float | None:
+    def _latest_due_time(self, cron_job: Object, schedule: Schedule, now_s: float) -> float | None:
         """Returns the latest scheduled time since the last run or the CronJob's creation, or None."""
         status, spec = cron_job["status"], cron_job["spec"]
         earliest_s = parse_time(status.get("lastScheduleTime") or cron_job["metadata"]["creationTimestamp"])

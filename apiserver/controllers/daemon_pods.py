@@ -12,7 +12,7 @@ from typing import NamedTuple
 from apiserver.client import Object, Objects, is_deleting
 from apiserver.controllers.pod_control import pod_from_template
 from apiserver.controllers.revisions import REVISION_LABEL
-from apiserver.controllers.rollout import scaled
+from apiserver.controllers.rollout import resolve_int_or_percent
 from apiserver.objects.placement import HARD_EFFECTS, node_matches, tolerates
 
 TEMPLATE_GENERATION = "deprecated.daemonset.template.generation"
@@ -102,8 +102,8 @@ def is_updated(owner: Object, pod: Object, hash_value: str) -> bool:
 def rolling_update_counts(owner: Object, desired: int) -> tuple[int, int]:
     """Returns (maxSurge, maxUnavailable) in pods. Both are rounded up, and they are never both 0."""
     rolling = (owner["spec"].get("updateStrategy") or {}).get("rollingUpdate") or {}
-    surge = scaled(rolling.get("maxSurge", 0), desired, math.ceil)
-    unavailable = scaled(rolling.get("maxUnavailable", 1), desired, math.ceil)
+    surge = resolve_int_or_percent(rolling.get("maxSurge", 0), desired, math.ceil)
+    unavailable = resolve_int_or_percent(rolling.get("maxUnavailable", 1), desired, math.ceil)
     return surge, unavailable if surge or unavailable else 1
 
 

@@ -87,7 +87,7 @@ class DaemonSetController(PodOwnerController):
             return
 
         now_s = self._clock.now_s()
-        history = await revisions.record(self._client, owner, self._revisions, revisions.REVISION_LABEL)
+        history = await revisions.ensure_revision(self._client, owner, self._revisions, revisions.REVISION_LABEL)
         hash_value = revisions.hash_of(history.current)
         pods = await claim(self._client, PODS, owner, self._pods, self.matcher(owner))
         by_node: dict[str, Objects] = {}

@@ -166,9 +166,9 @@ class DependencyGraph:
 
     def _on_add(self, resource: ServedResource, obj: Object) -> None:
         self._locations[obj["metadata"]["uid"]] = ObjectLocation(resource, key_of(obj))
-        self._check(obj)
+        self._enqueue_if_needed(obj)
 
-    def _check(self, obj: Object) -> None:
+    def _enqueue_if_needed(self, obj: Object) -> None:
         metadata = obj["metadata"]
         # Most objects need no check, because they have no owner or their owners exist.
         owners, namespace = metadata.get("ownerReferences"), metadata.get("namespace")
@@ -177,7 +177,7 @@ class DependencyGraph:
             self._enqueue(metadata["uid"])
 
     def _on_update(self, old: Object, obj: Object) -> None:
-        self._check(obj)
+        self._enqueue_if_needed(obj)
         before, now = old["metadata"].get("ownerReferences"), obj["metadata"].get("ownerReferences")
         if before and before != now:
             blocked = {owner["uid"] for owner in now or () if owner.get("blockOwnerDeletion")}

@@ -75,12 +75,14 @@ class DeploymentController(ObjectController):
         self._pods = context.informers.informer(PODS)
         self._recorder = context.recorder("deployment-controller")
         index_orphans(self._sets)
-        self._sets.add_handler(on_add=self._set_changed, on_update=self._set_updated, on_delete=self._set_changed)
+        self._sets.add_handler(
+            on_add=self._replica_set_changed, on_update=self._replica_set_updated, on_delete=self._replica_set_changed
+        )
         self._pods.add_handler(on_delete=self._pod_deleted)
 
     # ------------------------------------------------------------------------------------------------ events
 
-    def _set_changed(self, replica_set: Object) -> None:
+    def _replica_set_changed(self, replica_set: Object) -> None:
         owner = owner_of(replica_set, "Deployment", self._objects)
         if owner is not None:
             self.enqueue(owner)
@@ -89,11 +91,11 @@ class DeploymentController(ObjectController):
                 if selector_matches(candidate)(replica_set):
                     self.enqueue(candidate)
 
-    def _set_updated(self, old: Object, replica_set: Object) -> None:
+    def _replica_set_updated(self, old: Object, replica_set: Object) -> None:
         former = owner_of(old, "Deployment", self._objects)
         if former is not None:
             self.enqueue(former)
-        self._set_changed(replica_set)
+        self._replica_set_changed(replica_set)
 
     def _pod_deleted(self, pod: Object) -> None:
         """Enqueues the pod's Deployment if it uses Recreate: ReplicaSet status does not show when old pods are gone."""
@@ -121,7 +123,7 @@ class DeploymentController(ObjectController):
                 new = await self._ensure_new(deployment, new, old, now_s)
             new, old = await self._resize_all(deployment, new, old, scale(deployment, new, old))
             if is_paused:
-                await self._clean_up(deployment, old)
+                await self._prune_history(deployment, old)
             await self._write_status(deployment, calculate_status(deployment, new, old, now_s))
             return
         advance = self._recreate if is_recreate(deployment) else self._rolling_update
@@ -129,7 +131,7 @@ class DeploymentController(ObjectController):
         status = build_status(deployment, new, old, now_s)
         await self._write_status(deployment, status)
         if is_complete(deployment, status):
-            await self._clean_up(deployment, old)
+            await self._prune_history(deployment, old)
         self._requeue_for_deadline(key, deployment, status, now_s)
 
     async def _rolling_update(
@@ -286,7 +288,7 @@ class DeploymentController(ObjectController):
             self._recorder.event(deployment, "Normal", "ScalingReplicaSet", message)
         return updated
 
-    async def _clean_up(self, deployment: Object, old: Objects) -> None:
+    async def _prune_history(self, deployment: Object, old: Objects) -> None:
         for replica_set in expired_history(deployment, old):
             await delete_object(self._client, REPLICA_SETS, replica_set)
 

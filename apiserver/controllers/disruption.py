@@ -26,14 +26,14 @@ from apiserver.client import (
 )
 from apiserver.controllers.controller import ControllerContext, ObjectController, if_changed
 from apiserver.controllers.ownership import owner_of
-from apiserver.controllers.pods import batch_period_s, watch_members
-from apiserver.controllers.rollout import scaled
+from apiserver.controllers.pods import batch_period_s, watch_pod_changes
+from apiserver.controllers.rollout import resolve_int_or_percent
 from apiserver.errors import StatusError
 from apiserver.objects.meta import (
     NOTHING,
     LabelSelector,
+    format_label_selector,
     format_time,
-    go_label_selector,
     label_selector_of,
     parse_time,
     set_condition,
@@ -67,7 +67,7 @@ class DisruptionController(ObjectController):
         self._deployments = context.informers.informer(_DEPLOYMENTS)
         self._plurals: dict[tuple[str, str], str] = {}  # by group and kind
         self._recorder = context.recorder("controllermanager")
-        watch_members(self._pods, self._objects, self._on_pod_event)
+        watch_pod_changes(self._pods, self._objects, self._on_pod_event)
         owner_updated = if_changed(
             lambda owner: (owner["spec"].get("replicas"), controller_of(owner)), self._on_owner_event
         )
@@ -126,14 +126,14 @@ class DisruptionController(ObjectController):
         min_available, max_unavailable = spec.get("minAvailable"), spec.get("maxUnavailable")
         if (max_unavailable is not None or isinstance(min_available, str)) and not all(map(controller_of, pods)):
             self._recorder.event(
-                pdb, "Warning", "UnmanagedPods", _UNMANAGED.format(go_label_selector(spec.get("selector")))
+                pdb, "Warning", "UnmanagedPods", _UNMANAGED.format(format_label_selector(spec.get("selector")))
             )
         if max_unavailable is not None:
             expected = await self._expected_scale(pods)
-            return expected, max(expected - scaled(max_unavailable, expected, math.ceil), 0)
+            return expected, max(expected - resolve_int_or_percent(max_unavailable, expected, math.ceil), 0)
         if isinstance(min_available, str):
             expected = await self._expected_scale(pods)
-            return expected, scaled(min_available, expected, math.ceil)
+            return expected, resolve_int_or_percent(min_available, expected, math.ceil)
         return len(pods), int(min_available or 0)
 
     async def _expected_scale(self, pods: Objects) -> int:

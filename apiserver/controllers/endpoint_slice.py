@@ -23,8 +23,8 @@ from apiserver.controllers.backends import (
 )
 from apiserver.controllers.controller import Controller, ControllerContext, delete_object
 from apiserver.controllers.ownership import controller_reference
-from apiserver.controllers.pod_control import ignoring_termination
-from apiserver.controllers.pods import batch_period_s, watch_members
+from apiserver.controllers.pod_control import ignoring_namespace_termination
+from apiserver.controllers.pods import batch_period_s, watch_pod_changes
 from apiserver.controllers.rollout import template_hash
 from apiserver.controllers.zone_hints import ZONE, ZoneHints, wants_zone_hints
 from apiserver.errors import StatusError
@@ -77,12 +77,12 @@ class EndpointSliceController(Controller):
         """Returns whether the pod's node exists. Otherwise the pod gets no traffic, and is deleted later."""
         return self._nodes.get(backend.pod["spec"].get("nodeName") or "") is not None
 
-    def _report_missing_nodes(self, service: Object, lost: list[Backend]) -> StatusError:
+    def _report_missing_nodes(self, service: Object, orphaned: list[Backend]) -> StatusError:
         """Records an Event, and returns an error that requeues the Service, because a node may appear after its pods."""
         service_ref = f"Service {service['metadata']['namespace']}/{service['metadata']['name']}"
         skipped = [
             f"skipping Pod {pod['metadata']['name']} for {service_ref}: Node {pod['spec'].get('nodeName') or ''} Not Found"
-            for pod in (backend.pod for backend in lost)
+            for pod in (backend.pod for backend in orphaned)
         ]
         reason = skipped[0] if len(skipped) == 1 else f"[{', '.join(skipped)}]"
         message = f"Error updating Endpoint Slices for {service_ref}: {reason}"
@@ -120,7 +120,7 @@ class EndpointSliceController(Controller):
         endpoint: Object = {
             "addresses": [backend.address],
             "conditions": {"ready": backend.ready, "serving": backend.serving, "terminating": backend.terminating},
-            **backend.describe(service),
+            **backend.endpoint_fields(service),
         }
         node = self._nodes.get(endpoint.get("nodeName", ""))
         zone = (node["metadata"].get("labels") or {}).get(ZONE) if node is not None else None
@@ -158,22 +158,22 @@ async def replace_slices(
     slices: Informer,
     manager: str,
     owner: Object,
-    wanted: Objects,
+    desired: Objects,
     trigger_time: dict[str, str] = {},  # noqa: B006 - never changed
 ) -> None:
-    """Creates, updates and deletes slices, so that this manager's slices of the owner match `wanted`.
+    """Creates, updates and deletes slices, so that this manager's slices of the owner match `desired`.
 
-    The slices in `wanted` have no names. An existing slice with the same ports is preferred. Otherwise a surplus slice
+    The slices in `desired` have no names. An existing slice with the same ports is preferred. Otherwise a surplus slice
     is reused, which saves a deletion and a creation. `trigger_time` is the annotation from `TriggerTimes`.
     """
     owned = slices.owned_by(owner["metadata"]["uid"])
     found = [each for each in owned if (each["metadata"].get("labels") or {}).get(MANAGED_BY) == manager]
-    names = {_name(owner, index): index for index in range(len(found) + len(wanted))}
+    names = {_name(owner, index): index for index in range(len(found) + len(desired))}
     left = sorted(found, key=lambda each: names.pop(each["metadata"]["name"], len(found)))
     free = iter(names)
-    kept = [_pop_matching(left, built, "addressType", "ports") for built in wanted]
-    with ignoring_termination():
-        for built, current in zip(wanted, kept, strict=True):
+    kept = [_pop_matching(left, built, "addressType", "ports") for built in desired]
+    with ignoring_namespace_termination():
+        for built, current in zip(desired, kept, strict=True):
             current = current or _pop_matching(left, built, "addressType")
             if current is None:
                 name, namespace = owner["metadata"]["name"], owner["metadata"]["namespace"]
@@ -228,7 +228,7 @@ def watch_pods(pods: Informer, services: Informer, queue: WorkQueue[str]) -> Non
             # A reconcile visits all pods, so changes are batched for longer if there are many.
             queue.add_after(key_of(service), batch_period_s(len(pods.store)) * ENDPOINTS_SHARE)
 
-    watch_members(pods, services, changed)
+    watch_pod_changes(pods, services, changed)
 
 
 def build_port(port: BackendPort) -> Object:

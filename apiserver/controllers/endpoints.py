@@ -20,7 +20,7 @@ from apiserver.controllers.backends import (
 )
 from apiserver.controllers.controller import Controller, ControllerContext, delete_object
 from apiserver.controllers.endpoint_slice import HEADLESS, build_port, watch_pods
-from apiserver.controllers.pod_control import ignoring_termination
+from apiserver.controllers.pod_control import ignoring_namespace_termination
 from apiserver.controllers.pods import without_zeros
 from apiserver.errors import ignoring
 from apiserver.objects.meta import deep_copy
@@ -58,7 +58,7 @@ class EndpointsController(Controller):
             return
         backends = find_backends(service, self._pods)
         built, changed = _build(service, backends), self._trigger_times.take(service, backends)
-        with ignoring_termination():
+        with ignoring_namespace_termination():
             if current is None:
                 annotate(built, changed)
                 with ignoring("AlreadyExists"):  # the informer may be stale
@@ -116,7 +116,7 @@ def _group(backends: list[Backend]) -> list[tuple[list[BackendPort], list[Backen
 def _subset(service: Object, ports: list[BackendPort], backends: list[Backend]) -> Object:
     lists: dict[str, Objects] = {"addresses": [], "notReadyAddresses": []}
     for backend in backends:
-        address = {"ip": backend.address, **backend.describe(service)}
+        address = {"ip": backend.address, **backend.endpoint_fields(service)}
         lists["addresses" if backend.ready else "notReadyAddresses"].append(address)
     subset: Object = {name: addresses for name, addresses in lists.items() if addresses}
     if ports:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from apiserver.client import Object, controller_of, is_deleting, key_of
 from apiserver.controllers.controller import Controller, ControllerContext
 from apiserver.controllers.ownership import controller_reference
-from apiserver.controllers.volume_protection import CLAIMS, PODS, index_by_claim, pods_with
+from apiserver.controllers.volume_protection import CLAIMS, PODS, index_by_claim, pods_with_claim
 from apiserver.errors import already_exists
 from apiserver.objects.placement import pvc_name_of
 
@@ -34,7 +34,7 @@ class EphemeralVolumeController(Controller):
             self.enqueue(pod)
 
     def _claim_deleted(self, claim: Object) -> None:
-        for pod in pods_with(key_of(claim), self._pods):
+        for pod in pods_with_claim(key_of(claim), self._pods):
             self._pod_added(pod)
 
     async def reconcile(self, key: str) -> None:

@@ -82,7 +82,7 @@ class GarbageCollector(Controller):
         solid, waiting, dangling = [], [], []
         for reference in obj["metadata"].get("ownerReferences") or ():
             try:
-                owner = await self._owner(reference, location, obj)
+                owner = await self._find_owner(reference, location, obj)
             except _InvalidOwnerNamespaceError:
                 self._report_invalid_namespace(location, obj, reference)
                 return
@@ -94,12 +94,12 @@ class GarbageCollector(Controller):
                 solid.append(reference)
         if solid:
             if dangling or waiting:
-                await self._keep_references(location, obj, solid)
+                await self._set_owner_references(location, obj, solid)
             return
         dependents = self._graph.dependents(_uid(obj)) if waiting else []
         if dependents:
             if any(waits_for_dependents(dependent) for _, dependent in dependents):
-                await self._unblock(location, obj)  # a cycle: each would wait for the other
+                await self._clear_block_owner_deletion(location, obj)  # a cycle: each would wait for the other
             await self._delete(location, obj, "Foreground")
         elif waiting or dangling:
             finalizers = obj["metadata"].get("finalizers") or ()
@@ -108,14 +108,14 @@ class GarbageCollector(Controller):
             )
             await self._delete(location, obj, policy)
 
-    async def _unblock(self, location: ObjectLocation, obj: Object) -> None:
+    async def _clear_block_owner_deletion(self, location: ObjectLocation, obj: Object) -> None:
         references = [
             {**r, "blockOwnerDeletion": False} if r.get("blockOwnerDeletion") else r
             for r in obj["metadata"]["ownerReferences"]
         ]
-        await self._keep_references(location, obj, references)
+        await self._set_owner_references(location, obj, references)
 
-    async def _owner(self, reference: Object, location: ObjectLocation, obj: Object) -> Object | None:
+    async def _find_owner(self, reference: Object, location: ObjectLocation, obj: Object) -> Object | None:
         """Returns the owner from an informer or else from the server, or None if it does not exist.
 
         Raises _InvalidOwnerNamespaceError if a cluster-scoped object references a namespaced owner.
@@ -167,7 +167,7 @@ class GarbageCollector(Controller):
     async def _orphan(self, location: ObjectLocation, obj: Object) -> None:
         for resource, dependent in self._graph.dependents(_uid(obj)):
             kept = [r for r in dependent["metadata"]["ownerReferences"] if r["uid"] != _uid(obj)]
-            await self._keep_references(ObjectLocation(resource, key_of(dependent)), dependent, kept)
+            await self._set_owner_references(ObjectLocation(resource, key_of(dependent)), dependent, kept)
         await set_finalizer(self._client, location.resource.name, obj, ORPHAN, present=False)
 
     def _blocks_owner_deletion(self, dependent: Object, uid: str) -> bool:
@@ -182,7 +182,7 @@ class GarbageCollector(Controller):
             self._client, location.resource.name, obj, resource_version=version, propagation_policy=policy
         )
 
-    async def _keep_references(self, location: ObjectLocation, obj: Object, references: Objects) -> None:
+    async def _set_owner_references(self, location: ObjectLocation, obj: Object, references: Objects) -> None:
         await patch_metadata(self._client, location.resource.name, obj, {"ownerReferences": references})
 
 

@@ -24,11 +24,11 @@ from apiserver.controllers.job_backoff import NO_BACKOFF, JobBackoff
 from apiserver.controllers.job_indexes import format_indexes
 from apiserver.controllers.job_plan import TRACKING, JobPlan, JobState, build_pod, count_pods, is_suspended, plan
 from apiserver.controllers.job_status import (
-    decide,
     enact_finished,
-    find_true,
+    find_true_condition,
     is_finished,
     seconds_until_deadline,
+    set_outcome_condition,
     sync_suspended_condition,
 )
 from apiserver.controllers.ownership import claim, owner_of
@@ -104,7 +104,7 @@ class JobController(PodOwnerController):
 
     async def reconcile(self, key: str) -> None:
         if key.endswith("/orphan"):
-            await self._release_one(key.removesuffix("/orphan"))
+            await self._release_if_orphaned(key.removesuffix("/orphan"))
             return
         cached = self._owners.store.find(key)
         if cached is None:
@@ -133,19 +133,19 @@ class JobController(PodOwnerController):
         status = job.setdefault("status", {})
         if not status.get("startTime") and not is_suspended(job):
             status["startTime"] = format_time(now_s)
-        decide(job, state, now_s)
-        target, met = find_true(job, "FailureTarget"), find_true(job, "SuccessCriteriaMet")
+        set_outcome_condition(job, state, now_s)
+        target, met = find_true_condition(job, "FailureTarget"), find_true_condition(job, "SuccessCriteriaMet")
         failure: StatusError | None = None
-        chosen, active = JobPlan(), len(state.active)
+        pod_plan, active = JobPlan(), len(state.active)
         try:
             if target or met:
                 active = 0
                 await self._control.change(key, job, delete=state.active)
                 state.count_as_terminating(state.active)
-                state.finish_all(job, counts=target is not None)
+                state.finish_all(job, fail_running=target is not None)
             elif self._expectations.satisfied(key) and not is_deleting(job):
-                chosen = plan(job, state, now_s)
-                active += await self._apply_plan(key, job, chosen, state)
+                pod_plan = plan(job, state, now_s)
+                active += await self._apply_plan(key, job, pod_plan, state)
         except StatusError as error:
             failure = error
         if not (target or met):
@@ -156,14 +156,14 @@ class JobController(PodOwnerController):
         if failure is not None and not is_namespace_terminating(failure):
             raise failure
         deadline_s = seconds_until_deadline(job, now_s)
-        self.reconcile_after(key, deadline_s, chosen.wait_s, self._expiry_s(key))
+        self.reconcile_after(key, deadline_s, pod_plan.wait_s, self._expiry_s(key))
 
-    async def _apply_plan(self, key: str, job: Object, chosen: JobPlan, state: JobState) -> int:
+    async def _apply_plan(self, key: str, job: Object, pod_plan: JobPlan, state: JobState) -> int:
         """Creates or deletes the planned pods. Returns the change in the number of active pods."""
-        if chosen.delete:
+        if pod_plan.delete:
             # Remove the finalizer first, so that pods that the Job itself stops are not counted as failed. A pod that
             # has changed meanwhile may have finished and must be counted, so it is skipped until the next reconcile.
-            pods = chosen.delete[:BURST]
+            pods = pod_plan.delete[:BURST]
             freed = await asyncio.gather(*(self._remove_finalizer(pod, unchanged=True) for pod in pods))
             to_delete = [pod for pod, is_free in zip(pods, freed, strict=True) if is_free]
             await self._control.change(key, job, delete=to_delete)
@@ -171,7 +171,7 @@ class JobController(PodOwnerController):
             if len(to_delete) < len(pods):
                 self.queue.add_after(key, RECHECK_S)
             return -len(to_delete)
-        starts = chosen.create[:BURST]
+        starts = pod_plan.create[:BURST]
         if starts:
             await self._control.change(key, job, create=[build_pod(job, start) for start in starts])
         return len(starts)
@@ -216,7 +216,7 @@ class JobController(PodOwnerController):
                 return stored
         return job
 
-    async def _release_one(self, key: str) -> None:
+    async def _release_if_orphaned(self, key: str) -> None:
         """Removes the finalizer from a pod, unless its Job exists on the server."""
         pod = self._pods.store.find(key)
         if pod is None or not _is_tracked(pod) or owner_of(pod, "Job", self._owners) is not None:

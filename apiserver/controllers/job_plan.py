@@ -94,13 +94,13 @@ class JobState:
         self.ready -= sum(map(is_ready, pods))
         self.terminating += len(pods)
 
-    def finish_all(self, job: Object, *, counts: bool) -> None:
-        """Marks all tracked pods as finished when the Job finishes. With `counts`, running pods count as failed."""
+    def finish_all(self, job: Object, *, fail_running: bool) -> None:
+        """Marks all tracked pods as finished when the Job finishes. With `fail_running`, running pods count as failed."""
         known = {pod["metadata"]["uid"] for pod in self.finished}
         for pod in self.tracked:
             if pod["metadata"]["uid"] not in known:
                 self.finished.append(pod)
-                if (counts or is_finished(pod)) and match_failure_policy(job, pod).action != IGNORE:
+                if (fail_running or is_finished(pod)) and match_failure_policy(job, pod).action != IGNORE:
                     self.uncounted_failed.append(pod["metadata"]["uid"])
         self.last_failed = {}
 
@@ -172,12 +172,12 @@ def _count(job: Object, state: JobState, backoff: JobBackoff) -> None:
             state.failed_indexes.add(index)
     if not is_deleting(job):
         settled = done | state.failed_indexes | {index_of(pod) for pod in state.active}
-        _keep_last_failed(
+        _retain_last_failed_pods(
             state, [pod for pod in state.finished if pod["metadata"]["uid"] not in known], settled, completions
         )
 
 
-def _keep_last_failed(state: JobState, new: Objects, settled: Collection[int | None], completions: int) -> None:
+def _retain_last_failed_pods(state: JobState, new: Objects, settled: Collection[int | None], completions: int) -> None:
     """Moves the last failed pod of each index from `new`, the uncounted pods, to `state.last_failed`.
 
     It skips the `settled` indexes, which have an active pod or need no further pod.
@@ -187,14 +187,14 @@ def _keep_last_failed(state: JobState, new: Objects, settled: Collection[int | N
         if index is None or index >= completions or index in settled:
             continue
         last = state.last_failed.get(index)
-        if last is None or _all_failures(last) <= _all_failures(pod):
+        if last is None or _total_failure_count(last) <= _total_failure_count(pod):
             state.last_failed[index] = pod
     kept = {pod["metadata"]["uid"] for pod in state.last_failed.values()}
     state.finished = [pod for pod in state.finished if pod["metadata"]["uid"] not in kept]
     state.uncounted_failed = [uid for uid in state.uncounted_failed if uid not in kept]
 
 
-def _all_failures(pod: Object) -> int:
+def _total_failure_count(pod: Object) -> int:
     """Returns the number of earlier failures of the pod's index, including those that podFailurePolicy ignores."""
     return failure_count(pod) + failure_count(pod, IGNORED_FAILURE_COUNT)
 
@@ -263,15 +263,15 @@ def _plan_indexes(job: Object, state: JobState, missing: int, now_s: float) -> J
         if len(starts) + len(waits) >= missing or len(starts) == BURST:
             break
         last = state.last_failed.get(index)
-        wait_s = 0.0 if last is None else JobBackoff(_all_failures(last) + 1, finished_s(last)).wait_s(now_s)
+        wait_s = 0.0 if last is None else JobBackoff(_total_failure_count(last) + 1, finished_s(last)).wait_s(now_s)
         if wait_s > 0:
             waits.append(wait_s)
         else:
-            starts.append(_restart(job, index, last))
+            starts.append(_plan_replacement(job, index, last))
     return JobPlan(starts, wait_s=min(waits) if waits else None)
 
 
-def _restart(job: Object, index: int, last: Object | None) -> PlannedPod:
+def _plan_replacement(job: Object, index: int, last: Object | None) -> PlannedPod:
     """Plans the pod that replaces the failed pod `last`."""
     if last is None:
         return PlannedPod(index, 0)
@@ -305,21 +305,21 @@ def _excess_pods(job: Object, state: JobState, min_count: int) -> Objects:
     return to_delete + rank_for_deletion(kept, for_job=True)[: max(min_count - len(to_delete), 0)]
 
 
-def build_pod(job: Object, start: PlannedPod) -> Object:
+def build_pod(job: Object, planned: PlannedPod) -> Object:
     name = job["metadata"]["name"]
-    prefix = f"{name}-" if start.number is None else f"{name}-{start.number}-"
+    prefix = f"{name}-" if planned.number is None else f"{name}-{planned.number}-"
     pod = pod_from_template(job["spec"]["template"], job, prefix)
     metadata = pod["metadata"]
     metadata["finalizers"] = [*(f for f in metadata.get("finalizers") or () if f != TRACKING), TRACKING]
-    if start.number is None:
+    if planned.number is None:
         return pod
-    metadata.setdefault("annotations", {})[COMPLETION_INDEX] = str(start.number)
-    metadata.setdefault("labels", {})[COMPLETION_INDEX] = str(start.number)
-    if start.failures is not None:
-        metadata["annotations"][FAILURE_COUNT] = str(start.failures)
-        if start.ignored:
-            metadata["annotations"][IGNORED_FAILURE_COUNT] = str(start.ignored)
-    pod["spec"]["hostname"] = f"{name}-{start.number}"
+    metadata.setdefault("annotations", {})[COMPLETION_INDEX] = str(planned.number)
+    metadata.setdefault("labels", {})[COMPLETION_INDEX] = str(planned.number)
+    if planned.failures is not None:
+        metadata["annotations"][FAILURE_COUNT] = str(planned.failures)
+        if planned.ignored:
+            metadata["annotations"][IGNORED_FAILURE_COUNT] = str(planned.ignored)
+    pod["spec"]["hostname"] = f"{name}-{planned.number}"
     source = {"fieldRef": {"fieldPath": f"metadata.labels['{COMPLETION_INDEX}']"}}
     for container in [*(pod["spec"].get("initContainers") or ()), *(pod["spec"].get("containers") or ())]:
         env = container.setdefault("env", [])

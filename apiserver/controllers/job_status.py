@@ -22,14 +22,14 @@ Event = tuple[str, str, str]
 """An Event to record: (type, reason, message)."""
 
 
-def find_true(job: Object, type: str) -> Object | None:
+def find_true_condition(job: Object, type: str) -> Object | None:
     """Returns the condition of this type if its status is "True", else None."""
     condition = find_condition(job, type)
     return condition if condition is not None and condition.get("status") == "True" else None
 
 
 def is_finished(job: Object) -> bool:
-    return find_true(job, "Complete") is not None or find_true(job, "Failed") is not None
+    return find_true_condition(job, "Complete") is not None or find_true_condition(job, "Failed") is not None
 
 
 def _set_condition(job: Object, type: str, value: str, reason: str, message: str, now_s: float) -> bool:
@@ -38,9 +38,9 @@ def _set_condition(job: Object, type: str, value: str, reason: str, message: str
     return set_condition(job.setdefault("status", {}), condition, format_time(now_s), "lastProbeTime")
 
 
-def decide(job: Object, state: JobState, now_s: float) -> None:
+def set_outcome_condition(job: Object, state: JobState, now_s: float) -> None:
     """Sets FailureTarget or SuccessCriteriaMet once the Job's outcome is certain."""
-    if find_true(job, "FailureTarget") or find_true(job, "SuccessCriteriaMet"):
+    if find_true_condition(job, "FailureTarget") or find_true_condition(job, "SuccessCriteriaMet"):
         return
     failure = _find_failure(job, state, now_s)
     if failure is not None:
@@ -62,7 +62,7 @@ def _find_failure(job: Object, state: JobState, now_s: float) -> tuple[str, str]
     if state.fail_message:
         return "PodFailurePolicy", state.fail_message
     limit = spec.get("backoffLimit", 6)
-    if state.failed > limit or _restarts_exceed(job, state, limit):
+    if state.failed > limit or _restarts_reach_limit(job, state, limit):
         return "BackoffLimitExceeded", "Job has reached the specified backoff limit"
     wait_s = seconds_until_deadline(job, now_s)
     if wait_s is not None and wait_s <= 0:
@@ -77,7 +77,7 @@ def _find_failure(job: Object, state: JobState, now_s: float) -> tuple[str, str]
     return None
 
 
-def _restarts_exceed(job: Object, state: JobState, limit: int) -> bool:
+def _restarts_reach_limit(job: Object, state: JobState, limit: int) -> bool:
     """Returns whether container restarts reach the backoff limit. They count only with restartPolicy OnFailure."""
     if (job["spec"]["template"].get("spec") or {}).get("restartPolicy") != "OnFailure":
         return False
@@ -109,7 +109,7 @@ def sync_suspended_condition(job: Object, now_s: float) -> tuple[str, str] | Non
         if is_enabled("MutableSchedulingDirectivesForSuspendedJobs"):
             status.pop("startTime", None)
         return "Suspended", "Job suspended"
-    if find_true(job, "Suspended") is None:
+    if find_true_condition(job, "Suspended") is None:
         return None
     _set_condition(job, "Suspended", "False", "JobResumed", "Job resumed", now_s)
     status["startTime"] = format_time(now_s)
@@ -121,11 +121,11 @@ def enact_finished(job: Object, now_s: float) -> Event | None:
 
     Call it once all pods are gone.
     """
-    target = find_true(job, "FailureTarget")
+    target = find_true_condition(job, "FailureTarget")
     if target is not None:
         _set_condition(job, "Failed", "True", target["reason"], target["message"], now_s)
         return "Warning", target["reason"], target["message"]
-    met = find_true(job, "SuccessCriteriaMet")
+    met = find_true_condition(job, "SuccessCriteriaMet")
     if met is None:
         return None
     _set_condition(job, "Complete", "True", met["reason"], met["message"], now_s)

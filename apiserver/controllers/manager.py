@@ -192,7 +192,7 @@ class ControllerManager:
                 for recorder in self.recorders:
                     await recorder.close()
 
-    def begin_collecting(self) -> None:
+    def start_garbage_collector(self) -> None:
         """Starts the garbage collector now, because something is being deleted and may have dependents."""
         for controller in self.controllers.values():
             if isinstance(controller, GarbageCollector):

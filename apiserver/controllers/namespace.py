@@ -52,23 +52,23 @@ class NamespaceController(ObjectController):
             return
         # Discovery runs each time, because the objects of a new CRD must be deleted too.
         discovery = await discover(self._client)
-        found = _Blockers(list(discovery.failed), [], {}, {})
+        blockers = _Blockers(list(discovery.failed), [], {}, {})
         for batch in _deletion_order(discovery.resources):
             for resource in batch:
                 try:
-                    await self._delete_content(key, resource, found)
+                    await self._delete_content(key, resource, blockers)
                 except StatusError as error:
-                    found.rejected.append(error.message)
-            if found.remaining or found.rejected:
+                    blockers.rejected.append(error.message)
+            if blockers.remaining or blockers.rejected:
                 break
-        if not any(found):
+        if not any(blockers):
             await self._finalize(key)
             return
-        await self._update_conditions(cached, found)
+        await self._update_conditions(cached, blockers)
         attempts = self._attempts[key] = self._attempts.get(key, 0) + 1
         self.queue.add_after(key, backoff_s(attempts, RETRY_S, MAX_RETRY_S))
 
-    async def _delete_content(self, namespace: str, resource: ServedResource, found: _Blockers) -> None:
+    async def _delete_content(self, namespace: str, resource: ServedResource, blockers: _Blockers) -> None:
         """Deletes all objects of one resource, and counts those that are still there afterwards."""
         try:
             if not (await self._client.list(resource.name, namespace, limit=1, metadata_only=True)).get("items"):
@@ -80,10 +80,10 @@ class NamespaceController(ObjectController):
                 return  # no longer served
             raise
         if items:
-            found.remaining[f"{resource.name.plural}.{resource.name.group}"] = len(items)
+            blockers.remaining[f"{resource.name.plural}.{resource.name.group}"] = len(items)
         for item in items:
             for finalizer in item["metadata"].get("finalizers") or ():
-                found.finalizers[finalizer] = found.finalizers.get(finalizer, 0) + 1
+                blockers.finalizers[finalizer] = blockers.finalizers.get(finalizer, 0) + 1
 
     async def _delete_all(self, namespace: str, resource: ServedResource) -> None:
         if "deletecollection" in resource.verbs:
@@ -103,10 +103,10 @@ class NamespaceController(ObjectController):
             namespace["spec"]["finalizers"] = [name for name in namespace["spec"]["finalizers"] if name != FINALIZER]
             await self._client.finalize(namespace)
 
-    async def _update_conditions(self, cached: Object, found: _Blockers) -> None:
+    async def _update_conditions(self, cached: Object, blockers: _Blockers) -> None:
         status = {**(cached.get("status") or {}), "phase": "Terminating"}
         now = format_time(self._clock.now_s())
-        for type, value, reason, message in _conditions(found):
+        for type, value, reason, message in _conditions(blockers):
             set_condition(status, {"type": type, "status": value, "reason": reason, "message": message}, now)
         if status == cached.get("status"):
             return
@@ -137,15 +137,15 @@ _CONDITIONS = (
 )  # fmt: skip
 
 
-def _conditions(found: _Blockers) -> list[tuple[str, str, str, str]]:
+def _conditions(blockers: _Blockers) -> list[tuple[str, str, str, str]]:
     """Returns (type, status, reason, message) of each condition, with upstream's messages and order."""
-    failed, rejected = found.undiscovered, found.rejected
+    failed, rejected = blockers.undiscovered, blockers.rejected
     details = (
         f"{len(failed)} failing: {'; '.join(failed)}" if failed else "",
         "",
         f"{len(rejected)} remaining: {', '.join(rejected)}" if rejected else "",
-        ", ".join(f"{name} has {count} resource instances" for name, count in found.remaining.items()),
-        ", ".join(f"{name} in {count} resource instances" for name, count in found.finalizers.items()),
+        ", ".join(f"{name} has {count} resource instances" for name, count in blockers.remaining.items()),
+        ", ".join(f"{name} in {count} resource instances" for name, count in blockers.finalizers.items()),
     )
     return [
         (type, "True", failed_reason, f"{prefix}{detail}") if detail else (type, "False", ok_reason, ok_message)

@@ -9,7 +9,7 @@ import copy
 
 from apiserver.client import Object, is_deleting
 from apiserver.controllers.controller import ControllerContext, ObjectController
-from apiserver.controllers.pod_control import ignoring_termination
+from apiserver.controllers.pod_control import ignoring_namespace_termination
 from apiserver.errors import ignoring
 
 SERVICE_ACCOUNTS = "serviceaccounts"
@@ -41,7 +41,7 @@ class RootCaController(ObjectController):
         if is_deleting(namespace):
             return
         current = self._config_maps.get(NAME, key)
-        with ignoring("AlreadyExists", "NotFound"), ignoring_termination():
+        with ignoring("AlreadyExists", "NotFound"), ignoring_namespace_termination():
             if current is None:
                 await self._client.create(CONFIG_MAPS, self._build(key))
             elif current.get("data") != self._data:
@@ -79,5 +79,5 @@ class ServiceAccountController(ObjectController):
         if is_deleting(namespace) or self._accounts.get(ACCOUNT_NAME, key) is not None:
             return
         account = {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": ACCOUNT_NAME, "namespace": key}}
-        with ignoring("AlreadyExists", "NotFound"), ignoring_termination():
+        with ignoring("AlreadyExists", "NotFound"), ignoring_namespace_termination():
             await self._client.create(SERVICE_ACCOUNTS, account)

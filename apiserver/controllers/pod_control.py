@@ -182,7 +182,7 @@ class PodControl:
 
 
 @contextmanager
-def ignoring_termination() -> Iterator[None]:
+def ignoring_namespace_termination() -> Iterator[None]:
     """Suppresses the error with which a terminating namespace rejects new objects. Other errors may be transient."""
     try:
         yield

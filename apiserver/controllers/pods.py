@@ -104,21 +104,21 @@ def is_relevant_change(old: Object, pod: Object) -> bool:
     """Returns whether a pod update matters to controllers that count pods or publish their addresses."""
     before, after = old.get("status") or {}, pod.get("status") or {}
     return (
-        _counted_status(before) != _counted_status(after)
-        or _counted_metadata(old["metadata"]) != _counted_metadata(pod["metadata"])
+        _relevant_status(before) != _relevant_status(after)
+        or _relevant_metadata(old["metadata"]) != _relevant_metadata(pod["metadata"])
         or (before.get("conditions") != after.get("conditions") and _readiness(old) != _readiness(pod))
     )
 
 
-def _counted_status(status: Object) -> tuple[object, ...]:
+def _relevant_status(status: Object) -> tuple[object, ...]:
     return status.get("phase"), status.get("podIP"), status.get("podIPs")
 
 
-def _counted_metadata(metadata: Object) -> tuple[object, ...]:
+def _relevant_metadata(metadata: Object) -> tuple[object, ...]:
     return metadata.get("deletionTimestamp"), metadata.get("labels"), metadata.get("ownerReferences")
 
 
-def watch_members(pods: Informer, groups: Informer, changed: Callable[[Object], object]) -> None:
+def watch_pod_changes(pods: Informer, groups: Informer, changed: Callable[[Object], object]) -> None:
     """Calls `changed` for each relevant pod change, and also with the old version if the labels changed.
 
     `groups` is the informer of the objects that select pods, such as Services.

@@ -23,7 +23,7 @@ from apiserver.controllers.pods import (
     rank_for_deletion,
     without_zeros,
 )
-from apiserver.controllers.replicas import Replica, Replicas, version_of
+from apiserver.controllers.replicas import Replica, ReplicaCache, version_of
 from apiserver.errors import StatusError
 from apiserver.features import is_enabled
 from apiserver.objects.meta import format_time
@@ -41,8 +41,8 @@ class ReplicaSetController(PodOwnerController):
         super().__init__(context)
         self._written_s: dict[str, float] = {}  # when the status of each owner was written
         # The number of each owner's pods that are not available yet. Until it is 0, status writes are rate-limited.
-        self._missing: dict[str, int] = {}
-        self._replicas: dict[str, Replicas] = {}
+        self._unavailable_counts: dict[str, int] = {}
+        self._replicas: dict[str, ReplicaCache] = {}
 
     def _delay_s(self, owner: Object) -> float:
         cache = self._replicas.get(key_of(owner))  # a ReplicaSet that is scaled to 0 still has its pods
@@ -61,10 +61,10 @@ class ReplicaSetController(PodOwnerController):
         if not super()._is_relevant(old, pod):
             return False
         key = f"{pod['metadata']['namespace']}/{(controller_of(pod) or {}).get('name')}"
-        missing = self._missing.get(key)
+        missing = self._unavailable_counts.get(key)
         if missing is None or not is_progress_update(old, pod):
             return True
-        self._missing[key] = missing = missing - (is_ready(pod) and not is_ready(old))
+        self._unavailable_counts[key] = missing = missing - (is_ready(pod) and not is_ready(old))
         delay_s = self._write_delay_s(key)
         if missing <= 0 or delay_s <= 0:
             return True
@@ -72,7 +72,7 @@ class ReplicaSetController(PodOwnerController):
         return False
 
     async def reconcile(self, key: str) -> None:
-        self._missing.pop(key, None)
+        self._unavailable_counts.pop(key, None)
         owner = self._owners.store.find(key)
         if owner is None:
             self._expectations.forget(key)
@@ -83,7 +83,7 @@ class ReplicaSetController(PodOwnerController):
         may_manage = self._expectations.satisfied(key) and not is_deleting(owner)
         cache = self._replicas.get(key)
         if cache is None or cache.version != version_of(owner):
-            cache = self._replicas[key] = Replicas(owner, self.matcher(owner))
+            cache = self._replicas[key] = ReplicaCache(owner, self.matcher(owner))
         find = cache.find
         claimed = await claim(self._client, PODS, owner, self._pods, lambda pod: find(pod).is_matching)
         replicas = [find(pod) for pod in claimed]
@@ -100,7 +100,7 @@ class ReplicaSetController(PodOwnerController):
         if self.counts_terminating and is_enabled("DeploymentReplicaSetTerminatingReplicas"):
             status["terminatingReplicas"] = sum(replica.is_terminating for replica in replicas)
         if batch_period_s(len(active)) and not owner["spec"].get("minReadySeconds"):
-            self._missing[key] = len(active) - status.get("availableReplicas", 0)
+            self._unavailable_counts[key] = len(active) - status.get("availableReplicas", 0)
         if without_zeros(status) != without_zeros(owner.get("status") or {}):
             await self._write_status(key, owner, status)
         if failure is not None and not is_namespace_terminating(failure):
@@ -120,7 +120,7 @@ class ReplicaSetController(PodOwnerController):
         return self._written_s.get(key, -PROGRESS_S) + PROGRESS_S - self._clock.monotonic_s()
 
     async def _write_status(self, key: str, owner: Object, status: Object) -> None:
-        if _is_progress(owner, status):
+        if _is_progress_only(owner, status):
             wait_s = self._write_delay_s(key)
             if wait_s > 0:
                 self.reconcile_after(key, wait_s)
@@ -162,7 +162,7 @@ class ReplicaSetController(PodOwnerController):
         }
 
 
-def _is_progress(owner: Object, status: Object) -> bool:
+def _is_progress_only(owner: Object, status: Object) -> bool:
     """Returns whether the only change is that more pods of a large ReplicaSet are ready, but still not all."""
     old = owner.get("status") or {}
     replicas = status["replicas"]

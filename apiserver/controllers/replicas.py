@@ -23,7 +23,7 @@ class Replica(NamedTuple):
     is_ready: bool
 
 
-class Replicas:
+class ReplicaCache:
     """The cache of one owner, valid until its spec changes. `matches` is the predicate of its selector."""
 
     def __init__(self, owner: Object, matches: Callable[[Object], bool]) -> None:

@@ -56,19 +56,21 @@ class ResourceClaimController(Controller):
         # The claims that were created here and that the informer has not observed yet, by key.
         self._created: dict[str, Object] = {}
         self._pods.store.add_index(_USES, _index_keys)
-        self._pods.add_handler(on_change=self._on_pod_event, on_delete=self._release)
+        self._pods.add_handler(on_change=self._on_pod_event, on_delete=self._enqueue_claims)
         self._claims.add_handler(on_change=self._on_claim_event, on_delete=self._claim_deleted)
-        self._templates.add_handler(on_change=lambda template: self._enqueue_users(_TEMPLATE + key_of(template)))
+        self._templates.add_handler(
+            on_change=lambda template: self._enqueue_dependent_pods(_TEMPLATE + key_of(template))
+        )
 
     def _on_pod_event(self, pod: Object) -> None:
         if not uses_claims(pod):
             return
         if _is_done(pod):
-            self._release(pod)
+            self._enqueue_claims(pod)
         elif pod["spec"].get("resourceClaims") and not is_deleting(pod):
             self.queue.add(_POD + key_of(pod))
 
-    def _release(self, pod: Object) -> None:
+    def _enqueue_claims(self, pod: Object) -> None:
         for name in claim_names(pod):
             self.queue.add(f"{_CLAIM}{pod['metadata']['namespace']}/{name}")
 
@@ -76,13 +78,13 @@ class ResourceClaimController(Controller):
         key = key_of(claim)
         self._created.pop(key, None)
         self.queue.add(_CLAIM + key)
-        self._enqueue_users(_CLAIM + key)
+        self._enqueue_dependent_pods(_CLAIM + key)
 
     def _claim_deleted(self, claim: Object) -> None:
         self._created.pop(key_of(claim), None)
-        self._enqueue_users(_CLAIM + key_of(claim))
+        self._enqueue_dependent_pods(_CLAIM + key_of(claim))
 
-    def _enqueue_users(self, use: str) -> None:
+    def _enqueue_dependent_pods(self, use: str) -> None:
         for pod in self._pods.store.by_index(_USES, use):
             self._on_pod_event(pod)
 
@@ -101,15 +103,15 @@ class ResourceClaimController(Controller):
     async def _sync_pod(self, pod: Object) -> None:
         """Creates the pod's claims, and reserves them if the pod was bound without the scheduler."""
         generated: dict[str, str] = {}
-        for wanted in pod_claims(pod):
-            if not wanted.template_name or await self._exists(pod, wanted):
+        for pod_claim in pod_claims(pod):
+            if not pod_claim.template_name or await self._claim_exists(pod, pod_claim):
                 continue
             try:
-                generated[wanted.name] = (self._find_generated(pod, wanted) or await self._create_claim(pod, wanted))[
-                    "metadata"
-                ]["name"]
+                generated[pod_claim.name] = (
+                    self._find_generated(pod, pod_claim) or await self._create_claim(pod, pod_claim)
+                )["metadata"]["name"]
             except StatusError as error:
-                message = f"PodResourceClaim {wanted.name}: {error}"
+                message = f"PodResourceClaim {pod_claim.name}: {error}"
                 self._recorder.event(pod, "Warning", "FailedResourceClaimCreation", message)
                 raise
         if generated:
@@ -117,33 +119,33 @@ class ResourceClaimController(Controller):
         elif node_name_of(pod):
             await self._reserve(pod)
 
-    async def _exists(self, pod: Object, wanted: PodClaim) -> bool:
+    async def _claim_exists(self, pod: Object, pod_claim: PodClaim) -> bool:
         """Returns whether the claim in the pod's status exists and belongs to the pod. If not, a new claim is needed."""
-        if not wanted.claim_name:
+        if not pod_claim.claim_name:
             return False
         namespace = pod["metadata"]["namespace"]
-        claim = self._claims.get(wanted.claim_name, namespace)
+        claim = self._claims.get(pod_claim.claim_name, namespace)
         if claim is None:  # the claim informer may lag behind the pod informer
-            claim = await find_object(self._client, CLAIMS, wanted.claim_name, namespace)
+            claim = await find_object(self._client, CLAIMS, pod_claim.claim_name, namespace)
         if claim is None:
-            self._created.pop(f"{namespace}/{wanted.claim_name}", None)
+            self._created.pop(f"{namespace}/{pod_claim.claim_name}", None)
         return claim is not None and is_owned_by_pod(claim, pod)
 
-    def _find_generated(self, pod: Object, wanted: PodClaim) -> Object | None:
+    def _find_generated(self, pod: Object, pod_claim: PodClaim) -> Object | None:
         """Returns a claim that was generated for the pod but is not in its status yet, or None."""
         for claim in (*self._claims.owned_by(pod["metadata"]["uid"]), *self._created.values()):
             recorded = (claim["metadata"].get("annotations") or {}).get(POD_CLAIM_NAME)
-            if recorded == wanted.name and is_owned_by_pod(claim, pod) and not is_deleting(claim):
+            if recorded == pod_claim.name and is_owned_by_pod(claim, pod) and not is_deleting(claim):
                 return claim
         return None
 
-    async def _create_claim(self, pod: Object, wanted: PodClaim) -> Object:
-        template = self._templates.get(wanted.template_name, pod["metadata"]["namespace"])
+    async def _create_claim(self, pod: Object, pod_claim: PodClaim) -> Object:
+        template = self._templates.get(pod_claim.template_name, pod["metadata"]["namespace"])
         if template is None:
-            missing = f'resourceclaimtemplate.resource.k8s.io "{wanted.template_name}" not found'
-            raise StatusError(404, "NotFound", f'resource claim template "{wanted.template_name}": {missing}')
+            missing = f'resourceclaimtemplate.resource.k8s.io "{pod_claim.template_name}" not found'
+            raise StatusError(404, "NotFound", f'resource claim template "{pod_claim.template_name}": {missing}')
         try:
-            claim = await self._client.create(CLAIMS, _build_claim(pod, wanted.name, template["spec"]))
+            claim = await self._client.create(CLAIMS, _build_claim(pod, pod_claim.name, template["spec"]))
         except StatusError as error:
             raise StatusError(error.code, error.reason, f"create ResourceClaim : {error}", error.details) from error
         if key_of(claim) not in self._claims.store:

@@ -109,13 +109,13 @@ class ResourceQuotaController(Controller):
         )
         total: Object = {}
         now_s = self._clock.now_s()
-        devices = await self._devices(found, quota) if resource_name == RESOURCE_CLAIMS else None
+        devices = await self._list_device_objects(found, quota) if resource_name == RESOURCE_CLAIMS else None
         for obj in found:
             if is_in_scope(quota, resource_name, obj):
                 total = add_usage(total, usage_of(resource_name, obj, now_s, devices))
         return total
 
-    async def _devices(self, claims: Objects, quota: Object) -> DeviceObjects:
+    async def _list_device_objects(self, claims: Objects, quota: Object) -> DeviceObjects:
         if not claims:
             return DeviceObjects([], {}, [])
         classes, _ = await self._client.list_all(CLASSES)

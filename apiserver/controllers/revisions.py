@@ -34,7 +34,7 @@ class RevisionHistory(NamedTuple):
     collisions: int
 
 
-def in_order(revisions: Iterable[Object]) -> Objects:
+def sort_revisions(revisions: Iterable[Object]) -> Objects:
     """Sorts revisions, oldest first."""
     return sorted(
         revisions,
@@ -55,12 +55,12 @@ def hash_of(revision: Object) -> str:
     return str(labels.get(HASH_LABEL) or labels.get(REVISION_LABEL) or "")
 
 
-async def record(client: Client, owner: Object, informer: Informer, label: str) -> RevisionHistory:
+async def ensure_revision(client: Client, owner: Object, informer: Informer, label: str) -> RevisionHistory:
     """Finds the revision of the owner's template, or creates it. Adopts and releases revisions first.
 
     `informer` watches ControllerRevisions, and `label` is the label that holds the hash.
     """
-    revisions = in_order(await claim(client, REVISIONS, owner, informer, selector_matches(owner)))
+    revisions = sort_revisions(await claim(client, REVISIONS, owner, informer, selector_matches(owner)))
     collisions = int((owner.get("status") or {}).get("collisionCount") or 0)
     data = {"spec": {"template": {**copy.deepcopy(owner["spec"]["template"]), "$patch": "replace"}}}
     number = (revisions[-1].get("revision") or 0) + 1 if revisions else 1
@@ -112,6 +112,6 @@ async def _create(client: Client, built: Object) -> Object | None:
 async def truncate(client: Client, owner: Object, history: RevisionHistory, live: Iterable[str]) -> None:
     """Deletes the oldest unused revisions beyond revisionHistoryLimit. `live` names the revisions that pods use."""
     kept = {*live, history.current["metadata"]["name"]}
-    unused = [revision for revision in in_order(history.revisions) if revision["metadata"]["name"] not in kept]
+    unused = [revision for revision in sort_revisions(history.revisions) if revision["metadata"]["name"] not in kept]
     for revision in unused[: max(len(unused) - owner["spec"].get("revisionHistoryLimit", 10), 0)]:
         await delete_object(client, REVISIONS, revision)

@@ -91,14 +91,14 @@ def resolve_limits(deployment: Object) -> tuple[int, int]:
         return 0, 0
     rolling = (deployment["spec"].get("strategy") or {}).get("rollingUpdate") or {}
     replicas = desired(deployment)
-    surge = scaled(rolling.get("maxSurge", "25%"), replicas, math.ceil)
-    unavailable = scaled(rolling.get("maxUnavailable", "25%"), replicas, math.floor)
+    surge = resolve_int_or_percent(rolling.get("maxSurge", "25%"), replicas, math.ceil)
+    unavailable = resolve_int_or_percent(rolling.get("maxUnavailable", "25%"), replicas, math.floor)
     if surge == 0 and unavailable == 0:
         unavailable = 1
     return surge, min(unavailable, replicas)
 
 
-def scaled(value: int | str | None, replicas: int, rounded: Callable[[float], int]) -> int:
+def resolve_int_or_percent(value: int | str | None, replicas: int, rounded: Callable[[float], int]) -> int:
     """Resolves an integer or a percentage of `replicas` to a number of pods. `rounded` is math.ceil or math.floor."""
     if isinstance(value, str) and value.endswith("%"):
         return rounded(min(float(value[:-1]), 2**31) * replicas / 100)

@@ -60,7 +60,7 @@ def build_pod(owner: Object, template: Object, ordinal: int, revision: str) -> O
     pod = pod_from_template(template, owner)
     metadata, spec = pod["metadata"], pod["spec"]
     metadata["name"] = name
-    metadata["labels"] = {**(metadata.get("labels") or {}), **identity(name, ordinal), REVISION_LABEL: revision}
+    metadata["labels"] = {**(metadata.get("labels") or {}), **identity_labels(name, ordinal), REVISION_LABEL: revision}
     spec["hostname"] = name
     if owner["spec"].get("serviceName"):
         spec["subdomain"] = owner["spec"]["serviceName"]
@@ -72,7 +72,7 @@ def build_pod(owner: Object, template: Object, ordinal: int, revision: str) -> O
     return pod
 
 
-def identity(name: str, ordinal: int) -> dict[str, str]:
+def identity_labels(name: str, ordinal: int) -> dict[str, str]:
     """Returns the labels by which a Service can select one pod of the StatefulSet."""
     return {POD_NAME: name, POD_INDEX: str(ordinal)}
 

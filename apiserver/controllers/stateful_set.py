@@ -28,14 +28,14 @@ from apiserver.controllers.ownership import claim, index_orphans
 from apiserver.controllers.pod_control import BURST, PODS, is_namespace_terminating, slow_start
 from apiserver.controllers.pod_owner import PodOwnerController
 from apiserver.controllers.pods import batch_period_s, is_available
-from apiserver.controllers.rollout import scaled
+from apiserver.controllers.rollout import resolve_int_or_percent
 from apiserver.controllers.stateful_pods import (
     build_claims,
     build_pod,
     claim_names,
     claim_owners,
     first_ordinal,
-    identity,
+    identity_labels,
     is_created,
     is_in_range,
     is_running_and_ready,
@@ -78,7 +78,7 @@ class StatefulSetController(PodOwnerController):
             return
         now_s = self._clock.now_s()
         pods = await claim(self._client, PODS, owner, self._pods, self.matcher(owner))
-        history = await revisions.record(self._client, owner, self._revisions, revisions.HASH_LABEL)
+        history = await revisions.ensure_revision(self._client, owner, self._revisions, revisions.HASH_LABEL)
         update = history.current
         names = {revision["metadata"]["name"]: revision for revision in history.revisions}
         current = names.get((owner.get("status") or {}).get("currentRevision") or "", update)
@@ -104,7 +104,7 @@ class StatefulSetController(PodOwnerController):
 
     # ------------------------------------------------------------------------------------------------ writes
 
-    def record(self, owner: Object, verb: str, pod: Object, error: StatusError | None) -> None:
+    def record_event(self, owner: Object, verb: str, pod: Object, error: StatusError | None) -> None:
         """Records an Event such as "Create Pod web-0 in StatefulSet web successful", where `verb` is "Create"."""
         action = f"{_event_verb(verb)} Pod {pod['metadata']['name']} in StatefulSet {owner['metadata']['name']}"
         if error is None:
@@ -123,9 +123,9 @@ class StatefulSetController(PodOwnerController):
             created = await self._client.create(PODS, pod)
         except StatusError as error:
             if error.reason != "AlreadyExists":
-                self.record(owner, "Create", pod, error)
+                self.record_event(owner, "Create", pod, error)
             raise
-        self.record(owner, "Create", created, None)
+        self.record_event(owner, "Create", created, None)
         await self.update_claims(owner, created)  # for PVCs that already existed
         return created
 
@@ -136,20 +136,20 @@ class StatefulSetController(PodOwnerController):
         except StatusError as error:
             if error.reason in ("NotFound", "Conflict"):
                 return
-            self.record(owner, "Delete", pod, error)
+            self.record_event(owner, "Delete", pod, error)
             raise
-        self.record(owner, "Delete", pod, None)
+        self.record_event(owner, "Delete", pod, None)
 
     async def update(self, owner: Object, pod: Object) -> None:
         """Restores the labels that identify the pod, and the owners of its PVCs."""
         is_changed = await self._update_identity(pod)
         if await self.update_claims(owner, pod) or is_changed:
-            self.record(owner, "Update", pod, None)
+            self.record_event(owner, "Update", pod, None)
 
     async def _update_identity(self, pod: Object) -> bool:
         """Restores the pod's identity labels. Returns whether any was missing."""
         metadata = pod["metadata"]
-        wanted = identity(metadata["name"], ordinal_of(pod))
+        wanted = identity_labels(metadata["name"], ordinal_of(pod))
         if wanted.items() <= (metadata.get("labels") or {}).items():
             return False
         patch = {"metadata": {"uid": metadata["uid"], "labels": wanted}}
@@ -314,7 +314,7 @@ class _Sync:
         if strategy.get("type") == "OnDelete":
             return
         rolling = strategy.get("rollingUpdate") or {}
-        limit = max(scaled(rolling.get("maxUnavailable", 1), replicas_of(self._owner), math.floor), 1)
+        limit = max(resolve_int_or_percent(rolling.get("maxUnavailable", 1), replicas_of(self._owner), math.floor), 1)
         available = [not is_deleting(pod) and self._is_available(pod) for pod in replicas]
         headroom = limit - available.count(False)
         first = int(rolling.get("partition") or 0)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from apiserver.client import Object, is_deleting
 from apiserver.controllers.controller import ObjectController, delete_object
-from apiserver.controllers.job_status import find_true
+from apiserver.controllers.job_status import find_true_condition
 from apiserver.objects.meta import parse_time
 
 JOBS = "batch/v1/jobs"
@@ -34,7 +34,7 @@ class TtlAfterFinishedController(ObjectController):
 def _expires_s(job: Object) -> float | None:
     """Returns the Job's expiry time in seconds since the epoch, or None if it is unfinished or has no TTL."""
     ttl_s = job["spec"].get("ttlSecondsAfterFinished")
-    finished = find_true(job, "Complete") or find_true(job, "Failed")
+    finished = find_true_condition(job, "Complete") or find_true_condition(job, "Failed")
     if ttl_s is None or finished is None or not finished.get("lastTransitionTime"):
         return None
     return parse_time(finished["lastTransitionTime"]) + float(ttl_s)

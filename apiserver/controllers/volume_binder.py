@@ -31,7 +31,7 @@ from apiserver.controllers.volume_plugins import (
     provisioning_failure,
     without_deletion_finalizer,
 )
-from apiserver.controllers.volume_protection import CLAIMS, PODS, VOLUMES, claims_of, index_by_claim, pods_with
+from apiserver.controllers.volume_protection import CLAIMS, PODS, VOLUMES, claims_of, index_by_claim, pods_with_claim
 from apiserver.objects.meta import canonical_quantity
 from apiserver.objects.placement import (
     BETA_CLASS,
@@ -253,7 +253,7 @@ class VolumeBinder(Controller):
             self._recorder.event(claim, "Normal", "FailedBinding", message)
 
     def _report_delay(self, claim: Object) -> None:
-        pods = pods_with(key_of(claim), self._pods)
+        pods = pods_with_claim(key_of(claim), self._pods)
         names = sorted(pod["metadata"]["name"] for pod in pods if not node_name_of(pod) and not is_finished(pod))
         if names:
             message = f"waiting for pod{'s' if names[1:] else ''} {','.join(names)} to be scheduled"

@@ -38,7 +38,7 @@ def provisioning_failure(provisioner: str) -> str:
         return ""
     if provisioner == HOST_PATH:
         return f'Failed to create provisioner: provisioning in volume plugin "{HOST_PATH}" is disabled'
-    return "no provisionable volume plugin matched" if provisioner == NFS else _unknown(provisioner)
+    return "no provisionable volume plugin matched" if provisioner == NFS else _unknown_plugin_message(provisioner)
 
 
 def has_external_deleter(volume: Object) -> bool:
@@ -56,7 +56,7 @@ def deletion_failure(volume: Object) -> str:
             "" if re.search("/tmp/.", path) else f"host_path deleter only supports /tmp/.+ but received provided {path}"
         )  # noqa: S108
     if provisioner:
-        return "no deletable volume plugin matched" if provisioner == NFS else _unknown(provisioner)
+        return "no deletable volume plugin matched" if provisioner == NFS else _unknown_plugin_message(provisioner)
     problem = "no deletable volume plugin matched" if "nfs" in spec else "no volume plugin matched"
     return f'error getting deleter volume plugin for volume "{volume["metadata"]["name"]}": {problem}'
 
@@ -97,5 +97,5 @@ def _provisioner_of(volume: Object) -> str:
     return str((volume["metadata"].get("annotations") or {}).get(PROVISIONED_BY, ""))
 
 
-def _unknown(plugin: str) -> str:
+def _unknown_plugin_message(plugin: str) -> str:
     return f"no volume plugin matched name: {plugin}"

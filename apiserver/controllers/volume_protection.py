@@ -87,13 +87,13 @@ class PvcProtectionController(ObjectController):
             or not is_enabled("PersistentVolumeClaimUnusedSinceTime")
         ):
             return None
-        pods = pods_with(key_of(claim), self._pods)
+        pods = pods_with_claim(key_of(claim), self._pods)
         new = _UNUSED if all(map(is_finished, pods)) else _USED
         return None if (find_condition(claim, "Unused") or {}).get("status") == new["status"] else new
 
     async def reconcile_object(self, key: str, claim: Object) -> None:
         deleting = is_deleting(claim)
-        if deleting and (_is_used(key, pods_with(key, self._pods)) or await self._is_used_on_server(key)):
+        if deleting and (_is_used(key, pods_with_claim(key, self._pods)) or await self._is_used_on_server(key)):
             return
         await set_finalizer(self._client, CLAIMS, claim, CLAIM_FINALIZER, present=not deleting)
         change = self._changed_condition(claim)
@@ -151,11 +151,11 @@ class VacProtectionController(ObjectController):
 
 
 def index_by_claim(pods: Informer) -> None:
-    """Adds the index that `pods_with` needs."""
+    """Adds the index that `pods_with_claim` needs."""
     pods.store.add_index(_CLAIM_INDEX, claims_of)
 
 
-def pods_with(claim_key: str, pods: Informer) -> Objects:
+def pods_with_claim(claim_key: str, pods: Informer) -> Objects:
     """Returns the pods that mount a PVC."""
     return pods.store.by_index(_CLAIM_INDEX, claim_key)
 

@@ -107,7 +107,7 @@ def cpu_shares(nodes: Objects) -> dict[str, float]:
 
 def choose_zones(zones: list[str], shares: dict[str, float]) -> list[str]:
     """Returns the zone that each endpoint should serve, given the endpoints' own `zones`. Raises NoHintsError."""
-    excess = {zone: -target for zone, target in _targets(len(zones), shares).items()}
+    excess = {zone: -target for zone, target in _endpoints_per_zone(len(zones), shares).items()}
     if "" in zones:
         raise NoHintsError("One or more endpoints do not have a zone specified")
     for zone in zones:
@@ -132,7 +132,7 @@ def choose_zones(zones: list[str], shares: dict[str, float]) -> list[str]:
     return chosen
 
 
-def _targets(count: int, shares: dict[str, float]) -> dict[str, float]:
+def _endpoints_per_zone(count: int, shares: dict[str, float]) -> dict[str, float]:
     """Returns each zone's share of `count` endpoints, such that no endpoint is overloaded by more than MAX_OVERLOAD."""
     if not shares:
         raise NoHintsError("Insufficient Node information: allocatable CPU or zone not specified on one or more nodes")

@@ -44,7 +44,7 @@ class DashboardHandler:
 
     async def handle(self, request: web.BaseRequest) -> web.StreamResponse:
         try:
-            path = self._address.open(request.path, request.url.host, request.remote)
+            path = self._address.authenticate(request.path, request.url.host, request.remote)
             key = request.query.get("key", "")
             match request.method, path:
                 case "GET", ["events"]:

@@ -17,11 +17,11 @@ from apiserver.client import (
 )
 from apiserver.diagnosis.changes import ObjectChange
 from apiserver.diagnosis.known_objects import RESOURCES, WORKLOADS
-from apiserver.diagnosis.readiness import SERVICE_NAME, classify_pod, find_state
+from apiserver.diagnosis.readiness import SERVICE_NAME, classify_pod, describe_unready_state
 from apiserver.objects.kinds import catalog
 from apiserver.objects.kinds.core.node import node_status
 from apiserver.objects.kinds.core.pod_row import summarize_pod
-from apiserver.objects.placement import count_resources, is_endpoint_ready, pod_requests
+from apiserver.objects.placement import is_endpoint_ready, parse_resource_list, pod_requests
 
 WATCHED = {
     **RESOURCES,
@@ -149,7 +149,7 @@ class ViewModel:
 
 def _build_node(node: Object) -> Item:
     """Returns a node's item. `cpu` and `memory` are the allocatable resources, in millicores and bytes."""
-    allocatable = count_resources((node.get("status") or {}).get("allocatable"))
+    allocatable = parse_resource_list((node.get("status") or {}).get("allocatable"))
     return {
         "name": node["metadata"]["name"],
         "zone": (node["metadata"].get("labels") or {}).get(ZONE, ""),
@@ -166,7 +166,7 @@ def _build_workload(kind: str, obj: Object) -> Item:
     return {
         "name": obj["metadata"]["name"],
         "count": f"{ready}/{columns['Desired']}" if "Desired" in columns else ready,
-        "isWhole": not find_state(kind, obj),
+        "isWhole": not describe_unready_state(kind, obj),
         "version": (obj.get("status") or {}).get("updateRevision") or _revision_of(obj),
     }
 

@@ -89,7 +89,7 @@ class Changes:
 
     async def __aenter__(self) -> Changes:
         """Loads `present` and `past`. Raises the server's error if no resource is readable."""
-        self.rejected = await find_rejected(self._client, self._resources, self._namespace)
+        self.rejected = await find_unreadable_kinds(self._client, self._resources, self._namespace)
         if len(self.rejected) == len(self._resources):
             raise next(iter(self.rejected.values()))
         targets = {
@@ -181,7 +181,9 @@ async def find_alarms(client: Client) -> list[str]:
     return list((await query_server(client, "/kvcluster/members")).get("alarms", ()))
 
 
-async def find_rejected(client: Client, resources: Mapping[str, str], namespace: str | None) -> dict[str, StatusError]:
+async def find_unreadable_kinds(
+    client: Client, resources: Mapping[str, str], namespace: str | None
+) -> dict[str, StatusError]:
     """Returns the errors for kinds that do not exist, or that this user may not read."""
 
     async def read(kind: str, resource: str) -> StatusError | None:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Mapping
 
 from apiserver.client import Object, find_condition, is_ready
 from apiserver.diagnosis.known_objects import KnownObjects
-from apiserver.diagnosis.readiness import NOT_OBSERVED, SCALED, Obstacle, find_state
+from apiserver.diagnosis.readiness import NOT_OBSERVED, SCALED, Obstacle, describe_unready_state
 from apiserver.objects.meta import LabelSelector, label_selector_of
 
 Explain = Callable[[str, Object], Obstacle | None]
@@ -17,13 +17,13 @@ CREATORS = (*SCALED, "CronJob", "Job")
 
 
 def _explain_node(_: KnownObjects, __: Explain, node: Object) -> Obstacle | None:
-    state = find_state("Node", node)
+    state = describe_unready_state("Node", node)
     return Obstacle(state, (find_condition(node, "Ready") or {}).get("message", ""), node) if state else None
 
 
 def _explain_pvc(known: KnownObjects, _: Explain, pvc: Object) -> Obstacle | None:
     """Explains an unbound PVC by its last Event. Without an Event, the PVC is only waiting for its first consumer."""
-    state, explanation = find_state("PersistentVolumeClaim", pvc), known.last_event(pvc)
+    state, explanation = describe_unready_state("PersistentVolumeClaim", pvc), known.last_event(pvc)
     return Obstacle(state, explanation, pvc) if state and explanation else None
 
 

@@ -41,7 +41,7 @@ def differences(old: Any, new: Any, path: str = "") -> Iterator[str]:
         if _format_value(old) != _format_value(new):
             yield f"{path}: {old['status'] if old else '(none)'} → {_format_value(new)}"
         return
-    if _is_state(old) or _is_state(new):
+    if _is_container_state(old) or _is_container_state(new):
         was, now = _format_value(old or None), _format_value(new or None)
         if was != now:
             yield f"{path}: {was} → {now}"
@@ -131,7 +131,7 @@ def _is_condition(value: Any) -> bool:
     return isinstance(value, dict) and isinstance(value.get("type"), str) and isinstance(value.get("status"), str)
 
 
-def _is_state(value: Any) -> bool:
+def _is_container_state(value: Any) -> bool:
     return (
         isinstance(value, dict)
         and len(value) == 1
@@ -142,7 +142,7 @@ def _is_state(value: Any) -> bool:
 def _format_value(value: Any) -> str:
     if value is None:
         return "(none)"
-    if _is_state(value):
+    if _is_container_state(value):
         ((state, details),) = value.items()
         code = f"exit code {details['exitCode']}" if "exitCode" in details else ""
         explanation = ": ".join(filter(None, (code, details.get("reason"), details.get("message"))))

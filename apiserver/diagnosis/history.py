@@ -105,7 +105,7 @@ class History(list[HistoryEntry]):
             The summary.
         """
         blocks = self._by_object()
-        positions = {name: position for name in blocks if (position := _find_name(name, text)) >= 0}
+        positions = {name: position for name in blocks if (position := _find_mention(name, text)) >= 0}
         named = sorted(positions, key=positions.__getitem__)
         order = [*named, *(name for name in reversed(blocks) if name not in positions)]
         lines: list[str] = []
@@ -121,7 +121,7 @@ class History(list[HistoryEntry]):
         return "\n".join(lines) or "nothing has changed"
 
 
-def _find_name(change_object: str, text: str) -> int:
+def _find_mention(change_object: str, text: str) -> int:
     """Returns the position at which `text` mentions the object's name; -1 if it does not."""
     name = change_object.partition("/")[2].partition(" ")[0]
     found = re.search(rf"(?<![\w-]){re.escape(name)}(?![\w-])", text)

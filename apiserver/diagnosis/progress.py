@@ -21,7 +21,7 @@ from apiserver.client import Client, Object, controller_of, is_deleting, is_fini
 from apiserver.diagnosis.conditions import explain_staleness, match_condition
 from apiserver.diagnosis.dependents import EXPLAIN
 from apiserver.diagnosis.known_objects import RESOURCES, WORKLOADS, KnownObjects
-from apiserver.diagnosis.readiness import NOT_OBSERVED, Obstacle, explain_pod, find_state, name_of
+from apiserver.diagnosis.readiness import NOT_OBSERVED, Obstacle, describe_unready_state, explain_pod, name_of
 from apiserver.errors import ServerUnreachableError, StatusError, ignoring
 from apiserver.objects.meta import split_api_version
 from apiserver.scheduler import Simulation
@@ -78,7 +78,7 @@ class ReadinessExplainer:
         return self._explain_workload(kind, obj)
 
     def _explain_workload(self, kind: str, obj: Object) -> Obstacle | None:
-        state, metadata = find_state(kind, obj), obj["metadata"]
+        state, metadata = describe_unready_state(kind, obj), obj["metadata"]
         if not state:
             return None
         cause = [found for each in self._known.children(obj) if (found := self.explain(*each)) and found.explanation]
@@ -91,7 +91,7 @@ class ReadinessExplainer:
         return Obstacle(state, explanation, obj)
 
     def _explain_pod(self, pod: Object) -> Obstacle | None:
-        state, namespace = find_state("Pod", pod), pod["metadata"]["namespace"]
+        state, namespace = describe_unready_state("Pod", pod), pod["metadata"]["namespace"]
         if not state:
             return None
         node = self._known.find("Node", "", pod["spec"].get("nodeName", ""))

@@ -64,7 +64,7 @@ def name_of(obj: Object, kind: str = "") -> str:
     return name if namespace == "default" else f"{name} -n {namespace}"
 
 
-def find_state(kind: str, obj: Object) -> str:
+def describe_unready_state(kind: str, obj: Object) -> str:
     """Returns the state of a workload, PVC or node, such as "1 of 3 pods are ready"; "" if it is ready or done."""
     spec, status = obj.get("spec") or {}, obj.get("status") or {}
     if kind == "Pod":
@@ -89,7 +89,7 @@ def classify_pod(pod: Object) -> str:
     """Classifies a pod as "ready", "done", "terminating", "waiting" or "problem"."""
     if is_deleting(pod):
         return "terminating"  # a terminating container may exit with an error
-    if not find_state("Pod", pod):
+    if not describe_unready_state("Pod", pod):
         return "ready" if is_ready(pod) else "done"
     return "waiting" if WAITING.fullmatch(pod_status(pod)) else "problem"
 

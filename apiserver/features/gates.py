@@ -1,4 +1,4 @@
-"""The feature gates of Kubernetes: their stage and default in each served version, and what they guard.
+"""The feature gates of Kubernetes: their stage and default in each served version, and the features that they guard.
 
 Upstream: pkg/features/kube_features.go.
 """

@@ -8,7 +8,7 @@ from __future__ import annotations
 import secrets
 
 from apiserver.errors import StatusError
-from apiserver.protocols.forwarding import is_pod
+from apiserver.protocols.forwarding import is_pod_address
 from kvcluster.process.listening import is_loopback
 
 HOST = "127.0.0.1"
@@ -28,7 +28,7 @@ class CapabilityUrl:
     def url(self, port: int) -> str:
         return f"http://{HOST}:{port}/{self._secret}"
 
-    def open(self, path: str, host: str | None, client: str | None) -> list[str]:
+    def authenticate(self, path: str, host: str | None, client: str | None) -> list[str]:
         """Authenticates a request, and returns the path segments after the secret.
 
         `host` is from the request's Host header, and `client` is the peer's IP address. Raises Forbidden if the secret
@@ -36,6 +36,6 @@ class CapabilityUrl:
         """
         _, secret, *segments = path.split("/")
         is_valid = secrets.compare_digest(secret.encode(), self._secret.encode())
-        if not is_valid or is_pod(client or "") or not is_loopback(host or ""):
+        if not is_valid or is_pod_address(client or "") or not is_loopback(host or ""):
             raise StatusError(403, "Forbidden", f"use the address {self._source}", {})
         return segments

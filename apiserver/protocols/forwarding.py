@@ -66,7 +66,7 @@ async def connect_socket(
         raise
 
 
-def is_pod(address: str) -> bool:
+def is_pod_address(address: str) -> bool:
     """Whether a client's address is in POD_CLIENTS. The address is "" if the client has none."""
     address = address.removeprefix("::ffff:")  # an IPv4-mapped address, on a dual-stack server
     return address.startswith("127.") and IPv4Address(address) in POD_CLIENTS

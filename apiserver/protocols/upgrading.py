@@ -86,7 +86,7 @@ async def upgrade(request: web.BaseRequest, headers: Mapping[str, str]) -> Upgra
     )
 
 
-async def join(
+async def upgrade_and_proxy(
     request: web.BaseRequest,
     headers: Mapping[str, str],
     reader: asyncio.StreamReader,

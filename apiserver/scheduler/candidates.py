@@ -64,7 +64,7 @@ NOT_NAMED = Status(Code.UNRESOLVABLE, "node(s) didn't satisfy plugin(s) [NodeAff
 """The status of the unlisted nodes, for a pod whose node affinity lists its nodes by name."""
 
 
-def size_of(buckets: Buckets) -> int:
+def count_nodes(buckets: Buckets) -> int:
     return sum(map(len, buckets.values()))
 
 
@@ -239,7 +239,7 @@ class Candidates:
         for group, buckets in self.groups.items():
             status = self._group_rejection(group)
             if status is not None:
-                rejections[status] += size_of(buckets)
+                rejections[status] += count_nodes(buckets)
         return rejections
 
     def _group_rejection(self, group: Group) -> Status | None:
@@ -273,7 +273,7 @@ class Candidates:
                 return name, {}
             sizes: dict[Hashable, int] = {}
             for group, buckets in groups.items():
-                sizes[group[index]] = sizes.get(group[index], 0) + size_of(buckets)
+                sizes[group[index]] = sizes.get(group[index], 0) + count_nodes(buckets)
             scores = call_plugin(name, tracker.score, sizes)
         weight = self._profile.weights[name]
         return name, {value: check_score(name, value, score) * weight for value, score in scores.items()}

@@ -86,7 +86,7 @@ class ClaimWriter:
         }
         await self._client.update_status(CLAIMS, {**claim, "status": kept})
 
-    async def record_extended(self, claim: Object, mappings: list[Object], pod: PodInfo) -> None:
+    async def record_extended_claim(self, claim: Object, mappings: list[Object], pod: PodInfo) -> None:
         """Records in the pod's status which ResourceClaim backs its extended resources."""
         claim_status = {"resourceClaimName": claim["metadata"]["name"], "requestMappings": mappings}
         patch = {"status": {"extendedResourceClaimStatus": claim_status}}
@@ -120,7 +120,7 @@ def _with_finalizers(claim: Object, finalizers: list[str]) -> Object:
     return {**claim, "metadata": {**claim["metadata"], "finalizers": finalizers}}
 
 
-def binding_error(claim: Object) -> str | None:
+def check_binding_conditions(claim: Object) -> str | None:
     """Checks the binding conditions of an allocated claim. Returns the failure, "" if all are met, or None if pending."""
     devices = {_device_id(each): each for each in (claim.get("status") or {}).get("devices") or ()}
     for result in claim_devices(claim):

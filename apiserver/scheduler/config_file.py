@@ -31,7 +31,7 @@ from apiserver.objects.placement import is_native
 from apiserver.scheduler.config import ProfileConfig, SchedulerConfig
 from apiserver.scheduler.config_types import API_VERSION, decode_strictly, parse_duration_s, raise_field_errors
 from apiserver.scheduler.extender_config import ExtenderConfig
-from apiserver.scheduler.plugin_args import VALIDATORS, decode_args, qualified_name
+from apiserver.scheduler.plugin_args import VALIDATORS, decode_args, validate_qualified_name
 from apiserver.scheduler.plugin_sets import POINTS
 from apiserver.scheduler.profile import PluginError
 
@@ -226,7 +226,7 @@ def _validate_extenders(extenders: list[Object]) -> Causes:
             yield invalid(f"extenders[{index}].weight", weight, "must have a positive weight applied to it")
         for position, resource in enumerate(extender.get("managedResources", ())):
             name, path = resource.get("name", ""), f"extenders[{index}].managedResources[{position}].name"
-            if causes := qualified_name(name, path):
+            if causes := validate_qualified_name(name, path):
                 yield from causes
             elif is_native(name) or name.startswith("requests.") or check_qualified_name(f"requests.{name}"):
                 yield invalid(path, name, "is an invalid extended resource name")

@@ -16,7 +16,7 @@ from functools import partial
 from itertools import chain, islice
 from typing import NamedTuple, TypeVar
 
-from apiserver.objects.placement import named_nodes
+from apiserver.objects.placement import affinity_node_names
 from apiserver.scheduler.affinity_terms import PREFERRED, REQUIRED
 from apiserver.scheduler.cache import Cache
 from apiserver.scheduler.candidates import Candidates, Group
@@ -34,7 +34,7 @@ from apiserver.scheduler.uncached_plugins import (
     prepare_filters,
     run_filters,
     score_nodes,
-    without,
+    without_nodes,
 )
 
 log = logging.getLogger(__name__)
@@ -66,7 +66,7 @@ class ScheduleResult(NamedTuple):
 
 
 def _required_node_names(pod: PodInfo) -> list[str] | None:
-    names = named_nodes(pod.spec) if "affinity" in pod.spec else None
+    names = affinity_node_names(pod.spec) if "affinity" in pod.spec else None
     return names if names is None or len(names) <= MAX_NAMED else None
 
 
@@ -124,7 +124,7 @@ class SchedulingCycle:
         self._other_signers = [(name, sign) for name, sign in profile.cached["sign"] if name not in per_node]
 
     def prepare(self, pod: PodInfo) -> Iterator[None]:
-        """Precomputes the candidates of a pod with very many rules for `decide`, yielding so that other tasks can run."""
+        """Precomputes the candidates of a pod with many rules for `schedule_pod`, yielding so that other tasks can run."""
         rules = _count_rules(pod) + sum(call_plugin(name, rules, pod) for name, rules in self._profile.points["rules"])
         if rules * len(self._cache.nodes) < MANY_COMPARISONS or _required_node_names(pod) is not None:
             return
@@ -134,20 +134,20 @@ class SchedulingCycle:
             yield from found.scan()
             self._classes[key] = found
 
-    def decide(self, pod: PodInfo) -> ScheduleResult:
+    def schedule_pod(self, pod: PodInfo) -> ScheduleResult:
         """Chooses a node for the pod. Never raises."""
         try:
             status = self._profile.run_pre_enqueue(pod)  # checked again, because the plugin may have failed before
             if not status.ok:
                 return ScheduleResult(None, {}, status.reason, (status.plugin,), queueing_hints=status.queueing_hints)
-            return self._decide(pod)
+            return self._schedule_pod(pod)
         except PluginFailure as failure:
             return ScheduleResult(None, {}, str(failure), failed=True)
         except Exception as cause:  # such as a result of a plugin that is not hashable
             log.exception("pod %s", pod.name)
             return ScheduleResult(None, {}, f"{type(cause).__name__}: {cause}", failed=True)
 
-    def _decide(self, pod: PodInfo) -> ScheduleResult:
+    def _schedule_pod(self, pod: PodInfo) -> ScheduleResult:
         nodes = self._cache.nodes
         if not nodes:
             return ScheduleResult(
@@ -189,7 +189,7 @@ class SchedulingCycle:
         candidates = self._candidates(pod)
         groups, statuses = candidates.feasible(), self._filter_with_nominated(state, pod, filters, candidates)
         if statuses:
-            groups = without(groups, statuses)
+            groups = without_nodes(groups, statuses)
         return candidates, filter_nodes(filters, state, pod, self._cache.nodes, groups, statuses), statuses
 
     def _rejections(
@@ -260,14 +260,14 @@ class SchedulingCycle:
     def _cached_candidates(self, key: ClassKey, pod: PodInfo) -> Candidates:
         found = self._classes.pop(key, None)  # stored again below, unless a plugin fails
         if found is None or not found.catch_up():
-            found = self._copy_equal(key, pod) or self._scan(self._new_candidates(pod, key))
+            found = self._copy_equivalent(key, pod) or self._scan(self._new_candidates(pod, key))
         _lru_put(self._classes, key, found)
         # outdated classes hold an entry per node, and cannot be reused
         while next(iter(self._classes.values())).is_outdated:
             self._classes.popitem(last=False)
         return found
 
-    def _copy_equal(self, key: ClassKey, pod: PodInfo) -> Candidates | None:
+    def _copy_equivalent(self, key: ClassKey, pod: PodInfo) -> Candidates | None:
         """Copies the candidates for the first pod of an owner, such as a new ReplicaSet.
 
         Returns None if a scan is needed.

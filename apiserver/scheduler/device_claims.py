@@ -105,7 +105,7 @@ class DeviceClaims:
         node = self._informers["nodes"].get(name)
         return None if node is None else NodeInfo(node)
 
-    def find_extended(self, pod: PodInfo) -> Object | None:
+    def find_extended_claim(self, pod: PodInfo) -> Object | None:
         """Returns the extended resource claim that was created for this pod, or None."""
         for claim in self._informers[CLAIMS].owned_by(pod.key.uid):
             if (claim["metadata"].get("annotations") or {}).get(EXTENDED_RESOURCE_CLAIM) == "true":

@@ -43,7 +43,7 @@ class DeviceSearch:
         self.written: dict[str, Object] = {}
         self._devices = devices
         self._classes = {name: devices.resources[name] for name in pod.requests.keys() & devices.resources.keys()}
-        self.stale_claim = devices.find_extended(pod) if self._classes else None
+        self.stale_claim = devices.find_extended_claim(pod) if self._classes else None
         self._unallocated = [claim for claim in claims if allocation_of(claim) is None]
         self._needs: dict[tuple[str, ...], tuple[PodDeviceRequests, ExtendedRequests]] = {}
 
@@ -75,7 +75,7 @@ class DeviceSearch:
         needs, _ = self._device_requests_for(self._missing_resources(node))
         return explain(needs, node, self._devices.inventory, self._devices.in_use)
 
-    def decide(self, node: NodeInfo, found: DeviceChoice, new_uid: Callable[[], str]) -> None:
+    def assign_devices(self, node: NodeInfo, found: DeviceChoice, new_uid: Callable[[], str]) -> None:
         """Assigns the devices that `try_allocate` found on this node to the pod's claims."""
         _, extended = self._device_requests_for(self._missing_resources(node))
         claims = list(self._unallocated)
@@ -87,7 +87,7 @@ class DeviceSearch:
             for claim, allocation in zip(claims, found.allocations(new_uid), strict=True)
         ]
 
-    def latest(self) -> list[Object]:
+    def latest_claims(self) -> list[Object]:
         """Returns the pod's claims, preferring the versions that the API server returned."""
         return [self.written.get(claim["metadata"]["uid"], claim) for claim in self.claims]
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from apiserver.objects.placement import Resources, count_resources
+from apiserver.objects.placement import Resources, parse_resource_list
 from apiserver.scheduler.pod_info import PodInfo, PodKey
 
 
@@ -44,7 +44,7 @@ class NodeInfo:
         self.taints: list[dict[str, Any]] = spec.get("taints") or []
         self.unschedulable = bool(spec.get("unschedulable"))
         if before is None or before.node is not node:
-            self.allocatable = count_resources(status.get("allocatable") or status.get("capacity"))
+            self.allocatable = parse_resource_list(status.get("allocatable") or status.get("capacity"))
         else:
             self.allocatable = before.allocatable
         if before is None:

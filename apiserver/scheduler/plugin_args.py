@@ -41,7 +41,7 @@ def decode_args(plugin: str, args: Any) -> Object:
     return decode_strictly(args, kind)
 
 
-def qualified_name(name: str, path: str) -> list[Cause]:
+def validate_qualified_name(name: str, path: str) -> list[Cause]:
     return [invalid(path, name, problem) for problem in check_qualified_name(name)]
 
 
@@ -126,7 +126,7 @@ def _resources_fit(args: Object, path: str) -> Causes:
         for index, name in enumerate(args.get(field, ())):
             if field == "ignoredResourceGroups" and "/" in name:
                 yield invalid(at(child(path, field), index), name, "resource group name can't contain '/'")
-            yield from qualified_name(name, at(child(path, field), index))
+            yield from validate_qualified_name(name, at(child(path, field), index))
     if "scoringStrategy" in args:
         yield from _scoring_strategy(args["scoringStrategy"], child(path, "scoringStrategy"))
 
@@ -175,7 +175,7 @@ def _topology_spread(args: Object, path: str) -> Causes:
         if not key:
             yield missing(f"{where}.topologyKey", "can not be empty")
         else:
-            yield from qualified_name(key, f"{where}.topologyKey")
+            yield from validate_qualified_name(key, f"{where}.topologyKey")
         if not action:
             yield missing(f"{where}.whenUnsatisfiable", "can not be empty")
         elif action not in _ACTIONS:

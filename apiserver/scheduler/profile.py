@@ -128,7 +128,7 @@ class SchedulingProfile:
         return SUCCESS
 
     @property
-    def watched(self) -> list[str]:
+    def watched_resources(self) -> list[str]:
         """The resources other than nodes and pods that the plugins' `events` name."""
         events = [event.rpartition("/")[0] for plugin, _ in self.plugins for event in getattr(plugin, "events", ())]
         return [resource for resource in dict.fromkeys(events) if resource not in ("", "Node", "Pod")]

@@ -217,7 +217,7 @@ class Scheduler:
         """Runs the scheduling cycle of one pod, and starts its binding cycle."""
         info = queued.info
         profile = self._profile(info)
-        decision = self._decide(info)
+        decision = self._schedule_pod(info)
         if decision.node_name is None:
             self._handle_unschedulable(queued, profile, decision)
             return
@@ -234,9 +234,9 @@ class Scheduler:
         self._bindings[info.key] = task
         task.add_done_callback(partial(self._bound, info.key))
 
-    def _decide(self, info: PodInfo) -> ScheduleResult:
+    def _schedule_pod(self, info: PodInfo) -> ScheduleResult:
         try:
-            found: ScheduleResult = self._call(info, self._cycles[info.scheduler_name].decide, info)
+            found: ScheduleResult = self._call(info, self._cycles[info.scheduler_name].schedule_pod, info)
             return found
         except PluginFailure as failure:  # the abandoned thread may still use the old cycle
             self._cycles[info.scheduler_name] = self._new_cycle(self._profile(info))

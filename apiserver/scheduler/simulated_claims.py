@@ -45,7 +45,7 @@ def fill_informers(profile: SchedulingProfile, objects: Iterable[dict[str, Any]]
     return informers
 
 
-def make_claims(pods: Iterable[Object], others: Iterable[Object]) -> tuple[list[Object], list[Object]]:
+def generate_claims(pods: Iterable[Object], others: Iterable[Object]) -> tuple[list[Object], list[Object]]:
     """Generates missing ResourceClaims from their templates. Returns the pods and the new claims.
 
     If `others` has no ResourceSlices, the pods' claims are dropped.
@@ -94,7 +94,7 @@ class SimulatedClaims:
         self._versions = count(2**60)  # newer than those of a real cluster
 
     def bind(self, state: CycleState, pod: PodInfo) -> list[str]:
-        """Allocates what DynamicResources has reserved for the pod. Returns the devices, as "pool/device"."""
+        """Allocates the devices that DynamicResources reserved for the pod. Returns the devices, as "pool/device"."""
         search: DeviceSearch | None = state.get(DynamicResources.name)
         if search is None:
             return []
@@ -121,7 +121,7 @@ class SimulatedClaims:
 
 
 def explain_devices(state: CycleState, nodes: Iterable[NodeInfo]) -> list[str]:
-    """Explains what the pod's requests find on the nodes, the most frequent results first."""
+    """Explains which devices are available to the pod's requests on the nodes, most frequent results first."""
     search: DeviceSearch | None = state.get(DynamicResources.name)
     found: dict[str, list[str]] = {}
     for node in islice(nodes, MAX_EXPLAINED) if search is not None else ():

@@ -23,7 +23,7 @@ from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.plugin_calls import call_plugin
 from apiserver.scheduler.plugins import DynamicResources
 from apiserver.scheduler.pod_info import PodInfo
-from apiserver.scheduler.simulated_claims import SimulatedClaims, explain_devices, fill_informers, make_claims
+from apiserver.scheduler.simulated_claims import SimulatedClaims, explain_devices, fill_informers, generate_claims
 
 Object = dict[str, Any]
 
@@ -83,7 +83,7 @@ class Simulation:
             name: SchedulingCycle(profile, self._cache, rng.randrange) for name, profile in profiles.items()
         }
         nodes = list(nodes)
-        defaulted, claims = make_claims([_with_defaults(pod, number) for number, pod in enumerate(pods)], others)
+        defaulted, claims = generate_claims([_with_defaults(pod, number) for number, pod in enumerate(pods)], others)
         objects = [*({**node, "kind": "Node"} for node in nodes), *others, *claims]
         self._profiles = profiles
         self._claims = [SimulatedClaims(fill_informers(profile, objects)) for profile in profiles.values()][0]
@@ -121,7 +121,7 @@ class Simulation:
             return Placement(pod.name, "", f"no profile is named {pod.scheduler_name}", {})
         if pod.gates:
             return Placement(pod.name, "", "blocked by scheduling gates", {})
-        decision = cycle.decide(pod)
+        decision = cycle.schedule_pod(pod)
         why = decision.reason
         if decision.nomination.victims:
             victims = decision.nomination.victims
@@ -129,7 +129,7 @@ class Simulation:
                 self._cache.remove_pod(victim.key)
                 self._claims.free(victim)
                 self._waiting.append(victim.without_node())
-            decision = cycle.decide(pod)
+            decision = cycle.schedule_pod(pod)
             why = f"preempted {', '.join(victim.name for victim in victims)}"
         if decision.node_name is None:
             if DynamicResources.name in decision.rejected_by:

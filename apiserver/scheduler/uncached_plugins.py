@@ -63,10 +63,10 @@ def filter_nodes(
             if status is not None:
                 rejected[name] = status
     statuses.update(rejected)
-    return without(groups, rejected)
+    return without_nodes(groups, rejected)
 
 
-def without(groups: Groups, names: Collection[str]) -> Groups:
+def without_nodes(groups: Groups, names: Collection[str]) -> Groups:
     """Returns a copy of the groups without these nodes."""
     remaining: Groups = {}
     for group, buckets in groups.items():

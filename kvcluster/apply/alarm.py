@@ -43,7 +43,7 @@ def alarms_body(alarms: list[tuple[int, int]]) -> bytes:
     return pb.AlarmResponse(alarms=members).SerializeToString()
 
 
-def rejection(state: State, op: int, request: Any) -> EtcdError | None:
+def alarm_error(state: State, op: int, request: Any) -> EtcdError | None:
     """Returns the error for an entry that an active alarm forbids, or None."""
     alarm_types = {kind for kind, _ in state.alarms}
     if CORRUPT in alarm_types and op in _DATA_OPS:

@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from kvcluster import pb
 from kvcluster.apply import ops
-from kvcluster.apply.alarm import apply_alarm, rejection
+from kvcluster.apply.alarm import alarm_error, apply_alarm
 from kvcluster.apply.applied import Applied
 from kvcluster.apply.attributes import apply_attributes, apply_downgrade
 from kvcluster.apply.auth import AUTH_TABLE, check_access, split_identity
@@ -123,7 +123,7 @@ class Applier:
             return Applied(state.store.revision, b"", UnreadableEntryError())
         try:
             check_access(state, op, auth_info, request)
-            error = rejection(state, op, request)
+            error = alarm_error(state, op, request)
             if error is not None:
                 raise error
             return handler(state, request)

@@ -54,7 +54,7 @@ class Membership:
         """Returns the change that adds a member or replaces its entry."""
         return MembershipChange(self.version, self.members | {id: member}, self.removed)
 
-    def without(self, id: int) -> MembershipChange:
+    def without_member(self, id: int) -> MembershipChange:
         members = {each: member for each, member in self.members.items() if each != id}
         return MembershipChange(self.version, members, self.removed | {id: None})
 

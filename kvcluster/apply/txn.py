@@ -71,7 +71,7 @@ def _compare_kv(kv: KeyValue | None, condition: ParsedCompare) -> bool:
     return _OPERATORS[result](found, expected) if 0 <= result <= 3 else True
 
 
-def condition_holds(store: Store, condition: ParsedCompare) -> bool:
+def evaluate_compare(store: Store, condition: ParsedCompare) -> bool:
     """Evaluates a compare. It must hold for all keys of a range; an empty range counts as one missing key."""
     key, range_end, _, _, _ = condition
     if not range_end:
@@ -80,11 +80,11 @@ def condition_holds(store: Store, condition: ParsedCompare) -> bool:
     return all(_compare_kv(kv, condition) for kv in kvs) if kvs else _compare_kv(None, condition)
 
 
-def _choose(store: Store, plan: TxnPlan, choices: list[bool]) -> list[Op]:
+def _choose_branch(store: Store, plan: TxnPlan, choices: list[bool]) -> list[Op]:
     """Appends the compare results of a transaction and its nested ones to `choices`. Returns the branch that runs."""
     succeeded = True
     for compare in plan.compares:
-        if not condition_holds(store, compare):
+        if not evaluate_compare(store, compare):
             succeeded = False
             break
     choices.append(succeeded)
@@ -92,7 +92,7 @@ def _choose(store: Store, plan: TxnPlan, choices: list[bool]) -> list[Op]:
     if plan.has_nested:
         for kind, request in branch:
             if kind == TXN:
-                _choose(store, request, choices)
+                _choose_branch(store, request, choices)
     return branch
 
 
@@ -119,11 +119,11 @@ def _check(state: State, path: list[Op]) -> None:
     state.count(ranges=reads, puts=puts, deletes=deletes)
 
 
-def _path(plan: TxnPlan, choices: Iterator[bool]) -> Iterator[Op]:
+def _chosen_ops(plan: TxnPlan, choices: Iterator[bool]) -> Iterator[Op]:
     """Yields the operations that will run, including those of nested transactions."""
     for op in plan.success if next(choices) else plan.failure:
         if op[0] == TXN:
-            yield from _path(op[1], choices)
+            yield from _chosen_ops(op[1], choices)
         else:
             yield op
 
@@ -186,19 +186,19 @@ def apply_txn(state: State, request: pb.TxnRequest | TxnPlan) -> Applied:
     plan = request if isinstance(request, TxnPlan) else plan_txn(request)
     store = state.store
     state.range_count += len(plan.compares)
-    if plan.is_swap and condition_holds(store, plan.compares[0]):
+    if plan.is_swap and evaluate_compare(store, plan.compares[0]):
         applied = apply_put(state, plan.success[0][1])
         applied.body = put_txn_body(True, applied.revision, applied.body)
         return applied
     choices: list[bool] = []
-    branch = _choose(store, plan, choices)
+    branch = _choose_branch(store, plan, choices)
     if len(branch) == 1 and branch[0][0] == PUT:
         _check_put(state, branch[0][1])
         # A single put does not need a store transaction.
         applied = apply_put(state, branch[0][1])
         applied.body = put_txn_body(choices[0], applied.revision, applied.body)
         return applied
-    path = list(_path(plan, iter(choices))) if plan.has_nested else branch
+    path = list(_chosen_ops(plan, iter(choices))) if plan.has_nested else branch
     _check(state, path)
     txn = store.begin()
     try:

@@ -42,7 +42,7 @@ class KeyRanges:
                 self._begins.append(key)
                 self._ends.append(end)
 
-    def cover(self, key: bytes, range_end: bytes = b"") -> bool:
+    def contains_range(self, key: bytes, range_end: bytes = b"") -> bool:
         """Whether every key of [key, range_end) is in the set; range_end as in a request."""
         at = bisect_right(self._begins, key) - 1
         return at >= 0 and (0, key) < self._ends[at] and _interval_end(key, range_end) <= self._ends[at]

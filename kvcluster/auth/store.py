@@ -347,7 +347,7 @@ class AuthStore:
                 for each, granted in self._roles.get(role, {}).items()
                 if granted in (type, READWRITE)
             )
-        if not ranges.cover(key, range_end):
+        if not ranges.contains_range(key, range_end):
             raise PermissionDeniedError
 
     # ---- snapshots ----

@@ -117,7 +117,7 @@ async def run_on_dask(plan: Plan, address: str, on_progress: OnProgress) -> Resu
             for index, worker in enumerate(workers)
         ]  # fmt: skip
         try:
-            return await run.until_done(workers)
+            return await run.run_until_done(workers)
         finally:
             for worker in workers:
                 worker.send("stop")

@@ -144,6 +144,6 @@ class Plan:
         """The duration of the measurement in seconds, or 0 if `total` limits it."""
         return self.duration_s or (0.0 if self.total else DEFAULT_DURATION_S)
 
-    def portion(self, amount: int, index: int) -> int:
+    def worker_share(self, amount: int, index: int) -> int:
         """Returns worker `index`'s share of `amount`. The shares add up, and differ by at most one."""
         return (amount + self.workers - 1 - index) // self.workers

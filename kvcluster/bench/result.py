@@ -17,7 +17,7 @@ from typing import Any
 
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.recorder import merge
-from kvcluster.bench.workloads import module_of
+from kvcluster.bench.workloads import import_workload
 
 VERSION = 1
 SATURATED = 0.9
@@ -83,7 +83,7 @@ def build_result(
     end_s = max((partial_result["finished_s"] for partial_result in partial_results), default=0.0)
     duration_s = max(end_s - start_s, 0.0)
     watch = None
-    merge_extras = getattr(module_of(plan.workload), "merge", None)
+    merge_extras = getattr(import_workload(plan.workload), "merge", None)
     if merge_extras is not None and partial_results:
         watch = merge_extras([partial_result["extra"] for partial_result in partial_results])
         duration_s = watch.get("delivering_s") or duration_s

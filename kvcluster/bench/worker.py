@@ -16,7 +16,7 @@ from typing import Any, Protocol
 
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.recorder import Recorder
-from kvcluster.bench.workloads import BenchWorkload, WorkerContext, count_processes, module_of
+from kvcluster.bench.workloads import BenchWorkload, WorkerContext, count_processes, import_workload
 
 TICK_S = 1.0
 LAG_SAMPLE_S = 0.02
@@ -37,7 +37,7 @@ async def run_worker(plan: Plan, index: int, channel: WorkerChannel) -> dict[str
     """Runs worker `index` and returns its result as plain JSON. Raises LoadError or ConfigError if it cannot start."""
     recorder = Recorder()
     context = WorkerContext(plan, index, count_processes(plan), recorder, lambda data: channel.send("broadcast", data))
-    workload: BenchWorkload = module_of(plan.workload).make(context)
+    workload: BenchWorkload = import_workload(plan.workload).make(context)
     try:
         await workload.prepare()
         channel.send("ready")
@@ -92,7 +92,7 @@ class GeneratorMeter:
             await asyncio.sleep(LAG_SAMPLE_S)
             self.longest_delay_s = max(self.longest_delay_s, loop.time() - due_s)
 
-    def measured(self, finished_s: float) -> dict[str, float]:
+    def measurements(self, finished_s: float) -> dict[str, float]:
         """Returns the measurements. `cpu_share` and `waited_share` are fractions of one core."""
         cpu_s, span_s = time.process_time() - self._cpu_s, max(finished_s - self.begun_s, 1e-9)
         return {
@@ -134,7 +134,7 @@ async def _measure(
         "unit": workload.unit,
         "begun_s": meter.begun_s,
         "finished_s": finished_s,
-        **meter.measured(finished_s),
+        **meter.measurements(finished_s),
         "interrupted": context.interrupted,
         "extra": workload.extra(),
     }

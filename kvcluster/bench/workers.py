@@ -77,7 +77,7 @@ async def run_plan(plan: Plan, on_progress: OnProgress | None = None) -> Result:
     for worker in processes:
         receive_in_thread(worker.pipe, partial(run.on_message, worker), partial(_report_exit, run, worker))
     try:
-        return await run.until_done(processes)
+        return await run.run_until_done(processes)
     finally:
         for worker in processes:
             worker.shut_down()
@@ -89,7 +89,7 @@ class Worker(ABC):
     def __init__(self) -> None:
         self.result: dict[str, Any] | None = None
         self.progress = {"operations": 0, "errors": 0}
-        self.is_ready = self.is_over = False
+        self.is_ready = self.is_finished = False
 
     @abstractmethod
     def send(self, kind: str, data: Any = None) -> None:
@@ -124,7 +124,7 @@ class _ProcessWorker(Worker):
 
 def _report_exit(run: BenchRun, worker: _ProcessWorker) -> None:
     """Reports a failure if the worker's process exited before it finished."""
-    if not worker.is_over:
+    if not worker.is_finished:
         worker.process.join(1)
         run.on_message(worker, "failed", f"a worker of the load tester exited (exit code {worker.process.exitcode})")
 
@@ -150,14 +150,14 @@ class BenchRun:
         self._workers: Sequence[Worker] = ()
         self._start_s = 0.0
 
-    async def until_done(self, workers: Sequence[Worker]) -> Result:
+    async def run_until_done(self, workers: Sequence[Worker]) -> Result:
         """Coordinates the run, as `run_plan` describes. The caller passes the workers' messages to `on_message`."""
         plan, self._workers = self._plan, workers
         started_at = datetime.datetime.now(datetime.UTC).isoformat(timespec="seconds")
         timeout_s = PREPARE_S * max(plan.key_space_size / 1e6, plan.streams * plan.watch_per_stream / 1e5, 1)
         try:
             async with asyncio.timeout(timeout_s):
-                await self._until(lambda: all(worker.is_ready for worker in self._workers))
+                await self._wait_until(lambda: all(worker.is_ready for worker in self._workers))
         except TimeoutError:
             raise LoadError(f"the workers were not ready within {timeout_s:.0f} s") from None
         servers = _ServerUsage(plan.server_pids if self._is_local else ())
@@ -169,7 +169,7 @@ class BenchRun:
         return build_result(
             plan,
             [worker.result for worker in self._workers if worker.result is not None],
-            servers=servers.measured(),
+            servers=servers.measurements(),
             interrupted=self._interrupted,
             started_at=started_at,
             tool=build_version(),
@@ -185,7 +185,7 @@ class BenchRun:
         warm_up_timer = self._loop.call_later(self._lead_s + self._plan.warm_up_s, servers.begin)
         ticker = asyncio.ensure_future(self._tick())
         try:
-            await self._until(self._is_over)
+            await self._wait_until(self._all_finished)
             if self._failure is not None:  # the last worker to finish was the one that failed
                 raise LoadError(self._failure)
         except asyncio.CancelledError:
@@ -199,18 +199,18 @@ class BenchRun:
             ticker.cancel()
             warm_up_timer.cancel()
         servers.end()
-        if not self._is_over():
+        if not self._all_finished():
             for worker in self._workers:
                 worker.send("stop")
             self._failure = None
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(STOP_S):
-                    await self._until(self._is_over)
+                    await self._wait_until(self._all_finished)
 
-    def _is_over(self) -> bool:
-        return all(worker.is_over for worker in self._workers)
+    def _all_finished(self) -> bool:
+        return all(worker.is_finished for worker in self._workers)
 
-    async def _until(self, condition: Callable[[], bool]) -> None:
+    async def _wait_until(self, condition: Callable[[], bool]) -> None:
         """Waits for the condition. Raises LoadError if a worker has failed."""
         while not condition():
             if self._failure is not None:
@@ -243,9 +243,9 @@ class BenchRun:
                     other.send("message", data)
         elif kind == "result":
             worker.result = data
-            worker.is_over = True
+            worker.is_finished = True
         elif kind == "failed":
-            worker.is_over = True
+            worker.is_finished = True
             self._failure = data
 
 
@@ -284,7 +284,7 @@ class _ServerUsage:
     def end(self) -> None:
         self._ended = {pid: usage for pid in self._pids if (usage := _usage(pid)) is not None}
 
-    def measured(self) -> list[dict[str, float]]:
+    def measurements(self) -> list[dict[str, float]]:
         return [
             {"pid": pid, "cpu_s": round(cpu_s - self._begun[pid], 3), "rss_mb": round(rss_mb, 1)}
             for pid, (cpu_s, rss_mb) in self._ended.items()

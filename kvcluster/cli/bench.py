@@ -203,9 +203,9 @@ def _check_files(output: Mapping[str, Any]) -> None:
         if path is not None and not path.absolute().parent.is_dir():
             raise ConfigError(f"{path}: the directory {path.absolute().parent} does not exist")
     if output["html_file"] or output["png_file"]:
-        from kvcluster.bench.report import check_plots
+        from kvcluster.bench.report import require_matplotlib
 
-        check_plots()
+        require_matplotlib()
 
 
 def _run(plan: Any, output: Mapping[str, Any], on_result: Callable[[Any], int]) -> int:

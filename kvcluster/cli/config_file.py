@@ -17,7 +17,7 @@ from typing import Any
 
 import yaml
 
-from kvcluster.cli.flags import FLAGS, IGNORED, OFF, REJECTED, canonical, is_experimental, parse_value
+from kvcluster.cli.flags import FLAGS, IGNORED, OFF, REJECTED, is_experimental, parse_value, strip_experimental_prefix
 from kvcluster.errors import ConfigError
 from kvcluster.process.user_files import read_text_file
 
@@ -78,7 +78,7 @@ def _settings(path: str, document: dict[Any, Any]) -> Iterator[tuple[str, str, A
     for key, value in sorted(document.items(), key=lambda item: is_experimental(str(item[0]))):
         location = f"{path}: {key}"
         if key not in _SECTIONS:
-            yield location, canonical(str(key)), value
+            yield location, strip_experimental_prefix(str(key)), value
         elif not isinstance(value, dict):
             raise ConfigError(f"{location}: expected keys and values")
         else:

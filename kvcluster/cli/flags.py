@@ -112,8 +112,8 @@ def env_var_name(name: str) -> str:
     return "ETCD_" + name.upper().replace("-", "_")
 
 
-def canonical(name: str) -> str:
-    """Returns the name of a flag without the prefix that it had before etcd 3.6."""
+def strip_experimental_prefix(name: str) -> str:
+    """Returns the name of a flag without the "experimental-" prefix that it had before etcd 3.6."""
     short = name.removeprefix(EXPERIMENTAL)
     return short if short in FLAGS or short in IGNORED or short in REJECTED else name
 
@@ -148,21 +148,23 @@ def parse_flags(arguments: Sequence[str], environment: Mapping[str, str]) -> tup
         for full in (name, EXPERIMENTAL + name):
             if (raw := environment.get(env_var_name(full))) is not None:
                 given.append((env_var_name(full), full, raw))
-    given += ((f"--{canonical(full)}", full, raw) for full, raw in read_flags(arguments, _split, _is_switch))
+    given += (
+        (f"--{strip_experimental_prefix(full)}", full, raw) for full, raw in read_flags(arguments, _split, _is_switch)
+    )
     for location, full, value in sorted(given, key=lambda flag: is_experimental(flag[1])):
-        add(location, canonical(full), value)
+        add(location, strip_experimental_prefix(full), value)
     return values, list(dict.fromkeys(ignored))
 
 
 def _is_switch(full: str) -> bool:
-    name = canonical(full)
+    name = strip_experimental_prefix(full)
     return name in _SWITCHES or (name in FLAGS and isinstance(FLAGS[name][0], bool))
 
 
 def _split(argument: str) -> tuple[str, str | None]:
     flag, equals, value = argument.partition("=")
     full = flag.removeprefix("-").removeprefix("-")
-    name = canonical(full)
+    name = strip_experimental_prefix(full)
     if not flag.startswith("-") or not name:
         raise ConfigError(f'"{argument}" is not a flag; see kvcluster serve --help')
     if name not in FLAGS and name not in IGNORED and name not in REJECTED:

@@ -56,7 +56,7 @@ def save(
     name, _, password = user.partition(":")
 
     async def command() -> None:
-        from kvcluster.server import check_hash
+        from kvcluster.server import extract_database
 
         async with await connect(endpoints, user=name, password=password, tls=TlsConfig(cacert, cert, key)) as client:
             with open_private_file(file) as output:
@@ -65,7 +65,7 @@ def save(
                 output.flush()
                 os.fsync(output.fileno())
                 output.seek(0)
-                check_hash(output.read())
+                extract_database(output.read())
         echo(f"saved {file}")
 
     _run(command)
@@ -99,9 +99,9 @@ def restore(
     )
 
     async def command() -> None:
-        from kvcluster.server import check_hash, restore_snapshot
+        from kvcluster.server import extract_database, restore_snapshot
 
-        database = check_hash(read_file(file), skip=skip_hash_check)
+        database = extract_database(read_file(file), skip=skip_hash_check)
         restore_snapshot(config, database, bump_revision=bump_revision)
         echo(f"restored {file} to {data_dir}")
 
@@ -117,9 +117,9 @@ def status(
     """Check a snapshot, and print its revision, number of keys and size."""
 
     async def command() -> None:
-        from kvcluster.server import check_hash, describe_backup
+        from kvcluster.server import describe_backup, extract_database
 
-        info = describe_backup(check_hash(read_file(file), skip=skip_hash_check))
+        info = describe_backup(extract_database(read_file(file), skip=skip_hash_check))
         if json:
             echo(jsonlib.dumps(info._asdict()))
         else:

@@ -94,7 +94,7 @@ class Session:
                     pass  # it expires by itself
 
 
-async def _read_first(client: Client, prefix: bytes) -> RangeResult:
+async def _read_oldest_contender(client: Client, prefix: bytes) -> RangeResult:
     """Reads the oldest contender: the holder of the lock, or the leader."""
     return await client.range(prefix, prefix_end(prefix), sort_target="CREATE", sort_order="ASCEND", limit=1)
 
@@ -184,7 +184,7 @@ class Lock:
         key = _own_key(self._session, self._prefix)
         try:
             _, _, revision = await _enter_queue(self._session, self._prefix, b"")
-            first = await _read_first(client, self._prefix)
+            first = await _read_oldest_contender(client, self._prefix)
         except BaseException:
             await asyncio.shield(client.delete(key))
             raise
@@ -277,7 +277,7 @@ class Election:
         Raises:
             NoLeader: The election has no leader.
         """
-        found = await _read_first(self._session.client, self._prefix)
+        found = await _read_oldest_contender(self._session.client, self._prefix)
         if not found.kvs:
             raise NoLeader
         return found.kvs[0]
@@ -286,7 +286,7 @@ class Election:
         """Yields each leader and each value that it proclaims, from now on."""
         client = self._session.client
         while True:
-            found = await _read_first(client, self._prefix)
+            found = await _read_oldest_contender(client, self._prefix)
             if found.kvs:
                 yield found.kvs[0]
                 key, end = found.kvs[0].key, b""

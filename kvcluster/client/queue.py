@@ -52,13 +52,13 @@ class WatchQueue(Generic[T]):
         return self._is_full
 
     @property
-    def is_over(self) -> bool:
+    def is_finished(self) -> bool:
         """Whether the queue has failed or is closed, so that `put` does nothing."""
         return self._closed or self._error is not None
 
     def put(self, item: T, size_bytes: int) -> bool:
         """Adds a batch. Returns False if the producer must pause until `on_drained`. A no-op after `fail` or `close`."""
-        if self.is_over:
+        if self.is_finished:
             return True
         self._items.append((item, size_bytes))
         self._size_bytes += size_bytes

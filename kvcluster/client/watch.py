@@ -193,7 +193,7 @@ class _Stream:
                 self.on_end(error)
             else:
                 self._session.fail(watcher, error)
-        elif watcher.queue.is_over:
+        elif watcher.queue.is_finished:
             self._cancel_id(response.watch_id)
         else:
             self.live[response.watch_id] = watcher

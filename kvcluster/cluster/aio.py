@@ -37,7 +37,7 @@ from kvcluster.cluster.faults import ClusterFaults
 from kvcluster.cluster.local_members import LocalMember, LocalMembers, MemberRef
 from kvcluster.cluster.replacement import promote
 from kvcluster.cluster.snapshots import Snapshots
-from kvcluster.cluster.status import MemberStatus, query_status, with_lags
+from kvcluster.cluster.status import MemberStatus, fill_in_lags, query_status
 from kvcluster.configuration.config import TlsFiles
 from kvcluster.embedded import EmbeddedClient
 from kvcluster.errors import ConfigError, StoppedError
@@ -175,7 +175,7 @@ class AsyncCluster:
     async def stop(self) -> None:
         """Stops all members permanently. Calls in flight and watches fail with StoppedError. Idempotent."""
         self._members.check_loop()
-        self._members.is_over = True
+        self._members.is_stopped = True
         for member in self._members.all:
             if member.driver is not None:
                 await self._stop(member)
@@ -198,7 +198,7 @@ class AsyncCluster:
         found = self._members[member]
         found.running.member.log.snapshot_now()
         await self._stop(found)
-        found.ports.hold()
+        found.ports.reserve()
 
     async def _stop(self, member: LocalMember) -> None:
         stopped = await self._members.stop(member)
@@ -300,7 +300,7 @@ class AsyncCluster:
             responses.append(
                 (row._replace(error=state), 0) if state else await query_status(self.client(member.name), row)
             )
-        return with_lags(responses)
+        return fill_in_lags(responses)
 
     def leader(self) -> int | None:
         """Returns the number of the leader with the highest term, or None. A paused leader does not count."""
@@ -554,7 +554,7 @@ class LocalFaults(ClusterFaults[int]):
         return self._members[member].name
 
     @asynccontextmanager
-    async def _changed_links(self) -> AsyncIterator[Links]:
+    async def _edit_links(self) -> AsyncIterator[Links]:
         yield self._members.network.links
 
     def _client(self) -> EmbeddedClient:

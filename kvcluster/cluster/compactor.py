@@ -27,7 +27,7 @@ MODES = ("periodic", "revision")
 
 
 class Compactor:
-    """Decides when to compact. `retention` is in revisions or seconds. Call `due` every `interval_s`."""
+    """Decides when to compact. `retention` is in revisions or seconds. Call `due_revision` every `interval_s`."""
 
     def __init__(self, mode: str, retention: float) -> None:
         self._mode = mode
@@ -36,7 +36,7 @@ class Compactor:
         self._done = 0
         self.interval_s = INTERVAL_S if mode == "revision" else min(retention, 3600.0) / 10
 
-    def due(self, now_s: float, revision: int) -> int | None:
+    def due_revision(self, now_s: float, revision: int) -> int | None:
         """Returns the revision to compact at, or None. `now_s` must be monotonic."""
         if self._mode == "revision":
             target = revision - int(self._retention)
@@ -51,7 +51,7 @@ class Compactor:
         return target
 
     def retry(self) -> None:
-        """Lets `due` return the same revision again. Call it after a failed compaction."""
+        """Lets `due_revision` return the same revision again. Call it after a failed compaction."""
         self._done = 0
 
     def clear(self) -> None:
@@ -83,7 +83,7 @@ async def run_compactor(compactor: Compactor, member: Member, client: EmbeddedCl
         if not member.is_leader:
             compactor.clear()
             continue
-        revision = compactor.due(loop.time(), member.store.revision)
+        revision = compactor.due_revision(loop.time(), member.store.revision)
         if revision is None:
             continue
         try:

@@ -37,7 +37,7 @@ class MemberSpec(NamedTuple):
 
 
 @contextmanager
-def hold(data_dir: Path) -> Iterator[None]:
+def lock_data_dir(data_dir: Path) -> Iterator[None]:
     """Creates and locks the data directory, so that no other process starts a cluster in it. Raises ClusterError."""
     data_dir.mkdir(parents=True, exist_ok=True)
     with ExitStack() as held:
@@ -72,20 +72,20 @@ def find_members(data_dir: Path) -> dict[str, str]:
     from kvcluster.server import find_peer_url  # noqa: PLC0415 - --help needs no server
 
     names = ["m0", *sorted(path.name for path in data_dir.iterdir() if path.is_dir())]
-    return {name: url for name in names if (url := find_peer_url(dir_of(data_dir, name)))}
+    return {name: url for name in names if (url := find_peer_url(member_data_dir(data_dir, name)))}
 
 
-def dir_of(data_dir: Path, name: str) -> Path:
+def member_data_dir(data_dir: Path, name: str) -> Path:
     """Returns a member's directory. A member that uses the data directory itself is called m0."""
     return data_dir if name == "m0" and (data_dir / MEMBER_FILE).exists() else data_dir / name
 
 
 def has_data(data_dir: Path, name: str) -> bool:
     """Whether the member's directory contains anything. The member itself checks whether the data is complete."""
-    directory = dir_of(data_dir, name)
+    directory = member_data_dir(data_dir, name)
     return directory.exists() and any(directory.iterdir())
 
 
-def data_dir_of(member_dir: Path) -> Path:
+def cluster_data_dir(member_dir: Path) -> Path:
     """Returns the data directory of the cluster whose first member has the directory `member_dir`."""
     return member_dir if (member_dir / MEMBERS).exists() else member_dir.parent

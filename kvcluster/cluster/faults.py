@@ -87,12 +87,12 @@ class ClusterFaults(ABC, Generic[Id]):
             for group in groups
         ]
         sides = find_partition_sides(self._names(), [[self._name(member) for member in group] for group in split])
-        async with self._changed_links() as links:
+        async with self._edit_links() as links:
             links.groups = sides
 
     async def heal(self) -> None:
         """Heals the network: reverts `partition`, `delay` and `drop`."""
-        async with self._changed_links() as links:
+        async with self._edit_links() as links:
             links.heal()
 
     async def delay(self, member: Id | str, delay_s: float) -> None:
@@ -108,7 +108,7 @@ class ClusterFaults(ABC, Generic[Id]):
         if delay_s < 0:
             raise ValueError(f"the delay must not be negative: {delay_s:g} s")
         name = self._name(member)
-        async with self._changed_links() as links:
+        async with self._edit_links() as links:
             links.delays_s[name] = delay_s
 
     async def drop(self, member: Id | str, share: float) -> None:
@@ -124,7 +124,7 @@ class ClusterFaults(ABC, Generic[Id]):
         if not 0 <= share <= 1:
             raise ValueError(f"the message loss rate must be from 0 to 1, not {share:g}")
         name = self._name(member)
-        async with self._changed_links() as links:
+        async with self._edit_links() as links:
             links.losses[name] = share
 
     # -- the store ----------------------------------------------------------------------------------------------------
@@ -173,7 +173,7 @@ class ClusterFaults(ABC, Generic[Id]):
         """Returns a member's name. Raises ValueError or ClusterError if there is no such member."""
 
     @abstractmethod
-    def _changed_links(self) -> AbstractAsyncContextManager[Links]:
+    def _edit_links(self) -> AbstractAsyncContextManager[Links]:
         """Yields the links for editing, and applies the changes when the block exits."""
 
     @abstractmethod

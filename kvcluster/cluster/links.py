@@ -35,7 +35,7 @@ async def wait_applied(directory: StateDir, proxy: MemberProcess) -> None:
 
 
 @asynccontextmanager
-async def changed_links(directory: StateDir) -> AsyncIterator[Links]:
+async def edit_links(directory: StateDir) -> AsyncIterator[Links]:
     """Yields the links for editing, then waits until the proxy has applied them. Raises ClusterError without a proxy."""
     proxy = directory.proxy()
     if proxy is None:

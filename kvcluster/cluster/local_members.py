@@ -63,7 +63,7 @@ class ClientPorts:
         for listener in listeners:
             await listener.stop()
 
-    def hold(self) -> None:
+    def reserve(self) -> None:
         """Reserves the closed ports until `reopen` or `release`. Meanwhile they refuse connections."""
         for url, _ in self.opened:
             address = urlsplit(url)
@@ -79,7 +79,7 @@ class ClientPorts:
             self._held.pop().close()
 
 
-class LeaseTime:
+class LeaseTicker:
     """Advances a member's lease time with the VirtualClock (as its Follower), while Raft uses real time."""
 
     def __init__(self, clock: VirtualClock, driver: Driver) -> None:
@@ -120,7 +120,7 @@ class LocalMember:
         self.is_removed = False
         self.driver: Driver | None = None
         self.services: RpcServices | None = None
-        self.lease_time: LeaseTime | None = None
+        self.lease_ticker: LeaseTicker | None = None
         self.starts = 0
         self.leaderless_ticks = 0
         """The number of ticks for which the member has had no leader."""
@@ -156,7 +156,7 @@ class LocalMembers:
         self.all: list[LocalMember] = []
         """All members, by number. The numbers and names of removed members are not reused."""
         self.network = MemoryNetwork()
-        self.is_over = False
+        self.is_stopped = False
         """Whether the cluster was stopped permanently."""
         self._loop: asyncio.AbstractEventLoop | None = None
         self._rng = rng
@@ -195,7 +195,7 @@ class LocalMembers:
 
     def start(self, member: LocalMember) -> Driver:
         """Starts a member from its storage. Raises ValueError if the cluster was stopped."""
-        if self.is_over:
+        if self.is_stopped:
             raise ValueError("the cluster was stopped; create another one")
         member.starts += 1
         config = member.config = replace(member.config, incarnation=member.starts, seed=self._rng.getrandbits(32))
@@ -204,8 +204,8 @@ class LocalMembers:
         member.services = RpcServices(driver.member, progress_interval_s=self._progress_interval_s)
         driver.on_tick += [member.services.tick, partial(self._on_tick, member)]
         if self._clock is not None:
-            member.lease_time = LeaseTime(self._clock, driver)
-            self._clock.add_follower(member.lease_time)
+            member.lease_ticker = LeaseTicker(self._clock, driver)
+            self._clock.add_follower(member.lease_ticker)
         member.driver = driver
         member.leaderless_ticks = 0
         self._loop = driver.loop
@@ -215,9 +215,9 @@ class LocalMembers:
     async def stop(self, member: LocalMember) -> Member:
         """Stops a running member and closes its ports. Returns the stopped Member."""
         driver, member.driver = member.running, None
-        if self._clock is not None and member.lease_time is not None:
-            self._clock.remove_follower(member.lease_time)
-            member.lease_time = None
+        if self._clock is not None and member.lease_ticker is not None:
+            self._clock.remove_follower(member.lease_ticker)
+            member.lease_ticker = None
         self.network.unregister(member.config.id)
         driver.stop()
         await member.ports.close()

@@ -15,7 +15,14 @@ from pathlib import Path
 from random import SystemRandom
 from urllib.parse import urlsplit
 
-from kvcluster.cluster.data_dir import MemberSpec, dir_of, find_members, has_data, read_member_specs, write_member_specs
+from kvcluster.cluster.data_dir import (
+    MemberSpec,
+    find_members,
+    has_data,
+    member_data_dir,
+    read_member_specs,
+    write_member_specs,
+)
 from kvcluster.cluster.signals import POLL_S
 from kvcluster.cluster.state import ClusterError, MemberProcess, StateDir
 from kvcluster.configuration.config import ServerConfig
@@ -76,7 +83,7 @@ class MemberPlanner:
             specs.append(MemberSpec(f"m{number}", urls, self._url(self.peer_scheme, ports[2 * number + 1])))
         return specs
 
-    def additional(self, names: Collection[str], *, has_proxy: bool) -> tuple[MemberSpec, str]:
+    def plan_additional(self, names: Collection[str], *, has_proxy: bool) -> tuple[MemberSpec, str]:
         """Returns an additional member on free ports, and its listen peer URL. `names` are the existing members."""
         name = next(name for number in range(1000) if (name := f"m{number}") not in names and not self.has_data(name))
         client_port, peer_port, listen_port = self._find_ports([0, 0, 0])
@@ -89,27 +96,27 @@ class MemberPlanner:
         Raises ClusterError for a directory with data, CorruptSnapshotError or OSError. A failed restore leaves no
         files.
         """
-        from kvcluster.server import check_hash, restore_snapshot  # noqa: PLC0415 - --help needs no server
+        from kvcluster.server import extract_database, restore_snapshot  # noqa: PLC0415 - --help needs no server
 
         assert self.data_dir is not None
         if any(self.data_dir.iterdir()):
             raise ClusterError(
                 f"{self.data_dir} already contains data: choose a different directory, or start it without the snapshot"
             )
-        database = check_hash(read_file(snapshot))
+        database = extract_database(read_file(snapshot))
         specs = self.new(count)
         cluster = ",".join(f"{spec.name}={spec.peer_url}" for spec in specs)
         try:
             for spec in specs:
                 config = ServerConfig(
-                    name=spec.name, data_dir=str(dir_of(self.data_dir, spec.name)), initial_cluster=cluster,
+                    name=spec.name, data_dir=str(member_data_dir(self.data_dir, spec.name)), initial_cluster=cluster,
                     initial_advertise_peer_urls=(spec.peer_url,),
                 )  # fmt: skip
                 restore_snapshot(config, database)
             self.save([spec._replace(has_data=True) for spec in specs])
         except BaseException:
             for spec in specs:
-                shutil.rmtree(dir_of(self.data_dir, spec.name), ignore_errors=True)
+                shutil.rmtree(member_data_dir(self.data_dir, spec.name), ignore_errors=True)
             raise
 
     def load(self) -> list[MemberSpec]:
@@ -156,7 +163,7 @@ class MemberPlanner:
             "peer-secret-file": str(self._directory.secret_file),
         }
         if self.data_dir is not None:
-            flags["data-dir"] = str(dir_of(self.data_dir, spec.name))
+            flags["data-dir"] = str(member_data_dir(self.data_dir, spec.name))
         log = self._directory.path / f"{spec.name}.log"
         return MemberProcess(spec.name, 0, "", spec.client_urls[0], spec.peer_url, str(log), flags)
 
@@ -185,7 +192,7 @@ class MemberPlanner:
         """Returns listen peer URLs on free ports, for members behind the peer proxy."""
         return [self._url("http", port) for port in self._find_ports([0] * count)]
 
-    async def wait_free(self, specs: Sequence[MemberSpec]) -> None:
+    async def wait_for_free_ports(self, specs: Sequence[MemberSpec]) -> None:
         """Waits until the ports of these members are free.
 
         Raises ClusterError if a port stays in use, because the process that holds it would be mistaken for the member.

@@ -24,9 +24,9 @@ from urllib.parse import urlsplit
 
 from kvcluster.client import RemoteClient, connect
 from kvcluster.cluster.children import Children
-from kvcluster.cluster.data_dir import MemberSpec, data_dir_of, hold
+from kvcluster.cluster.data_dir import MemberSpec, cluster_data_dir, lock_data_dir
 from kvcluster.cluster.faults import ClusterFaults
-from kvcluster.cluster.links import changed_links, wait_applied
+from kvcluster.cluster.links import edit_links, wait_applied
 from kvcluster.cluster.member_specs import OFFSETS, MemberPlanner
 from kvcluster.cluster.readiness import PortInUseError, build_process_error, wait_for_known_leader, wait_ready
 from kvcluster.cluster.replacement import add_learner, find_member_id, promote, remove_member_at
@@ -135,12 +135,12 @@ class ProcessCluster:
             ClusterError: No cluster is running there.
         """
         cluster = cls(state_dir=state_dir, ready_s=ready_s)
-        first = cluster._directory.check_members()[0]
+        first = cluster._directory.require_members()[0]
         cluster._owns_state_dir = True
         cluster._has_proxy = cluster._directory.proxy() is not None
         cluster._planner = MemberPlanner(
             cluster._directory,
-            data_dir_of(Path(first.flags["data-dir"])) if "data-dir" in first.flags else None,
+            cluster_data_dir(Path(first.flags["data-dir"])) if "data-dir" in first.flags else None,
             urlsplit(first.peer_url).hostname or "",
             {name: value for name, value in first.flags.items() if name not in OWN_FLAGS},
         )
@@ -197,7 +197,7 @@ class ProcessCluster:
             if stale_proxy is not None:
                 await kill_processes([stale_proxy])
             self._directory.write_secret()
-            with nullcontext() if self.data_dir is None else hold(self.data_dir):
+            with nullcontext() if self.data_dir is None else lock_data_dir(self.data_dir):
                 await self._try_start()
         except BaseException:
             await self.stop()
@@ -207,7 +207,7 @@ class ProcessCluster:
         if self._snapshot is not None:
             self._planner.restore(self._snapshot, self._member_count)
         specs = self._planner.load()
-        await self._planner.wait_free(specs)
+        await self._planner.wait_for_free_ports(specs)
         for attempt in range(PORT_ATTEMPTS):
             try:
                 await self._start_members(specs or self._planner.new(self._member_count))
@@ -511,9 +511,11 @@ class ProcessCluster:
             TooManyLearnersError: The cluster has reached its limit of learners.
         """
         await self.wait_leader()
-        spec, listening = self._planner.additional([member.name for member in self.members], has_proxy=self._has_proxy)
+        spec, listening = self._planner.plan_additional(
+            [member.name for member in self.members], has_proxy=self._has_proxy
+        )
         if self._has_proxy:
-            async with changed_links(self._directory) as links:
+            async with edit_links(self._directory) as links:
                 links.routes[spec.name] = (spec.peer_url, listening)
         member = self._planner.plan(spec, listening, "", "existing")
         try:
@@ -570,7 +572,7 @@ class ProcessCluster:
         self._directory.remove(name)
         self._planner.save_members(self.members)
         if self._has_proxy:
-            async with changed_links(self._directory) as links:
+            async with edit_links(self._directory) as links:
                 links.remove(name)
 
 
@@ -606,8 +608,8 @@ class ProcessFaults(ClusterFaults[str]):
     def _name(self, member: str) -> str:
         return self._cluster.member(member).name
 
-    def _changed_links(self) -> AbstractAsyncContextManager[Links]:
-        return changed_links(self._directory)
+    def _edit_links(self) -> AbstractAsyncContextManager[Links]:
+        return edit_links(self._directory)
 
     @asynccontextmanager
     async def _client(self) -> AsyncIterator[RemoteClient]:

@@ -63,7 +63,7 @@ async def terminate_cluster(directory: StateDir, grace_s: float = GRACE_S) -> in
 
     `grace_s` is the grace period. Raises ClusterError if there is no cluster, or if a process cannot be terminated.
     """
-    running = [member for member in directory.check_members() if is_running(member)]
+    running = [member for member in directory.require_members() if is_running(member)]
     proxy = directory.proxy()
     await terminate_processes(running, grace_s)
     if proxy is not None:  # after the members: leadership transfer goes through the proxy

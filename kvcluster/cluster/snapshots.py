@@ -85,7 +85,7 @@ class Snapshots:
             await member.reopen_ports()
 
     async def load(self, backup: bytes) -> None:
-        """Restores a backup in etcd's format on all members. Read the file with kvcluster.server.check_hash.
+        """Restores a backup in etcd's format on all members. Read the file with kvcluster.server.extract_database.
 
         Raises CorruptSnapshotError, without changing anything.
         """

@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 
 from kvcluster.errors import KvClusterError
 from kvcluster.process.file_locks import HAS_FLOCK, flock
-from kvcluster.process.private_dir import find_temp_files, keep_private, write_private_file
+from kvcluster.process.private_dir import find_temp_files, hide_from_pods, write_private_file
 
 SECRET_BYTES = 32
 LOGS = ("m[0-9].log", "m[0-9][0-9].log", "m[0-9][0-9][0-9].log", "proxy.log", "apiserver.log")
@@ -77,7 +77,7 @@ class StateDir:
         Returns the peer proxy of the previous cluster if it has outlived all members, so that the caller can kill it.
         """
         try:
-            keep_private(self.path)
+            hide_from_pods(self.path)
             self.path.mkdir(parents=True, exist_ok=True)
             with self.locked():
                 return self._claim_file()
@@ -145,7 +145,7 @@ class StateDir:
             raise ClusterError(f"{self._file} is not a cluster state file; remove it if no cluster is running")
         return members
 
-    def check_members(self) -> list[MemberProcess]:
+    def require_members(self) -> list[MemberProcess]:
         """Returns the members. Raises ClusterError if there is no cluster."""
         members = self.members()
         if not members:

@@ -70,10 +70,10 @@ def describe_disks(rows: Sequence[MemberStatus]) -> list[str]:
 
 async def cluster_status(directory: StateDir) -> list[MemberStatus]:
     """Queries the status of each member. Raises ClusterError if there is no cluster."""
-    return with_lags(await asyncio.gather(*(_query(member) for member in directory.check_members())))
+    return fill_in_lags(await asyncio.gather(*(_query(member) for member in directory.require_members())))
 
 
-def with_lags(responses: Sequence[tuple[MemberStatus, int]]) -> list[MemberStatus]:
+def fill_in_lags(responses: Sequence[tuple[MemberStatus, int]]) -> list[MemberStatus]:
     """Fills in each member's lag. `responses` holds each status with the member's applied index."""
     newest = max(row.index for row, _ in responses)
     return [row._replace(lag=max(newest - applied, 0)) if row.id else row for row, applied in responses]
@@ -94,7 +94,7 @@ async def client_status(client: Client, tls: TlsConfig = TlsConfig()) -> list[Me
         (member.client_urls, MemberStatus(member.name, 0, ",".join(member.client_urls), True, "no response"))
         for member in sorted(await client.members(), key=lambda member: member.name)
     ]
-    return with_lags(await asyncio.gather(*(_query_urls(urls, tls, base) for urls, base in rows)))
+    return fill_in_lags(await asyncio.gather(*(_query_urls(urls, tls, base) for urls, base in rows)))
 
 
 async def _query_urls(urls: Sequence[str], tls: TlsConfig, base: MemberStatus) -> tuple[MemberStatus, int]:

@@ -40,7 +40,7 @@ class Backup:
 
     def __init__(self, state: State, applied_index: int, term: int) -> None:
         self._state = state
-        self._walk = state.store.begin_history()
+        self._walk = state.store.begin_history_walk()
         self._is_closed = False
         self._writer = BoltWriter()
         self._small = _small_buckets(state, applied_index, term, self._walk)
@@ -67,7 +67,7 @@ class Backup:
         """Allows the store to free compacted data again. Safe to call twice."""
         if not self._is_closed:
             self._is_closed = True
-            self._state.store.end_history()
+            self._state.store.end_history_walk()
 
     def _write(self) -> Iterator[None]:
         for name in sorted([*self._small, b"key"]):

@@ -73,7 +73,7 @@ class Leadership:
 
     # ---- called by the member ----
 
-    def settle(self, now_tick: int) -> None:
+    def complete_transfers(self, now_tick: int) -> None:
         """Completes the transfers whose target leads now, and fails those whose deadline has passed."""
         self._now_tick = now_tick
         waiting, self.waiting = self.waiting, []

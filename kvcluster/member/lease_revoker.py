@@ -1,6 +1,6 @@
 """Revokes expired leases on the leader, through the log, a limited number at a time.
 
-    expired ──tick, every check_ticks──▶ due ──pop_due──▶ in flight ──revoked──▶ gone
+    expired ──tick, every check_ticks──▶ due ──pop_due──▶ in flight ──on_revoked──▶ gone
 
 As in etcd, every 500 ms up to 500 expired leases are found, and at most 16 revocations are in flight. When some complete, the
 next ones follow at once, so all are usually revoked before the next search.
@@ -38,7 +38,7 @@ class LeaseRevoker:
         self._due.extend(lessor.expired(self._max_found - len(self._due)))
 
     def pop_due(self, lessor: Lessor) -> list[int]:
-        """Removes and returns the leases to revoke now. Call `revoked` as each revocation completes."""
+        """Removes and returns the leases to revoke now. Call `on_revoked` as each revocation completes."""
         taken: list[int] = []
         while self._due and self._in_flight < self._max_in_flight:
             id = self._due.popleft()
@@ -47,6 +47,6 @@ class LeaseRevoker:
                 taken.append(id)
         return taken
 
-    def revoked(self, applied: Applied) -> None:
+    def on_revoked(self, applied: Applied) -> None:
         """Records that a revocation has completed. If it failed, a later search finds the lease again."""
         self._in_flight -= 1

@@ -62,7 +62,7 @@ class LogCompactor:
         self._snapshot_tick = 0
         self._idle_until_tick = 0  # an applied entry or a snapshot request ends the idle period early
 
-    def applied(self, index: int, count: int, data_bytes: int) -> None:
+    def on_applied(self, index: int, count: int, data_bytes: int) -> None:
         """Records that `count` entries up to `index`, with `data_bytes` of data, were applied."""
         weight = data_bytes + count * ENTRY_OVERHEAD_BYTES
         self.applied_index = index
@@ -74,12 +74,12 @@ class LogCompactor:
             count, weight = count + more, weight + more_weight
         spans.append((index, count, weight))
 
-    def restored(self, snapshot: Snapshot) -> None:
+    def on_restored(self, snapshot: Snapshot) -> None:
         """Records that a received snapshot has replaced state and log."""
         self._abort_snapshot()
         self._idle_until_tick = 0
         self.applied_index = snapshot.index
-        self._release()
+        self._release_snapshot()
         self.log_bytes = 0
         self._spans.clear()
 
@@ -120,7 +120,7 @@ class LogCompactor:
         """Whether the log begins after the applied index.
 
         This happens while a snapshot from the leader has replaced the log but is still being written to disk.
-        `restored` is called once the state has been replaced too.
+        `on_restored` is called once the state has been replaced too.
         """
         return self._storage.first_index() > self.applied_index + 1
 
@@ -133,7 +133,7 @@ class LogCompactor:
             and now_tick - self._snapshot_tick >= self._config.snapshot_hold_ticks
             and not followers_lag()
         ):
-            self._release()
+            self._release_snapshot()
 
     def _begin(self) -> None:
         self._encoder = StateEncoder(self._state)
@@ -156,7 +156,7 @@ class LogCompactor:
             self._encoder = None
             self._encoder_index = 0
 
-    def _release(self) -> None:
+    def _release_snapshot(self) -> None:
         self._snapshot_index = 0
         self._storage.release_snapshot()
 
@@ -167,7 +167,7 @@ class LogCompactor:
         storage = self._storage
         if self.log_bytes > config.max_log_bytes:
             self._abort_snapshot()
-            self._release()
+            self._release_snapshot()
         limit = self._encoder_index or self._snapshot_index or self.applied_index
         target = min(limit, self.applied_index - config.catch_up_entries)
         max_bytes, kept_bytes = config.max_catch_up_bytes, self.log_bytes

@@ -181,7 +181,7 @@ class Member:
         self._change_tick = 0
         self._compaction_waiters: list[Done] = []
         self._stopped: EtcdError | None = None
-        self.membership.on_change = self._change_members
+        self.membership.on_change = self._apply_conf_change
         if self.is_only_voter:
             self._node.campaign()
         self._mirror_raft()
@@ -319,7 +319,7 @@ class Member:
             deadline_tick = self.now_tick + self.config.request_timeout_ticks
             self._proposals.add_change(ops.MEMBERSHIP, encode_change(change), done, change, deadline_tick)
 
-    def _change_members(self) -> None:
+    def _apply_conf_change(self) -> None:
         """Applies a committed membership change to Raft."""
         membership = self.membership
         self._change_tick = 0
@@ -353,14 +353,14 @@ class Member:
         for read_done in self._reads.expire(self.now_tick):
             self._respond(read_done, RequestTimeoutError())
         self.leader_requests.tick(self.now_tick)
-        self.leadership.settle(self.now_tick)
+        self.leadership.complete_transfers(self.now_tick)
         self.leader_requests.flush(self.leader)
         if self.lessor.is_primary:
             self._revoker.tick(self.lessor, self.now_tick)
             self._revoke_expired()
 
     def advance_lease_clock(self, lease_ticks: int) -> None:
-        """Advances only the lease clock, and revokes those that have expired."""
+        """Advances only the lease clock, and revokes the leases that have expired."""
         self.lessor.tick(lease_ticks)
         if self.lessor.is_primary:
             self._revoker.find_expired(self.lessor)
@@ -471,7 +471,7 @@ class Member:
         if ready.snapshot is not None:
             self._snapshot_receiver.load(self.applier.state, ready.snapshot)
             self.applied_index, self.applied_term = ready.snapshot.index, ready.snapshot.term
-            self.log.restored(ready.snapshot)
+            self.log.on_restored(ready.snapshot)
             self._notify_membership()
         dones, responses = self._apply(ready.committed) if ready.committed else ([], [])
         self._observe_leadership()
@@ -488,7 +488,7 @@ class Member:
             except Exception as error:
                 self._fail(read_done, None, error)
         if self.leadership.waiting:
-            self.leadership.settle(self.now_tick)
+            self.leadership.complete_transfers(self.now_tick)
         if self.lessor.is_primary:
             self._revoke_expired()
 
@@ -523,9 +523,9 @@ class Member:
         """Fails all pending and future requests with `error` (default: server stopped)."""
         self._stopped = error or StoppedError()
         waiters, self._compaction_waiters = self._compaction_waiters, []
-        for done in self._proposals.abandon() + waiters:
+        for done in self._proposals.pop_all() + waiters:
             self._respond(done, Applied(self.store.revision, b"", self._stopped))
-        for read_done in self._reads.abandon():
+        for read_done in self._reads.pop_all():
             self._respond(read_done, self._stopped)
         self.leadership.stop(self._stopped)
         self.leader_requests.stop(self._stopped)
@@ -584,7 +584,7 @@ class Member:
             self._revoker = self._new_revoker()
         else:
             self.lessor.demote()
-            self._proposals.withdraw(self._revoker.revoked)
+            self._proposals.withdraw(self._revoker.on_revoked)
         self.leader_requests.flush(self.leader)
 
     def _new_revoker(self) -> LeaseRevoker:
@@ -596,7 +596,10 @@ class Member:
         auth_info = SYSTEM if self.auth.is_enabled else None
         for id in revoker.pop_due(self.lessor):
             self.propose(
-                ops.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=id).SerializeToString(), revoker.revoked, auth_info=auth_info
+                ops.LEASE_REVOKE,
+                pb.LeaseRevokeRequest(ID=id).SerializeToString(),
+                revoker.on_revoked,
+                auth_info=auth_info,
             )
 
     def _publish(self) -> None:
@@ -606,9 +609,9 @@ class Member:
         self._is_publishing = True
         record = self.config.record
         payload = pb.Member(ID=self.id, name=record.name, clientURLs=record.client_urls).SerializeToString()
-        self.propose(ops.MEMBER_ATTRIBUTES, payload, self._published)
+        self.propose(ops.MEMBER_ATTRIBUTES, payload, self._on_published)
 
-    def _published(self, applied: Applied) -> None:
+    def _on_published(self, applied: Applied) -> None:
         self._is_publishing = False
 
     def _apply(self, entries: list[Entry]) -> tuple[list[Done], list[Applied]]:
@@ -628,7 +631,7 @@ class Member:
             if not data:
                 continue
             size += len(data)
-            waiter = proposals.find(data)
+            waiter = proposals.pop(data)
             if waiter is None:
                 applier.apply(data[0], data[ENTRY_HEADER_BYTES:], forwarded.pop(data, None) if forwarded else None)
             else:
@@ -645,7 +648,7 @@ class Member:
             if self.applied_index >= self._replay_end:
                 self._replay_end = 0
                 self.auth.tokens.clear()  # tokens created by replayed entries may have expired long ago
-        self.log.applied(self.applied_index, len(entries), size)
+        self.log.on_applied(self.applied_index, len(entries), size)
         return dones, responses
 
     def check_invariants(self) -> None:

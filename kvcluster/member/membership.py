@@ -74,7 +74,7 @@ def remove(
             active = sum(voter == own_id or is_healthy(voter) for voter in membership.voters)
             if active - 1 < _quorum(len(membership.voters) - 1):
                 raise UnhealthyClusterError
-    return membership.without(id)
+    return membership.without_member(id)
 
 
 def update(membership: Membership, id: int, peer_urls: Sequence[str]) -> MembershipChange:

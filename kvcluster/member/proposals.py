@@ -1,10 +1,10 @@
 """Tracks pending proposals until they are committed or time out.
 
-    add ──▶ queued ──pop───▶ proposed ──find (entry applied)──▶ completed
-              └──────────────────┴─────── expire ──▶ timed out
+    add ──▶ queued ──pop_queued──▶ proposed ──pop (applied)───▶ completed
+              └───────────────────────┴─────── expire ──▶ timed out
 
 The data of an entry is: op (1 byte), run (8 bytes: this member in this incarnation), number (8 bytes), the client's request. The
-first three, its header, identify the request that `find` returns. A request that timed out may still be committed, which is why
+first three, its header, identify the request that `pop` returns. A request that timed out may still be committed, which is why
 its error is a timeout and not a rejection (etcd: "request timed out").
 
 Upstream: pkg/wait and pkg/idutil.
@@ -93,7 +93,7 @@ class Proposals:
         taken, self.queued = self.queued, []
         return taken
 
-    def find(self, data: bytes) -> tuple[Done, Any, int] | None:
+    def pop(self, data: bytes) -> tuple[Done, Any, int] | None:
         """Removes and returns (done, parsed, deadline) of an entry's request; None if it is not pending here."""
         return self.waiting.pop(data[:ENTRY_HEADER_BYTES], None)
 
@@ -124,7 +124,7 @@ class Proposals:
                 kept.append(data)
         self.queued = kept
 
-    def abandon(self) -> list[Done]:
+    def pop_all(self) -> list[Done]:
         """Removes all requests and returns their callbacks. Called when the member stops."""
         dones = [done for done, _, _ in self.waiting.values()]
         self.waiting.clear()

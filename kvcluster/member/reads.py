@@ -109,7 +109,7 @@ class Reads:
         self._held = [(index, reads) for index, reads in held if reads]
         return expired
 
-    def abandon(self) -> list[Done]:
+    def pop_all(self) -> list[Done]:
         dones = [done for done, _ in self._waiting] + self.pop_in_flight()
         dones += [done for _, reads in self._held for done, _ in reads]
         self._waiting, self._held = [], []

@@ -130,7 +130,7 @@ class StateDecoder:
 
     def _read_section(self) -> bytes:
         self._begin_section()
-        return self._source.read(self._source.left_bytes)
+        return self._source.read(self._source.remaining_bytes)
 
 
 def load_state(state: State, chunks: Iterable[bytes]) -> None:

@@ -18,12 +18,12 @@ MAX_CHECKED_BYTES: Final = 1 << 20
 
 
 class ChunkReader:
-    """Reads bytes across chunks. `left_bytes` (read-only) is the number of unread bytes in the section."""
+    """Reads bytes across chunks. `remaining_bytes` (read-only) is the number of unread bytes in the section."""
 
-    __slots__ = ("left_bytes", "_chunks", "_chunk", "_offset", "_checked_to", "_checksum")
+    __slots__ = ("remaining_bytes", "_chunks", "_chunk", "_offset", "_checked_to", "_checksum")
 
     def __init__(self, chunks: Iterable[bytes]) -> None:
-        self.left_bytes = 0
+        self.remaining_bytes = 0
         self._chunks = iter(chunks)
         self._chunk = b""
         self._offset = 0
@@ -31,12 +31,12 @@ class ChunkReader:
         self._checksum = 0
 
     def begin_section(self, size_bytes: int) -> None:
-        self.left_bytes = size_bytes
+        self.remaining_bytes = size_bytes
 
     def read(self, count: int) -> bytes:
         """Returns the next `count` bytes."""
-        self.left_bytes -= count
-        if self.left_bytes < 0:
+        self.remaining_bytes -= count
+        if self.remaining_bytes < 0:
             raise EOFError("the section ends too early")
         start = self._offset
         end = self._offset = start + count
@@ -56,11 +56,11 @@ class ChunkReader:
 
     def unread(self) -> tuple[bytes, int, int]:
         """Returns the current chunk, and the start and end offsets of its unread bytes. Call `skip` to consume them."""
-        return self._chunk, self._offset, min(len(self._chunk), self._offset + self.left_bytes)
+        return self._chunk, self._offset, min(len(self._chunk), self._offset + self.remaining_bytes)
 
     def skip(self, count: int) -> None:
         """Moves forward by `count` bytes of the current chunk."""
-        self.left_bytes -= count
+        self.remaining_bytes -= count
         self._offset += count
         if self._offset - self._checked_to > MAX_CHECKED_BYTES:
             self._update_checksum()

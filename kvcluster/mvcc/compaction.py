@@ -49,9 +49,9 @@ class Compaction:
         if history.first < end:
             changed = drop_records(history, end, budget)
             for key, revision in changed.items():
-                # Cut at the next revision, which is not above the compacted one: a cut keeps a tombstone exactly at its own
+                # Compact at the next revision, which is not above the compacted one: that keeps a tombstone exactly at its own
                 # revision, and here only a tombstone at the compacted revision may be kept.
-                index.cut(key, revision + 1)
+                index.compact_key(key, revision + 1)
             if history.first < end:
                 return True
             remaining = max(budget - len(changed), 1)
@@ -59,7 +59,7 @@ class Compaction:
             kvs = history.records(compacted_revision, 1)[0]
             done = self._cut_at_target
             for kv in kvs[done : done + remaining]:
-                index.cut(kv.key, compacted_revision)
+                index.compact_key(kv.key, compacted_revision)
             self._cut_at_target = done + remaining
             self.is_done = self._cut_at_target >= len(kvs)
         else:

@@ -26,7 +26,7 @@ def hash_at(index: KeyIndex, revision: int) -> int:
     """Hashes the key-value pairs that a read at `revision` returns, in key order."""
     crc = crc32(b"store")  # not 0, which clients mistake for a missing field
     versions = (version_at(index.versions_of(key), revision) for key in index.keys_between(b"", FROM_KEY))
-    return _add(crc, (kv for kv in versions if kv is not None))
+    return _update_crc(crc, (kv for kv in versions if kv is not None))
 
 
 def hash_all(index: KeyIndex, history: EventHistory, compacted_revision: int) -> int:
@@ -35,12 +35,12 @@ def hash_all(index: KeyIndex, history: EventHistory, compacted_revision: int) ->
     if compacted_revision > 0:
         keys = index.keys_between(b"", FROM_KEY)
         versions = (version_at(index.versions_of(key), compacted_revision) for key in keys)
-        crc = _add(crc, (kv for kv in versions if kv is not None and kv.mod_revision < compacted_revision))
+        crc = _update_crc(crc, (kv for kv in versions if kv is not None and kv.mod_revision < compacted_revision))
     first = max(compacted_revision, history.first)
-    return _add(crc, chain.from_iterable(history.records(first, max(0, history.last - first + 1))))
+    return _update_crc(crc, chain.from_iterable(history.records(first, max(0, history.last - first + 1))))
 
 
-def _add(crc: int, kvs: Iterable[KeyValue]) -> int:
+def _update_crc(crc: int, kvs: Iterable[KeyValue]) -> int:
     pack = _FIELDS.pack
     for kv in kvs:
         key = kv.key

@@ -146,7 +146,7 @@ def events_of(item: Item, find_before: FindBefore) -> Batch:
 def _condense(batch: Batch, pack: Callable[[KeyValue], None] | None = None) -> KeyValue | list[KeyValue]:
     """Reduces events to their records, and calls `pack` with each large version that was replaced."""
     for event in batch:
-        replaced = event.retire()
+        replaced = event.on_dropped()
         if replaced is not None and pack is not None:
             pack(replaced)
     return batch[0].kv if len(batch) == 1 else [event.kv for event in batch]

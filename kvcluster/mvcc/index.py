@@ -30,7 +30,7 @@ from typing import Final
 
 from sortedcontainers import SortedList
 
-from kvcluster.mvcc.keyindex import Versions, as_list, newest_of, superseded, version_at, version_before
+from kvcluster.mvcc.keyindex import Versions, as_list, count_superseded, newest_of, version_at, version_before
 from kvcluster.mvcc.records import DELETE, PUT, Event, KeyValue
 
 # A range_end of one zero byte means every key from `key` on (etcd: RangeRequest.range_end in rpc.proto).
@@ -135,12 +135,12 @@ class KeyIndex:
         if len(versions) == 1:
             self.tables[hash(key) & _MASK][key] = versions[0]
 
-    def cut(self, key: bytes, revision: int) -> None:
-        """Drops the versions of one key that compaction at `revision` makes invisible (keyindex.superseded)."""
+    def compact_key(self, key: bytes, revision: int) -> None:
+        """Drops the versions of one key that compaction at `revision` makes invisible (keyindex.count_superseded)."""
         versions = self.tables[hash(key) & _MASK].get(key)
         if versions is None:
             return
-        dropped = superseded(versions, revision)
+        dropped = count_superseded(versions, revision)
         if not dropped:
             return
         listed = as_list(versions)

@@ -16,9 +16,9 @@ create_revision and version, so a generation needs no record of its own. An exam
     version_at(7)  -> None      that is the tombstone †6
     version_at(1)  -> None      nothing that old
 
-    superseded(4)  -> 1         compaction at 4 drops a@2; a@4 must stay, a read at 4 sees it
-    superseded(6)  -> 2         compaction at 6 drops both puts and keeps †6: a watch from 6 still sees the delete
-    superseded(7)  -> 3         compaction at 7 drops the tombstone too: the key begins at a@9
+    count_superseded(4) -> 1    compaction at 4 drops a@2; a@4 must stay, a read at 4 sees it
+    count_superseded(6) -> 2    compaction at 6 drops both puts and keeps †6: a watch from 6 still sees the delete
+    count_superseded(7) -> 3    compaction at 7 drops the tombstone too: the key begins at a@9
 
 Invariants: a list is never empty. mod_revision never decreases; it repeats if one transaction changed the key several times, and
 then the last one counts. The last element is the newest state, so reading the newest version needs no search.
@@ -70,7 +70,7 @@ def version_before(versions: Versions, kv: KeyValue) -> KeyValue | None:
     return before if before is not None and before.version else None
 
 
-def superseded(versions: Versions, revision: int) -> int:
+def count_superseded(versions: Versions, revision: int) -> int:
     """Returns the number of versions at the front that no read or watch at `revision` or later can see.
 
     The newest version at or below `revision` is kept. A tombstone is dropped, unless it is exactly at `revision` (as in

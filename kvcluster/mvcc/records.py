@@ -163,7 +163,7 @@ class Event:
                 _add_to_cache(self, len(wire))
         return wire
 
-    def retire(self) -> KeyValue | None:
+    def on_dropped(self) -> KeyValue | None:
         """Clears the cached bytes of the event's records. Called when the history drops the event.
 
         Returns the previous version if it is large enough to compress.

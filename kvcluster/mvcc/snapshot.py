@@ -131,12 +131,12 @@ class SnapshotEncoder:
 
     def step(self, budget: int) -> bool:
         """Writes up to `budget` (>= 1) records. Returns whether there is more to do."""
-        left_bytes = MAX_STEP_BYTES
+        remaining_bytes = MAX_STEP_BYTES
         is_more = False
         for size_bytes in self._work:
             budget -= 1
-            left_bytes -= size_bytes
-            if budget <= 0 or left_bytes <= 0:
+            remaining_bytes -= size_bytes
+            if budget <= 0 or remaining_bytes <= 0:
                 is_more = True
                 break
         if self._buffer:
@@ -231,8 +231,8 @@ class SnapshotDecoder:
         source = self._source
         checksum = _check_header(source)
         yield from self._read_body()
-        if source.left_bytes:
-            raise CorruptSnapshotError(f"corrupt store snapshot: {source.left_bytes} unexpected bytes at the end")
+        if source.remaining_bytes:
+            raise CorruptSnapshotError(f"corrupt store snapshot: {source.remaining_bytes} unexpected bytes at the end")
         if source.checksum() != checksum:
             raise CorruptSnapshotError("corrupt store snapshot: the checksum does not match")
 
@@ -266,7 +266,7 @@ class SnapshotDecoder:
         if first == self.compacted_revision:
             for kvs in history.records(first, 1):
                 for kv in kvs:
-                    self.index.cut(kv.key, first)
+                    self.index.compact_key(kv.key, first)
                     yield 0
 
     def _read_single_changes(self) -> int:
@@ -317,14 +317,14 @@ class SnapshotDecoder:
 
 def _check_header(source: ChunkReader) -> int:
     """Checks the header. Returns the expected checksum of the body, which comes next."""
-    if source.left_bytes < _HEADER.size:
-        raise CorruptSnapshotError(f"corrupt store snapshot: {source.left_bytes} bytes is too short for a header")
+    if source.remaining_bytes < _HEADER.size:
+        raise CorruptSnapshotError(f"corrupt store snapshot: {source.remaining_bytes} bytes is too short for a header")
     magic, version, _, checksum, length = _HEADER.unpack(source.read(_HEADER.size))
     if magic != _MAGIC:
         raise CorruptSnapshotError(f"not a store snapshot: it begins with {magic!r}, not {_MAGIC!r}")
     if version != _VERSION:
         raise CorruptSnapshotError(f"store snapshot of version {version}; this release reads version {_VERSION}")
-    if source.left_bytes != length:
-        raise CorruptSnapshotError(f"corrupt store snapshot: {source.left_bytes} bytes of {length}")
+    if source.remaining_bytes != length:
+        raise CorruptSnapshotError(f"corrupt store snapshot: {source.remaining_bytes} bytes of {length}")
     source.begin_checksum()
     return int(checksum)

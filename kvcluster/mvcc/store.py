@@ -45,12 +45,12 @@ NEVER_COMPACTED: Final = -1
 
 
 class Store:
-    """The versioned key space. `revision`, `compacted_revision` and its predecessor `compacted_before` are read only."""
+    """The versioned key space. `revision`, `compacted_revision` and `previous_compacted_revision` are read only."""
 
     __slots__ = (
         "revision",
         "compacted_revision",
-        "compacted_before",
+        "previous_compacted_revision",
         "_index",
         "_history",
         "_txn",
@@ -62,7 +62,7 @@ class Store:
 
     def __init__(self) -> None:
         self.revision = FIRST_REVISION
-        self.compacted_revision = self.compacted_before = NEVER_COMPACTED
+        self.compacted_revision = self.previous_compacted_revision = NEVER_COMPACTED
         self._index = KeyIndex()
         self._history = EventHistory(first=FIRST_REVISION + 1)
         self._txn: Txn | None = None
@@ -188,7 +188,7 @@ class Store:
             raise CompactedError(compact_revision=self.compacted_revision)
         if revision > self.revision:
             raise FutureRevisionError
-        self.compacted_before, self.compacted_revision = self.compacted_revision, revision
+        self.previous_compacted_revision, self.compacted_revision = self.compacted_revision, revision
         self._compaction.begin()
 
     def compact_step(self, budget: int = COMPACT_RECORDS) -> bool:
@@ -259,15 +259,15 @@ class Store:
         """Allows physical compaction again, after the snapshot has been written or aborted."""
         self._is_held = False
 
-    def begin_history(self) -> HistoryWalk:
+    def begin_history_walk(self) -> HistoryWalk:
         """Lists all readable versions in the order of their revisions, in steps while the store is in use.
 
-        Delays physical compaction until `end_history`. Several walks may run at the same time.
+        Delays physical compaction until `end_history_walk`. Several walks may run at the same time.
         """
         self._holds += 1
         return HistoryWalk(self._index, self._history, self.revision, self.compacted_revision)
 
-    def end_history(self) -> None:
+    def end_history_walk(self) -> None:
         self._holds -= 1
 
     @classmethod
@@ -295,7 +295,7 @@ class Store:
         self._old_state.add(self._index, self._history)
         self._index, self._history = decoded.index, decoded.history
         self.revision, self.compacted_revision = decoded.revision, decoded.compacted_revision
-        self.compacted_before = self.compacted_revision
+        self.previous_compacted_revision = self.compacted_revision
         self._compaction = Compaction()
         self._is_held = False
 

@@ -17,7 +17,7 @@ FIRST_CHANGE: Final = 2
 
 
 class HistoryWalk:
-    """An incremental iteration over all versions of a store. Store.begin_history creates it."""
+    """An incremental iteration over all versions of a store. Store.begin_history_walk creates it."""
 
     __slots__ = ("revision", "compacted_revision", "_index", "_history")
 

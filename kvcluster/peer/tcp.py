@@ -236,7 +236,7 @@ class TcpPeerTransport:
         """
         await self._links[member_id].is_up.wait()
 
-    async def met(self, member_id: int) -> None:
+    async def connected_both_ways(self, member_id: int) -> None:
         """Waits like `connected`, until the links in both directions are up."""
         await self._links[member_id].is_up.wait()
         await self._links[member_id].has_peer_connected.wait()
@@ -309,7 +309,7 @@ class _Link:
         """Writes or buffers the data. Returns False if it was dropped."""
         writer = self._writer
         if writer is None:
-            return self._hold(data)
+            return self._buffer_while_dialing(data)
         if writer.transport.is_closing():  # lost, but `_run` has not noticed yet; uvloop would raise on a write
             return False
         if writer.transport.get_write_buffer_size() > self._owner.limits.max_buffer_bytes:
@@ -318,14 +318,14 @@ class _Link:
         writer.write(data)
         return True
 
-    def _hold(self, data: bytes) -> bool:
+    def _buffer_while_dialing(self, data: bytes) -> bool:
         if not self._is_dialing or self._held_bytes + len(data) > self._owner.limits.max_held_bytes:
             return False
         self._held.append(data)
         self._held_bytes += len(data)
         return True
 
-    def _release(self) -> bytes:
+    def _pop_buffered(self) -> bytes:
         """Removes and returns the buffered messages."""
         held, self._held, self._held_bytes = b"".join(self._held), [], 0
         return held
@@ -351,13 +351,13 @@ class _Link:
                         writer.close()
                         raise
                 self._writer = writer
-                if held := self._release():
+                if held := self._pop_buffered():
                     self.write(held)
                 self.up_since = asyncio.get_running_loop().time()
                 self.is_up.set()
                 self._owner.reachable(self._peer)
                 failures = 0
-                await (self._measure(reader) if version >= PING_VERSION else reader.read(1))
+                await (self._measure_round_trips(reader) if version >= PING_VERSION else reader.read(1))
             except PeerRejectedError as rejection:
                 self._owner.failed(rejection)
                 return
@@ -367,7 +367,7 @@ class _Link:
                 log.debug("peer %x: %s", self._peer, error)
             finally:
                 self._is_dialing = False
-                if self._release():
+                if self._pop_buffered():
                     self._owner.dropped_sends[self._peer] += 1
                 self._owner.lost_links[self._peer] += self.is_up.is_set()
                 self.is_up.clear()
@@ -383,7 +383,7 @@ class _Link:
             except TimeoutError:
                 pass
 
-    async def _measure(self, reader: asyncio.StreamReader) -> None:
+    async def _measure_round_trips(self, reader: asyncio.StreamReader) -> None:
         """Measures the round-trip time periodically, until the connection closes."""
         now_s = asyncio.get_running_loop().time
         times = self._owner.round_trips.setdefault(self._peer, Histogram(NETWORK_BUCKETS_S))

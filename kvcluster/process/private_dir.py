@@ -6,7 +6,7 @@ Processes in pods have the permissions of this user, so nodes hide the listed pa
 
     all files that are written here          added by `open_private_file`
     all temporary directories                they share one parent, so those of later processes are hidden too
-    data directories, sockets, user files    added by `keep_private`
+    data directories, sockets, user files    added by `hide_from_pods`
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ _LIST = "private"
 """The directory with a symlink for each hidden path. A reboot clears it, so processes also add the paths they read."""
 
 
-def keep_private(path: str | Path) -> None:
+def hide_from_pods(path: str | Path) -> None:
     """Adds a file or directory to the list of hidden paths. Call it before it contains a secret."""
     path = os.path.abspath(path)
     if sys.platform != "linux":  # only nodes on Linux run real processes
@@ -109,7 +109,7 @@ def open_private_file(path: Path) -> Iterator[BinaryIO]:
     Readers see the old file until the new one is complete. If the block raises, the old one stays. If several processes
     write the same file, the last writer wins.
     """
-    keep_private(path)
+    hide_from_pods(path)
     for abandoned in find_temp_files(path):
         _remove_abandoned(abandoned)
     descriptor, name = tempfile.mkstemp(TEMP_SUFFIX, f".{path.name}.", path.parent)

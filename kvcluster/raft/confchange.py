@@ -22,7 +22,7 @@ def apply_conf_state(raft: Raft, conf_state: ConfState) -> None:
     """
     tracker = raft.tracker
     before = tracker.progress
-    tracker.switch(conf_state, next=raft.log.last_index() + 1)
+    tracker.switch_to_config(conf_state, next=raft.log.last_index() + 1)
     if raft.role is not LEADER:
         if raft.role in (CANDIDATE, PRE_CANDIDATE) and not raft.is_voter:
             raft.become_follower(raft.term, NO_MEMBER)

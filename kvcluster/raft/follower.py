@@ -106,6 +106,6 @@ def _try_restore(raft: Raft, snapshot: Snapshot) -> bool:
         log.commit_to(snapshot.index)
         return False
     log.restore(snapshot)
-    raft.tracker.switch(snapshot.conf_state, next=log.last_index() + 1)
+    raft.tracker.switch_to_config(snapshot.conf_state, next=log.last_index() + 1)
     raft.tracker.reset(raft.id, log.last_index())
     return True

@@ -12,7 +12,7 @@ from kvcluster.raft.types import ConfState
 
 
 class Tracker:
-    """The progress and votes of the members of a ConfState. `switch` keeps the data of remaining members."""
+    """The progress and votes of the members of a ConfState. `switch_to_config` keeps the data of remaining members."""
 
     __slots__ = ("conf_state", "voters", "progress", "votes", "max_inflight_messages", "is_singleton")
 
@@ -20,9 +20,9 @@ class Tracker:
         self.max_inflight_messages = max_inflight_messages
         self.progress: dict[int, Progress] = {}
         self.votes: dict[int, bool] = {}
-        self.switch(conf_state, next=1)
+        self.switch_to_config(conf_state, next=1)
 
-    def switch(self, conf_state: ConfState, next: int) -> None:
+    def switch_to_config(self, conf_state: ConfState, next: int) -> None:
         """Activates `conf_state`. New members are probed from index `next` on."""
         known = self.progress
         ids = sorted([*conf_state.voters, *conf_state.learners])

@@ -20,7 +20,7 @@ from kvcluster.auth import AuthInfo
 from kvcluster.errors import AuthFailedError, EtcdError, InvalidAuthTokenError, PermissionDeniedError
 from kvcluster.member import Applied, Member, ops
 from kvcluster.rpc.authorizer import RpcAuthorizer
-from kvcluster.rpc.decoding import UnaryHandler, decoding
+from kvcluster.rpc.decoding import UnaryHandler, build_unary_handler
 from kvcluster.rpc.passwords import Offload, PasswordQueue, check_length, check_password, dummy_hash, hash_password
 from kvcluster.rpc.status import status_of
 from kvcluster.rpc.tokens import JwtTokens, SimpleTokens
@@ -65,13 +65,15 @@ class AuthService:
         """Returns the handlers of the service, by method path."""
         handlers = {
             **{
-                name: decoding(self._member, message, partial(self._change, op))
+                name: build_unary_handler(self._member, message, partial(self._change, op))
                 for name, (message, op) in _CHANGES.items()
             },
-            "Authenticate": decoding(self._member, pb.AuthenticateRequest, self._authenticate),
+            "Authenticate": build_unary_handler(self._member, pb.AuthenticateRequest, self._authenticate),
             "AuthStatus": self._read_handler(pb.AuthStatusRequest, self._require_admin, self._status),
-            "UserAdd": decoding(self._member, pb.AuthUserAddRequest, self._user_add),
-            "UserChangePassword": decoding(self._member, pb.AuthUserChangePasswordRequest, self._change_password),
+            "UserAdd": build_unary_handler(self._member, pb.AuthUserAddRequest, self._user_add),
+            "UserChangePassword": build_unary_handler(
+                self._member, pb.AuthUserChangePasswordRequest, self._change_password
+            ),
             "UserGet": self._read_handler(pb.AuthUserGetRequest, self._require_user_or_admin, self._user_get),
             "UserList": self._read_handler(pb.AuthUserListRequest, self._require_admin, self._user_list),
             "RoleGet": self._read_handler(pb.AuthRoleGetRequest, self._require_role_or_admin, self._role_get),
@@ -82,7 +84,7 @@ class AuthService:
     # ---- changes ----
 
     def _change(self, op: int, call: ServiceCall, request: Any) -> None:
-        self._authorizer.change(call, op, request.SerializeToString(), request)
+        self._authorizer.propose_and_respond(call, op, request.SerializeToString(), request)
 
     def _user_add(self, call: ServiceCall, request: pb.AuthUserAddRequest) -> None:
         self._hash_and_propose(call, ops.USER_ADD, request, request.options.no_password)
@@ -158,7 +160,7 @@ class AuthService:
 
         def done(applied: Applied) -> None:
             if applied.error is None:
-                applied.body = pb.AuthenticateResponse(token=tokens.complete(prefix)).SerializeToString()
+                applied.body = pb.AuthenticateResponse(token=tokens.build_token(prefix)).SerializeToString()
             self._authorizer.respond(call, applied)
 
         self._member.propose(ops.AUTHENTICATE, entry.SerializeToString(), done, entry)
@@ -185,7 +187,7 @@ class AuthService:
         def handle(call: ServiceCall, request: Any) -> None:
             self._member.read_barrier(lambda error: respond(call, request, error))
 
-        return decoding(self._member, message, handle)
+        return build_unary_handler(self._member, message, handle)
 
     def _require_admin(self, auth_info: AuthInfo, request: Any) -> None:
         self._auth.check_admin(auth_info)

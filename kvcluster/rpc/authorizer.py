@@ -100,7 +100,7 @@ class RpcAuthorizer:
         else:
             self._member.propose(op, payload, done, parsed)
 
-    def change(self, call: ServiceCall, op: int, payload: bytes, parsed: Any = None) -> None:
+    def propose_and_respond(self, call: ServiceCall, op: int, payload: bytes, parsed: Any = None) -> None:
         """Proposes a change with the user of the call, and replies when it is applied."""
         self.propose(call, op, payload, lambda applied: self.respond(call, applied), parsed)
 

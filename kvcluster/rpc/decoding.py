@@ -41,7 +41,9 @@ def decode_unary(parse: Callable[[bytes], Any], payload: bytes, call: ServiceCal
     return request
 
 
-def decoding(member: Member, message_class: Any, handler: Callable[[ServiceCall, Any], object]) -> UnaryHandler:
+def build_unary_handler(
+    member: Member, message_class: Any, handler: Callable[[ServiceCall, Any], object]
+) -> UnaryHandler:
     """Builds the handler of a unary RPC: it calls handler(call, request) with a request that decode_unary accepts."""
 
     def handle(call: ServiceCall, payload: bytes) -> None:

@@ -28,7 +28,7 @@ from kvcluster.wire import ServiceCall
 _VERSION: Final = re.compile(r"([0-9]{1,18})\.([0-9]{1,18})(?:\.([0-9]{1,18})(?:[-+][0-9A-Za-z.+-]+)?)?")
 
 
-def check_target(version: str) -> str:
+def normalize_target_version(version: str) -> str:
     """Normalizes a target version: "3.5" → "3.5.0".
 
     Raises WrongDowngradeVersionFormatError or InvalidDowngradeTargetVersionError.
@@ -74,7 +74,7 @@ class DowngradeHandler:
         """Returns the target to store, "" to clear it, or None to change nothing."""
         match request.action:
             case pb.DowngradeRequest.VALIDATE | pb.DowngradeRequest.ENABLE:
-                wanted = check_target(request.version)
+                wanted = normalize_target_version(request.version)
                 if target:
                     raise DowngradeInProcessError
                 return wanted if request.action == pb.DowngradeRequest.ENABLE else None

@@ -38,7 +38,7 @@ MAX_IDLE_CLIENTS: Final = 1000
 """The maximum number of idle clients whose cost is tracked. Beyond it, irrelevant entries are evicted."""
 
 Work = Callable[[], object]
-"""A callback that replies to the call, and reports its cost to `spend`."""
+"""A callback that replies to the call, and reports its cost to `charge`."""
 Cost = Callable[[], int]
 """A callback that estimates the cost of work that has to wait."""
 
@@ -81,7 +81,7 @@ class FairQueue:
         else:
             call.fail(*status_of(TooManyRequestsError()))
 
-    def spend(self, cost: int) -> None:
+    def charge(self, cost: int) -> None:
         """Charges a cost to the running work: bytes of its response, and KEY_COST for each key that it reads."""
         self.left -= cost
         if self.left <= 0:
@@ -93,17 +93,17 @@ class FairQueue:
             self._is_due = True
             self._member.deferred_calls.append(self.step)
 
-    def pace(self, handler: UnaryHandler, cost: Callable[[], int]) -> UnaryHandler:
+    def wrap_handler(self, handler: UnaryHandler, cost: Callable[[], int]) -> UnaryHandler:
         """Wraps the handler of an RPC that is always expensive, so that it runs through this queue."""
 
-        def paced(call: ServiceCall, payload: bytes) -> None:
+        def queued_handler(call: ServiceCall, payload: bytes) -> None:
             def work() -> None:
-                self.spend(cost())
+                self.charge(cost())
                 handler(call, payload)
 
             self.run(call, work, cost)
 
-        return paced
+        return queued_handler
 
     def _queue(self, client: str, spent: int) -> None:
         self._number += 1

@@ -66,7 +66,7 @@ class KvService:
         if applied.error is None:
             size = len(applied.body)
             if size > SMALL_BYTES:
-                self._fair_queue.spend(size)
+                self._fair_queue.charge(size)
             call.respond(self._member.header(applied.revision), applied.body)
         else:
             call.fail(*status_of(applied.error))
@@ -136,9 +136,9 @@ class KvService:
             size += len(piece)
         if request.range_end:
             self.range_times.add(perf_counter() - begun_s)
-            self._fair_queue.spend(self._range_cost(request) + size)
+            self._fair_queue.charge(self._range_cost(request) + size)
         elif size > SMALL_BYTES:
-            self._fair_queue.spend(size)
+            self._fair_queue.charge(size)
         call.respond(self._member.header(revision), *pieces)
 
     def _range_cost(self, request: KeyRead | pb.RangeRequest) -> int:
@@ -201,7 +201,7 @@ class KvService:
 
         def respond() -> None:
             applied = self._member.applier.read_txn(plan)
-            self._fair_queue.spend(self._txn_cost(plan))
+            self._fair_queue.charge(self._txn_cost(plan))
             self._respond(call, applied)
 
         self._read(call, respond, is_serializable(plan), check, lambda: self._txn_cost(plan))
@@ -230,7 +230,7 @@ class KvService:
         cost = self._txn_cost(plan)
 
         def propose() -> None:
-            self._fair_queue.spend(cost)
+            self._fair_queue.charge(cost)
             self._propose(call, ops.TXN, payload, plan)
 
         self._fair_queue.run(call, propose, lambda: cost)

@@ -19,9 +19,12 @@ _ALLOWED: Final = (b"/etcdserverpb.Maintenance/Status", b"/etcdserverpb.Maintena
 _RANGE: Final = b"/etcdserverpb.KV/Range"
 
 
-def restrict(methods: Mapping[bytes, RpcMethod]) -> dict[bytes, RpcMethod]:
+def restrict_to_learner(methods: Mapping[bytes, RpcMethod]) -> dict[bytes, RpcMethod]:
     """Returns the method table of a learner."""
-    return {path: method if path.startswith(_ALLOWED) else _rejected(path, method) for path, method in methods.items()}
+    return {
+        path: method if path.startswith(_ALLOWED) else _build_rejecting_method(path, method)
+        for path, method in methods.items()
+    }
 
 
 class _Rejected:
@@ -36,7 +39,7 @@ class _Rejected:
     def on_drain(self) -> None: ...
 
 
-def _rejected(path: bytes, method: RpcMethod) -> RpcMethod:
+def _build_rejecting_method(path: bytes, method: RpcMethod) -> RpcMethod:
     status = status_of(NotSupportedForLearnerError())
 
     def unary(call: ServiceCall, payload: bytes) -> None:

@@ -40,7 +40,7 @@ class LeaseService:
         if not request.ID:
             request.ID = self._member.new_lease_id()
             payload = request.SerializeToString()
-        self._authorizer.change(call, ops.LEASE_GRANT, payload, request)
+        self._authorizer.propose_and_respond(call, ops.LEASE_GRANT, payload, request)
 
     def revoke(self, call: ServiceCall, payload: bytes) -> None:
         """Revokes a lease, for a user who may write its keys. (etcd lets anyone revoke a lease without keys.)"""
@@ -50,7 +50,7 @@ class LeaseService:
             authorizer.check(
                 call,
                 authorizer.auth.check_authenticated,
-                lambda: authorizer.change(call, ops.LEASE_REVOKE, payload, request),
+                lambda: authorizer.propose_and_respond(call, ops.LEASE_REVOKE, payload, request),
             )
 
     def keep_alive(self, call: ServiceCall) -> KeepAliveStream:

@@ -108,7 +108,7 @@ class MaintenanceService:
             call.fail(*status_of(error))
             return
         is_compacted = request.revision > 0 and request.revision == store.compacted_revision
-        compacted_revision = store.compacted_before if is_compacted else store.compacted_revision
+        compacted_revision = store.previous_compacted_revision if is_compacted else store.compacted_revision
         response = pb.HashKVResponse(hash=value, compact_revision=compacted_revision)
         response.hash_revision = request.revision if request.revision > 0 else store.revision
         self._respond(call, response.SerializeToString())

@@ -18,13 +18,13 @@ from kvcluster.member import Member
 from kvcluster.rpc.auth import AuthService
 from kvcluster.rpc.authorizer import RpcAuthorizer, require_admin, require_user
 from kvcluster.rpc.cluster import ClusterService
-from kvcluster.rpc.decoding import UnaryHandler, decoding
+from kvcluster.rpc.decoding import UnaryHandler, build_unary_handler
 from kvcluster.rpc.downgrade import DowngradeHandler
 from kvcluster.rpc.election import ElectionService, ObserveStream
 from kvcluster.rpc.fair import KEY_COST, FairQueue
 from kvcluster.rpc.health import HEALTH_METHODS
 from kvcluster.rpc.kv import KvService
-from kvcluster.rpc.learner import restrict
+from kvcluster.rpc.learner import restrict_to_learner
 from kvcluster.rpc.lease import LeaseService
 from kvcluster.rpc.lock import LockService
 from kvcluster.rpc.maintenance import MaintenanceService
@@ -118,7 +118,7 @@ class RpcServices:
             progress_ticks=max(round(progress_interval_s * 1000 / member.config.tick_ms), 1),
             max_response_bytes=member.config.max_request_bytes + GRPC_OVERHEAD_BYTES,
         )
-        decoded, recipe = partial(decoding, member), self._recipes.handler
+        decoded, recipe = partial(build_unary_handler, member), self._recipes.handler
         handlers: dict[bytes, UnaryHandler] = {
             **users.handlers(),
             b"/etcdserverpb.KV/Range": kv.range,
@@ -129,7 +129,7 @@ class RpcServices:
             b"/etcdserverpb.Lease/LeaseGrant": lease.grant,
             b"/etcdserverpb.Lease/LeaseRevoke": lease.revoke,
             b"/etcdserverpb.Lease/LeaseTimeToLive": decoded(pb.LeaseTimeToLiveRequest, lease.time_to_live),
-            b"/etcdserverpb.Lease/LeaseLeases": fair_queue.pace(
+            b"/etcdserverpb.Lease/LeaseLeases": fair_queue.wrap_handler(
                 decoded(pb.LeaseLeasesRequest, lease.leases), lambda: KEY_COST * len(member.lessor)
             ),
             b"/etcdserverpb.Cluster/MemberAdd": decoded(pb.MemberAddRequest, cluster.member_add),
@@ -141,10 +141,10 @@ class RpcServices:
             b"/etcdserverpb.Maintenance/Alarm": decoded(pb.AlarmRequest, maintenance.alarm),
             b"/etcdserverpb.Maintenance/MoveLeader": decoded(pb.MoveLeaderRequest, maintenance.move_leader),
             b"/etcdserverpb.Maintenance/Defragment": decoded(pb.DefragmentRequest, maintenance.defragment),
-            b"/etcdserverpb.Maintenance/Hash": fair_queue.pace(
+            b"/etcdserverpb.Maintenance/Hash": fair_queue.wrap_handler(
                 decoded(pb.HashRequest, maintenance.hash), lambda: member.store.size_bytes
             ),
-            b"/etcdserverpb.Maintenance/HashKV": fair_queue.pace(
+            b"/etcdserverpb.Maintenance/HashKV": fair_queue.wrap_handler(
                 decoded(pb.HashKVRequest, maintenance.hash_kv), lambda: member.store.size_bytes
             ),
             b"/etcdserverpb.Maintenance/Downgrade": decoded(pb.DowngradeRequest, DowngradeHandler(member)),
@@ -182,7 +182,7 @@ class RpcServices:
         """Serves the restricted table while the member is a learner. Changes the dict in place, because transports keep it."""
         if self._member.is_learner != self._is_restricted:
             self._is_restricted = not self._is_restricted
-            self.methods.update(restrict(self._unrestricted) if self._is_restricted else self._unrestricted)
+            self.methods.update(restrict_to_learner(self._unrestricted) if self._is_restricted else self._unrestricted)
 
     def tick(self) -> None:
         """Ticks the services.

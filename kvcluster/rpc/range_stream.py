@@ -50,7 +50,7 @@ class RangeStream:
         except EtcdError as error:
             self._call.finish(*status_of(error))
             return
-        rejection = _rejection(request)
+        rejection = _unsupported_reason(request)
         if rejection:
             self._call.finish(codes.UNIMPLEMENTED, rejection)
         elif request.serializable:
@@ -102,7 +102,7 @@ class RangeStream:
                 self._is_reading = False
                 self._call.finish(*status_of(applied.error))
                 return
-            self._fair_queue.spend(KEY_COST * wanted + len(applied.body))
+            self._fair_queue.charge(KEY_COST * wanted + len(applied.body))
             self._send(pb.RangeResponse.FromString(applied.body), len(applied.body))
 
     def _send(self, found: pb.RangeResponse, size_bytes: int) -> None:
@@ -140,7 +140,7 @@ class RangeStream:
             self._read()
 
 
-def _rejection(request: pb.RangeRequest) -> str:
+def _unsupported_reason(request: pb.RangeRequest) -> str:
     """Returns etcd's error message if the request cannot be streamed, or an empty string."""
     if request.sort_target != pb.RangeRequest.KEY or request.sort_order == pb.RangeRequest.DESCEND:
         return "RangeStream does not support custom sort orders"

@@ -21,7 +21,7 @@ from kvcluster.auth import ANONYMOUS, AuthInfo
 from kvcluster.errors import CompactedError, EmptyKeyError, EtcdError, InternalError
 from kvcluster.member import Applied, Member, ops
 from kvcluster.rpc.authorizer import RpcAuthorizer
-from kvcluster.rpc.decoding import UnaryHandler, decoding
+from kvcluster.rpc.decoding import UnaryHandler, build_unary_handler
 from kvcluster.rpc.status import status_of
 from kvcluster.watch import Subscription
 from kvcluster.wire import HIGH_WATER_BYTES, ServiceCall, codes
@@ -54,7 +54,7 @@ class RecipeStep:
 
 
 class EventQueue:
-    """Receives the hub's events for one key or prefix: `await queue.next()` returns the events of the next delivery.
+    """Queues the hub's events for one key or prefix: `await queue.next()` returns the events of the next delivery.
 
     An EventReceiver must not call the hub, but a resumed recipe may: it could remove a watcher from the list that the hub is
     iterating over, and the next watcher would miss its event. So the recipe is resumed later in the turn (Member.deferred_calls).
@@ -348,7 +348,7 @@ class Recipes:
         self, message_class: Any, recipe: Callable[[RecipeSession, Any], Coroutine[RecipeStep, Any, None]]
     ) -> UnaryHandler:
         """Builds the handler of a unary RPC: it runs recipe(session, request)."""
-        return decoding(
+        return build_unary_handler(
             self.member, message_class, lambda call, request: self.start(call, lambda session: recipe(session, request))
         )
 

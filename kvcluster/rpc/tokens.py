@@ -55,7 +55,7 @@ class SimpleTokens:
 
         return "".join(secrets.choice(LETTERS) for _ in range(PREFIX_LENGTH))
 
-    def complete(self, prefix: str) -> str:
+    def build_token(self, prefix: str) -> str:
         """Returns the whole token. Call it once the prefix has been applied here."""
         return f"{prefix}.{self._member.applied_index}"
 

@@ -206,7 +206,7 @@ def is_generated(pair: KeyPair, authority: KeyPair) -> bool:
     return True
 
 
-def covers(pair: KeyPair, names: Sequence[str]) -> bool:
+def is_valid_for(pair: KeyPair, names: Sequence[str]) -> bool:
     """Returns whether a serving certificate is valid for all these names and for 30 more days. Raises PkiError."""
     certificate, _ = load_pair(pair)
     known = _find_sans(certificate) or ()

@@ -50,7 +50,7 @@ class ReloadingTls:
 
     def tick(self) -> None:
         self._ticks += 1
-        if self._ticks % RELOAD_TICKS == 0 and (failure := self.check_files()) is not None:
+        if self._ticks % RELOAD_TICKS == 0 and (failure := self.reload_if_changed()) is not None:
             log.warning("invalid new certificate, using the old one: %s", failure)
 
     def _read_mtimes(self) -> tuple[float, ...]:
@@ -58,7 +58,7 @@ class ReloadingTls:
         paths = (files.cert_file, files.key_file, files.crl_file, files.client_cert_file, files.client_key_file)
         return tuple(os.stat(path).st_mtime_ns for path in paths if path)
 
-    def check_files(self) -> str | None:
+    def reload_if_changed(self) -> str | None:
         """Loads files that have changed. Returns an error message if they are invalid; the old certificate then stays in use."""
         try:
             mtimes = self._read_mtimes()

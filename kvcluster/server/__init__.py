@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from kvcluster.server.data_dir import find_peer_url
     from kvcluster.server.driver import Driver
     from kvcluster.server.listener import ClientListener
-    from kvcluster.server.restoring import check_hash, restore_snapshot
+    from kvcluster.server.restoring import extract_database, restore_snapshot
     from kvcluster.server.server import Server, build_member_config
 else:
     __getattr__ = lazy_getattr(__name__)

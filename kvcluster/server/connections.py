@@ -242,7 +242,7 @@ class ClientProtocol(asyncio.Protocol):
 
     @property
     def read_bytes(self) -> int:
-        """The bytes that the kernel has accepted so far. It stalls while the client does not read."""
+        """The number of bytes that the kernel has accepted so far. It stalls while the client does not read."""
         return self._written_bytes - (0 if self.transport is None else self.transport.get_write_buffer_size())
 
     def expire(self, now_s: float) -> None:

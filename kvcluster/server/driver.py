@@ -277,7 +277,7 @@ class Driver:
                 is_small = ready.snapshot is None and payload_size(ready.entries) <= SMALL_BYTES
                 if not is_small or not disk.try_sync():
                     self._is_syncing = True
-                    disk.sync(partial(self._synced, ready))
+                    disk.sync(partial(self._on_synced, ready))
                     break
             self._finish(ready)
 
@@ -321,7 +321,7 @@ class Driver:
             self.peers.send(early)
             ready.messages = late
 
-    def _synced(self, ready: Ready) -> None:
+    def _on_synced(self, ready: Ready) -> None:
         self._durable = ready
         self._turn()
 

@@ -49,15 +49,15 @@ class HealthChecks:
     async def handle(self, request: web.BaseRequest) -> web.Response:
         excluded = request.query.getall("exclude", [])
         if request.path == "/health":
-            response = await self._health(request.query.get("serializable") == "true", excluded)
+            response = await self._serve_health(request.query.get("serializable") == "true", excluded)
             self._driver.health_successes += response.status == 200
             self._driver.health_failures += response.status != 200
             return response
         probe, _, check = request.path[1:].partition("/")
         names = (check,) if check else self._probes[f"/{probe}"]
-        return await self._probe(names, excluded, "verbose" in request.query)
+        return await self._serve_probe(names, excluded, "verbose" in request.query)
 
-    async def _health(self, serializable: bool, excluded: Sequence[str]) -> web.Response:
+    async def _serve_health(self, serializable: bool, excluded: Sequence[str]) -> web.Response:
         """Serves /health. `excluded` lists the alarms to ignore (`?exclude=NOSPACE`)."""
         for kind, _ in self._driver.member.applier.state.alarms:
             name = pb.AlarmType.Name(kind)
@@ -65,12 +65,12 @@ class HealthChecks:
                 return _health_response(f"ALARM {name}")
         if problem := self._driver.member.disk_problem:
             return _health_response(f"DISK {problem}")
-        error = None if serializable else await self._read()
+        error = None if serializable else await self._find_read_error()
         if error is None:
             return _health_response("")
         return _health_response("RAFT NO LEADER" if isinstance(error, NoLeaderError) else f"RANGE ERROR:{error}")
 
-    async def _probe(self, names: Sequence[str], excluded: Sequence[str], is_verbose: bool) -> web.Response:
+    async def _serve_probe(self, names: Sequence[str], excluded: Sequence[str], is_verbose: bool) -> web.Response:
         lines = []
         has_failed = False
         for name in names:
@@ -84,7 +84,7 @@ class HealthChecks:
             return web.Response(status=503, text="".join(lines), headers=headers)
         return web.Response(text=("".join(lines) if is_verbose else "") + "ok\n", headers=PLAIN)
 
-    async def _read(self) -> EtcdError | None:
+    async def _find_read_error(self) -> EtcdError | None:
         """Performs a linearizable read, as etcd's own health check does. Returns its error, or None."""
         member = self._driver.member
         if not member.leader:
@@ -98,7 +98,7 @@ class HealthChecks:
             return RequestTimeoutError()
 
     async def _linearizable_read(self) -> str:
-        error = await self._read()
+        error = await self._find_read_error()
         return "" if error is None else str(error)
 
     async def _serializable_read(self) -> str:

@@ -170,10 +170,10 @@ class Http1:
             body, content_type = self._metrics()
             return web.Response(body=body, headers={"Content-Type": content_type})
         return web.Response(
-            text=json.dumps(self._variables(), indent=1), content_type="application/json", charset="utf-8"
+            text=json.dumps(self._debug_vars(), indent=1), content_type="application/json", charset="utf-8"
         )
 
-    def _variables(self) -> dict[str, Any]:
+    def _debug_vars(self) -> dict[str, Any]:
         """Returns the fields of etcd's /debug/vars that exist here too."""
         member = self._driver.member
         return {

@@ -68,7 +68,7 @@ class OriginPolicy(NamedTuple):
         """Returns whether the Host is this server's address or one of its names, not a foreign name that points here."""
         host, known = _parse_host(request.headers.get("Host", "")), self.host_whitelist
         names = (*known, *self.advertised_hosts, "localhost")
-        return request.secure or "*" in known or host in names or _find_address(host) is not None
+        return request.secure or "*" in known or host in names or _parse_ip_address(host) is not None
 
     def cors_headers(self, request: Any) -> dict[str, str]:
         """Returns the CORS headers that let a cross-origin script read the response."""
@@ -102,7 +102,7 @@ def _local_address(request: Any) -> str:
     return str(name[0]) if isinstance(name, tuple) else ""
 
 
-def _find_address(host: str) -> IPv4Address | IPv6Address | None:
+def _parse_ip_address(host: str) -> IPv4Address | IPv6Address | None:
     """Parses `host` as an IP address. Returns None for a name."""
     try:
         return ip_address(host.removeprefix("::ffff:"))  # an IPv6 socket shows IPv4 clients with this prefix
@@ -111,5 +111,5 @@ def _find_address(host: str) -> IPv4Address | IPv6Address | None:
 
 
 def _is_loopback(host: str) -> bool:
-    address = _find_address(host)
+    address = _parse_ip_address(host)
     return address is not None and address.is_loopback

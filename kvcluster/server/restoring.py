@@ -23,7 +23,7 @@ SECTOR_BYTES = 512
 """The size of a database is a multiple of this, so extra bytes at the end of a file are its hash."""
 
 
-def check_hash(file: bytes, *, skip: bool = False) -> bytes:
+def extract_database(file: bytes, *, skip: bool = False) -> bytes:
     """Returns the database in a `snapshot save` file, or in a data directory's snapshot. Raises CorruptSnapshotError.
 
     With `skip` the hash is not verified, and may be missing, as in a copy of etcd's file `db`.

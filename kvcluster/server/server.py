@@ -216,7 +216,7 @@ class Server:
         self._peers.start()
         ids = sorted(record.id for record in member_config.members)
         if member_config.id == ids[0] and len(ids) > 1 and not member_config.joins_cluster_id:
-            self._campaigning = asyncio.ensure_future(self._campaign_first(self._peers, ids[1:]))
+            self._campaigning = asyncio.ensure_future(self._campaign_when_connected(self._peers, ids[1:]))
 
     def _observe_membership(self) -> None:
         """Connects to new members, and stops this member if it was removed."""
@@ -226,13 +226,13 @@ class Server:
         elif self._peers is not None and member.membership.members:
             self._peers.set_peers(_addresses(member.members()), member.membership.removed)
 
-    async def _campaign_first(self, peers: TcpPeerTransport, peer_ids: list[int]) -> None:
+    async def _campaign_when_connected(self, peers: TcpPeerTransport, peer_ids: list[int]) -> None:
         """Campaigns as soon as a quorum is connected, so that a new cluster need not wait for an election timeout.
 
         Only the first member calls this.
         """
         missing = (len(peer_ids) + 1) // 2
-        connecting = [asyncio.ensure_future(peers.met(id)) for id in peer_ids]
+        connecting = [asyncio.ensure_future(peers.connected_both_ways(id)) for id in peer_ids]
         try:
             for connected in asyncio.as_completed(connecting):
                 await connected

@@ -136,16 +136,16 @@ class SimulatedHost:
         for message in inbox:
             self.member.receive(message)
         try:
-            self._turn(self.member, now)
+            self._process_readies(self.member, now)
         except _Crash:
             self.stop()
 
-    def _turn(self, member: Member, now: int) -> None:
+    def _process_readies(self, member: Member, now: int) -> None:
         for _ in range(MAX_TURNS):
             if self._unsynced is None:
                 if not member.has_ready():
                     break
-                self._log(member.ready(), now)
+                self._persist(member.ready(), now)
             if now < self._synced_at or not self._sync():
                 break
             self._finish(member)
@@ -159,7 +159,7 @@ class SimulatedHost:
             with suppress(OSError):
                 self.storage.save_snapshot()
 
-    def _log(self, ready: Ready, now: int) -> None:
+    def _persist(self, ready: Ready, now: int) -> None:
         """Persists a Ready, and sends a leader's new entries to its followers in parallel (Raft thesis, 10.2.1)."""
         self._crash_if_at(CrashPoint.BEFORE_PERSIST)
         if ready.snapshot is not None:

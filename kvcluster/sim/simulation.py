@@ -92,30 +92,30 @@ class Simulation:
         self.state_equality = StateEquality()
         self.linearizability = Linearizability(self.history)
         self.lease_expiry = LeaseExpiry()
-        self.network = Network(self._stream("network"), self.options.network)
-        self.faults = FaultInjector(self._stream("faults"), self.options.faults)
+        self.network = Network(self._random_stream("network"), self.options.network)
+        self.faults = FaultInjector(self._random_stream("faults"), self.options.faults)
         self._ids = list(range(1, self.options.members + 1))
         self._membership_version = 0
         records = tuple(build_record(id) for id in self._ids)
         self.hosts = {id: self._build_host(id, records) for id in self._ids}
         self.workload = SimulatedWorkload(
-            self._stream("workload"), self.options.workload, self, self.linearizability, self.lease_expiry
+            self._random_stream("workload"), self.options.workload, self, self.linearizability, self.lease_expiry
         )
-        watching = self._stream("watchers")
+        watching = self._random_stream("watchers")
         self.watchers = [
             SimulatedWatcher(watching, self, self.history, number) for number in range(self.options.watchers)
         ]
         self._seen: dict[int, tuple[Member, Role, int, int, int]] = {}
         self._states: dict[int, tuple[int, int, int, bytes]] = {}  # at the applied index in _seen
 
-    def _stream(self, name: str) -> Random:
+    def _random_stream(self, name: str) -> Random:
         # Random uses SHA-512 for string seeds, so they do not depend on PYTHONHASHSEED as hash() does.
         return Random(f"{self.seed} {name}")
 
     def _build_host(self, id: int, records: tuple[MemberRecord, ...], joins_cluster_id: int = 0) -> SimulatedHost:
         config = build_member_config(id, records, self.seed, self.options, joins_cluster_id)
-        sync_steps = self._stream(f"disk speed {id}").randint(0, self.options.max_sync_steps)
-        disk = Disk(self._stream(f"disk {id}"), sync_steps)
+        sync_steps = self._random_stream(f"disk speed {id}").randint(0, self.options.max_sync_steps)
+        disk = Disk(self._random_stream(f"disk {id}"), sync_steps)
         return SimulatedHost(config, disk, self.history, self._send, self._observe_committed)
 
     def _send(self, messages: Sequence[PeerMessage]) -> None:

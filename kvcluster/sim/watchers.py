@@ -80,9 +80,9 @@ class SimulatedWatcher:
         if self._member is not None and self._subscription is not None:
             hub = self._member.hub
             if hub.is_synced(self._subscription):
-                self._reach(hub.revision)
+                self._advance_to(hub.revision)
 
-    def _reach(self, revision: int) -> None:
+    def _advance_to(self, revision: int) -> None:
         if revision < self.revision:
             raise Violation(f"{self._name} is notified of revision {revision} after {self.revision}")
         self.revision = revision
@@ -111,7 +111,7 @@ class SimulatedWatcher:
         if min(changes) <= self.revision:
             raise Violation(f"{self._name} is sent revision {min(changes)} after {self.revision}")
         self._events.update(changes)
-        self._reach(revision)
+        self._advance_to(revision)
         return True
 
     def compacted(self, subscription: Subscription, compact_revision: int) -> None:

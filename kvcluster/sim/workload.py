@@ -172,10 +172,10 @@ class SimulatedWorkload:
         operation.member = member.id
         lease = operation.lease = client.queried_lease = client.lease
         had_seen_revocation = self._lease_expiry.has_seen_revocation(member.id, lease)
-        completed = _Once(operation)
+        completed = _CompletionGuard(operation)
 
         def done(response: LeaseResponse | EtcdError) -> None:
-            completed.now()
+            completed.complete()
             if isinstance(response, LeaseResponse) and lease:
                 is_alive = response.granted_ttl_s > 0
                 self._lease_expiry.observe_response(
@@ -189,10 +189,10 @@ class SimulatedWorkload:
         (requests.renew if client.calls % 2 else requests.time_to_live)(lease or 1, done)
 
     def _read(self, client: SimulatedClient, member: Member, operation: Operation) -> None:
-        completed = _Once(operation)
+        completed = _CompletionGuard(operation)
 
         def done(error: Exception | None) -> None:
-            completed.now()
+            completed.complete()
             if error is None:
                 _read_store(member, operation)
             self._complete(client, operation, error)
@@ -212,10 +212,10 @@ class SimulatedWorkload:
         payload: bytes,
         record: Callable[[Operation, Applied], None],
     ) -> None:
-        completed = _Once(operation)
+        completed = _CompletionGuard(operation)
 
         def done(applied: Applied) -> None:
-            completed.now()
+            completed.complete()
             if applied.error is None:
                 operation.revision = applied.revision
                 record(operation, applied)
@@ -253,7 +253,7 @@ _CALLS: dict[Kind, Callable[[SimulatedWorkload, SimulatedClient, Member, Operati
 }
 
 
-class _Once:
+class _CompletionGuard:
     """Checks that a member calls `done` exactly once."""
 
     __slots__ = ("_operation", "_was_called")
@@ -262,7 +262,7 @@ class _Once:
         self._operation = operation
         self._was_called = False
 
-    def now(self) -> None:
+    def complete(self) -> None:
         if self._was_called:
             raise Violation(f"completed twice: {self._operation}")
         self._was_called = True

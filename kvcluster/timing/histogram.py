@@ -34,13 +34,13 @@ class Histogram:
         """Calls work(), and returns how many seconds it took. Only work that succeeds is counted."""
         start_s = perf_counter()
         work()
-        taken_s = perf_counter() - start_s
-        self.add(taken_s)
-        return taken_s
+        duration_s = perf_counter() - start_s
+        self.add(duration_s)
+        return duration_s
 
-    def add(self, taken_s: float) -> None:
-        self._counts[bisect_left(self._bounds_s, taken_s)] += 1
-        self.sum_s += taken_s
+    def add(self, duration_s: float) -> None:
+        self._counts[bisect_left(self._bounds_s, duration_s)] += 1
+        self.sum_s += duration_s
 
     def buckets(self, count: int = 0) -> list[tuple[str, float]]:
         """Returns Prometheus' cumulative buckets, as (upper bound in seconds, number of observations).

@@ -204,7 +204,7 @@ class VirtualClock(_Timers):
 
     def new_event_loop(self) -> asyncio.AbstractEventLoop:
         """Creates the event loop of this clock. Pass this method as a `loop_factory`."""
-        self._loop = _Loop(self._idle)
+        self._loop = _Loop(self._on_idle)
         self._began_s = self._loop.time()
         return self._loop
 
@@ -297,10 +297,10 @@ class VirtualClock(_Timers):
         finally:
             self._advancing = self._target_s = None
 
-    def stop_advancing(self, why: str) -> None:
-        """Makes a running `advance` raise RuntimeError with the message `why`. Does nothing if none is running."""
+    def stop_advancing(self, message: str) -> None:
+        """Makes a running `advance` raise RuntimeError with this message. Does nothing if none is running."""
         if self._advancing is not None and not self._advancing.done():
-            self._advancing.set_exception(RuntimeError(why))
+            self._advancing.set_exception(RuntimeError(message))
 
     async def settle(self) -> None:
         """Waits until the loop is idle: no callback is ready, no socket has data, and no work is waiting for a timer.
@@ -312,22 +312,22 @@ class VirtualClock(_Timers):
         self._settling.append(settled)
         await settled
 
-    def _idle(self) -> bool:
+    def _on_idle(self) -> bool:
         """Skips time or wakes `settle` when the loop is idle. Returns True if it has scheduled something."""
         now_s, work_s = self.monotonic_s(), self.next_due_s()
         if self._advancing is not None and self._target_s is not None and not self._advancing.done():
             due_s = _earliest(work_s, self.routine_timers.next_due_s(), *self._followers_due(now_s))
             if due_s is not None and due_s <= self._target_s:
-                self._move(due_s - now_s)
+                self._skip_ahead(due_s - now_s)
             else:
-                self._move(self._target_s - now_s)
+                self._skip_ahead(self._target_s - now_s)
                 self._advancing.set_result(None)
             return True
         if work_s is not None and work_s - now_s <= self._max_skip_s:
             if work_s - now_s <= SHORT_S or self._quiet_io_count == self.loop.io_count:
                 due_s = _earliest(work_s, self.routine_timers.next_due_s(), *self._followers_due(now_s))
                 assert due_s is not None
-                self._move(due_s - now_s)  # routine timers on the way run at their own times
+                self._skip_ahead(due_s - now_s)  # routine timers on the way run at their own times
                 return True
             if self._quiet_check is None:
                 self._quiet_check = self.loop.call_later(QUIET_S, self._end_quiet_check, self.loop.io_count)
@@ -341,7 +341,7 @@ class VirtualClock(_Timers):
         return False
 
     def _end_quiet_check(self, io_count: int) -> None:
-        """Records that QUIET_S has passed since the loop had this `io_count`. The loop then calls `_idle` again."""
+        """Records that QUIET_S has passed since the loop had this `io_count`. The loop then calls `_on_idle` again."""
         self._quiet_check = None
         self._quiet_io_count = io_count
 
@@ -349,7 +349,7 @@ class VirtualClock(_Timers):
         due = [follower.next_due_s() for follower in self._followers]
         return [now_s + max(seconds, 0.0) for seconds in due if seconds is not None]
 
-    def _move(self, seconds: float) -> None:
+    def _skip_ahead(self, seconds: float) -> None:
         self._skipped_s += max(seconds, 0.0)
         for follower in self._followers:
             follower.catch_up()

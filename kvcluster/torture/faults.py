@@ -86,7 +86,7 @@ async def pause_quorum(target: TortureCluster) -> None:
         await asyncio.sleep(ELECTION_S)
 
 
-async def flicker(target: TortureCluster) -> None:
+async def pause_leader_repeatedly(target: TortureCluster) -> None:
     """Pauses and resumes the leader many times, each time for about an election timeout."""
     leader = await target.cluster.wait_leader()
     for _ in range(5):
@@ -123,7 +123,7 @@ FAULTS: dict[str, Fault] = {
     "kill a follower": kill_follower,
     "resume the old leader alone": resume_alone,
     "pause a follower": pause_follower,
-    "let the leader flicker": flicker,
+    "let the leader flicker": pause_leader_repeatedly,
     "move the leader": move_leader,
     "pause a quorum": pause_quorum,
 }

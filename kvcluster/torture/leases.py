@@ -19,7 +19,7 @@ from kvcluster.sim import Violation
 from kvcluster.torture.load import FAILURES, RETRY_S, TIMEOUT_S
 
 
-class Expiries:
+class ExpiryTracker:
     """Records when the deletion of each leased key was first observed, in seconds of time.monotonic()."""
 
     def __init__(self) -> None:
@@ -45,7 +45,7 @@ class Expiries:
 class LeaseHolder:
     """A client that repeatedly grants a lease, attaches a key, renews the lease a few times, and lets it expire."""
 
-    def __init__(self, number: int, url: str, random: Random, expiries: Expiries) -> None:
+    def __init__(self, number: int, url: str, random: Random, expiries: ExpiryTracker) -> None:
         self._number = number
         self._url = url
         self._random = random

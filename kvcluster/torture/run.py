@@ -17,7 +17,7 @@ from kvcluster.client import connect
 from kvcluster.cluster import ProcessCluster
 from kvcluster.sim import ChangeHistory, Linearizability, Violation
 from kvcluster.torture.faults import DISK_FAULTS, FAULTS, Fault, TortureCluster
-from kvcluster.torture.leases import Expiries, LeaseHolder
+from kvcluster.torture.leases import ExpiryTracker, LeaseHolder
 from kvcluster.torture.load import LoadClient, LoadProgress, Observer
 
 CLIENTS_PER_MEMBER = 2
@@ -69,9 +69,9 @@ async def torture(
             serve_args=SERVE_ARGS,
         ) as cluster:
             try:
-                return await _Run(cluster, Random(seed), DISK_FAULTS if disks else FAULTS).rounds(rounds, log)
+                return await _Run(cluster, Random(seed), DISK_FAULTS if disks else FAULTS).run_rounds(rounds, log)
             except* Violation as group:
-                logs = "".join(f"\n{member.name}: {_last_lines(cluster, member.name)}" for member in cluster.members)
+                logs = "".join(f"\n{member.name}: {_log_tail(cluster, member.name)}" for member in cluster.members)
                 raise Violation(f"{_first_leaf_exception(group)}{logs}") from group
 
 
@@ -83,7 +83,7 @@ def _first_leaf_exception(group: BaseExceptionGroup[Any]) -> BaseException:
     return error
 
 
-def _last_lines(cluster: ProcessCluster, name: str) -> str:
+def _log_tail(cluster: ProcessCluster, name: str) -> str:
     return "\n    ".join(Path(cluster.member(name).log).read_text(errors="replace").splitlines()[-5:])
 
 
@@ -96,7 +96,7 @@ class _Run:
         self._checker = Linearizability(self._history)
         self._urls = {member.name: member.client_url for member in cluster.members}
         self._progress = LoadProgress(self._urls)
-        expiries = Expiries()
+        expiries = ExpiryTracker()
         self._clients, self._observers, self._holders = [], [], []
         for index, (name, url) in enumerate(self._urls.items()):
             for number in range(CLIENTS_PER_MEMBER):
@@ -110,7 +110,7 @@ class _Run:
                 id = HOLDERS_PER_MEMBER * index + number
                 self._holders.append(LeaseHolder(id, url, Random(random.random()), expiries))
 
-    async def rounds(self, count: int, log: Callable[[str], object]) -> TortureReport:
+    async def run_rounds(self, count: int, log: Callable[[str], object]) -> TortureReport:
         target = TortureCluster(self._cluster, self._progress, self._random)
         async with asyncio.TaskGroup() as group:
             observing = _start(group, [observer.run() for observer in self._observers])
@@ -120,7 +120,7 @@ class _Run:
             names: list[str] = []
             for number in range(1, count + 1):
                 names = names or self._random.sample(list(self._faults), len(self._faults))
-                await self._round(target, number, names.pop(), log)
+                await self._run_round(target, number, names.pop(), log)
             _cancel(calling)
             await self._finish()
             _cancel(observing)
@@ -133,7 +133,7 @@ class _Run:
             leases=sum(holder.expired for holder in self._holders),
         )
 
-    async def _round(self, target: TortureCluster, number: int, name: str, log: Callable[[str], object]) -> None:
+    async def _run_round(self, target: TortureCluster, number: int, name: str, log: Callable[[str], object]) -> None:
         """Injects one fault. Returns when every member serves its clients again."""
         begin_s = time.monotonic()
         try:

@@ -88,10 +88,10 @@ class Files(Protocol):
     def remove(self, name: str) -> None: ...
 
 
-def _keep_private(directory: Path) -> None:
-    from kvcluster.process.private_dir import keep_private  # noqa: PLC0415 - members start faster without it
+def _hide_from_pods(directory: Path) -> None:
+    from kvcluster.process.private_dir import hide_from_pods  # noqa: PLC0415 - members start faster without it
 
-    keep_private(directory)
+    hide_from_pods(directory)
 
 
 class DirFiles:
@@ -106,10 +106,10 @@ class DirFiles:
         self._directory = directory
         self._sync = _sync if is_synced else _do_not_sync
         new = [path for path in (directory, *directory.parents) if not path.exists()]
-        _keep_private(directory)
+        _hide_from_pods(directory)
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         for path in new:
-            self._sync_name(path)
+            self._sync_parent_dir(path)
         self._open_files: dict[str, _OpenFile] = {}
         try:
             self._unlock = acquire_lock_file(directory / "lock")
@@ -128,9 +128,9 @@ class DirFiles:
 
     def rename(self, directory: Path) -> None:
         """Renames the directory within its parent."""
-        _keep_private(directory)
+        _hide_from_pods(directory)
         self._directory = self._directory.replace(directory)
-        self._sync_name(directory)
+        self._sync_parent_dir(directory)
 
     def names(self) -> list[str]:
         return sorted(entry.name for entry in os.scandir(self._directory) if entry.is_file())
@@ -204,7 +204,7 @@ class DirFiles:
         if name in self._open_files:
             os.close(self._open_files.pop(name).descriptor)
 
-    def _sync_name(self, directory: Path) -> None:
+    def _sync_parent_dir(self, directory: Path) -> None:
         """Makes the entry of a directory durable, if this user may read its parent."""
         with suppress(PermissionError):
             self._sync_dir(directory.parent)

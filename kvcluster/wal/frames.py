@@ -31,7 +31,7 @@ _BLANK = bytes(SECTOR_BYTES)
 def encode_frame(payload: bytes, number: int, offset: int) -> bytes:
     """Encodes the frame at byte `offset` of segment `number`."""
     body = payload + bytes(-(_HEADER.size + len(payload)) % SECTOR_BYTES)
-    header = _HEADER.pack(len(payload), _count_blank(body), zlib.crc32(body), 0)[:-4]
+    header = _HEADER.pack(len(payload), _count_blank_sectors(body), zlib.crc32(body), 0)[:-4]
     return header + _checksum(header, number, offset) + body
 
 
@@ -44,7 +44,7 @@ def decode_frames(data: bytes, name: str, number: int, *, is_last: bool) -> tupl
     payloads: list[bytes] = []
     offset = 0
     while offset < len(data):
-        problem, end = _check(data, number, offset)
+        problem, end = _validate_frame(data, number, offset)
         if problem is not None:
             if not is_last or problem or _has_frame(data, number, end):
                 reason = problem or "a part was never written, but there is newer data after it"
@@ -56,7 +56,7 @@ def decode_frames(data: bytes, name: str, number: int, *, is_last: bool) -> tupl
     return payloads, offset
 
 
-def _check(data: bytes, number: int, offset: int) -> tuple[str | None, int]:
+def _validate_frame(data: bytes, number: int, offset: int) -> tuple[str | None, int]:
     """Validates the frame at `offset`.
 
     Returns:
@@ -76,7 +76,7 @@ def _check(data: bytes, number: int, offset: int) -> tuple[str | None, int]:
         return "", len(data)
     if zlib.crc32(body) == checksum:
         return None, end
-    return ("", end) if _count_blank(body) > blank else ("the data does not match its checksum", 0)
+    return ("", end) if _count_blank_sectors(body) > blank else ("the data does not match its checksum", 0)
 
 
 def _has_frame(data: bytes, number: int, offset: int) -> bool:
@@ -93,7 +93,7 @@ def _checksum(header: bytes, number: int, offset: int) -> bytes:
     return zlib.crc32(header, zlib.crc32(_POSITION.pack(number, offset))).to_bytes(4, "little")
 
 
-def _count_blank(body: bytes) -> int:
+def _count_blank_sectors(body: bytes) -> int:
     """Counts the frame's sectors that contain only zeros. Its first sector has the header, and never counts."""
     if _BLANK not in body:
         return 0

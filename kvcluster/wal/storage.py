@@ -190,7 +190,7 @@ class DiskStorage:
     def save_snapshot(self) -> None:
         """Writes the last created snapshot to its file.
 
-        This takes long if the store is large, and `sync` need not wait for it. Raises OSError; then it can be called
+        This is slow if the store is large, and `sync` need not wait for it. Raises OSError; then it can be called
         again.
         """
         snapshot = self._unsaved

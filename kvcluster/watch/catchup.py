@@ -62,7 +62,7 @@ class EventBatch:
         return self._joined
 
 
-def collect(
+def collect_batches(
     subscriptions: Sequence[Subscription],
     table: GroupTable,
     first: int,

@@ -39,7 +39,7 @@ from typing import Any
 
 from kvcluster.errors import CompactedError, WatchRangeEmptyError
 from kvcluster.mvcc import DELETE, FIRST_REVISION, FROM_KEY, Event, Store
-from kvcluster.watch.catchup import collect
+from kvcluster.watch.catchup import collect_batches
 from kvcluster.watch.limits import CatchUpLimits
 from kvcluster.watch.ranges import GroupTable
 from kvcluster.watch.subscription import EventReceiver, Subscription, WatcherGroup, WatcherState
@@ -93,7 +93,7 @@ class WatchHub:
         if start_revision < 0:
             raise CompactedError
         self.flush()  # earlier events must not reach the new watcher
-        group = self._group((key, range_end, prev_kv, no_put, no_delete, as_records))
+        group = self._get_or_create_group((key, range_end, prev_kv, no_put, no_delete, as_records))
         group.size += 1
         self._created += 1
         next_revision = start_revision or self.revision + 1
@@ -231,7 +231,7 @@ class WatchHub:
         batches = self._store.batches(first, min(limits.max_batch_revisions, self.revision + 1 - first))
         end = first + len(batches)
         chosen = [subscription for subscription in chosen if first <= subscription.next_revision < end]
-        portions = collect(chosen, self._table, first, batches, limits)
+        portions = collect_batches(chosen, self._table, first, batches, limits)
         for subscription in chosen:
             del self._ready[subscription]
             portion = portions[(subscription.group, subscription.next_revision)]
@@ -265,7 +265,7 @@ class WatchHub:
 
     # -- moving between states --------------------------------------------------------------------------------------
 
-    def _group(self, key: GroupKey) -> WatcherGroup:
+    def _get_or_create_group(self, key: GroupKey) -> WatcherGroup:
         group = self._groups.get(key)
         if group is None:
             group = self._groups[key] = WatcherGroup(*key)

@@ -124,7 +124,7 @@ class ServerCall(Http2Stream):
         return self.queued_bytes
 
     def add_cancel_callback(self, callback: Callable[[], object]) -> None:
-        self._handler = _WaitingUnary(callback)
+        self._handler = _UnaryCancelHandler(callback)
 
     def respond(self, *chunks: bytes) -> None:
         """Sends the response of a unary call."""
@@ -177,7 +177,7 @@ class ServerCall(Http2Stream):
             self._calls.handled[code] = self._calls.handled.get(code, 0) + 1
 
 
-class _WaitingUnary:
+class _UnaryCancelHandler:
     """The handler of a unary call whose service has registered a cancellation callback."""
 
     __slots__ = ("_callback",)
@@ -344,7 +344,7 @@ class ServerConnection(Http2Handler):
         try:
             handler = method.handler(call)
         except Exception as error:  # a bug in the service
-            self._report(call, error)
+            self._report_bug(call, error)
             return
         if call.is_active:
             call._handler = handler
@@ -374,7 +374,7 @@ class ServerConnection(Http2Handler):
             try:
                 method.handler(stream, data[5:])
             except Exception as error:  # a bug in the service must not affect other calls
-                self._report(stream, error)
+                self._report_bug(stream, error)
             return
         try:
             messages = stream.receive_data(data, self._limits.max_message_bytes) if data else ()
@@ -398,7 +398,7 @@ class ServerConnection(Http2Handler):
             if end_stream:
                 self._half_close(stream)
         except Exception as error:  # a bug in the service
-            self._report(stream, error)
+            self._report_bug(stream, error)
 
     def _receive_request(
         self, call: ServerCall, method: RpcMethod, messages: list[bytes] | tuple[()], end_stream: bool
@@ -429,7 +429,7 @@ class ServerConnection(Http2Handler):
         else:
             call._handler.on_half_close()
 
-    def _report(self, call: ServerCall, error: Exception) -> None:
+    def _report_bug(self, call: ServerCall, error: Exception) -> None:
         self._on_bug(error)
         self._reject(call, codes.INTERNAL, f"internal error: {type(error).__name__}")
 
@@ -464,7 +464,7 @@ class ServerConnection(Http2Handler):
             try:
                 stream._handler.on_drain()
             except Exception as error:  # a bug in the service
-                self._report(stream, error)
+                self._report_bug(stream, error)
 
     def on_goaway(self, last_stream_id: int, code: int, details: str) -> None:
         """Does nothing: the client opens no more streams, and closes the connection itself."""

@@ -63,7 +63,7 @@ def test_only_one_module_writes_files_with_secrets():
     }
     unknown = sorted(creator for creator in found if not creator.startswith(tuple(OTHERS)))
     advice = (
-        "use open_private_file, or say in OTHERS what they write, and call keep_private if pods must not read it:\n"
+        "use open_private_file, or say in OTHERS what they write, and call hide_from_pods if pods must not read it:\n"
     )
     assert not unknown, advice + "\n".join(unknown)
     assert [known for known in OTHERS if not any(creator.startswith(known) for creator in found)] == []

@@ -4,7 +4,7 @@
     anything else        is forwarded to the Unix socket of that store, so that etcd's clients work too
 
 The process replaces itself with `kvcluster serve` if a placeholder is not enough: if it has other flags than envtest's
-defaults, if its directory holds the data of a real member, or if a client other than our API server comes first.
+defaults, if its directory holds the data of a real member, or if a client other than our API server connects first.
 
 It starts for each Go package, so it runs as a script, and imports only a few modules of the standard library.
 """

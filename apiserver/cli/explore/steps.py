@@ -80,10 +80,10 @@ def read_scenario(file: Path) -> Callable[[LocalCluster], None]:
             calls.append(_parse_step(step, file.parent))
         except (ValueError, ManifestError) as error:
             raise UsageError(f"{file}: step {number}: {error}") from None
-    return partial(_play, calls)
+    return partial(_run_steps, calls)
 
 
-def _play(calls: Sequence[Call], kube: LocalCluster) -> None:
+def _run_steps(calls: Sequence[Call], kube: LocalCluster) -> None:
     for method, arguments, options in calls:
         getattr(kube, method)(*arguments, **options)
 
@@ -125,10 +125,10 @@ class _HasFields:
         return _contains(obj, self._fields)
 
 
-def _contains(found: Any, wanted: Any) -> bool:
-    """Returns whether a value has the wanted fields and list items. A wanted null matches an absent field."""
-    if isinstance(wanted, dict):
-        return isinstance(found, dict) and all(_contains(found.get(key), each) for key, each in wanted.items())
-    if isinstance(wanted, list) and wanted:
-        return isinstance(found, list) and all(any(_contains(item, each) for item in found) for each in wanted)
-    return bool(found == wanted)
+def _contains(actual: Any, expected: Any) -> bool:
+    """Returns whether a value has the expected fields and list items. An expected null matches an absent field."""
+    if isinstance(expected, dict):
+        return isinstance(actual, dict) and all(_contains(actual.get(key), each) for key, each in expected.items())
+    if isinstance(expected, list) and expected:
+        return isinstance(actual, list) and all(any(_contains(item, each) for item in actual) for each in expected)
+    return bool(actual == expected)

@@ -87,7 +87,7 @@ class ExpectedState:
         """Returns a sentence for each way in which a state is wrong. None contains the value of a Secret."""
         run = FlatState(state, self._patterns, self._masks)
         lines = [str(copy) for copy in self._copies if copy.is_broken(run)]
-        for name in sorted(self._written | run.written, key=_order):
+        for name in sorted(self._written | run.written, key=_sort_key):
             expected, found = (len(each.groups.get(name, ())) for each in (self._references[0], run))
             if expected != found:
                 lines.append(self._describe_count(name, run, expected, found))
@@ -103,14 +103,16 @@ class ExpectedState:
         """
         run = FlatState(state, self._patterns, self._masks)
         lines = []
-        for name in sorted(run.written, key=_order):
+        for name in sorted(run.written, key=_sort_key):
             for verb, found, usual in (
                 ("deleted", run.deletes[name], {each.deletes[name] for each in self._references}),
                 ("created", run.creates[name], {each.creates[name] for each in self._references}),
             ):
                 if len(usual) == 1 and found > (expected := usual.pop()):
                     how = (
-                        f" {_times(found)} instead of {_times(expected)}" if expected else ", but should not have been"
+                        f" {_format_count(found)} instead of {_format_count(expected)}"
+                        if expected
+                        else ", but should not have been"
                     )
                     lines.append(f"{name} was {verb}{how}")
         return lines
@@ -119,13 +121,13 @@ class ExpectedState:
         if not found:
             return f"{name} is missing"
         if expected:
-            return f"{name} exists {_times(found)} instead of {_times(expected)}"
+            return f"{name} exists {_format_count(found)} instead of {_format_count(expected)}"
         metadata = run.groups[name][0]["metadata"]
         if "deletionTimestamp" in metadata and metadata.get("finalizers"):
             return f"{name} remains: its deletion waits for the finalizer {', '.join(metadata['finalizers'])}"
         return f"{name} remains" if self._references[0].deletes[name] else f"{name} exists, but should not"
 
-    def _expect(self, name: ObjectName) -> _Group:
+    def _expected_group(self, name: ObjectName) -> _Group:
         """Returns the fields common to all references. They are computed on demand, because most objects are never written."""
         if name not in self._groups:
             runs = [each.fields(name) for each in self._references]
@@ -144,7 +146,7 @@ class ExpectedState:
         return _Values(fixed, varying.pop() if len(varying) == 1 else None)
 
     def _compare_fields(self, name: ObjectName, run: FlatState) -> list[str]:
-        group, fields = self._expect(name), run.fields(name)
+        group, fields = self._expected_group(name), run.fields(name)
         usual = {path for path, values in group.values.items() if values.fixed or values.varying}
         lines = []
         for path in sorted({*group.values, *fields}):
@@ -177,7 +179,7 @@ class ExpectedState:
         return any(each.state.redact(value) != value for each, value in values)
 
 
-def _order(name: ObjectName) -> tuple[bool, ObjectName]:
+def _sort_key(name: ObjectName) -> tuple[bool, ObjectName]:
     return name.kind in DERIVED_KINDS, name
 
 
@@ -221,5 +223,5 @@ def _describe_values(expected: _Values, found: Counter[str]) -> str:
     return f"also has {extra}" if expected.fixed else f"is {extra}, but should not be set"
 
 
-def _times(count: int) -> str:
+def _format_count(count: int) -> str:
     return {1: "once", 2: "twice"}.get(count, f"{count} times")

@@ -56,7 +56,7 @@ class FlatState:
         self._masks = masks
         self._fields: dict[ObjectName, dict[str, list[Field]]] = {}
         self._names = StableNames(state, patterns)
-        stable = {name: self._names.of(name) for name, _ in state.all_objects()}
+        stable = {name: self._names.translate(name) for name, _ in state.all_objects()}
         kept = {name: each for name, each in stable.items() if not (masks.covers(name) or masks.covers(each))}
         self.written = {kept[name] for name in state.written if name in kept}
         self.creates = Counter(kept[name] for name in state.creates.elements() if name in kept)

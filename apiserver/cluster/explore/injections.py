@@ -1,6 +1,6 @@
 """Injects the planned fault of one run, and ends it.
 
-A persistent fault (held events, an operator that is down) ends when the run is blocked: nothing happens any more, because
+A persistent fault (held events, an operator that is down) ends when the run is blocked: nothing makes progress, because
 the scenario has finished or waits for something that the fault prevents.
 """
 
@@ -20,12 +20,12 @@ class Injection:
 
     Attributes:
         is_reached: Whether the fault has happened.
-        is_lasting: Whether it is in effect and waits for `end`.
+        is_in_effect: Whether it is in effect and waits for `end`.
     """
 
     def __init__(self, faults: ApiFaults, operator: Supervisor) -> None:
         self.is_reached = False
-        self.is_lasting = False
+        self.is_in_effect = False
         self._faults = faults
         self._operator = operator
 
@@ -40,7 +40,7 @@ class Injection:
 
     async def end(self) -> None:
         """Ends a fault that is still in effect."""
-        self.is_lasting = False
+        self.is_in_effect = False
 
 
 class _AtRequest(Injection):
@@ -68,7 +68,7 @@ class _Kill(_AtRequest):
 
 class _StaleCache(_AtRequest):
     async def _on_hit(self) -> None:
-        self.is_lasting = True
+        self.is_in_effect = True
 
     async def end(self) -> None:
         await super().end()
@@ -85,13 +85,13 @@ class _AtStep(Injection):
     async def before_step(self, number: int) -> None:
         if number == self._step.number:
             await self._begin()
-            self.is_reached = self.is_lasting = True
+            self.is_reached = self.is_in_effect = True
 
     async def _begin(self) -> None:
         raise NotImplementedError
 
 
-class _Down(_AtStep):
+class _OperatorDown(_AtStep):
     async def _begin(self) -> None:
         await self._operator.kill()
 
@@ -100,7 +100,7 @@ class _Down(_AtStep):
         self._operator.start()
 
 
-class _Expired(_AtStep):
+class _WatchExpired(_AtStep):
     async def _begin(self) -> None:
         self._held = self._faults.hold_events(user=self._operator.users)
 
@@ -121,7 +121,7 @@ class _StaleRestart(Injection):
             await self._operator.kill()
             self._lag = self._faults.lag(version, user=self._operator.users)
             self._operator.start()
-            self.is_lasting = True
+            self.is_in_effect = True
 
     def _find_version(self) -> int:
         """Returns the resourceVersion of the state before the point; 0 if the run has not reached it."""
@@ -164,7 +164,7 @@ def inject(fault: PlannedFault | None, faults: ApiFaults, operator: Supervisor) 
     if fault is None:
         return Injection(faults, operator)
     if isinstance(fault.at, Step):
-        return (_Down if fault.kind == "down" else _Expired)(faults, operator, fault.at)
+        return (_OperatorDown if fault.kind == "down" else _WatchExpired)(faults, operator, fault.at)
     request: FaultMatch = {**match_point(fault.at), "user": operator.users}
     match fault.kind:
         case "kill":

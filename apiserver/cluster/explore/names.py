@@ -46,7 +46,7 @@ def learn_patterns(references: Sequence[EndState]) -> NamePatterns:
     runs = []
     for state in references:
         names = StableNames(state, NamePatterns())
-        runs.append({(name.kind, names.of(name).name) for name, _ in state.all_objects()})
+        runs.append({(name.kind, names.translate(name).name) for name, _ in state.all_objects()})
     fixed = frozenset(set.intersection(*runs))
     patterns = set()
     for one, other in permutations(runs, 2):
@@ -87,7 +87,7 @@ class StableNames:
         }
         self._chosen_names = _Replacer(chosen, whole_words=True)
 
-    def of(self, name: ObjectName) -> ObjectName:
+    def translate(self, name: ObjectName) -> ObjectName:
         """Returns the stable name of an object."""
         return ObjectName(
             name.kind, self._stable_name("Namespace", name.namespace), self._stable_name(name.kind, name.name)

@@ -14,7 +14,7 @@ from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
 
 WRITES = ("create", "update", "patch", "delete", "deletecollection")
 REVIEW_GROUPS = ("authentication.k8s.io", "authorization.k8s.io")
-"""The API groups of TokenReviews and access reviews, whose creates store nothing."""
+"""The API groups of TokenReviews and access reviews, whose create requests persist nothing."""
 
 
 class Trace(NamedTuple):
@@ -71,7 +71,7 @@ def select_faults(faults: Sequence[PlannedFault], ids: Iterable[str]) -> list[Pl
     planned = {fault.id: fault for fault in faults}
     selected = []
     for wanted in ids:
-        variants = (each for fault in faults for each in _vary(fault, wanted))
+        variants = (each for fault in faults for each in _occurrence_variants(fault, wanted))
         found = planned.get(wanted) or next((each for each in variants if each.id == wanted), None)
         if found is None:
             hint = "".join(f"; did you mean {each}?" for each in get_close_matches(wanted, planned, n=1))
@@ -80,7 +80,7 @@ def select_faults(faults: Sequence[PlannedFault], ids: Iterable[str]) -> list[Pl
     return selected
 
 
-def _vary(fault: PlannedFault, wanted: str) -> Iterator[PlannedFault]:
+def _occurrence_variants(fault: PlannedFault, wanted: str) -> Iterator[PlannedFault]:
     """Yields the faults at other occurrences of the same write that an id could name."""
     fields = wanted.split(":")
     if isinstance(fault.at, Point):
@@ -137,7 +137,7 @@ def _plan_writes(trace: Trace, points: Mapping[LoggedRequest, Point]) -> Iterato
         # An operator that polls repeats writes without effect; one of each is enough.
         if point is not None and is_write(request) and (has_changed or point[:3] not in ineffective):
             latest = point
-            yield from (PlannedFault(kind, point) for kind in _find_kinds(request))
+            yield from (PlannedFault(kind, point) for kind in _applicable_fault_kinds(request))
             if not has_changed:
                 ineffective.add(point[:3])
             elif accepts_stale_reads:
@@ -147,7 +147,7 @@ def _plan_writes(trace: Trace, points: Mapping[LoggedRequest, Point]) -> Iterato
             yield PlannedFault("stale-cache", latest, request.resource)
 
 
-def _find_kinds(request: LoggedRequest) -> Iterator[FaultKind]:
+def _applicable_fault_kinds(request: LoggedRequest) -> Iterator[FaultKind]:
     yield from ("kill", "lost-response", "500", "429")
     if request.verb == "update" or (request.verb != "create" and _has_precondition(request)):
         yield "409"

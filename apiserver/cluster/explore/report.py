@@ -50,7 +50,7 @@ def format_alarm(alarm: Alarm, replay: str) -> str:
     for heading, section in (
         ("Requests of the operator:", format_requests(first)),
         ("Last lines of its log:", log),
-        (f"The same symptom in {_count_of(len(others), 'more run')}:", _list_runs(others)),
+        (f"The same symptom in {_pluralize(len(others), 'more run')}:", _list_runs(others)),
     ):
         if section:
             lines += ["", heading, *_indent(section)]
@@ -61,8 +61,8 @@ def summarize(exploration: Exploration) -> str:
     """Returns one line, such as "24 runs in 12 s: 21 passed, 3 failed; 1 alarm"."""
     counts = Counter("failed" if run.verdict in FAILURES else run.verdict for run in exploration.runs)
     verdicts = ", ".join(f"{counts[each]} {each}" for each in ("passed", "failed", *NOTES) if counts[each])
-    alarms = _count_of(len(exploration.alarms), "alarm") if exploration.alarms else "no alarms"
-    runs = f"{_count_of(len(exploration.runs), 'run')} with a fault in {exploration.duration_s:.0f} s"
+    alarms = _pluralize(len(exploration.alarms), "alarm") if exploration.alarms else "no alarms"
+    runs = f"{_pluralize(len(exploration.runs), 'run')} with a fault in {exploration.duration_s:.0f} s"
     return f"{runs}: {verdicts}; {alarms}" if verdicts else runs
 
 
@@ -117,6 +117,6 @@ def _indent(lines: Iterable[str]) -> Iterator[str]:
     return (f"    {line}".rstrip() for line in lines)
 
 
-def _count_of(count: int, noun: str) -> str:
+def _pluralize(count: int, noun: str) -> str:
     """Returns a number with its noun, such as "1 run" or "2 runs"."""
     return f"{count} {noun}{'s' * (count != 1)}"

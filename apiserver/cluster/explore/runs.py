@@ -33,7 +33,7 @@ SLOW_POLL_S = 0.2
 QUIET_S = 0.25
 """The operator is idle after this time without activity. client-go checks every 0.1 s whether its caches are filled."""
 SETTLED_S = 1.0
-"""The same for a reference run, which does not know what to wait for."""
+"""The idle threshold of a reference run, which has no expected state to wait for."""
 BRIEF_S = 2.5
 """A run in which nothing has changed for this long, besides the pauses of the references, is waiting for a timer."""
 REACTION_S = 2.0
@@ -134,7 +134,7 @@ class BaseRun:
         await self._injection.poll()
         await self._operator.check(may_exit=self._fault is not None)
 
-    async def _play(self) -> BaseException | None:
+    async def _run_scenario(self) -> BaseException | None:
         """Runs the scenario until it ends or is stuck, and returns its error."""
         outcome = start_scenario(self._subject.scenario, self.kube, self._intercept)
         while not outcome.done():
@@ -144,7 +144,7 @@ class BaseRun:
         return outcome.result()
 
     def _is_stuck(self) -> bool:
-        """Returns whether the scenario waits in a loop of its own, although nothing changes any more."""
+        """Returns whether the scenario is still polling, although nothing changes any more."""
         return not self._calls and self._operator.unchanged_s > self._subject.patience + START_S
 
     async def _is_quiet(self, quiet_s: float) -> bool:
@@ -197,7 +197,7 @@ class ReferenceRun(BaseRun):
             await self._settle(SETTLED_S / 2)
             watched, self._pause_s = operator.watched, 0.0
             operator.note_change()
-            if error := await self._play():
+            if error := await self._run_scenario():
                 raise ExplorationError(f"the scenario fails without a fault: {describe_error(error)}") from error
             pause_s = self._pause_s
             is_polling = await self._settle(min(SETTLED_S + pause_s, UNWATCHED_S))
@@ -251,14 +251,16 @@ class FaultRun(BaseRun):
         self._profile = profile
         self._max_lasting_s = profile.duration_s + BRIEF_S
         self._lasting_since_s = inf
-        self._excused_requests = 0  # those until the end of a lasting fault, which may cause any number of retries
+        self._excused_requests = (
+            0  # requests sent before the end of a lasting fault, which may cause any number of retries
+        )
 
     async def execute(self) -> Run:
         """Executes the run, and returns it with its verdict."""
         async with self._running():
             while not self._is_ready() and monotonic() - self._began_s < START_S + self._profile.duration_s:
                 await self._poll()
-            error = await self._play()
+            error = await self._run_scenario()
             if error is not None and not self._is_in_hot_loop():
                 return self._judge(await self._recorder.read(), "scenario failed", [describe_error(error)])
             if self._fault.kind == "stale-restart":
@@ -269,13 +271,13 @@ class FaultRun(BaseRun):
     async def _poll(self) -> None:
         await super()._poll()
         now_s = monotonic()
-        if self._injection.is_lasting:
+        if self._injection.is_in_effect:
             self._lasting_since_s = min(self._lasting_since_s, now_s)
             self._excused_requests = len(self._operator.own_requests)
-            if await self._is_blocked(now_s - self._lasting_since_s):
+            if await self._should_end_fault(now_s - self._lasting_since_s):
                 await self._injection.end()
                 self._operator.note_change()
-        elif self.waiting_since_s is None and await self._is_late():
+        elif self.waiting_since_s is None and await self._seems_to_await_timer():
             self.waiting_since_s = now_s
 
     async def _invoke(self, call: Call) -> Any:
@@ -313,9 +315,9 @@ class FaultRun(BaseRun):
         return await operator.idle_s() >= (REACTION_S if may_retry else QUIET_S)
 
     async def _is_done(self) -> bool:
-        return not self._injection.is_lasting and await self._is_idle()
+        return not self._injection.is_in_effect and await self._is_idle()
 
-    async def _is_blocked(self, lasting_s: float) -> bool:
+    async def _should_end_fault(self, lasting_s: float) -> bool:
         """Returns whether a lasting fault must end. An operator that retries because of it never becomes idle."""
         if lasting_s > self._max_lasting_s:
             return True
@@ -323,7 +325,7 @@ class FaultRun(BaseRun):
             return False
         return self._fault.kind == "down" or await self._is_idle()
 
-    async def _is_late(self) -> bool:
+    async def _seems_to_await_timer(self) -> bool:
         if monotonic() - self._began_s > 3 * self._profile.duration_s + UNWATCHED_S:
             return True
         operator = self._operator
@@ -347,7 +349,7 @@ class FaultRun(BaseRun):
         while True:
             await self._poll()
             now_s, is_hot, is_done = monotonic(), self._is_in_hot_loop(), await self._is_done()
-            if self._injection.is_lasting or (not self._is_ready() and now_s - began_s < START_S):
+            if self._injection.is_in_effect or (not self._is_ready() and now_s - began_s < START_S):
                 recovering_s = now_s  # the `patience` timeout starts when the fault is over and the operator is running
             # A wrong state is judged at an idle moment, so that a periodic resync does not change the verdict.
             is_final = is_hot or now_s - recovering_s > self._subject.patience + (0 if is_done else UNWATCHED_S)

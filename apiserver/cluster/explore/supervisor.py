@@ -27,7 +27,7 @@ MAX_BACKOFF_S = 5.0
 MAX_PORT_RETRIES = 3
 """How often an operator with `{port}` is restarted because another process has taken its port."""
 MAX_COMPUTING_S = 5.0
-"""An operator that computes for this long without a request counts as idle. It may be waiting in a busy loop."""
+"""An operator that uses the CPU for this long without a request counts as idle. It may be waiting in a busy loop."""
 POLLING_ROUNDS = 3
 """An operator that has repeated a request this often without changing anything has nothing left to do."""
 LOOP_RATE = 2.0

@@ -26,7 +26,7 @@ SERVICE_ACCOUNT_S = 10.0
 """How long to wait for the ServiceAccount "default" of a new namespace, without which pods are rejected."""
 
 
-def explain_skip(need: str) -> str:
+def format_skip_reason(need: str) -> str:
     return f"needs {need}, which only the fake cluster has"
 
 
@@ -70,7 +70,7 @@ class AsyncRealCluster:
 
     def kubeconfig(self, user: str = "", groups: Sequence[str] = ()) -> dict[str, Any]:
         if user:
-            self.scope.skip(explain_skip("certificates for other users"))
+            self.scope.skip(format_skip_reason("certificates for other users"))
         return copy.deepcopy(dict(self._kubeconfig))
 
     def now_s(self) -> float:
@@ -84,7 +84,7 @@ def _skipping_method(need: str) -> Any:
     """Creates a method that skips the test."""
 
     def skip(cluster: RealCluster, /, *_: object, **__: object) -> NoReturn:
-        cluster._real.scope.skip(explain_skip(need))
+        cluster._real.scope.skip(format_skip_reason(need))
 
     return skip
 

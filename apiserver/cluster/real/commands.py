@@ -19,7 +19,7 @@ DISCOVERY_DELAY_S = 0.1
 
 
 class ScopedCommands(ObjectCommands):
-    """Commands for which "all namespaces" are those of the test, because the fake cluster has nobody else's objects."""
+    """Commands that limit "all namespaces" to the test's own, so that it sees only its own objects, as on the fake cluster."""
 
     def __init__(self, client: Client, scope: Scope) -> None:
         super().__init__(client, manager="test")

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from apiserver.client import Object, load_manifests
-from apiserver.cluster.real.cluster import RealCluster, explain_skip
+from apiserver.cluster.real.cluster import RealCluster, format_skip_reason
 from apiserver.cluster.real.transport import Created, Scope, Skip
 from kvcluster.kubeconfig import ContextDocument
 
@@ -47,7 +47,7 @@ class RealSession:
         for name, value in arguments.items():
             if name == "time":
                 if value != "real":
-                    self._skip(explain_skip("virtual time"))
+                    self._skip(format_skip_reason("virtual time"))
             elif name == "version":
                 if value and value != (version := self.cluster.version()):
                     self._skip(f"needs Kubernetes {value}, but the real cluster has {version}")
@@ -55,7 +55,7 @@ class RealSession:
                 if value > (count := len(self.cluster.list("nodes"))):
                     self._skip(f"needs nodes={value}, but the real cluster has {count}")
             elif name not in IGNORED_ARGUMENTS:
-                self._skip(explain_skip(f"the argument {name}"))
+                self._skip(format_skip_reason(f"the argument {name}"))
 
     def apply(self, cluster: RealCluster, arguments: Mapping[str, Any]) -> None:
         """Applies the objects of `apply=`: those of the namespace "default" for `cluster`, the others once per session."""

@@ -129,7 +129,7 @@ class ScopedTransport(KubeconfigTransport):
         self, method: str, path: str, *, query: Pairs = (), headers: Pairs = (), body: bytes = b""
     ) -> TransportResponse:
         if _DEFAULT_NAMESPACE.match(path):
-            path, body = self._move_path(path), self._move_body(body)
+            path, body = self._rewrite_path(path), self._rewrite_body(body)
         if method == "DELETE":
             return await self._delete(path, query, headers, body)
         if method not in ("POST", "PUT", "PATCH"):
@@ -142,17 +142,17 @@ class ScopedTransport(KubeconfigTransport):
         return await asyncio.shield(write)  # after Ctrl-C, the response must still be recorded
 
     async def stream(self, method: str, path: str, *, query: Pairs = (), headers: Pairs = ()) -> LineStream:
-        return await super().stream(method, self._move_path(path), query=query, headers=headers)
+        return await super().stream(method, self._rewrite_path(path), query=query, headers=headers)
 
     async def close(self) -> None:
         """Waits for the responses to writes whose callers were cancelled, and closes the connections."""
         await asyncio.gather(*self._writes, return_exceptions=True)
         await super().close()
 
-    def _move_path(self, path: str) -> str:
+    def _rewrite_path(self, path: str) -> str:
         return _DEFAULT_NAMESPACE.sub(rf"\1/namespaces/{self._scope.namespace}", path)
 
-    def _move_body(self, body: bytes) -> bytes:
+    def _rewrite_body(self, body: bytes) -> bytes:
         obj = orjson.loads(body) if body else None
         if not isinstance(obj, dict) or not isinstance(obj.get("metadata"), dict):
             return body

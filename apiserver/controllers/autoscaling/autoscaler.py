@@ -12,7 +12,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from apiserver.client import Object, ResourceName, ServerUnreachableError, discover, key_of, split_key
-from apiserver.controllers.autoscaling.limits import ScalingHistory, limit
+from apiserver.controllers.autoscaling.limits import ScalingHistory, apply_limits
 from apiserver.controllers.autoscaling.metrics_client import MetricsClient
 from apiserver.controllers.autoscaling.proposals import FailedMetric, MetricProposal, ScaleTarget, propose
 from apiserver.controllers.autoscaling.replicas import MetricError, ScaledWorkload, Tolerance
@@ -147,7 +147,7 @@ class HorizontalPodAutoscalerController(Controller):
         if 0 < current < min_replicas:
             return _Desired(min_replicas, too_few)
         best, metrics = await self._evaluate(key, autoscaler, scale, status)
-        limited = limit(self._histories[key], spec, current, best.replicas, self._clock.now_s())
+        limited = apply_limits(self._histories[key], spec, current, best.replicas, self._clock.now_s())
         self._set_condition(status, "AbleToScale", *limited.able)
         self._set_condition(status, "ScalingLimited", *limited.limited)
         reason = "All metrics below target" if current else too_few

@@ -1,6 +1,6 @@
 """HPA scaling behavior: stabilization windows, scaling policies, and minimum and maximum replicas.
 
-    wanted ─► stabilize: also use recent recommendations ─► rate: apply the policies of spec.behavior ─► min and max
+    desired ─► stabilize: also use recent recommendations ─► rate: apply the policies of spec.behavior ─► min and max
 
 Upstream (the messages are the same): pkg/controller/podautoscaler/horizontal.go.
 """
@@ -24,11 +24,11 @@ class ScalingHistory(NamedTuple):
     """The history of an HPA. Times are in seconds since the epoch.
 
     Attributes:
-        wanted: The recommendations, as (time, replicas).
+        recommendations: The recommendations, as (time, replicas).
         changes: The scale events, as (time, replicas added). Negative numbers are removals.
     """
 
-    wanted: list[tuple[float, int]]
+    recommendations: list[tuple[float, int]]
     changes: list[tuple[float, int]]
 
 
@@ -40,18 +40,18 @@ class LimitedReplicas(NamedTuple):
     limited: tuple[str, str, str]
 
 
-def limit(history: ScalingHistory, spec: Object, current: int, wanted: int, now_s: float) -> LimitedReplicas:
-    """Applies the limits of an HPA's spec to `wanted`, and records it in `history`."""
+def apply_limits(history: ScalingHistory, spec: Object, current: int, desired: int, now_s: float) -> LimitedReplicas:
+    """Applies the limits of an HPA's spec to `desired`, and records it in `history`."""
     behavior = spec.get("behavior")
-    history.wanted[:] = [each for each in history.wanted if each[0] > now_s - _LONGEST_S]
-    stable = _stabilize(history, behavior, current, wanted, now_s)
-    history.wanted.append((now_s, wanted))
+    history.recommendations[:] = [each for each in history.recommendations if each[0] > now_s - _LONGEST_S]
+    stable = _stabilize(history, behavior, current, desired, now_s)
+    history.recommendations.append((now_s, desired))
     able = ("True", "ReadyForNewScale", "recommended size matches current size")
-    if stable != wanted:
+    if stable != desired:
         comparison = "lower"
         chosen = "lowest"
         reason = "ScaleUpStabilized"
-        if behavior is None or wanted < current:
+        if behavior is None or desired < current:
             comparison = "higher"
             chosen = "highest"
             reason = "ScaleDownStabilized"
@@ -59,13 +59,13 @@ def limit(history: ScalingHistory, spec: Object, current: int, wanted: int, now_
             f"recent recommendations were {comparison} than current one, applying the {chosen} recent recommendation"
         )
         able = ("True", reason, message)
-    allowed, reason, message = _bound(history, spec, current, stable, now_s)
+    allowed, reason, message = _apply_bounds(history, spec, current, stable, now_s)
     return LimitedReplicas(allowed, able, ("False" if allowed == stable else "True", reason, message))
 
 
-def _stabilize(history: ScalingHistory, behavior: Object | None, current: int, wanted: int, now_s: float) -> int:
+def _stabilize(history: ScalingHistory, behavior: Object | None, current: int, desired: int, now_s: float) -> int:
     def recent(window_s: float) -> list[int]:
-        return [wanted, *(replicas for at_s, replicas in history.wanted if at_s > now_s - window_s)]
+        return [desired, *(replicas for at_s, replicas in history.recommendations if at_s > now_s - window_s)]
 
     if behavior is None:
         return max(recent(DOWN_WINDOW_S))
@@ -75,28 +75,30 @@ def _stabilize(history: ScalingHistory, behavior: Object | None, current: int, w
     return min(max(current, lower), upper)
 
 
-def _bound(history: ScalingHistory, spec: Object, current: int, wanted: int, now_s: float) -> tuple[int, str, str]:
+def _apply_bounds(
+    history: ScalingHistory, spec: Object, current: int, desired: int, now_s: float
+) -> tuple[int, str, str]:
     """Applies the scaling policies and minimum and maximum replicas. Returns (replicas, reason, message)."""
     lower = spec.get("minReplicas", 1)
     upper = spec["maxReplicas"]
     behavior = spec.get("behavior")
-    if wanted > current:
+    if desired > current:
         rate = max(2 * current, _MIN_SCALE_UP_LIMIT)
         if behavior is not None:
             rate = max(_limit_rate(history, behavior["scaleUp"], current, now_s, 1), current)
-        if upper > rate and wanted > rate:
+        if upper > rate and desired > rate:
             return rate, "ScaleUpLimit", "the desired replica count is increasing faster than the maximum scale rate"
-        if wanted > upper:
+        if desired > upper:
             return upper, "TooManyReplicas", "the desired replica count is more than the maximum replica count"
-    elif wanted < current:
+    elif desired < current:
         rate = lower
         if behavior is not None:
             rate = min(_limit_rate(history, behavior["scaleDown"], current, now_s, -1), current)
-        if lower < rate and wanted < rate:
+        if lower < rate and desired < rate:
             return rate, "ScaleDownLimit", "the desired replica count is decreasing faster than the maximum scale rate"
-        if wanted < lower:
+        if desired < lower:
             return lower, "TooFewReplicas", "the desired replica count is less than the minimum replica count"
-    return wanted, "DesiredWithinRange", "the desired count is within the acceptable range"
+    return desired, "DesiredWithinRange", "the desired count is within the acceptable range"
 
 
 def _limit_rate(history: ScalingHistory, rules: Object, current: int, now_s: float, direction: int) -> int:

@@ -20,14 +20,14 @@ from apiserver.controllers.autoscaling.replicas import (
     replicas_for_total,
     replicas_for_utilization,
 )
-from apiserver.objects.meta import format_quantity, go_label_selector, label_selector_of, milli_value
+from apiserver.objects.meta import format_label_selector, format_quantity, label_selector_of, milli_value
 
 
 class ScaleTarget(NamedTuple):
     """The workload that is scaled, and the source of its metrics."""
 
     namespace: str
-    load: ScaledWorkload
+    workload: ScaledWorkload
     # The `status.replicas` of the workload's scale.
     current: int
     # The pod selector, as a string.
@@ -69,10 +69,10 @@ async def propose(target: ScaleTarget, metric: Object) -> MetricProposal | Faile
         proposal, name, identity = await _PROPOSALS[kind](target, source)
     except MetricError as error:
         return FailedMetric(f"FailedGet{kind}Metric", str(error), f"failed to get {description}: {error}")
-    wanted = source["target"]
+    metric_target = source["target"]
     family = "BinarySI" if identity.get("name") == "memory" else "DecimalSI"
     usage = format_quantity(Decimal(proposal.usage).scaleb(-3), family)
-    current: Object = {"value" if _is_total(wanted) else "averageValue": usage}
+    current: Object = {"value" if _is_total(metric_target) else "averageValue": usage}
     if proposal.percent is not None:
         current["averageUtilization"] = proposal.percent
     return MetricProposal(proposal.replicas, name, {"type": kind, field: {**identity, "current": current}})
@@ -85,19 +85,19 @@ _Proposed = tuple[Proposal, str, Object]
 async def _propose_resource(target: ScaleTarget, source: Object) -> _Proposed:
     resource = source["name"]
     container = source.get("container", "")
-    wanted = source["target"]
+    metric_target = source["target"]
     identity = {"name": resource, **({"container": container} if container else {})}
-    measure = "usage" if "averageValue" in wanted else "utilization"
+    measure = "usage" if "averageValue" in metric_target else "utilization"
     try:
         samples = await target.metrics_client.get_resource_metric(
             target.namespace, target.selector, resource, container
         )
         if measure == "usage":
-            average = milli_value(wanted["averageValue"])
-            proposal = replicas_for_average(target.load, samples, average, is_cpu=resource == "cpu")
+            average = milli_value(metric_target["averageValue"])
+            proposal = replicas_for_average(target.workload, samples, average, is_cpu=resource == "cpu")
             return proposal, f"{resource} resource", identity
-        percent = wanted["averageUtilization"]
-        proposal = replicas_for_utilization(target.load, samples, resource, percent, container=container)
+        percent = metric_target["averageUtilization"]
+        proposal = replicas_for_utilization(target.workload, samples, resource, percent, container=container)
     except MetricError as error:
         raise MetricError(f"failed to get {resource} {measure}: {error}") from error
     kind = f"{resource} container resource" if container else f"{resource} resource"
@@ -109,23 +109,23 @@ async def _propose_pods(target: ScaleTarget, source: Object) -> _Proposed:
     samples = await target.metrics_client.get_pods_metric(
         target.namespace, target.selector, metric["name"], _selector_query(metric.get("selector"))
     )
-    proposal = replicas_for_average(target.load, samples, milli_value(source["target"]["averageValue"]))
+    proposal = replicas_for_average(target.workload, samples, milli_value(source["target"]["averageValue"]))
     return proposal, f"pods metric {metric['name']}", {"metric": metric}
 
 
 async def _propose_object(target: ScaleTarget, source: Object) -> _Proposed:
     metric = source["metric"]
     described = source["describedObject"]
-    wanted = source["target"]
+    metric_target = source["target"]
     try:
         resource = await target.find_resource(described.get("apiVersion", "v1"), described["kind"])
         usage = await target.metrics_client.get_object_metric(
             target.namespace, resource, described, metric["name"], _selector_query(metric.get("selector"))
         )
     except MetricError as error:
-        prefix = "" if _is_total(wanted) else f"failed to get {metric['name']} object metric: "
+        prefix = "" if _is_total(metric_target) else f"failed to get {metric['name']} object metric: "
         raise MetricError(f"{prefix}{error}") from error
-    proposal = _propose_value(target, wanted, usage)
+    proposal = _propose_value(target, metric_target, usage)
     return proposal, f"{described['kind']} metric {metric['name']}", {"metric": metric, "describedObject": described}
 
 
@@ -136,12 +136,12 @@ async def _propose_external(target: ScaleTarget, source: Object) -> _Proposed:
             target.namespace, metric["name"], _selector_query(selector)
         )
     except MetricError as error:
-        where = f"{target.namespace}/{metric['name']}/{go_label_selector(selector)}"
+        where = f"{target.namespace}/{metric['name']}/{format_label_selector(selector)}"
         message = f"failed to get {metric['name']} external metric: unable to get external metric {where}: {error}"
         raise MetricError(message) from error
     return (
         _propose_value(target, source["target"], usage),
-        f"external metric {metric['name']}({go_label_selector(selector)})",
+        f"external metric {metric['name']}({format_label_selector(selector)})",
         {"metric": metric},
     )
 
@@ -155,16 +155,16 @@ _PROPOSALS: Mapping[str, Callable[[ScaleTarget, Object], Awaitable[_Proposed]]] 
 }
 
 
-def _is_total(wanted: Object) -> bool:
+def _is_total(metric_target: Object) -> bool:
     """Returns whether the target is the metric's total value, not its average per pod."""
-    return "value" in wanted and wanted["type"] == "Value"
+    return "value" in metric_target and metric_target["type"] == "Value"
 
 
-def _propose_value(target: ScaleTarget, wanted: Object, usage: int) -> Proposal:
-    if _is_total(wanted):
-        return replicas_for_total(target.load, usage, milli_value(wanted["value"]))
+def _propose_value(target: ScaleTarget, metric_target: Object, usage: int) -> Proposal:
+    if _is_total(metric_target):
+        return replicas_for_total(target.workload, usage, milli_value(metric_target["value"]))
     return replicas_for_per_pod_average(
-        target.load._replace(replicas=target.current), usage, milli_value(wanted["averageValue"])
+        target.workload._replace(replicas=target.current), usage, milli_value(metric_target["averageValue"])
     )
 
 

@@ -72,7 +72,7 @@ class _Usage(NamedTuple):
 
 
 def replicas_for_average(
-    load: ScaledWorkload, samples: Mapping[str, Sample], target: int, *, is_cpu: bool = False
+    workload: ScaledWorkload, samples: Mapping[str, Sample], target: int, *, is_cpu: bool = False
 ) -> Proposal:
     """Proposes replicas for the average value `target`. `samples` are by pod name. Raises MetricError."""
 
@@ -80,11 +80,11 @@ def replicas_for_average(
         average = sum(values.values()) // len(values)
         return _Usage(average / target, average)
 
-    return _replicas_from_samples(load, samples, measure, lambda name: target, is_cpu=is_cpu)
+    return _replicas_from_samples(workload, samples, measure, lambda name: target, is_cpu=is_cpu)
 
 
 def replicas_for_utilization(
-    load: ScaledWorkload, samples: Mapping[str, Sample], resource: str, target: int, *, container: str = ""
+    workload: ScaledWorkload, samples: Mapping[str, Sample], resource: str, target: int, *, container: str = ""
 ) -> Proposal:
     """Proposes replicas for an average utilization of `target` percent of the requests. Raises MetricError."""
 
@@ -96,34 +96,34 @@ def replicas_for_utilization(
         percent = used * 100 // requested
         return _Usage(percent / target, used // len(values), percent)
 
-    requests = {pod["metadata"]["name"]: _requested(pod, resource, container) for pod in load.pods}
+    requests = {pod["metadata"]["name"]: _requested(pod, resource, container) for pod in workload.pods}
     return _replicas_from_samples(
-        load, samples, measure, lambda name: requests[name] * max(100, target) // 100, is_cpu=resource == "cpu"
+        workload, samples, measure, lambda name: requests[name] * max(100, target) // 100, is_cpu=resource == "cpu"
     )
 
 
-def replicas_for_total(load: ScaledWorkload, usage: int, target: int) -> Proposal:
+def replicas_for_total(workload: ScaledWorkload, usage: int, target: int) -> Proposal:
     """Proposes replicas for the total value `target`, assumed proportional to the number of pods. Raises MetricError."""
     ratio = usage / target
-    if not load.replicas:
+    if not workload.replicas:
         return Proposal(math.ceil(ratio), usage)
-    if load.tolerance.covers(ratio):
-        return Proposal(load.replicas, usage)
-    _check_pods(load)
-    ready = sum((pod.get("status") or {}).get("phase") == "Running" and is_ready(pod) for pod in load.pods)
+    if workload.tolerance.covers(ratio):
+        return Proposal(workload.replicas, usage)
+    _check_pods(workload)
+    ready = sum((pod.get("status") or {}).get("phase") == "Running" and is_ready(pod) for pod in workload.pods)
     return Proposal(math.ceil(ratio * ready), usage)
 
 
-def replicas_for_per_pod_average(load: ScaledWorkload, usage: int, target: int) -> Proposal:
-    """Proposes replicas so that each pod's share of the total is `target`. `load.replicas` is the current count."""
-    if not load.replicas:
+def replicas_for_per_pod_average(workload: ScaledWorkload, usage: int, target: int) -> Proposal:
+    """Proposes replicas so that each pod's share of the total is `target`. `workload.replicas` is the current count."""
+    if not workload.replicas:
         return Proposal(math.ceil(usage / target), usage)
-    is_near = load.tolerance.covers(usage / (target * load.replicas))
-    return Proposal(load.replicas if is_near else math.ceil(usage / target), math.ceil(usage / load.replicas))
+    is_near = workload.tolerance.covers(usage / (target * workload.replicas))
+    return Proposal(workload.replicas if is_near else math.ceil(usage / target), math.ceil(usage / workload.replicas))
 
 
 def _replicas_from_samples(
-    load: ScaledWorkload,
+    workload: ScaledWorkload,
     samples: Mapping[str, Sample],
     measure: Callable[[Mapping[str, int]], _Usage],
     target_of: Callable[[str], int],
@@ -134,34 +134,34 @@ def _replicas_from_samples(
 
     `measure` aggregates values by pod name. `target_of` returns a pod's target.
     """
-    _check_pods(load)
-    counted, starting, missing = _group_pods(load, samples, is_cpu=is_cpu)
+    _check_pods(workload)
+    counted, starting, missing = _group_pods(workload, samples, is_cpu=is_cpu)
     values = {name: samples[name].value for name in counted}
     if not values:
         raise MetricError("did not receive metrics for targeted pods (pods might be unready)")
     first = measure(values)
-    unchanged = Proposal(load.replicas, first.average, first.percent)
+    unchanged = Proposal(workload.replicas, first.average, first.percent)
     if first.ratio > 1:
         values |= dict.fromkeys([*missing, *starting], 0)
     elif first.ratio < 1:
         values |= {name: target_of(name) for name in missing}
     ratio = measure(values).ratio
-    if load.tolerance.covers(ratio) or (first.ratio - 1) * (ratio - 1) < 0:
+    if workload.tolerance.covers(ratio) or (first.ratio - 1) * (ratio - 1) < 0:
         return unchanged
     replicas = math.ceil(ratio * len(values))
-    if len(values) > len(counted) and (ratio - 1) * (replicas - load.replicas) < 0:
+    if len(values) > len(counted) and (ratio - 1) * (replicas - workload.replicas) < 0:
         return unchanged
     return unchanged._replace(replicas=replicas)
 
 
 def _group_pods(
-    load: ScaledWorkload, samples: Mapping[str, Sample], *, is_cpu: bool
+    workload: ScaledWorkload, samples: Mapping[str, Sample], *, is_cpu: bool
 ) -> tuple[list[str], list[str], list[str]]:
     """Returns the names of the counted, starting and unsampled pods. Terminating and failed pods are omitted."""
     counted: list[str] = []
     starting: list[str] = []
     missing: list[str] = []
-    for pod in load.pods:
+    for pod in workload.pods:
         name, phase = pod["metadata"]["name"], (pod.get("status") or {}).get("phase")
         if is_deleting(pod) or phase == "Failed":
             continue
@@ -169,7 +169,7 @@ def _group_pods(
             starting.append(name)
         elif name not in samples:
             missing.append(name)
-        elif is_cpu and _is_starting(pod, samples[name], load.now_s):
+        elif is_cpu and _is_starting(pod, samples[name], workload.now_s):
             starting.append(name)
         else:
             counted.append(name)
@@ -186,8 +186,8 @@ def _is_starting(pod: Object, sample: Sample, now_s: float) -> bool:
     return ready["status"] == "False" and started_s + INITIAL_READINESS_S > changed_s
 
 
-def _check_pods(load: ScaledWorkload) -> None:
-    if not load.pods:
+def _check_pods(workload: ScaledWorkload) -> None:
+    if not workload.pods:
         raise MetricError("no pods returned by selector while calculating replica count")
 
 

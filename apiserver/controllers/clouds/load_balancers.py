@@ -41,7 +41,7 @@ class LoadBalancerController(Controller):
             self._synced.pop(key, None)
             return
         has_finalizer = FINALIZER in (service["metadata"].get("finalizers") or ())
-        if _wants_balancer(service):
+        if _wants_load_balancer(service):
             if not has_finalizer:
                 await set_finalizer(self._client, SERVICES, service, FINALIZER, present=True)
                 return  # the change causes another reconcile
@@ -80,7 +80,7 @@ class LoadBalancerController(Controller):
         self._recorder.event(service, "Normal", "DeletedLoadBalancer", "Deleted load balancer")
 
 
-def _wants_balancer(service: Object) -> bool:
+def _wants_load_balancer(service: Object) -> bool:
     spec = service["spec"]
     return spec.get("type") == "LoadBalancer" and not spec.get("loadBalancerClass") and not is_deleting(service)
 

@@ -33,7 +33,7 @@ Ports = tuple[tuple[int, int, str], ...]
 Connection = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
-class Balancer(NamedTuple):
+class LoadBalancer(NamedTuple):
     """A load balancer: its loopback address, and the Service's cluster IP and (port, node port or 0, protocol) tuples."""
 
     address: str
@@ -59,7 +59,7 @@ class LocalCloud(Cloud):
         self._lost = lost
         self._connect = connect
         self._connect_datagrams = connect_datagrams
-        self._balancers: dict[str, Balancer] = {}
+        self._balancers: dict[str, LoadBalancer] = {}
 
     def close(self) -> None:
         """Stops listening."""
@@ -91,7 +91,7 @@ class LocalCloud(Cloud):
                 await forward(opened, cluster_ip, port, self._connect_with_retry, self._connect_datagrams)
                 for opened, port in sockets
             ]
-            self._balancers[uid] = Balancer(address, target, servers)
+            self._balancers[uid] = LoadBalancer(address, target, servers)
         return [{"ip": self._balancers[uid].address, "ipMode": "Proxy"}]
 
     def _read_ports(self, service: Object) -> Ports:

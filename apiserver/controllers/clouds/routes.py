@@ -26,10 +26,10 @@ class RouteController(Controller):
         self._cloud = cloud
         self._nodes = context.informers.informer(NODES)
         if cloud.has_routes:
-            self._nodes.add_handler(on_add=self._check, on_delete=self._check)
+            self._nodes.add_handler(on_add=self._enqueue_sync, on_delete=self._enqueue_sync)
             self.queue.add(ALL)
 
-    def _check(self, node: Object) -> None:
+    def _enqueue_sync(self, node: Object) -> None:
         self.queue.add(ALL)
 
     async def reconcile(self, key: str) -> None:

@@ -43,7 +43,7 @@ class Edits(NamedTuple):
 
 
 class _SpecDevice(NamedTuple):
-    """A device in a CDI spec. `shared` has the edits for all devices of the spec."""
+    """A device in a CDI spec. `shared` holds the edits that apply to all devices in the spec."""
 
     path: Path
     shared: Object
@@ -91,34 +91,34 @@ def _read_file(path: Path) -> dict[str, _SpecDevice]:
     documents = load_documents(read_beneath(str(path.parent), path.name, MAX_FILE_BYTES))
     if len(documents) != 1:
         raise CdiError("the file must have one document")
-    spec = _typed(documents[0], dict, "the document")
-    kind, shared = _string(spec, "kind", _KIND), _edits(spec)
-    _typed(spec.get("cdiVersion"), str, "cdiVersion")
+    spec = _require_type(documents[0], dict, "the document")
+    kind, shared = _string(spec, "kind", _KIND), _parse_edits(spec)
+    _require_type(spec.get("cdiVersion"), str, "cdiVersion")
     found: dict[str, _SpecDevice] = {}
-    for device in _typed(spec.get("devices"), list, "devices"):
-        id = f"{kind}={_string(_typed(device, dict, 'a device'), 'name', _NAME)}"
+    for device in _require_type(spec.get("devices"), list, "devices"):
+        id = f"{kind}={_string(_require_type(device, dict, 'a device'), 'name', _NAME)}"
         if id in found:
             raise CdiError(f"{id} occurs twice")
-        found[id] = _SpecDevice(path, shared, _edits(device))
+        found[id] = _SpecDevice(path, shared, _parse_edits(device))
     return found
 
 
-def _edits(holder: Object) -> Object:
-    edits = _typed(holder.get("containerEdits") or {}, dict, "containerEdits")
+def _parse_edits(holder: Object) -> Object:
+    edits = _require_type(holder.get("containerEdits") or {}, dict, "containerEdits")
     for each in _list(edits, "env", str):
         if "=" not in each[1:]:
             raise CdiError(f"the variable {each!r} has no value")
     for node in _list(edits, "deviceNodes", dict):
-        _typed(node.get("path"), str, "deviceNodes.path")
-        _typed(node.get("hostPath") or "", str, "deviceNodes.hostPath")
-        _typed(node.get("permissions") or "", str, "deviceNodes.permissions")
+        _require_type(node.get("path"), str, "deviceNodes.path")
+        _require_type(node.get("hostPath") or "", str, "deviceNodes.hostPath")
+        _require_type(node.get("permissions") or "", str, "deviceNodes.permissions")
     for mount in _list(edits, "mounts", dict):
-        _typed(mount.get("hostPath"), str, "mounts.hostPath")
-        _typed(mount.get("containerPath"), str, "mounts.containerPath")
+        _require_type(mount.get("hostPath"), str, "mounts.hostPath")
+        _require_type(mount.get("containerPath"), str, "mounts.containerPath")
         _list(mount, "options", str)
     _list(edits, "additionalGids", int)
     for hook in _list(edits, "hooks", dict):
-        _typed(hook.get("path"), str, "hooks.path")
+        _require_type(hook.get("path"), str, "hooks.path")
     return edits
 
 
@@ -144,18 +144,18 @@ def _merge(all_edits: Iterable[Object]) -> Edits:
     return Edits([*env.items()], [*mounts.values()], [*devices.values()], [*groups], [*hooks])
 
 
-def _typed(value: Any, kind: type, name: str) -> Any:
+def _require_type(value: Any, kind: type, name: str) -> Any:
     if not isinstance(value, kind):
         raise CdiError(f"{name} is missing or has the wrong type")
     return value
 
 
 def _list(holder: Mapping[str, Any], field: str, kind: type) -> list[Any]:
-    return [_typed(each, kind, field) for each in _typed(holder.get(field) or [], list, field)]
+    return [_require_type(each, kind, field) for each in _require_type(holder.get(field) or [], list, field)]
 
 
 def _string(holder: Object, field: str, pattern: re.Pattern[str]) -> str:
-    value = _typed(holder.get(field), str, field)
+    value = _require_type(holder.get(field), str, field)
     if not pattern.fullmatch(value):
         raise CdiError(f"{field} {value!r} is invalid")
     return str(value)

@@ -230,7 +230,7 @@ def _read_state(file: Path) -> list[Claim]:
     except FileNotFoundError:
         return []
     except (OSError, ValueError, KeyError, TypeError) as error:
-        log.warning("%s cannot be read: %r", file, error)
+        log.warning("failed to read the checkpoint %s: %r", file, error)
         return []
 
 

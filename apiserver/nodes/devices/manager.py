@@ -178,13 +178,13 @@ class DeviceManager:
         found = []
         for each in containers:
             devices = [
-                *claim_statuses(specs[each["name"]], partial(self._claimed, pod)),
+                *claim_statuses(specs[each["name"]], partial(self._claim_device_health, pod)),
                 *self.plugins.statuses(uid, each["name"]),
             ]
             found.append({**each, "allocatedResourcesStatus": devices} if devices else each)
         return found
 
-    def _claimed(self, pod: Object, claim: str, request: str) -> list[Object]:
+    def _claim_device_health(self, pod: Object, claim: str, request: str) -> list[Object]:
         return [
             {
                 "resourceID": device.cdi_ids[0] if device.cdi_ids else f"{device.driver}/{device.pool}/{device.name}",

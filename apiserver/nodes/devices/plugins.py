@@ -334,7 +334,7 @@ class DevicePlugins:
         except FileNotFoundError:
             pass
         except Exception as error:  # protobuf's errors have no common class
-            log.warning("%s cannot be read: %r", file, error)
+            log.warning("failed to read the checkpoint %s: %r", file, error)
 
 
 async def _call(

@@ -79,11 +79,11 @@ class PodResources:
                         for device in devices
                     ],
                 )
-                for name, devices in self._find_claimed(pod, container).items()
+                for name, devices in self._find_claim_devices(pod, container).items()
             ],
         )
 
-    def _find_claimed(self, pod: Object, container: Object) -> dict[str, list[PreparedDevice]]:
+    def _find_claim_devices(self, pod: Object, container: Object) -> dict[str, list[PreparedDevice]]:
         with suppress(DriverError):  # The pod's claims are not prepared yet.
             return self._claims.devices(pod, container)
         return {}

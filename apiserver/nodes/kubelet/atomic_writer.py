@@ -37,7 +37,7 @@ def write_files(directory: Path, files: Mapping[str, File], group: int = -1) -> 
         replacement.unlink(missing_ok=True)
         replacement.symlink_to(timestamped.name)
         replacement.rename(data)
-        _link(directory, {name.partition("/")[0] for name in files})
+        _sync_symlinks(directory, {name.partition("/")[0] for name in files})
     finally:  # Removes unused timestamped directories: the previous one, or the new one after an error.
         for old in directory.glob("..[0-9]*"):
             if not data.is_symlink() or old.name != str(data.readlink()):
@@ -65,7 +65,7 @@ def _read(data: Path) -> dict[str, File]:
     return found
 
 
-def _link(directory: Path, names: set[str]) -> None:
+def _sync_symlinks(directory: Path, names: set[str]) -> None:
     """Creates and removes the symlinks at the top of the directory that lead into `..data`."""
     for entry in directory.iterdir():
         if entry.is_symlink() and not entry.name.startswith("..") and entry.name not in names:

@@ -129,7 +129,7 @@ class Kubelet:
         identity = self._identity._replace(
             annotations={**self._identity.annotations, **annotations}, port=port.number if port else 0
         )
-        devices = DeviceManager(self._client, self._clock, identity.name, self._root / DRIVERS, self._running)
+        devices = DeviceManager(self._client, self._clock, identity.name, self._root / DRIVERS, self._active_pods)
         agent = NodeAgent(self._client, self.runtime, self._clock, recorder, identity, capacity, devices.capacity)
 
         def report_devices(uids: set[str]) -> None:
@@ -199,7 +199,7 @@ class Kubelet:
     def _allocatable(self) -> dict[str, str]:
         return {**self._context.allocatable, **self._context.devices.capacity()[1]}
 
-    def _running(self) -> list[Object]:
+    def _active_pods(self) -> list[Object]:
         return [worker.state_machine.pod for worker in self.workers.values() if not worker.state_machine.is_over]
 
     def _other_pods(self, uid: str) -> list[Object]:
@@ -218,7 +218,7 @@ class Kubelet:
         size = worker.state_machine.size
         size.update(pod)
         size.rejection = None
-        if size.is_resized:
+        if size.has_pending_resize:
             size.rejection = find_resize_rejection(pod, self._other_pods(worker.uid), self._allocatable())
 
     def _pod_deleted(self, pod: Object) -> None:
@@ -246,7 +246,7 @@ class Kubelet:
             self._check_resize(worker, worker.state_machine.pod)
             worker.reconcile()
 
-    # ------------------------------------------------------------------------------------------------ cleaning up
+    # ------------------------------------------------------------------------------------------------ cleanup
 
     async def _rotate_logs(self) -> None:
         while True:

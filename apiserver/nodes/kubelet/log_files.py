@@ -125,18 +125,18 @@ def rotate(path: Path, now: str, max_bytes: int = MAX_FILE_BYTES) -> bool:
     return True
 
 
-def read_message(path: Path, log_file: Path, spec: Object, exit_code: int) -> str:
+def read_termination_message(path: Path, log_file: Path, spec: Object, exit_code: int) -> str:
     """Returns the termination message from the file at `path`, or ""."""
-    message = _read_end(path, MAX_MESSAGE)
+    message = _read_last_bytes(path, MAX_MESSAGE)
     if message or not exit_code or spec.get("terminationMessagePolicy") != "FallbackToLogsOnError":
         return message
     # A line of the log is `TIME STREAM F|P TEXT`; the first line that was read may be incomplete.
-    lines = [line.split(" ", 3) for line in _read_end(log_file, 2 * MAX_LOG).splitlines()]
+    lines = [line.split(" ", 3) for line in _read_last_bytes(log_file, 2 * MAX_LOG).splitlines()]
     contents = [fields[3] + ("\n" if fields[2] == "F" else "") for fields in lines if len(fields) == 4]
     return "".join(contents[-MAX_LOG_LINES:])[-MAX_LOG:]
 
 
-def _read_end(path: Path, size: int) -> str:
+def _read_last_bytes(path: Path, size: int) -> str:
     try:
         with path.open("rb") as file:
             file.seek(max(path.stat().st_size - size, 0))

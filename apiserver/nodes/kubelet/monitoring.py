@@ -108,7 +108,7 @@ class Monitoring:
         }
         return _respond(
             *_usage("container", labels, {key: each.usage for key, each in containers.items()}),
-            _started(labels, {key: each.started_s for key, each in containers.items()}),
+            _start_time_metric(labels, {key: each.started_s for key, each in containers.items()}),
             _gauge("machine_cpu_cores", "Number of logical CPU cores.", (), {(): os.cpu_count() or 1}),
             _gauge(
                 "machine_memory_bytes", "Amount of memory installed on the machine.", (), {(): total_memory_bytes()}
@@ -124,7 +124,7 @@ class Monitoring:
         labels = ("container", "namespace", "pod")
         return _respond(
             *_usage("container", labels, {key: each.usage for key, each in containers.items()}),
-            _started(labels, {key: each.started_s for key, each in containers.items()}),
+            _start_time_metric(labels, {key: each.started_s for key, each in containers.items()}),
             *_usage("pod", labels[1:], pods),
             *_usage("node", (), {(): read_host_usage()}),
             _gauge("resource_scrape_error", "1 if there was an error while getting container metrics.", (), {(): 0}),
@@ -147,7 +147,7 @@ def _usage(level: str, labels: tuple[str, ...], values: Mapping[tuple[str, ...],
     yield _gauge(f"{level}_memory_working_set_bytes", f"Working set of the {level} in bytes.", labels, memory)
 
 
-def _started(labels: tuple[str, ...], values: Mapping[tuple[str, ...], float]) -> Metric:
+def _start_time_metric(labels: tuple[str, ...], values: Mapping[tuple[str, ...], float]) -> Metric:
     return _gauge("container_start_time_seconds", "Start time of the container since unix epoch.", labels, values)
 
 

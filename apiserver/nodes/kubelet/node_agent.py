@@ -15,7 +15,7 @@ from apiserver.nodes.kubelet.host_facts import read_node_info
 from apiserver.nodes.registration import NODES, RENEW_INTERVAL_S, NodeRegistration
 from apiserver.nodes.reports import build_node_conditions, kubelet_version
 from apiserver.nodes.runtimes import Runtime, RuntimeFailure, architecture
-from apiserver.objects.placement import declare_features
+from apiserver.objects.placement import declared_features_status
 
 log = logging.getLogger(__name__)
 
@@ -131,7 +131,7 @@ class NodeAgent:
             ],
             "nodeInfo": {**read_node_info(identity.name, self._version), "kubeletVersion": kubelet_version()},
             "images": await self._images(),
-            **declare_features(),
+            **declared_features_status(),
         }
         if identity.port:
             status["daemonEndpoints"] = {"kubeletEndpoint": {"Port": identity.port}}

@@ -40,7 +40,7 @@ from apiserver.nodes.kubelet.configs import (
 )
 from apiserver.nodes.kubelet.handlers import HandlerTarget, run_handler
 from apiserver.nodes.kubelet.images import get_image
-from apiserver.nodes.kubelet.log_files import read_message
+from apiserver.nodes.kubelet.log_files import read_termination_message
 from apiserver.nodes.kubelet.runtime_view import PodContents, RuntimeView
 from apiserver.nodes.kubelet.volumes import Volumes
 from apiserver.nodes.pods import (
@@ -58,14 +58,14 @@ from apiserver.nodes.pods import (
     check_user,
     expand_sub_path,
 )
-from apiserver.nodes.reports import format_os_error, keep_times
+from apiserver.nodes.reports import format_os_error, preserve_timestamps
 from apiserver.nodes.runtimes import Container, Limits, Mount, Runtime, RuntimeFailure, read_resolver
 from kvcluster.process.tasks import Tasks
 
 log = logging.getLogger(__name__)
 
 _WITHOUT_CHANGE = ("hook", "probe", "resize")
-"""The actions that change no sandbox or container in the runtime."""
+"""The actions that do not change any sandbox or container in the runtime."""
 
 
 class PodWorkerContext(NamedTuple):
@@ -390,7 +390,7 @@ class PodWorker:
         status = build_status(self.state_machine, self._context.host, self._context.clock.now_s())
         containers = status.get("containerStatuses") or []
         status["containerStatuses"] = self._context.devices.with_health(self.state_machine.pod, containers)
-        keep_times(status, written)
+        preserve_timestamps(status, written)
         return status
 
     def _send_events(self) -> None:
@@ -438,4 +438,4 @@ class PodWorker:
         if exited.id in self._messages or tracker is None:
             return self._messages.get(exited.id, "")
         path, log_file = self._message_file(exited.name, exited.attempt), self._log_file(exited.name, exited.attempt)
-        return read_message(path, log_file, tracker.spec, exited.exit_code)
+        return read_termination_message(path, log_file, tracker.spec, exited.exit_code)

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 from apiserver.client import Client, Object, ServerUnreachableError
 from apiserver.errors import StatusError
 from apiserver.nodes.reports import RejectedError
-from apiserver.protocols.forwarding import is_pod
+from apiserver.protocols.forwarding import is_pod_address
 from apiserver.protocols.kubelet_socket import ConnectionServer
 from kvcluster.process.listening import listen_tcp, serve_tcp
 from kvcluster.security.trust import load_ca_bundle
@@ -96,7 +96,7 @@ class SecurePort:
 
     async def _check(self, request: web.BaseRequest) -> None:
         """Authenticates and authorizes a request. Raises RejectedError to deny it."""
-        if is_pod(request.remote or ""):
+        if is_pod_address(request.remote or ""):
             raise RejectedError(403, "Forbidden: pods on this host use the API server's proxy")
         path = request.path.strip("/").partition("/")[0]
         verb = "create" if path in STREAMS else VERBS.get(request.method, "")

@@ -26,7 +26,7 @@ from apiserver.nodes.pods import (
     Sources,
     VolumeError,
     build_files,
-    find_claimed,
+    find_bound_volume,
     mount_failure,
 )
 from apiserver.nodes.reports import format_os_error
@@ -200,7 +200,7 @@ class Volumes:
 
     async def _pvc_path(self, pod: Object, volume: Object) -> Path:
         """Returns the directory of the PersistentVolume that is bound to the PVC."""
-        found = await find_claimed(pod, volume, self._sources.find)
+        found = await find_bound_volume(pod, volume, self._sources.find)
         source = found["spec"].get("hostPath") or found["spec"].get("local")
         if source is None:
             raise VolumeError(f'persistentvolume "{found["metadata"]["name"]}" is neither of type hostPath nor local')

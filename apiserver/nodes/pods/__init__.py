@@ -33,6 +33,6 @@ from apiserver.nodes.pods.volume_files import (
     Sources,
     VolumeError,
     build_files,
-    find_claimed,
+    find_bound_volume,
     mount_failure,
 )

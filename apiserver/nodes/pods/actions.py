@@ -7,7 +7,7 @@ from typing import Literal, NamedTuple
 from apiserver.nodes.pods.container_tracker import ContainerTracker
 
 RETRY_S = 10.0
-"""The backoff after failures that have no backoff of their own."""
+"""The default backoff after a failed action."""
 
 Verb = Literal[
     "mount", "run_sandbox", "pull", "start", "hook", "probe", "resize", "stop", "stop_sandbox", "remove_container",

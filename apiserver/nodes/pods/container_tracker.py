@@ -195,7 +195,7 @@ class ContainerTracker:
         known, newest = self.current, found[-1] if found else None
         if newest is None:
             if self.is_running:
-                self.current = self._lost(now_s)
+                self.current = self._as_lost(now_s)
             return
         is_new = known is None or newest.id != known.id
         if is_new:
@@ -206,7 +206,7 @@ class ContainerTracker:
             if known is not None and not is_new and known.state == "exited":
                 newest = known  # it could not be started
             elif not self.is_busy:
-                newest = _not_started(newest, "", now_s)
+                newest = _as_start_failure(newest, "", now_s)
         # A container that was restored from an earlier kubelet's status has no sandbox ID.
         was_running = not is_new and known is not None and known.state == "running" and known.sandbox_id != ""
         self.current = newest
@@ -234,7 +234,7 @@ class ContainerTracker:
         """Records that the runtime could not create or start the container. A created container counts as exited."""
         self.image = ""
         if self.current is not None and self.current.state == "created":
-            self.current = _not_started(self.current, message, now_s)
+            self.current = _as_start_failure(self.current, message, now_s)
 
     def wait(self, reason: str, message: str = "") -> bool:
         """Sets the reason for waiting. Returns whether it is new."""
@@ -276,7 +276,7 @@ class ContainerTracker:
             for probe in self.probes:
                 probe.result = known.get(probe.kind) or None
 
-    def _lost(self, now_s: float) -> Container:
+    def _as_lost(self, now_s: float) -> Container:
         assert self.current is not None
         message = "The container could not be located when the pod was deleted.  The container used to be Running"
         return self.current._replace(
@@ -284,7 +284,7 @@ class ContainerTracker:
         )
 
 
-def _not_started(created: Container, message: str, now_s: float) -> Container:
+def _as_start_failure(created: Container, message: str, now_s: float) -> Container:
     return created._replace(
         state="exited", exit_code=128, reason="StartError", message=message, finished_s=created.finished_s or now_s
     )

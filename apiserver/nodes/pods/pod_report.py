@@ -12,7 +12,7 @@ from apiserver.client import Object
 from apiserver.features import is_enabled
 from apiserver.nodes.pods.container_tracker import KILLED, POD, ContainerTracker
 from apiserver.nodes.pods.state_machine import PodStateMachine
-from apiserver.nodes.reports import build_pod_conditions, keep_times, restart_conditions, total_resources
+from apiserver.nodes.reports import build_pod_conditions, preserve_timestamps, restart_conditions, total_resources
 from apiserver.nodes.runtimes import Container
 from apiserver.objects.meta import format_time
 
@@ -77,7 +77,7 @@ def build_status(machine: PodStateMachine, host: HostInfo, now_s: float) -> Obje
             status[field] = [_container_status(machine, tracker, host.runtime) for tracker in trackers]
     if is_enabled("InPlacePodLevelResourcesVerticalScaling"):
         status |= total_resources(machine.size.allocated_pod["spec"])
-    keep_times(status, pod.get("status") or {})
+    preserve_timestamps(status, pod.get("status") or {})
     return status
 
 

@@ -33,7 +33,7 @@ class PodSize:
         }
 
     @property
-    def is_resized(self) -> bool:
+    def has_pending_resize(self) -> bool:
         """Whether the spec's resources differ from those of the containers, including any that wait for a restart."""
         trackers = [tracker for tracker in self._trackers.values() if tracker.current is not None]
         return any(

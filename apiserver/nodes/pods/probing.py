@@ -1,4 +1,4 @@
-"""Probe scheduling and the counting of results against thresholds. No I/O.
+"""Probe scheduling, and success and failure thresholds. No I/O.
 
 Upstream: pkg/kubelet/prober.
 """

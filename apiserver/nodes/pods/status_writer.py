@@ -13,7 +13,7 @@ from contextlib import AbstractAsyncContextManager, nullcontext
 
 from apiserver.client import Client, Object, ServerUnreachableError, TimerClock, key_of
 from apiserver.errors import StatusError
-from apiserver.nodes.reports import is_overwritten, is_reported, patch_of
+from apiserver.nodes.reports import build_status_patch, is_overwritten, is_reported
 from kvcluster.timing.clock import backoff_s
 
 log = logging.getLogger(__name__)
@@ -118,7 +118,7 @@ class StatusWriter:
     async def _patch(self) -> Object:
         metadata, status = self._pod["metadata"], self.status
         before = None if self.is_overwritten else self._stored
-        patch = {"metadata": {"uid": metadata["uid"]}, "status": patch_of(status, before)}
+        patch = {"metadata": {"uid": metadata["uid"]}, "status": build_status_patch(status, before)}
         self._stored = None
         response = await self._client.patch_status("pods", metadata["name"], patch, metadata["namespace"])
         self._written = self._stored = status

@@ -93,7 +93,7 @@ class VolumeError(Exception):
     """The volume cannot be created. The message is for the kubelet's event."""
 
 
-async def find_claimed(pod: Object, volume: Object, find: Find) -> Object:
+async def find_bound_volume(pod: Object, volume: Object, find: Find) -> Object:
     """Returns the PersistentVolume that is bound to the volume's PVC. Raises VolumeError."""
     metadata = pod["metadata"]
     name = pvc_name_of(volume, metadata["name"])

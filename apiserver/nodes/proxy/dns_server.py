@@ -121,10 +121,10 @@ class DnsServer:
             if len(key) <= MAX_CACHED_QUERY_BYTES:
                 self._cache[key] = reply[2:]
             return reply
-        await self._follow_aliases(query, response)
+        await self._follow_cnames(query, response)
         return response.to_wire(max_size=65535 if over_tcp else max(512, query.payload), prefer_truncation=True)
 
-    async def _follow_aliases(self, query: dns.message.Message, response: dns.message.Message) -> None:
+    async def _follow_cnames(self, query: dns.message.Message, response: dns.message.Message) -> None:
         """Adds the records of the name to which a CNAME record points: clients do not query it themselves."""
         rdtype = query.question[0].rdtype
         for _ in range(MAX_ALIASES):

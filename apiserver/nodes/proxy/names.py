@@ -55,9 +55,9 @@ class ClusterNames:
         slices.store.add_index(BY_ADDRESS, lambda found: {e["addresses"][0] for e in found.get("endpoints") or ()})
         self.changes = 0
         for informer in (services, slices):
-            informer.add_handler(on_change=self._count, on_delete=self._count)
+            informer.add_handler(on_change=self._count_change, on_delete=self._count_change)
 
-    def _count(self, _: Object) -> None:
+    def _count_change(self, _: Object) -> None:
         self.changes += 1
 
     def resolve(self, query: dns.message.Message) -> dns.message.Message | None:

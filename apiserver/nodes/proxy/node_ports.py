@@ -54,7 +54,7 @@ class NodePortForwarder:
         self._queue.add(key_of(service))
 
     async def _reconcile(self, key: str) -> None:
-        """Opens and closes the ports of a Service. Open connections survive the closing of their port."""
+        """Opens and closes the ports of a Service. Closing a port does not affect established connections."""
         service = self._services.store.find(key)
         wanted = [] if service is None else _read_forwardings(service)
         servers = self._open.setdefault(key, {})

@@ -2,8 +2,8 @@
 
     packet to 10.96.0.20:80 ─► find ─► map addresses ─► chain default/web/http ─► new destination 10.244.0.2:8080
 
-The rules apply only to the first packet of a connection; conntrack handles the rest. So a rule change breaks no
-connection, and throughput does not depend on the number of Services. Each port of a Service has a chain, and only
+The rules apply only to the first packet of a connection; conntrack handles the rest. So a rule change does not break
+connections, and throughput does not depend on the number of Services. Each port of a Service has a chain, and only
 changed chains are written.
 
 Upstream: pkg/proxy/nftables.
@@ -87,7 +87,7 @@ def build_rules(ports: Iterable[ServicePort]) -> RuleSet:
         if port.affinity_s:
             _add_affinity(rules, chain, port)
         else:
-            rules.chains[chain] = (_balance(port),)
+            rules.chains[chain] = (_load_balancing_rule(port),)
         for address, _ in port.endpoints:
             rules.entries["selves", f"{address} . {address}"] = "hide_client"
         for address in port.addresses:
@@ -97,7 +97,7 @@ def build_rules(ports: Iterable[ServicePort]) -> RuleSet:
     return rules
 
 
-def _balance(port: ServicePort) -> str:
+def _load_balancing_rule(port: ServicePort) -> str:
     """Returns the rule that sends each connection to a random endpoint."""
     targets = ", ".join(f"{index} : {address} . {number}" for index, (address, number) in enumerate(port.endpoints))
     return f"meta l4proto {port.protocol} dnat ip to numgen random mod {len(port.endpoints)} map {{ {targets} }}"

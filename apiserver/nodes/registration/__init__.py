@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 
 from apiserver.client import Client, Object, ServerUnreachableError, TimerClock, is_ready, resource_name
 from apiserver.errors import StatusError, ignoring
-from apiserver.nodes.reports import keep_times
+from apiserver.nodes.reports import preserve_timestamps
 from apiserver.objects.meta import format_micro_time
 from kvcluster.timing.clock import backoff_s
 
@@ -46,12 +46,12 @@ class NodeRegistration:
         self._lease: Object | None = None
         self._reported_s = 0.0
 
-    async def register(self, build: Callable[[], Awaitable[Object]], *, keeps_node: bool = False) -> Object:
+    async def register(self, build: Callable[[], Awaitable[Object]], *, preserve_existing: bool = False) -> Object:
         """Creates or updates the Node and its Lease, and returns the Node. Retries while the API server is starting.
 
         Args:
             build: Returns the Node with its status. It is called for each attempt.
-            keeps_node: Keeps the labels of an existing Node, and its status if it is ready.
+            preserve_existing: Keeps the labels of an existing Node, and its status if it is ready.
 
         Raises:
             StatusError: The server rejects the node permanently (Forbidden or Invalid).
@@ -59,7 +59,7 @@ class NodeRegistration:
         failures = 0
         while True:
             try:
-                return await self._register(await build(), keeps_node=keeps_node)
+                return await self._register(await build(), preserve_existing=preserve_existing)
             except (ServerUnreachableError, StatusError) as error:
                 # 404: the namespace of the leases does not exist yet. 409: a concurrent write.
                 if isinstance(error, StatusError) and error.code not in (404, 409, 429) and error.code < 500:
@@ -87,7 +87,7 @@ class NodeRegistration:
 
     async def report(self, node: Object, status: Object) -> Object:
         """Writes fields of the Node's status, and returns the Node. Conditions keep their timestamps from `node`."""
-        keep_times(status, node.get("status") or {})
+        preserve_timestamps(status, node.get("status") or {})
         if "addresses" in status:  # A strategic merge would merge addresses of the same type.
             status = {**status, "addresses": [{"$patch": "replace"}, *status["addresses"]]}
         node = await self._client.patch_status(NODES, self._name, {"status": status})
@@ -102,18 +102,18 @@ class NodeRegistration:
             lease = await self._client.get(LEASES, self._name, LEASE_NAMESPACE)
         return await self._client.update(LEASES, {**lease, "spec": {**lease["spec"], "renewTime": now}})
 
-    async def _register(self, built: Object, *, keeps_node: bool) -> Object:
+    async def _register(self, built: Object, *, preserve_existing: bool) -> Object:
         try:
             node = await self._client.create(NODES, built)
         except StatusError as error:
             if error.reason != "AlreadyExists":
                 raise
             node = await self._client.get(NODES, self._name)
-            fields = ("annotations",) if keeps_node else ("annotations", "labels")
+            fields = ("annotations",) if preserve_existing else ("annotations", "labels")
             wanted = {field: built["metadata"].get(field) or {} for field in fields}
             if any(entries.items() - (node["metadata"].get(field) or {}).items() for field, entries in wanted.items()):
                 node = await self._client.patch(NODES, self._name, {"metadata": wanted})
-            if not keeps_node or not is_ready(node) or "capacity" not in node["status"]:
+            if not preserve_existing or not is_ready(node) or "capacity" not in node["status"]:
                 node = await self.report(node, built["status"])
         self._reported_s = self._clock.monotonic_s()
         await self.renew(node)

@@ -17,14 +17,14 @@ from apiserver.nodes.reports.log_query import LogQuery, RejectedError, read_log_
 from apiserver.nodes.reports.node_conditions import build_node_conditions, is_healthy, kubelet_version
 from apiserver.nodes.reports.pod_conditions import (
     build_pod_conditions,
+    build_status_patch,
     format_delay,
     format_os_error,
     format_pod,
     is_overwritten,
     is_reported,
     is_stale,
-    keep_times,
-    patch_of,
+    preserve_timestamps,
 )
 from apiserver.nodes.reports.resizing import Resizing, needs_restart, reported_resources, resize_rank, total_resources
 from apiserver.nodes.reports.restarts import (

@@ -14,10 +14,10 @@ from apiserver.objects.placement import (
     INFEASIBLE,
     POD_RESOURCES,
     PORT_CONFLICT,
-    count_resources,
     have_conflict,
     host_ports,
     is_native,
+    parse_resource_list,
     pod_requests,
 )
 
@@ -50,7 +50,7 @@ def find_rejection(pod: Object, others: Iterable[Object], allocatable: Mapping[s
     others = list(others)
     if any(have_conflict(host_ports(pod["spec"]), host_ports(other["spec"])) for other in others):
         return Rejection(*PORT_CONFLICT)
-    available, used = count_resources(dict(allocatable)), {"pods": len(others)}
+    available, used = parse_resource_list(dict(allocatable)), {"pods": len(others)}
     for other in others:
         for resource, amount in pod_requests(other["spec"]).items():
             used[resource] = used.get(resource, 0) + amount
@@ -66,7 +66,7 @@ def find_resize_rejection(
     pod: Object, others: Iterable[Object], allocatable: Mapping[str, str]
 ) -> ResizeRejection | None:
     """Returns why the pod's resize does not fit now, or None. `others` must carry their allocated resources."""
-    available, requested = count_resources(dict(allocatable)), pod_requests(pod["spec"])
+    available, requested = parse_resource_list(dict(allocatable)), pod_requests(pod["spec"])
     for resource in POD_RESOURCES:
         if requested.get(resource, 0) > available.get(resource, 0):
             details = f"requested: {requested[resource]}, capacity: {available.get(resource, 0)}"

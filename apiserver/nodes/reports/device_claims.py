@@ -1,4 +1,4 @@
-"""Checks that a pod may use its ResourceClaims.
+"""Checks that a pod is allowed to use its ResourceClaims.
 
 Upstream: pkg/kubelet/cm/dra/manager.go.
 """

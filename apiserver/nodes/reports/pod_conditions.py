@@ -138,7 +138,7 @@ def build_pod_conditions(
     return [_condition(type, readiness, now, generation) for type, readiness in conditions.items()]
 
 
-def keep_times(status: Object, before: Object) -> None:
+def preserve_timestamps(status: Object, before: Object) -> None:
     """Copies startTime, and the lastTransitionTime of unchanged conditions, from `before` into `status`."""
     known = {condition["type"]: condition for condition in before.get("conditions") or ()}
     for condition in status.get("conditions") or ():
@@ -167,7 +167,7 @@ def is_reported(status: Object, stored: Object) -> bool:
     )
 
 
-def patch_of(status: Object, before: Object | None) -> Object:
+def build_status_patch(status: Object, before: Object | None) -> Object:
     """Builds a strategic merge patch for the status. `before` is None if the stored status is unknown.
 
     That is the case after a failed write or another client's write. The patch also removes conditions that no longer

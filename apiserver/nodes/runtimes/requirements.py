@@ -47,7 +47,7 @@ def missing_packages(runtime: str, path: str = "", plugin_dirs: Sequence[str] = 
         if any(shutil.which(binary, path=path) is None for binary in binaries)
     ]
     if runtime == "cri":
-        missing += [] if find_plugins(plugin_dirs) else ["containernetworking-plugins"]
+        missing += [] if find_cni_plugin_dir(plugin_dirs) else ["containernetworking-plugins"]
         missing += [] if find_busybox(path) else ["busybox-static"]
     return missing
 
@@ -62,7 +62,7 @@ def can_protect_files() -> bool:
         return False
 
 
-def find_plugins(directories: Sequence[str] = PLUGIN_DIRS) -> str | None:
+def find_cni_plugin_dir(directories: Sequence[str] = PLUGIN_DIRS) -> str | None:
     """Returns the directory of the CNI plugins, or None."""
     for directory in directories:
         if all(os.access(f"{directory}/{plugin}", os.X_OK) for plugin in _PLUGINS):

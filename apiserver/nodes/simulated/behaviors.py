@@ -33,7 +33,7 @@ from apiserver.nodes.simulated.image_names import is_missing, not_found
 SUCCESS = Exit(0.0)
 QUICK_EXIT = Exit(1.0)
 TERMINATED = Exit(0.0, 143)
-"""How a process exits if it does not handle SIGTERM."""
+"""The exit of a process that does not handle SIGTERM."""
 
 
 class Behavior(NamedTuple):
@@ -122,8 +122,8 @@ def find_behaviors(pod: Object, rules: Iterable[ScopedOverride], done: Container
         behaviors[each["name"]] = _behavior_of(each, ENDLESS)
     annotations = pod["metadata"].get("annotations")
     if annotations and any(name.startswith(PREFIX) for name in annotations):
-        behaviors |= {name: _annotated(pod, behaviors[name], is_server=unknown is ENDLESS) for name in main}
-        rules = (*_simulated(pod), *rules)
+        behaviors |= {name: _apply_annotations(pod, behaviors[name], is_server=unknown is ENDLESS) for name in main}
+        rules = (*_annotation_overrides(pod), *rules)
     for rule in rules:
         for name in [rule.container] if rule.container else main:
             if name in behaviors and (rule.key, name) not in done:
@@ -151,7 +151,7 @@ def _default_behavior(image: str, words: tuple[str, ...], unknown: Exit) -> Beha
     return Behavior(end or unknown, pull_failure=pull_failure)
 
 
-def _annotated(pod: Object, behavior: Behavior, *, is_server: bool) -> Behavior:
+def _apply_annotations(pod: Object, behavior: Behavior, *, is_server: bool) -> Behavior:
     """Applies the pod's annotations to a behavior. `is_server` is true if the pod is meant to run forever."""
     end, on_term = behavior.end, behavior.on_term
     complete_s, term_s = seconds_of(pod, COMPLETE_AFTER), seconds_of(pod, TERMINATE_AFTER)
@@ -163,7 +163,7 @@ def _annotated(pod: Object, behavior: Behavior, *, is_server: bool) -> Behavior:
     return behavior._replace(end=end, on_term=on_term, start_s=seconds_of(pod, START_AFTER) or 0.0)
 
 
-def _simulated(pod: Object) -> Iterator[ScopedOverride]:
+def _annotation_overrides(pod: Object) -> Iterator[ScopedOverride]:
     name = annotation_of(pod, SIMULATE)
     if name in SIMULATIONS:
         yield ScopedOverride((SIMULATE, name, exit_code_of(pod)), SIMULATIONS[name](pod))

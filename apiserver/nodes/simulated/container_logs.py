@@ -135,7 +135,7 @@ class ContainerLogs:
                 log.previous = deque([LogLine(parse_time(last_exit["startedAt"]), f"{container} started")])
             log.run = run
             log.append(LogLine(parse_time(started), f"{container} started"))
-        annotated = _annotated(pod, container)
+        annotated = _log_from_annotations(pod, container)
         if annotated != log.annotated:
             fresh = annotated.removeprefix(log.annotated) if annotated.startswith(log.annotated) else annotated
             for message in fresh.removeprefix("\n").split("\n"):
@@ -192,7 +192,7 @@ def _find_status(pod: Object, container: str) -> Object | None:
     return next((each for each in known if each["name"] == container), None)
 
 
-def _annotated(pod: Object, container: str) -> str:
+def _log_from_annotations(pod: Object, container: str) -> str:
     annotations = pod["metadata"].get("annotations") or {}
     values = (annotations.get(LOGS), annotations.get(f"{LOGS}.{container}"))
     return "\n".join(value.rstrip("\n") for value in values if value)

@@ -33,19 +33,19 @@ class DeviceDriver:
     Args:
         client: Writes the objects.
         informers: Watches the slices. With None, all writes are dry runs.
-        on_loss: Called with a pool's name when another client has deleted one of its slices. `publish` recreates it.
+        on_slice_deleted: Called with a pool's name when another client has deleted one of its slices. `publish` recreates it.
     """
 
     def __init__(
         self,
         client: Client,
         informers: InformerFactory | None = None,
-        on_loss: Callable[[str], None] = lambda pool: None,
+        on_slice_deleted: Callable[[str], None] = lambda pool: None,
     ) -> None:
         self._client = client
         self._informers = informers
         self._dry_run = informers is None
-        self._on_loss = on_loss
+        self._on_slice_deleted = on_slice_deleted
         self._published: dict[str, tuple[str, Pool]] = {}  # The UID and pool of each slice, by slice name.
         # The stored slices by name. Only differences from them are written.
         self._stored: dict[Pool, dict[str, Object]] = {}
@@ -95,7 +95,7 @@ class DeviceDriver:
         if uid == slice["metadata"]["uid"]:
             del self._published[name]
             self._stored.get(key, {}).pop(name, None)
-            self._on_loss(key[1])
+            self._on_slice_deleted(key[1])
 
     async def remove(self, devices: NodeDevices) -> None:
         """Deletes the ResourceSlices of these devices, as when their drivers stop."""

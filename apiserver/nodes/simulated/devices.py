@@ -1,14 +1,14 @@
 """The DRA devices of simulated nodes: loaded from presets or manifests, with the faults that tests inject.
 
-A user names a preset (device_presets.py), or gives the objects in a file:
+The user selects a preset (device_presets.py), or supplies the objects in a file:
 
     DeviceClass    created unchanged
     ResourceSlice  every node gets one, or only the node that spec.nodeName names. The driver sets its name, owner and pool.
                    A slice with `allNodes`, `nodeSelector` or `perDeviceNodeSelection` belongs to the first node
     Node           labels and status.capacity of every node, or only of the node that metadata.name names
 
-The file can also come from a real cluster: `kubectl get nodes,deviceclasses,resourceslices -o yaml`. Then node-0
-copies its first node, and so on.
+The file can also come from a real cluster: `kubectl get nodes,deviceclasses,resourceslices -o yaml`. Then node-0 is a copy
+of its first node, and so on.
 """
 
 from __future__ import annotations
@@ -151,7 +151,7 @@ class NodeDevices:
         return {spec["driver"] for spec in self._specs}
 
     @property
-    def must_be_prepared(self) -> bool:
+    def needs_preparation(self) -> bool:
         """Whether pods wait until a driver has prepared their devices."""
         return any(device.get("bindingConditions") for spec in self._specs for device in spec.get("devices") or ())
 

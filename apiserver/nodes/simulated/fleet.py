@@ -109,7 +109,7 @@ class Fleet:
         self.node_specs = self._nodes.node_specs
         self._recorder = EventRecorder(client, component="kubelet", clock=self._clock)
         self._rules = PodRules(self._rule_changed, self._check_running)
-        self._sizes = PodSizes(self._pods_on, self._nodes.allocatable_of, self._resume)
+        self._sizes = PodSizes(self._pods_on, self._nodes.allocatable_of, self._resume_resize)
         self._sources = Sources(client, self._clock)
         context = RunContext(
             client, self._clock, self._recorder, PodReferenceChecker(client, self._sources), asyncio.Semaphore(MAX_REQUESTS),
@@ -229,7 +229,7 @@ class Fleet:
             self._sizes.retry(node["metadata"]["name"])
 
     def _node_health_changed(self, name: str) -> None:
-        """Stops or continues the simulation of the pods of a node that has failed or recovered."""
+        """Stops or resumes simulating a node's pods when the node fails or recovers."""
         self._check_running()
         node = self._nodes.find(name)
         with using_features(self._features):
@@ -250,7 +250,7 @@ class Fleet:
             return None
         node = pod["spec"]["nodeName"]
         allocatable = self._nodes.allocatable_of(node)
-        earlier = [other for other in self._pods_on(node) if _precedes(other, pod)]
+        earlier = [other for other in self._pods_on(node) if _takes_precedence(other, pod)]
         rejection = find_rejection(pod, earlier, allocatable) if allocatable else None
         return None if rejection is None else ActionFailure(*rejection)
 
@@ -284,7 +284,7 @@ class Fleet:
             node.pods.record(uid, address)
         self._runs.update(pod, node, old)
 
-    def _resume(self, pod: Object) -> None:
+    def _resume_resize(self, pod: Object) -> None:
         """Resumes the deferred resize of a pod."""
         node = self._nodes.find(pod["spec"]["nodeName"])
         if node is not None:
@@ -299,7 +299,7 @@ class Fleet:
             node.pods.release(pod["metadata"]["uid"])
 
 
-def _precedes(other: Object, pod: Object) -> bool:
+def _takes_precedence(other: Object, pod: Object) -> bool:
     if other["metadata"]["uid"] == pod["metadata"]["uid"] or is_finished(other):
         return False
     first, second = ((each["metadata"]["creationTimestamp"], each["metadata"]["uid"]) for each in (other, pod))

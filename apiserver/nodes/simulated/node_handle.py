@@ -33,7 +33,7 @@ class NodeHandle:
         nodes: All nodes of the fleet.
         client: Cordons and drains the node.
         clock: Measures the time until the control plane notices a failure.
-        on_switch: Called with the node's name after the node or one of its devices has failed or recovered.
+        on_health_change: Called with the node's name after the node or one of its devices has failed or recovered.
     """
 
     def __init__(
@@ -42,13 +42,13 @@ class NodeHandle:
         nodes: SimulatedNodes,
         client: Client,
         clock: TimerClock,
-        on_switch: Callable[[str], None],
+        on_health_change: Callable[[str], None],
     ) -> None:
         self._node = node
         self._nodes = nodes
         self._client = client
         self._clock = clock
-        self._on_switch = on_switch
+        self._on_health_change = on_health_change
         self.name = node.name
 
     def __repr__(self) -> str:
@@ -63,13 +63,13 @@ class NodeHandle:
         self._node.failed = True
         # This timer keeps the cluster from counting as idle before any component has detected the failure.
         self._node.detection_timer = self._clock.call_later(DETECTION_S, lambda: None)
-        self._on_switch(self.name)
+        self._on_health_change(self.name)
 
     def recover(self) -> None:
         """Restarts the node's kubelet, which reports its status and catches up on the changes to its pods."""
         self._node.failed = False
         self._nodes.queue.add(self.name)
-        self._on_switch(self.name)
+        self._on_health_change(self.name)
 
     async def devices(self, devices: Devices) -> None:
         """Replaces the devices of the node.
@@ -94,7 +94,7 @@ class NodeHandle:
             ValueError: The name is unknown or ambiguous.
         """
         key = self._node.devices.find(name, driver)
-        return DeviceHandle(self._node, key, self._nodes, self._on_switch)
+        return DeviceHandle(self._node, key, self._nodes, self._on_health_change)
 
     async def drain(self, *, force: bool = False, timeout_s: float = 30.0) -> None:
         """Cordons the node, evicts its pods, and returns when they are gone.

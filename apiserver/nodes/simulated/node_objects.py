@@ -9,7 +9,7 @@ from collections.abc import Mapping
 
 from apiserver.client import Object
 from apiserver.nodes.reports import build_node_conditions, kubelet_version
-from apiserver.objects.placement import declare_features
+from apiserver.objects.placement import declared_features_status
 
 CAPACITY = {
     "cpu": "8",
@@ -78,5 +78,5 @@ def build_status(name: str, index: int, capacity: Mapping[str, str], address: st
         "images": [{"names": ["registry.k8s.io/pause:3.10.1"], "sizeBytes": 318731}],
         "runtimeHandlers": [{"name": "", **handler}, {"name": "runc", **handler}],
         "features": {"supplementalGroupsPolicy": True},
-        **declare_features(),
+        **declared_features_status(),
     }

@@ -56,7 +56,7 @@ RenewLeases = Callable[[str, Iterable[str]], Awaitable[set[str]]]
 
 
 async def renew_none(namespace: str, names: Iterable[str]) -> set[str]:
-    """Renews nothing, so that each node sends its own request."""
+    """A no-op batch renewal, so that each node sends its own request."""
     return set()
 
 
@@ -239,7 +239,9 @@ class SimulatedNodes:
         if node is None:
             return
         if stored is not None and "capacity" not in (stored.get("status") or {}):
-            await node.registration.register(lambda: self._build(node), keeps_node=True)  # a user has created this Node
+            await node.registration.register(
+                lambda: self._build(node), preserve_existing=True
+            )  # a user has created this Node
         elif stored is not None:
             await node.registration.renew(stored)
             if node.name in self._overwritten or node.registration.is_report_due:
@@ -272,7 +274,7 @@ class SimulatedNodes:
             log.info("node %s was deleted; it is no longer simulated", node.name)
 
     async def _register(self, node: SimulatedNode) -> None:
-        stored = await node.registration.register(lambda: self._build(node), keeps_node=True)
+        stored = await node.registration.register(lambda: self._build(node), preserve_existing=True)
         node.uid, node.present = stored["metadata"]["uid"], True
         try:
             await self.publish_devices(node)
@@ -332,7 +334,7 @@ class SimulatedNodes:
 
     async def publish_devices(self, node: SimulatedNode) -> None:
         """Publishes the current devices of a node. Raises StatusError if the server rejects them."""
-        if node.devices.must_be_prepared:
+        if node.devices.needs_preparation:
             self.device_status.prepare_claims()
         node.published = node.uid  # Set first, because a slice that is deleted during the requests resets it.
         try:

@@ -20,7 +20,7 @@ from apiserver.nodes.pods import (
     build_environment,
     build_files,
     expand_sub_path,
-    find_claimed,
+    find_bound_volume,
     mount_failure,
 )
 from apiserver.nodes.reports import ClaimRejectedError, claim_statuses, read_claims
@@ -48,7 +48,7 @@ class PodReferenceChecker:
 
     # ------------------------------------------------------------------------------------------------ environment
 
-    def has_variables(self, container: Object) -> bool:
+    def has_env_references(self, container: Object) -> bool:
         """Returns whether the container's environment refers to other objects, or its mounts use subPathExpr."""
         return (
             bool(container.get("envFrom"))
@@ -56,7 +56,7 @@ class PodReferenceChecker:
             or any("subPathExpr" in each for each in container.get("volumeMounts") or ())
         )
 
-    async def check_variables(self, pod: Object, container: Object, on_change: Callable[[], object]) -> None:
+    async def check_env_references(self, pod: Object, container: Object, on_change: Callable[[], object]) -> None:
         """Resolves the environment.
 
         Raises RuntimeFailure if an object is missing, and calls `on_change` when it appears.
@@ -80,7 +80,7 @@ class PodReferenceChecker:
     async def check_volumes(
         self, pod: Object, node: SimulatedNode, on_change: Callable[[], object]
     ) -> Mapping[str, Objects]:
-        """Returns the devices of each container, as in allocatedResourcesStatus. Raises as `check_variables` does."""
+        """Returns the devices of each container, as in allocatedResourcesStatus. Raises as `check_env_references` does."""
         find = self._finder(pod, on_change)
 
         async def issue(source: Object) -> str:
@@ -92,7 +92,7 @@ class PodReferenceChecker:
         for volume in filter(_is_checked, pod["spec"].get("volumes") or ()):
             try:
                 if any(kind in volume for kind in PVC_SOURCES):
-                    await find_claimed(pod, volume, find)
+                    await find_bound_volume(pod, volume, find)
                 else:
                     await build_files(_downward_source(pod), volume, find, issue)
             except (VolumeError, StatusError, ServerUnreachableError) as error:

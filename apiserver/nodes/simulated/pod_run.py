@@ -42,7 +42,7 @@ from apiserver.nodes.pods import (
     check_user,
     find_port,
 )
-from apiserver.nodes.reports import ResizeRejection, keep_times
+from apiserver.nodes.reports import ResizeRejection, preserve_timestamps
 from apiserver.nodes.runtimes import Container, RuntimeFailure, Sandbox
 from apiserver.nodes.simulated.addresses import AddressesExhaustedError
 from apiserver.nodes.simulated.annotations import TERMINATION_MESSAGE, annotation_of
@@ -143,7 +143,7 @@ class PodRun:
         rejection = self._context.find_rejection(pod)
         if rejection is not None:
             self.state_machine.reject(rejection)
-        self.state_machine.has_volumes = not (self._start_s or self._context.references.has_volumes(pod))
+        self.state_machine.has_volumes = not (self._start_delay_s or self._context.references.has_volumes(pod))
 
     def _restore(self, pod: Object) -> None:
         """Restores the containers from the status that an earlier run has written."""
@@ -191,7 +191,7 @@ class PodRun:
             return
         now_s, machine = self._context.clock.now_s(), self.state_machine
         size = machine.size
-        size.rejection = self._context.find_resize_rejection(machine.pod) if size.is_resized else None
+        size.rejection = self._context.find_resize_rejection(machine.pod) if size.has_pending_resize else None
         while self._advance(now_s):
             pass
         for event in machine.events:
@@ -199,7 +199,7 @@ class PodRun:
         machine.events.clear()
         writing = self._status.update(self._build_status())
         if writing is not None:
-            writing.add_done_callback(self._written)
+            writing.add_done_callback(self._on_write_done)
         self._set_timers(now_s)
 
     @property
@@ -235,14 +235,14 @@ class PodRun:
             self._status.finish() if is_gone else self._status.close(), *self._tasks, return_exceptions=True
         )
 
-    def _written(self, _: asyncio.Task[None]) -> None:
+    def _on_write_done(self, _: asyncio.Task[None]) -> None:
         if not self._is_closed:
             self._on_written(self)
 
     # ------------------------------------------------------------------------------------------------ time
 
     @property
-    def _start_s(self) -> float:
+    def _start_delay_s(self) -> float:
         """How long the pod waits before its containers are created; inf while a rule holds them."""
         return max(each.start_s for each in self._behaviors.values())
 
@@ -257,7 +257,7 @@ class PodRun:
         self._hooks = [each for each in self._hooks if each[0] > now_s]
         for _, action, result in hooks:
             machine.finish(action, now_s, result)
-        if self._mount is not None and (machine.is_deleted or now_s >= machine.started_s + self._start_s):
+        if self._mount is not None and (machine.is_deleted or now_s >= machine.started_s + self._start_delay_s):
             mount, self._mount = self._mount, None
             self._prepare(mount, now_s)
         if now_s < self._restart_not_before_s and not machine.is_deleted:
@@ -280,7 +280,7 @@ class PodRun:
     def _due(self, now_s: float) -> Iterator[Due]:
         machine = self.state_machine
         if self._mount is not None:
-            yield Due(machine.started_s + self._start_s)
+            yield Due(machine.started_s + self._start_delay_s)
         for at_s, _, _ in self._hooks:
             yield Due(at_s)
         for container in self._containers.values():
@@ -357,9 +357,9 @@ class PodRun:
                 except RuntimeFailure as error:
                     self.state_machine.finish(action, now_s, ActionFailure(error.reason, error.message))
                     return
-                if self._context.references.has_variables(spec):
+                if self._context.references.has_env_references(spec):
                     self._spawn(
-                        action, self._context.references.check_variables(self.state_machine.pod, spec, self.retry)
+                        action, self._context.references.check_env_references(self.state_machine.pod, spec, self.retry)
                     )
                     return
                 self._start(action, now_s)
@@ -412,7 +412,7 @@ class PodRun:
         return None
 
     def _pull(self, action: PodAction) -> ActionFailure:
-        """Simulates a failed image pull. Pulls never succeed here, because all other images count as already present."""
+        """Simulates a failed image pull. Images that can be pulled count as already present, so they never get here."""
         failure, image = (
             self._behaviors[action.name].pull_failure,
             self.state_machine.trackers[action.name].spec.get("image", ""),
@@ -446,7 +446,7 @@ class PodRun:
     def _run_hook(self, action: PodAction, now_s: float) -> None:
         """Simulates a hook.
 
-        A sleep action takes its configured time, a command that is known to fail does fail, and other hooks succeed at
+        A sleep action takes its configured time, a command that is predicted to fail returns an error, and other hooks succeed at
         once.
         """
         handler = self.state_machine.trackers[action.name].spec["lifecycle"][action.detail]
@@ -496,7 +496,7 @@ class PodRun:
                 for each in status["containerStatuses"]
             ]
             status["containerStatuses"] = self._node.devices.with_health(found)
-        keep_times(status, written)
+        preserve_timestamps(status, written)
         return status
 
     def _record(self, type: str, reason: str, message: str, container: str = "") -> None:

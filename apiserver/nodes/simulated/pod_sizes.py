@@ -41,12 +41,12 @@ class PodSizes:
 
         After an admission, the node's deferred resizes are retried.
         """
-        rejection = self._decide(pod)
+        rejection = self._try_admit_resize(pod)
         if rejection is None:
             self.retry(pod["spec"]["nodeName"])
         return rejection
 
-    def _decide(self, pod: Object) -> ResizeRejection | None:
+    def _try_admit_resize(self, pod: Object) -> ResizeRejection | None:
         uid, node = pod["metadata"]["uid"], pod["spec"]["nodeName"]
         others = [each for each in self._pods_on(node) if each["metadata"]["uid"] != uid and not is_finished(each)]
         rejection = find_resize_rejection(pod, map(self._allocated, others), self._allocatable(node))
@@ -75,7 +75,7 @@ class PodSizes:
         waiting = [each for each in self._pods_on(node) if each["metadata"]["uid"] in self._waiting]
         for each in sorted(waiting, key=resize_rank):
             before = self._waiting[each["metadata"]["uid"]]
-            if self._decide(each) != before:
+            if self._try_admit_resize(each) != before:
                 self._resume(each)
 
     def _allocated(self, pod: Object) -> Object:

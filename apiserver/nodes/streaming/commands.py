@@ -76,7 +76,7 @@ async def _serve(request: web.BaseRequest, start: Start, *, is_command: bool) ->
                 return reject_protocol(request, SPDY_PROTOCOLS)
             connection = await upgrade_to_spdy(request, protocol)
             session = SpdySession(connection)
-            await run_while_reading(session, _connect_opened(wanted, session, start, is_command=is_command))
+            await run_while_reading(session, _accept_and_connect_streams(wanted, session, start, is_command=is_command))
             await connection.close_gracefully()
             return connection.response
     return web.Response(status=400, text="the client has to upgrade the connection to a WebSocket or to SPDY/3.1")
@@ -88,7 +88,9 @@ def _requested_streams(query: Mapping[str, str]) -> set[str]:
     return {names[name] for name in requested if (name, "tty" in requested) != ("error", True)} | {"error"}
 
 
-async def _connect_opened(wanted: set[str], session: SpdySession, start: Start, *, is_command: bool) -> None:
+async def _accept_and_connect_streams(
+    wanted: set[str], session: SpdySession, start: Start, *, is_command: bool
+) -> None:
     """Waits until the client has opened its streams, and connects them to the process."""
     streams: dict[str, Stream] = {}
     async with asyncio.timeout(OPEN_S):

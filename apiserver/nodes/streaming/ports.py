@@ -20,7 +20,7 @@ from aiohttp import web
 from apiserver.nodes.streaming.channels import ChannelSession
 from apiserver.nodes.streaming.spdy_streams import SpdySession
 from apiserver.nodes.streaming.streams import Link, SocketLink, Stream, run_while_reading
-from apiserver.protocols.upgrading import choose_protocol, join, reject_protocol, upgrade_to_spdy
+from apiserver.protocols.upgrading import choose_protocol, reject_protocol, upgrade_and_proxy, upgrade_to_spdy
 from apiserver.protocols.web_sockets import upgrade_to_websocket
 
 TUNNEL = "SPDY/3.1+portforward.k8s.io"
@@ -70,7 +70,7 @@ async def _tunnel_port(request: web.BaseRequest, connect: Connect) -> web.Stream
         reader, writer = await connect(_parse_port(request.query.get("port", "")))
     except (OSError, ValueError) as failure:
         return web.Response(status=502, text=str(failure))
-    return await join(request, {"Connection": "Upgrade", "Upgrade": "tcp"}, reader, writer)
+    return await upgrade_and_proxy(request, {"Connection": "Upgrade", "Upgrade": "tcp"}, reader, writer)
 
 
 def _parse_port(value: str) -> int:
@@ -81,10 +81,10 @@ def _parse_port(value: str) -> int:
 
 async def _serve_spdy(link: Link, connect: Connect) -> None:
     session = SpdySession(link)
-    await run_while_reading(session, _forward_opened(session, connect))
+    await run_while_reading(session, _forward_spdy_streams(session, connect))
 
 
-async def _forward_opened(session: SpdySession, connect: Connect) -> None:
+async def _forward_spdy_streams(session: SpdySession, connect: Connect) -> None:
     """Forwards each pair of streams that the client opens."""
     waiting: dict[str, Stream] = {}
     async with asyncio.TaskGroup() as group:

@@ -86,18 +86,18 @@ def decode_body_of(
     yaml: bool = False,
     field_validation: str = WARN,
     is_custom: bool = False,
-    also: tuple[str, ...] = (),
+    other_versions: tuple[str, ...] = (),
     known: dict[str, Any] | None = None,
 ) -> Body:
     """Decodes a body whose type is not that of a resource, such as Eviction and Scale. Raises BadRequest.
 
-    `also` lists other accepted versions of the type.
+    `other_versions` lists other accepted versions of the type.
     """
     parsed = (decode_yaml if yaml else decode_json)(body, kind)
     obj = parsed.obj
     if is_custom:
         _check_custom_type(obj, body, group, version, kind)
-    check_type_meta(obj, group, version, kind, also)
+    check_type_meta(obj, group, version, kind, other_versions)
     warnings = decode_object(obj, schema, version, kind, parsed, field_validation, is_custom=is_custom, known=known)
     return Body(obj, warnings)
 
@@ -184,11 +184,13 @@ def _check_custom_type(obj: dict[str, Any], body: bytes, group: str, version: st
         raise invalid_object(group, kind, str(name), [invalid("kind", given_kind, f"must be {kind}")])
 
 
-def check_type_meta(obj: dict[str, Any], group: str, version: str, kind: str, also: tuple[str, ...] = ()) -> None:
+def check_type_meta(
+    obj: dict[str, Any], group: str, version: str, kind: str, other_versions: tuple[str, ...] = ()
+) -> None:
     """Fills in apiVersion and kind. Raises BadRequest if the body has a different apiVersion or kind."""
     expected = join_api_version(group, version)
     given_kind, given_version = obj.get("kind"), obj.get("apiVersion")
-    if given_version in [join_api_version(group, other) for other in also]:
+    if given_version in [join_api_version(group, other) for other in other_versions]:
         given_version = expected
     given_kind = kind if given_kind in (None, "") else given_kind
     given_version = expected if given_version in (None, "") else given_version

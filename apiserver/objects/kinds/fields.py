@@ -144,7 +144,7 @@ def not_negative(value: int | None, path: str) -> list[Cause]:
     return [invalid(path, value, NOT_NEGATIVE)] if value is not None and value < 0 else []
 
 
-def none_negative(obj: Object, path: str, *fields: str) -> list[Cause]:
+def fields_not_negative(obj: Object, path: str, *fields: str) -> list[Cause]:
     """Validates that these optional fields of the object at `path` are not negative."""
     return [cause for field in fields for cause in not_negative(obj.get(field), f"{path}.{field}")]
 
@@ -203,15 +203,15 @@ def percent_value(value: int | str | None) -> int:
     return value or 0
 
 
-def ip(value: str, path: str, *, special: bool = True, is_canonical: bool = False) -> list[Cause]:
+def ip(value: str, path: str, *, allow_special: bool = True, is_canonical: bool = False) -> list[Cause]:
     """Validates an IP address.
 
-    `special` allows loopback, link-local and unspecified addresses. `is_canonical` is passed to `ip_error`.
+    `allow_special` allows loopback, link-local and unspecified addresses. `is_canonical` is passed to `ip_error`.
     """
     problem = ip_error(value, is_canonical=is_canonical)
     if problem and (is_canonical or _is_reported(problem)):
         return [invalid(path, value, problem)]
-    if special:
+    if allow_special:
         return []
     address, causes = parse_legacy_ip(value), []
     if address.is_unspecified:
@@ -259,7 +259,7 @@ def warnings_for_cidr(value: str, path: str) -> list[str]:
     return [f"{path}: {warning}" for warning in cidr_warnings(value)]
 
 
-def find_network(value: str) -> ipaddress.IPv4Network | ipaddress.IPv6Network | None:
+def parse_network_or_none(value: str) -> ipaddress.IPv4Network | ipaddress.IPv6Network | None:
     """Returns the network of a CIDR, or None if it is invalid."""
     try:
         return parse_legacy_cidr(value).network

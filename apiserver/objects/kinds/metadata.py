@@ -68,7 +68,7 @@ class Validator:
         metadata = obj.get("metadata") or {}
         causes = validate_metadata(metadata, check_name, self._namespaced)
         if metadata.get("finalizers") and not self._any_finalizer:
-            causes += each(metadata["finalizers"], "metadata.finalizers", _finalizer_domain)
+            causes += each(metadata["finalizers"], "metadata.finalizers", _validate_finalizer_domain)
         return causes
 
 
@@ -183,7 +183,7 @@ def _validate_owners(owners: list[Object], path: str) -> list[Cause]:
     return causes
 
 
-def _finalizer_domain(finalizer: str, path: str) -> list[Cause]:
+def _validate_finalizer_domain(finalizer: str, path: str) -> list[Cause]:
     if "/" in finalizer or finalizer in _STANDARD_FINALIZERS:
         return []
     return [invalid(path, finalizer, "name is neither a standard finalizer name nor is it fully qualified")]
@@ -192,7 +192,7 @@ def _finalizer_domain(finalizer: str, path: str) -> list[Cause]:
 def validate_finalizer(finalizer: str, path: str) -> list[Cause]:
     """Validates a finalizer that needs a domain."""
     causes = [invalid(path, finalizer, why) for why in check_qualified_name(finalizer)]
-    return causes + _finalizer_domain(finalizer, path)
+    return causes + _validate_finalizer_domain(finalizer, path)
 
 
 def warnings_for_finalizers(obj: Object, old: Object | None) -> list[str]:

@@ -177,7 +177,7 @@ class Resource:
     set_timestamps: Callable[[Object, Object | None, str], None] | None = None
     warn: Callable[[Object, Object | None], list[str]] | None = None
     warn_status: Callable[[Object], list[str]] | None = None
-    prepare_delete: Callable[[Object, str], None] = strategy.nothing_on_delete
+    prepare_delete: Callable[[Object, str], None] = strategy.no_prepare_delete
     grace_s: Callable[[Object, int | None], int] | None = None
     subresource_strategies: Mapping[str, SubresourceStrategy] = field(
         default_factory=dict
@@ -205,14 +205,14 @@ class Resource:
         return self if self.hub is None else self.hub.resource
 
     @cached_property
-    def follows_hub(self) -> bool:
+    def uses_hub_hooks(self) -> bool:
         """Whether this is a view whose hooks are those of its hub."""
         return self.hub is not None and not self.hub.has_own_strategy
 
     @property
     def rules(self) -> Resource:
         """The resource whose hooks are called, with objects of its version."""
-        return self.stored if self.follows_hub else self
+        return self.stored if self.uses_hub_hooks else self
 
     def to_hub(self, obj: Object) -> Object:
         return obj if self.hub is None else self.hub.to_hub(obj)

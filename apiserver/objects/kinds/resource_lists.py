@@ -66,7 +66,7 @@ def quota_resource_name(name: str, path: str) -> list[Cause]:
     return causes
 
 
-def any_name(name: str, path: str) -> list[Cause]:
+def accept_any_name(name: str, path: str) -> list[Cause]:
     """Accepts every name. A node's resource names are not restricted."""
     return []
 

@@ -59,7 +59,7 @@ def _check_key(key: str, catalog: Catalog, features: FeatureSet) -> None:
         raise ConfigError(f"invalid key {key}: {why}")
 
 
-def find_unserved(config: Mapping[str, bool]) -> list[str]:
+def find_unserved_versions(config: Mapping[str, bool]) -> list[str]:
     """Returns the settings that enable alpha or beta versions."""
     return [
         f"{key}=true"

@@ -21,7 +21,7 @@ def label_selector(selector: Object | None, path: str) -> list[Cause]:
         return []
     causes = validate_labels(selector.get("matchLabels") or {}, f"{path}.matchLabels")
     for index, expression in enumerate(selector.get("matchExpressions") or ()):
-        causes += _expression(expression, f"{path}.matchExpressions[{index}]", ())
+        causes += _validate_expression(expression, f"{path}.matchExpressions[{index}]", ())
     return causes
 
 
@@ -46,11 +46,15 @@ def node_selector(selector: Object, path: str) -> list[Cause]:
 def node_term(term: Object, path: str, *, any_value: bool = False) -> Causes:
     """Validates a NodeSelectorTerm. With `any_value`, values need not be valid label values."""
     for index, expression in enumerate(term.get("matchExpressions") or ()):
-        yield from _expression(expression, f"{path}.matchExpressions[{index}]", ("Gt", "Lt"), any_value=any_value)
-    yield from each(term.get("matchFields"), f"{path}.matchFields", _node_field)
+        yield from _validate_expression(
+            expression, f"{path}.matchExpressions[{index}]", ("Gt", "Lt"), any_value=any_value
+        )
+    yield from each(term.get("matchFields"), f"{path}.matchFields", _validate_node_field)
 
 
-def _expression(expression: Object, path: str, comparisons: tuple[str, ...], *, any_value: bool = False) -> Causes:
+def _validate_expression(
+    expression: Object, path: str, comparisons: tuple[str, ...], *, any_value: bool = False
+) -> Causes:
     """Validates a selector requirement. `comparisons` are the allowed operators that compare with one number."""
     operator, values = expression.get("operator", ""), expression.get("values") or ()
     if operator in ("In", "NotIn"):
@@ -69,7 +73,7 @@ def _expression(expression: Object, path: str, comparisons: tuple[str, ...], *, 
         yield from label_value(value, f"{path}.values[{position}]")
 
 
-def _node_field(field: Object, path: str) -> Causes:
+def _validate_node_field(field: Object, path: str) -> Causes:
     operator, values = field.get("operator", ""), field.get("values") or ()
     if operator not in ("In", "NotIn"):
         yield invalid(f"{path}.operator", operator, _NOT_AN_OPERATOR)

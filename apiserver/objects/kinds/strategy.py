@@ -18,7 +18,7 @@ _NOT_SPEC = ("apiVersion", "kind", "metadata", "status")
 USER_METADATA = ("labels", "annotations", "finalizers", "ownerReferences")
 
 
-def nothing_on_delete(obj: Object, now: str) -> None:
+def no_prepare_delete(obj: Object, now: str) -> None:
     """Changes nothing. This is the default `prepare_delete` hook."""
 
 
@@ -109,7 +109,7 @@ def replace_only_status(obj: Object, old: Object) -> None:
     restore(obj["metadata"], old["metadata"], *USER_METADATA, "deletionTimestamp")
 
 
-def replace_status_without_metadata(obj: Object, old: Object) -> None:
+def replace_status_keeping_metadata(obj: Object, old: Object) -> None:
     """Works like `replace_status`, but also restores all metadata except managedFields."""
     replace_status(obj, old)
     sent, obj["metadata"] = obj["metadata"], dict(old["metadata"])

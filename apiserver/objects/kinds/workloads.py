@@ -11,9 +11,9 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from apiserver.errors import Cause, Causes
-from apiserver.objects.kinds.fields import none_negative
+from apiserver.objects.kinds.fields import fields_not_negative
 from apiserver.objects.kinds.pod_template.template import (
-    is_spec_new,
+    is_spec_new_or_changed,
     validate_long_running_template,
     warnings_for_name,
     warnings_for_pod_template,
@@ -30,14 +30,14 @@ def template_labels(template: Object) -> Object:
     return (template.get("metadata") or {}).get("labels") or {}
 
 
-def labels_match(selector: LabelSelector, template: Object) -> list[Cause]:
+def validate_labels_match(selector: LabelSelector, template: Object) -> list[Cause]:
     """Rejects a template whose pods the selector does not match."""
     labels = template_labels(template)
     shown = dict(sorted(labels.items())) or None
     return [] if selector.matches(labels) else [invalid("spec.template.metadata.labels", shown, _NO_MATCH)]
 
 
-def selected_template(spec: Object, kind: str, empty_message: str, invalid_message: str) -> list[Cause]:
+def validate_selector_and_template(spec: Object, kind: str, empty_message: str, invalid_message: str) -> list[Cause]:
     """Validates spec.selector and spec.template.
 
     `empty_message` is the error for an empty selector. `invalid_message` is the error for one that cannot be parsed, in
@@ -57,7 +57,7 @@ def selected_template(spec: Object, kind: str, empty_message: str, invalid_messa
             return [*causes, cause._replace(message=cause.message.removesuffix(": "))]
         if selector.is_everything:
             causes.append(invalid("spec.selector", given, empty_message))
-    return [*causes, *labels_match(selector, template), *validate_long_running_template(template, kind)]
+    return [*causes, *validate_labels_match(selector, template), *validate_long_running_template(template, kind)]
 
 
 # Status -------------------------------------------------------------------------------------------------------------
@@ -65,12 +65,12 @@ def selected_template(spec: Object, kind: str, empty_message: str, invalid_messa
 _REPLICA_SUBSETS = ("fullyLabeledReplicas", "updatedReplicas", "readyReplicas", "availableReplicas", "currentReplicas")
 
 
-def status_counts(*fields: str) -> Callable[[Object, Object], Causes]:
+def status_counts_validator(*fields: str) -> Callable[[Object, Object], Causes]:
     """Returns a validate_status hook that rejects negative `fields`, and replica counts above status.replicas."""
 
     def validate(obj: Object, old: Object) -> Causes:
         status, before = obj.get("status") or {}, old.get("status") or {}
-        yield from none_negative(status, "status", *fields)
+        yield from fields_not_negative(status, "status", *fields)
         if "replicas" in fields:
             counts = {field: status.get(field, 0) for field in fields}
             for field in fields:
@@ -95,7 +95,7 @@ def warnings_for_template(
     """Returns a warn hook for the pod template at `path`. Set `names_pods` if pod names begin with the object's name."""
 
     def warn(obj: Object, old: Object | None) -> list[str]:
-        if not is_spec_new(obj, old):
+        if not is_spec_new_or_changed(obj, old):
             return []
         template = find_field(obj, path)
         named = warnings_for_name(obj, old, "Pod names and hostnames") if names_pods else []

@@ -49,7 +49,7 @@ _NO_SCALAR: dict[type, str] = {
 
 def find_schema_errors(shape: Shape, obj: Any, *, allow_duplicates: bool = False) -> list[str]:
     """Validates an object against its shape. Reports unknown fields, invalid types, duplicate items and items without keys."""
-    errors = [] if _is_plainly_valid(shape, obj) else _check(shape, obj, allow_duplicates)[:MAX_ERRORS]
+    errors = [] if _is_valid_fast(shape, obj) else _check(shape, obj, allow_duplicates)[:MAX_ERRORS]
     return [f"{path}: {message}" if path else message for path, message in errors]
 
 
@@ -64,7 +64,7 @@ def fits_shape(shape: Shape, obj: dict[str, Any]) -> bool:
         field = {key: value}
         encoded = encode_sorted(field)
         if not shape.fitting.get(encoded):
-            if not _is_plainly_valid(shape, field) and _check(shape, field, allow_duplicates=True):
+            if not _is_valid_fast(shape, field) and _check(shape, field, allow_duplicates=True):
                 return False
             shape.fitting.add(encoded, True, len(encoded))
     return True
@@ -81,7 +81,7 @@ def format_errors(errors: list[str]) -> str:
     return errors[0] if len(errors) == 1 else "\n".join(["errors:", *(f"  {message}" for message in errors)])
 
 
-def _is_plainly_valid(shape: Shape, value: Any) -> bool:
+def _is_valid_fast(shape: Shape, value: Any) -> bool:
     """Returns whether `_check` would find no errors, and no duplicates. It is faster, because it collects nothing."""
     if type(value) is not shape.usual_class:
         return not _check(shape, value, allow_duplicates=False)
@@ -92,12 +92,12 @@ def _is_plainly_valid(shape: Shape, value: Any) -> bool:
             if below is None:
                 if _is_closed(shape):
                     return False
-            elif type(inner) is not below.scalar_class and not _is_plainly_valid(below, inner):
+            elif type(inner) is not below.scalar_class and not _is_valid_fast(below, inner):
                 return False
     elif type(value) is list:
         item = shape.item or UNKNOWN
         for inner in value:
-            if type(inner) is not item.scalar_class and not _is_plainly_valid(item, inner):
+            if type(inner) is not item.scalar_class and not _is_valid_fast(item, inner):
                 return False
         return shape.kind == LEAF_SHAPE or _has_distinct_items(shape, value)
     return True
@@ -111,7 +111,7 @@ def _is_closed(shape: Shape) -> bool:
 def _has_distinct_items(shape: Shape, items: list[Any]) -> bool:
     """Returns whether each item of a SET or a LIST_MAP has a unique key."""
     for item in items:
-        if _check_identity(shape, item):
+        if _item_key_error(shape, item):
             return False
     return len(items) < 2 or len({shape.label_of(item) for item in items}) == len(items)
 
@@ -155,7 +155,7 @@ def _check_items(shape: Shape, items: list[Any], allow_duplicates: bool) -> list
     for index, item in enumerate(items):
         if len(errors) >= MAX_ERRORS:
             break
-        if is_associative and (message := _check_identity(shape, item)):
+        if is_associative and (message := _item_key_error(shape, item)):
             return [*errors, ("", f"element {index}: {message}")]
         if is_associative and not allow_duplicates:
             label = shape.label_of(item)
@@ -167,7 +167,7 @@ def _check_items(shape: Shape, items: list[Any], allow_duplicates: bool) -> list
     return errors
 
 
-def _check_identity(shape: Shape, item: Any) -> str:
+def _item_key_error(shape: Shape, item: Any) -> str:
     """Returns why an item of a SET or a LIST_MAP cannot be identified, or "" (upstream: listItemToPathElement)."""
     if shape.kind == SET:
         return _NO_SCALAR.get(type(item), "")

@@ -81,7 +81,7 @@ def equal_json(left: Any, right: Any) -> bool:
     return all(equal_json(left[key], right[key]) for key in (left if isinstance(left, dict) else range(len(left))))
 
 
-def check_objects(value: Any, bound: int) -> None:
+def check_object_count(value: Any, bound: int) -> None:
     """Raises RequestEntityTooLarge for a value with too many objects. `bound` is a known upper bound of their number."""
     if bound <= MAX_OBJECTS:
         return
@@ -255,7 +255,7 @@ def decode_yaml(body: bytes, kind: str = "object", *, max_bytes: int = MAX_BODY_
         raise bad_request(_unrecognized(kind, f"error converting YAML to JSON: {_first_line(error)}", body)) from None
     if not isinstance(value, dict):
         raise bad_request(_unrecognized(kind, "a YAML body must be a map", body))
-    check_objects(value, MAX_OBJECTS + 1)  # aliases duplicate objects, so the body size does not limit them
+    check_object_count(value, MAX_OBJECTS + 1)  # aliases duplicate objects, so the body size does not limit them
     shorten_floats(value)  # Kubernetes converts YAML to JSON first
     return Decoded(value, duplicate_errors=tuple(errors[:MAX_DUPLICATES]))
 
@@ -356,7 +356,7 @@ def _may_have_duplicates(body: bytes, value: dict[str, Any]) -> bool:
 
 def _with_duplicates(body: bytes, value: dict[str, Any]) -> Decoded:
     """Adds the body's duplicate keys to its value. Raises RequestEntityTooLarge for too many objects."""
-    check_objects(value, body.count(b"{"))
+    check_object_count(value, body.count(b"{"))
     if not _may_have_duplicates(body, value):
         return Decoded(value)
     try:

@@ -13,7 +13,7 @@ from typing import Any
 from apiserver.objects.meta.codec import equal_json
 from apiserver.objects.meta.field_set import LEAF, SELF, Node, make_node, union
 from apiserver.objects.meta.shape import LEAF as LEAF_SHAPE
-from apiserver.objects.meta.shape import LIST_MAP, SET, STRUCT, UNKNOWN, Shape, added
+from apiserver.objects.meta.shape import LIST_MAP, SET, STRUCT, UNKNOWN, Shape, field_set_of
 
 
 def compare(shape: Shape, old: dict[str, Any], new: dict[str, Any]) -> tuple[Node, Node]:
@@ -31,12 +31,12 @@ def compare(shape: Shape, old: dict[str, Any], new: dict[str, Any]) -> tuple[Nod
                 _compare_values(label, inner, before, value, changed, removed)
         else:
             label, inner = steps.get(key) or shape.find_step(key)
-            changed[label] = added(inner, value)
+            changed[label] = field_set_of(inner, value)
     if not old.keys() <= new.keys():
         for key, value in old.items():
             if key not in new:
                 label, inner = steps.get(key) or shape.find_step(key)
-                removed[label] = added(inner, value)
+                removed[label] = field_set_of(inner, value)
     return changed, removed
 
 
@@ -61,8 +61,8 @@ def _compare_values(label: str, shape: Shape, old: Any, new: Any, changed: Node,
     elif isinstance(old, dict) and isinstance(new, dict):
         below = compare(shape, old, new)
     else:  # without a schema, the type of a value may change
-        changed[label] = added(shape, new)
-        gone = added(shape, old)
+        changed[label] = field_set_of(shape, new)
+        gone = field_set_of(shape, old)
         if gone:
             removed[label] = {name: node for name, node in gone.items() if name != SELF}
         return
@@ -100,7 +100,7 @@ def _item_fields(shape: Shape, values: list[Any]) -> Node:
     item = shape.item
     if len(values) > 1 or shape.kind == SET or item is None:
         return LEAF
-    return added(item, values[0])
+    return field_set_of(item, values[0])
 
 
 def _by_label(shape: Shape, items: list[Any]) -> dict[str, list[Any]]:

@@ -186,14 +186,14 @@ def paths(node: Node, prefix: str = "") -> Iterator[str]:
 _KINDS = {"f": 0, "k": 1, "v": 2, "i": 3}
 
 
-def in_order(node: Node) -> Node:
+def sort_field_set(node: Node) -> Node:
     """Sorts the steps of a set in Kubernetes' order. Returns `node` itself if it is already sorted."""
     known = tuple(node)
     labels = _sorted_cached(known) if len(known) <= MAX_CACHED_STEPS else _sorted(known)
     made = node if labels == known else {label: node[label] for label in labels}
     for label in labels:
         inner = node[label]
-        ordered = in_order(inner) if inner else inner
+        ordered = sort_field_set(inner) if inner else inner
         if ordered is not inner:
             if made is node:
                 made = dict(node)

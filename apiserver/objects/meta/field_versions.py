@@ -54,7 +54,11 @@ def wrap_errors(prefix: str) -> Iterator[None]:
 
 
 def prune(
-    merged: Object, version: FieldVersion, last: Node, held: Sequence[tuple[FieldVersion, Node]], result: FieldVersion
+    merged: Object,
+    version: FieldVersion,
+    last: Node,
+    owned_by_version: Sequence[tuple[FieldVersion, Node]],
+    result: FieldVersion,
 ) -> Object:
     """Removes the fields that a manager no longer applies, unless they have another owner (upstream: Updater.prune).
 
@@ -64,7 +68,7 @@ def prune(
         merged: The live object with the configuration merged into it.
         version: The version of the manager's previous configuration.
         last: The fields of that configuration.
-        held: For each version, the fields that its managers own now.
+        owned_by_version: For each version, the fields that its managers own now.
         result: The version to return the object in.
     """
     shape = version.shape
@@ -74,7 +78,9 @@ def prune(
     all_fields = _fields_in(shape, start)
     pruned = remove(shape, start, last)
     # Kubernetes visits the other versions in random order. The order here is the one that fails most often.
-    for other, owned in sorted(held, key=lambda each: (each[0].name != version.name, each[0].name == result.name)):
+    for other, owned in sorted(
+        owned_by_version, key=lambda each: (each[0].name != version.name, each[0].name == result.name)
+    ):
         with wrap_errors(f"failed add back owned items: failed to convert merged object at version {other.name}"):
             whole = other.convert(whole)
         with wrap_errors(f"failed add back owned items: failed to convert pruned object at version {other.name}"):

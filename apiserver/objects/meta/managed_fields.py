@@ -25,10 +25,10 @@ from apiserver.objects.meta.field_set import (
     SELF,
     Node,
     difference,
-    in_order,
     intersection,
     parse_fields,
     paths,
+    sort_field_set,
     union,
     within_prefixes,
     without_prefixes,
@@ -120,7 +120,7 @@ def decode_managed(entries: Any, *, trusted: bool = False) -> Managed:
         version = api_version if operation == UPDATE else ""
         key = Manager(entry.get("manager", ""), operation, version, entry.get("subresource", ""))
         managed[key] = Owned(
-            fields if trusted else in_order(parse_fields(fields)), entry.get("time") or "", api_version
+            fields if trusted else sort_field_set(parse_fields(fields)), entry.get("time") or "", api_version
         )
     return managed
 
@@ -181,7 +181,7 @@ _STRIPPED_METADATA = (
 _STRIPPED_ROOT = ("f:apiVersion", "f:kind")
 
 
-def _strip(fields: Node) -> Node:
+def _strip_server_fields(fields: Node) -> Node:
     """Removes the fields that only the server sets."""
     metadata = fields.get("f:metadata")
     if metadata is None:
@@ -207,7 +207,9 @@ def _find_version(shape: Shape, writer: WriteContext, api_version: str) -> Field
     return FieldVersion(api_version, shape) if writer.find_version is None else writer.find_version(api_version)
 
 
-def _find_others(shape: Shape, live: Object, managed: Managed, writer: WriteContext) -> tuple[Managed, OtherVersions]:
+def _find_other_versions(
+    shape: Shape, live: Object, managed: Managed, writer: WriteContext
+) -> tuple[Managed, OtherVersions]:
     """Returns the managers whose version is not obsolete, and their `OtherVersions`. Raises conversion errors."""
     others: OtherVersions = {}
     for manager, owned in managed.items():
@@ -253,18 +255,18 @@ def _fields_of(shape: Shape, obj: Object) -> Node:
     """Returns `fields_of_new`, cached for each spec of a built-in kind. The shapes of custom resources can change."""
     spec = obj.get("spec")
     if type(spec) is not dict or not spec or not shape.present:
-        return in_order(fields_of_new(shape, obj))
+        return sort_field_set(fields_of_new(shape, obj))
     key = _specs.key_of(shape, spec)
     known = _specs.find(key)
     if known is None:
-        known = _specs.keep(key, in_order(fields_of_new(shape, {"spec": spec})))
-    rest = in_order(fields_of_new(shape, {name: value for name, value in obj.items() if name != "spec"}))
+        known = _specs.put(key, sort_field_set(fields_of_new(shape, {"spec": spec})))
+    rest = sort_field_set(fields_of_new(shape, {name: value for name, value in obj.items() if name != "spec"}))
     return dict(sorted({**rest, **known}.items()))
 
 
 def create_entries(shape: Shape, obj: Object, writer: WriteContext) -> list[Object]:
     """Returns the managedFields entries of a new object."""
-    fields = _strip(writer.writable(_fields_of(shape, obj)))
+    fields = _strip_server_fields(writer.writable(_fields_of(shape, obj)))
     if not fields:
         return []
     return [_entry(writer.manager(UPDATE), Owned(fields, writer.now, writer.api_version))]
@@ -307,14 +309,14 @@ def decode_stored_entries(entries: Any) -> Managed:
 
 
 def _update(shape: Shape, old: Object, new: Object, managed: Managed, writer: WriteContext) -> Managed:
-    managed, others = _find_others(shape, old, managed, writer)
+    managed, others = _find_other_versions(shape, old, managed, writer)
     if not shape.present:  # only the shapes of custom resources change
         managed = _adapt_to_schemas(shape, managed, others)
     if others:
         for api_version, (changed, removed) in _compare_others(others, new, managed, writer).items():
             managed = _remove_ownership(managed, union(changed, removed), api_version)
     changed, removed = compare(shape, old, new)
-    changed, removed = _strip(writer.writable(changed)), _strip(writer.writable(removed))
+    changed, removed = _strip_server_fields(writer.writable(changed)), _strip_server_fields(writer.writable(removed))
     if removed:
         managed = _remove_ownership(managed, removed, writer.api_version)
     if changed:
@@ -323,7 +325,7 @@ def _update(shape: Shape, old: Object, new: Object, managed: Managed, writer: Wr
         previous = managed.get(manager)
         fields = changed if previous is None else union(previous.fields, changed)
         if previous is None or fields is not previous.fields:  # the manager has gained fields
-            fields = in_order(fields)
+            fields = sort_field_set(fields)
         managed[manager] = Owned(fields, writer.now, writer.api_version)
     return managed
 
@@ -362,7 +364,7 @@ def _cap_update_entries(managed: Managed) -> Managed:
             left[bucket] = left.pop(first)
         if manager != bucket:
             del left[manager]
-        left[bucket] = Owned(in_order(union(owned.fields, left[bucket].fields)), owned.time, version)
+        left[bucket] = Owned(sort_field_set(union(owned.fields, left[bucket].fields)), owned.time, version)
         count -= 1
     return left
 
@@ -383,13 +385,13 @@ def apply_configuration(
         raise bad_request("metadata.managedFields must be nil")
     problems = find_schema_errors(shape, config)
     if problems:
-        raise _untyped("patch", config, problems)
+        raise _typed_object_error("patch", config, problems)
     bare = _without_entries(live)
     stored = decode_stored_entries((live.get("metadata") or {}).get("managedFields"))
-    known, others = _find_others(shape, bare, stored, writer)
+    known, others = _find_other_versions(shape, bare, stored, writer)
     managed = _adapt_to_schemas(shape, known, others)
     if not stored and live:
-        fields = in_order(_strip(writer.writable(fields_of_new(shape, live))))
+        fields = sort_field_set(_strip_server_fields(writer.writable(fields_of_new(shape, live))))
         before = writer._replace(name=BEFORE_FIRST_APPLY).manager(UPDATE)
         managed = {before: Owned(fields, writer.now, writer.api_version)} if fields else {}
     try:
@@ -422,7 +424,7 @@ def _apply(
     merged = merge(shape, live, config)
     named = fields_of(shape, config)
     owners = dict(managed)
-    fields = in_order(_strip(writer.writable(named)))
+    fields = sort_field_set(_strip_server_fields(writer.writable(named)))
     owners[manager] = Owned(fields, last.time if last is not None else "", writer.api_version)
     if last is not None and last.fields and (others or difference(last.fields, named)):
         with wrap_errors("failed to prune fields"):
@@ -460,10 +462,12 @@ def _prune(shape: Shape, merged: Object, last: Owned, owners: Managed, writer: W
 def check_live(shape: Shape, live: Object) -> None:
     """Raises a 500 if a stored custom resource does not match its schema. Server-side apply is then impossible."""
     if not fits_shape(shape, live):
-        raise _untyped("live", live, find_schema_errors(shape, _without_entries(live), allow_duplicates=True))
+        raise _typed_object_error(
+            "live", live, find_schema_errors(shape, _without_entries(live), allow_duplicates=True)
+        )
 
 
-def _untyped(role: str, config: Object, problems: list[str]) -> StatusError:
+def _typed_object_error(role: str, config: Object, problems: list[str]) -> StatusError:
     metadata = config.get("metadata")
     metadata = metadata if isinstance(metadata, dict) else {}
     where = f"{metadata.get('namespace') or ''}/{metadata.get('name') or ''}"

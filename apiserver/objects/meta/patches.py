@@ -55,15 +55,15 @@ class _OperationError(Exception):
 def json_patch(obj: Any, operations: Any) -> Any:
     """Applies the operations in order. Raises BadRequest, RequestEntityTooLarge, or PatchError."""
     if not isinstance(operations, list):
-        raise _not_operations(operations, "[]handlers.jsonPatchOp")
+        raise _patch_decode_error(operations, "[]handlers.jsonPatchOp")
     if len(operations) > MAX_OPERATIONS:
         raise too_large(f"The allowed maximum operations in a JSON patch is {MAX_OPERATIONS}, got {len(operations)}")
     for operation in operations:
         if not isinstance(operation, dict):
-            raise _not_operations(operation, "handlers.jsonPatchOp")
+            raise _patch_decode_error(operation, "handlers.jsonPatchOp")
         for field in ("op", "path", "from"):
             if not isinstance(operation.get(field, ""), str):
-                raise _not_operations(operation[field], "string")
+                raise _patch_decode_error(operation[field], "string")
     document = deep_copy(obj)
     budget = [MAX_COPIED_BYTES]
     for operation in operations:
@@ -74,7 +74,7 @@ def json_patch(obj: Any, operations: Any) -> Any:
     return document
 
 
-def _not_operations(value: Any, wanted: str) -> StatusError:
+def _patch_decode_error(value: Any, wanted: str) -> StatusError:
     name = JSON_NAMES[type(value)]
     return bad_request(f"error decoding patch: json: cannot unmarshal {name} into Go value of type {wanted}")
 

@@ -41,7 +41,7 @@ class ResultCache(Generic[T]):
     def find(self, key: tuple[Hashable, bytes] | None) -> T | None:
         return None if key is None else self._results.get(key)
 
-    def keep(self, key: tuple[Hashable, bytes] | None, result: T) -> T:
+    def put(self, key: tuple[Hashable, bytes] | None, result: T) -> T:
         if key is not None:
             if len(self._results) >= MAX_ENTRIES:
                 self._results.clear()

@@ -238,7 +238,7 @@ def label_selector_of(selector: Mapping[str, Any] | None) -> LabelSelector:
     return LabelSelector(tuple(sorted(requirements)))
 
 
-def go_label_selector(selector: Mapping[str, Any] | None) -> str:
+def format_label_selector(selector: Mapping[str, Any] | None) -> str:
     """Formats a LabelSelector object as Kubernetes' events show it."""
     if selector is None:
         return "nil"

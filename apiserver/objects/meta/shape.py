@@ -185,7 +185,7 @@ def _kind_of(type_: Type, list_type: str, is_custom: bool) -> int:
 # Fields of a new value ------------------------------------------------------------------------------------------------
 
 
-def added(shape: Shape, value: Any) -> Node:
+def field_set_of(shape: Shape, value: Any) -> Node:
     """Returns the field set of a new value."""
     kind = shape.kind
     if kind == LEAF or not value:
@@ -199,12 +199,12 @@ def added(shape: Shape, value: Any) -> Node:
         steps = shape.steps
         for key, inner in value.items():
             label, below = steps.get(key) or shape.find_step(key)
-            node[label] = LEAF_NODE if below.kind == LEAF else added(below, inner)
+            node[label] = LEAF_NODE if below.kind == LEAF else field_set_of(below, inner)
     else:
         item = shape.item if kind == MAP else shape  # everything inside a DEDUCED value is DEDUCED too
         is_leaf = item is None or item.kind == LEAF
         for key, inner in value.items():
-            node[f"f:{key}"] = LEAF_NODE if is_leaf or item is None else added(item, inner)
+            node[f"f:{key}"] = LEAF_NODE if is_leaf or item is None else field_set_of(item, inner)
     return node
 
 
@@ -212,7 +212,7 @@ def _items_added(shape: Shape, items: list[Any]) -> Node:
     item = shape.item
     node: Node = {SELF: LEAF_NODE}
     for each in items:
-        node[shape.label_of(each)] = LEAF_NODE if item is None else added(item, each)
+        node[shape.label_of(each)] = LEAF_NODE if item is None else field_set_of(item, each)
     return node
 
 
@@ -231,7 +231,7 @@ def fields_of_new(shape: Shape, obj: dict[str, Any]) -> Node:
             if not value and type(value) is not dict and type(value) is not list:
                 continue  # the zero value of a field that is always present
         label, below = steps.get(key) or shape.find_step(key)
-        made = added(below, value)
+        made = field_set_of(below, value)
         if inside is not None and made:
             made = {name: node for name, node in made.items() if name != SELF}
         node[label] = made

@@ -159,7 +159,7 @@ def _decode_with_spec(obj: dict[str, Any], type_: Type, spec_type: Type, unknown
         found = len(unknown)
         _decode_struct(spec, spec_type, (None, "spec"), type_, unknown)
         if len(unknown) == found < MAX_UNKNOWN and key is not None:
-            _specs.keep(key, shrink_to_fit(orjson.dumps(spec)))
+            _specs.put(key, shrink_to_fit(orjson.dumps(spec)))
     status = obj.pop("status", None)
     obj["spec"] = spec
     if status is not None:

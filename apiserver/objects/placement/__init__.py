@@ -21,17 +21,17 @@ from __future__ import annotations
 from apiserver.objects.placement.devices import MAX_SELECTOR_COST, device_selector, device_taints, rule_selects
 from apiserver.objects.placement.host_ports import PORT_CONFLICT, have_conflict, host_ports
 from apiserver.objects.placement.node_features import (
-    declare_features,
+    declared_features_status,
     features_to_resize,
-    features_to_run,
     missing_features,
+    required_features,
 )
 from apiserver.objects.placement.nodes import (
     HARD_EFFECTS,
     PREFERRED,
     REQUIRED,
+    affinity_node_names,
     is_external_node,
-    named_nodes,
     node_matches,
     pod_affinity_terms,
     selector_matches,
@@ -78,9 +78,9 @@ from apiserver.objects.placement.resources import (
     HUGE_PAGES,
     POD_RESOURCES,
     Resources,
-    count_resources,
     default_requests,
     is_native,
+    parse_resource_list,
     pod_quantities,
     pod_requests,
     qos_class,

@@ -15,13 +15,13 @@ RESIZE_INIT_CONTAINERS = "InPlacePodVerticalScalingInitContainers"
 RESTART_ALL_CONTAINERS = "RestartAllContainersOnContainerExits"
 
 
-def declare_features() -> Object:
+def declared_features_status() -> Object:
     """Returns the node status field with the features of this project's nodes, or {} if they declare none."""
     declared = [name for name in (RESIZE_POD_LEVEL, RESIZE_INIT_CONTAINERS, RESTART_ALL_CONTAINERS) if is_enabled(name)]
     return {"declaredFeatures": declared} if declared and is_enabled("NodeDeclaredFeatures") else {}
 
 
-def features_to_run(spec: Object) -> list[str]:
+def required_features(spec: Object) -> list[str]:
     """Returns the features that a node needs to run a pod with this spec."""
     for container in (*(spec.get("containers") or ()), *(spec.get("initContainers") or ())):
         rules = container.get("restartPolicyRules")

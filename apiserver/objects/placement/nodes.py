@@ -87,7 +87,7 @@ def node_matches(spec: Object, name: str, labels: dict[str, str]) -> bool:
     return selector_matches(affinity.get(REQUIRED), name, labels)
 
 
-def named_nodes(spec: Object) -> list[str] | None:
+def affinity_node_names(spec: Object) -> list[str] | None:
     """Returns the node names that the required node affinity allows, as in a DaemonSet's pod. None means any node."""
     affinity = (spec.get("affinity") or {}).get("nodeAffinity") or {}
     needed = affinity.get(REQUIRED)

@@ -34,7 +34,7 @@ def is_extended_resource(name: str) -> bool:
     return not is_native(name) or name.startswith(CLASS_RESOURCES)
 
 
-def count_resources(quantities: Object | None) -> Resources:
+def parse_resource_list(quantities: Object | None) -> Resources:
     """Converts quantities such as {"cpu": "500m", "memory": "1Gi"} to integers."""
     return {
         name: milli_value(quantity) if name == "cpu" else int_value(quantity)
@@ -49,8 +49,8 @@ def pod_requests(spec: Object, defaults: Resources | None = None) -> Resources:
     """
     total: Resources = sum_containers(spec, lambda container: _requests_of(container, defaults))
     if spec.get("resources"):
-        total |= count_resources(spec["resources"].get("requests"))
-    _add(total, count_resources(spec.get("overhead")))
+        total |= parse_resource_list(spec["resources"].get("requests"))
+    _add(total, parse_resource_list(spec.get("overhead")))
     return total
 
 
@@ -91,7 +91,7 @@ def default_requests(container: Object) -> None:
 
 
 def _requests_of(container: Object, defaults: Resources | None) -> Resources:
-    requests = count_resources((container.get("resources") or {}).get("requests"))
+    requests = parse_resource_list((container.get("resources") or {}).get("requests"))
     return {**defaults, **requests} if defaults else requests
 
 

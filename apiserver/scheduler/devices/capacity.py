@@ -34,7 +34,7 @@ def nano_value(quantity: Quantity) -> int:
     return int(parse_quantity(quantity).scaleb(9))
 
 
-def consume(requests: Mapping[str, Quantity], capacity: Mapping[str, Object]) -> dict[str, str] | None:
+def consumed_capacity(requests: Mapping[str, Quantity], capacity: Mapping[str, Object]) -> dict[str, str] | None:
     """Returns the quantity consumed of each capacity, or None if the device is too small or lacks a capacity.
 
     `requests` is the request's `capacity.requests`, and `capacity` is the device's. Raises CapacityError.

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 from apiserver.features import is_enabled
 from apiserver.objects.meta import Object
 from apiserver.objects.placement import device_selector, tolerates
-from apiserver.scheduler.devices.capacity import CapacityError, consume
+from apiserver.scheduler.devices.capacity import CapacityError, consumed_capacity
 from apiserver.scheduler.devices.pools import Pool, PoolDevice
 
 MISSING_KEY_ADVICE = (
@@ -62,7 +62,7 @@ class Criteria:
             found = device.matches[self] = self._match(device)
         return found
 
-    def choose(self, pool: Pool) -> MatchingDevices:
+    def matching_devices(self, pool: Pool) -> MatchingDevices:
         """Returns the pool's matching devices. The result is cached in the pool."""
         found: MatchingDevices | None = pool.matching.get(self)
         if found is None:
@@ -96,7 +96,7 @@ class Criteria:
                     return DeviceMatch(error=(prefix, f"selector #{number}{problem}"))
         requests = (self.request.get("capacity") or {}).get("requests") or {}
         try:
-            consumed = consume(requests, device.body.get("capacity") or {})
+            consumed = consumed_capacity(requests, device.body.get("capacity") or {})
         except CapacityError as error:
             message = f"checking capacity for device {'/'.join(device.id)}: {error}"
             return DeviceMatch(error=("claim {claim}, request {request}: ", message))

@@ -131,7 +131,7 @@ class DeviceInventory:
             return None
         fields = [request.get(field) for field in ("selectors", "tolerations", "capacity")]
         key = self._criteria.key_of(request["deviceClassName"], fields)
-        return self._criteria.find(key) or self._criteria.keep(key, Criteria(device_class, request))
+        return self._criteria.find(key) or self._criteria.put(key, Criteria(device_class, request))
 
     def set_rule(self, rule: Object) -> None:
         """Adds or replaces a DeviceTaintRule."""

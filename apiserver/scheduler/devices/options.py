@@ -31,7 +31,7 @@ class Options:
     Attributes:
         of_requests: The options of each request.
         min_sizes: The smallest size among the options of each request.
-        has_errors: Whether trying some device is an error, because a selector fails for it or a constraint excludes it
+        has_errors: Whether trying one of the devices raises an error, because a selector fails for it or a constraint excludes it
             from "All". Other devices may be chosen first.
         has_enough_devices: False if the search can find neither a solution nor an error.
     """
@@ -107,7 +107,7 @@ class Options:
     def _free_devices(self, request: DeviceRequest) -> list[PoolDevice]:
         found: list[PoolDevice] = []
         for pool in self._pools:
-            devices, has_errors = request.criteria.choose(pool)
+            devices, has_errors = request.criteria.matching_devices(pool)
             self.has_errors |= has_errors
             taken = self._in_use.pool_use(pool.id).whole
             if taken and not request.is_admin:

@@ -9,7 +9,7 @@ from collections.abc import Collection, Hashable
 
 from apiserver.client import Client
 from apiserver.errors import StatusError
-from apiserver.objects.placement import HARD_EFFECTS, features_to_run, have_conflict, missing_features, tolerates
+from apiserver.objects.placement import HARD_EFFECTS, have_conflict, missing_features, required_features, tolerates
 from apiserver.scheduler.framework import (
     SKIP,
     SUCCESS,
@@ -124,7 +124,7 @@ class NodeDeclaredFeatures:
     events = ("Node/Add", "Node/Update")
 
     def pre_filter(self, state: CycleState, pod: PodInfo, nodes: Collection[NodeInfo]) -> Status:
-        state[self.name] = needed = features_to_run(pod.spec)
+        state[self.name] = needed = required_features(pod.spec)
         return SUCCESS if needed else SKIP
 
     def filter(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> Status:

@@ -74,7 +74,7 @@ def select_victims(
     return Candidate(node.name, tuple(sorted(victims, key=_importance)), violations)
 
 
-def rank(candidate: Candidate) -> tuple[Any, ...]:
+def candidate_sort_key(candidate: Candidate) -> tuple[Any, ...]:
     """Returns a sort key for all selection criteria except the victims' start time. Smaller is better."""
     victims = candidate.victims
     priorities = [victim.priority + 2**31 for victim in victims]  # so that more victims have a larger sum
@@ -82,7 +82,7 @@ def rank(candidate: Candidate) -> tuple[Any, ...]:
 
 
 def best_candidate(candidates: Sequence[Candidate]) -> Candidate:
-    ranks = list(map(rank, candidates))
+    ranks = list(map(candidate_sort_key, candidates))
     lowest = min(ranks)
     equal = [candidate for candidate, found in zip(candidates, ranks, strict=True) if found == lowest]
     return max(equal, key=_earliest_start)

@@ -26,7 +26,7 @@ from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.features import is_enabled
 from apiserver.objects.meta import parse_duration, parse_time
 from apiserver.objects.placement import is_owned_by_pod, is_reserved_for, pod_claims, selector_matches
-from apiserver.scheduler.claim_writer import BindingError, ClaimWriter, binding_error
+from apiserver.scheduler.claim_writer import BindingError, ClaimWriter, check_binding_conditions
 from apiserver.scheduler.device_claims import CLAIMS, CLASSES, RULES, SLICES, DeviceClaims, allocation_of
 from apiserver.scheduler.device_errors import DeviceAllocationError, DeviceRejection, MissingClassError
 from apiserver.scheduler.extended_resources import extended_claim
@@ -182,7 +182,7 @@ class DynamicResources:
     def _is_usable(self, claim: Object) -> bool:
         """Returns False if preparing the devices of an allocated claim has failed or timed out."""
         allocation = allocation_of(claim)
-        problem = binding_error(claim) if allocation is not None else ""
+        problem = check_binding_conditions(claim) if allocation is not None else ""
         return problem == "" or (problem is None and self._remaining_s(claim) > 0)
 
     def _remaining_s(self, claim: Object) -> float:
@@ -254,7 +254,7 @@ class DynamicResources:
         if isinstance(found, DeviceRejection):
             return unresolvable(found.reason)
         if found is not None:
-            search.decide(node, found, lambda: str(uuid4()))
+            search.assign_devices(node, found, lambda: str(uuid4()))
         for claim in search.decided:
             self._devices.assume(claim)
         return SUCCESS
@@ -265,7 +265,7 @@ class DynamicResources:
             return
         for claim in search.decided:
             self._devices.forget(claim["metadata"]["uid"])
-        for claim in search.latest():
+        for claim in search.latest_claims():
             if is_reserved_for(claim, pod.pod):
                 self._start(ClaimWriter.release, claim, pod)
         if search.extended is not None:
@@ -299,19 +299,19 @@ class DynamicResources:
             search.extended = await writer.create(extended_claim(pod, assumed["spec"]["devices"]["requests"]))
             search.extended = await writer.bind(search.extended, allocation_of(assumed), pod)
             self._devices.confirm(assumed["metadata"]["uid"], search.extended)
-            await writer.record_extended(search.extended, search.mappings, pod)
+            await writer.record_extended_claim(search.extended, search.mappings, pod)
 
     async def _wait_for_drivers(self, search: DeviceSearch, pod: PodInfo, node_name: str) -> Status:
         """Waits until the drivers report that all devices with binding conditions are ready, or that one has failed."""
-        claims = [*search.latest(), *([search.extended] if search.extended is not None else ())]
-        keys = [key_of(claim) for claim in claims if binding_error(claim) != ""]
+        claims = [*search.latest_claims(), *([search.extended] if search.extended is not None else ())]
+        keys = [key_of(claim) for claim in claims if check_binding_conditions(claim) != ""]
         if keys and self._recorder is not None:
             message = f"waiting for binding conditions for device on node {node_name}"
             self._recorder.event(pod.pod, "Normal", "BindingConditionsPending", message, action="Scheduling")
         for key in keys:
             while True:
                 claim = self._devices.find(key)
-                problem = f'could not find ResourceClaim "{key}"' if claim is None else binding_error(claim)
+                problem = f'could not find ResourceClaim "{key}"' if claim is None else check_binding_conditions(claim)
                 if problem is None and claim is not None and self._remaining_s(claim) <= 0:
                     problem = f"claim {claim['metadata']['name']} binding timeout"
                 if problem:

@@ -177,7 +177,7 @@ class InterPodAffinity:
         self._relabeled = 0
 
     def use(self, informers: InformerFactory) -> None:
-        """Watches namespaces, whose labels the namespaceSelector of a term needs."""
+        """Watches namespaces, to match their labels against each term's namespaceSelector."""
         informers.informer("namespaces").add_handler(on_change=self.set_namespace)
 
     def set_namespace(self, namespace: dict[str, Any]) -> None:

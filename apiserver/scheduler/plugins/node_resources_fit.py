@@ -87,7 +87,7 @@ class NodeResourcesFit:
             capacity = node.allocatable.get(name, 0)
             if not amount or amount <= capacity - node.requested.get(name, 0):
                 continue
-            if not self._is_ignored(name) and not self._is_provided(name, node):
+            if not self._is_ignored(name) and not self._is_provided_by_dra(name, node):
                 reasons.append(f"Insufficient {name}")
                 is_too_small |= amount > capacity
         if not reasons:
@@ -98,7 +98,7 @@ class NodeResourcesFit:
         """Returns whether the arguments exclude the resource. Only extended resources can be excluded."""
         return (name in self._ignored or name.partition("/")[0] in self._ignored_groups) and not is_native(name)
 
-    def _is_provided(self, name: str, node: NodeInfo) -> bool:
+    def _is_provided_by_dra(self, name: str, node: NodeInfo) -> bool:
         """Returns whether DynamicResources provides the resource, because no device plugin on the node does."""
         return name in self._devices.resources and not node.allocatable.get(name)
 

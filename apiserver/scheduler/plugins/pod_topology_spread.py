@@ -70,7 +70,7 @@ def _parse(spec: dict[str, Any], labels: Mapping[str, str]) -> SpreadConstraint:
 
 
 class Domains:
-    """The number of matching pods in each domain of a constraint, and how many domains have each number."""
+    """The count of matching pods in each domain of a constraint, and a histogram of these counts."""
 
     def __init__(self) -> None:
         self.nodes: Counter[str] = Counter()

@@ -205,7 +205,7 @@ class Conditions:
         self._expressions = [condition["expression"] for condition in conditions or ()]
         self._has_params = has_params
 
-    async def hold(self, variables: Mapping[str, Any]) -> bool:
+    async def all_match(self, variables: Mapping[str, Any]) -> bool:
         """Returns whether all conditions are true. kinds/admissionregistration/expressions.py lists the `variables`.
 
         `namespaceObject` is always null, as in Kubernetes (webhook/matchconditions). Raises MatchConditionError if a

@@ -14,7 +14,7 @@ from apiserver.objects.kinds import Resource, apply_scale, check_type_meta, find
 from apiserver.objects.meta import DecodeError, Object, decode_typed, deep_copy, equal_json
 from apiserver.objects.meta import invalid as invalid_value
 from apiserver.server.admission.chain import CREATE, Attributes, Reinvoke
-from apiserver.server.admission.reviews import find_other_kind, request_kind
+from apiserver.server.admission.reviews import find_subresource_with_own_kind, request_kind
 
 _PROTECTED_METADATA = (
     "creationTimestamp", "deletionGracePeriodSeconds", "deletionTimestamp", "generation", "managedFields",
@@ -31,9 +31,9 @@ def decode_patched(attributes: Attributes, version: Resource, patched: Any, *, i
     """
     if not isinstance(patched, dict):
         raise DecodeError("the result of the patch is not an object")
-    subresource = find_other_kind(version, attributes.subresource)
+    subresource = find_subresource_with_own_kind(version, attributes.subresource)
     if subresource is None and version.is_custom:
-        _decode_custom(attributes, version, patched)
+        _decode_custom_metadata(attributes, version, patched)
         return
     expected = request_kind(version, attributes.subresource)
     try:
@@ -49,7 +49,7 @@ def decode_patched(attributes: Attributes, version: Resource, patched: Any, *, i
         raise DecodeError(f"strict decoding error: {fields}")
 
 
-def _decode_custom(attributes: Attributes, version: Resource, patched: Object) -> None:
+def _decode_custom_metadata(attributes: Attributes, version: Resource, patched: Object) -> None:
     """Decodes only the metadata of a custom resource, and drops malformed metadata fields.
 
     Upstream decodes into an Unstructured, which also leaves the other fields unchanged.
@@ -81,7 +81,7 @@ async def replace(attributes: Attributes, version: Resource, changed: Object) ->
     if attributes.subresource == "scale":
         apply_scale(attributes.resource, obj, changed)
         return
-    if find_other_kind(version, attributes.subresource) is None:
+    if find_subresource_with_own_kind(version, attributes.subresource) is None:
         changed.setdefault("metadata", {})
         if version.is_custom:
             version.defaults(changed)
@@ -126,13 +126,13 @@ class Reinvocation:
         self.waiting: set[object] = set()  # keys to reinvoke after a later change
         self.outdated: set[object] = set()  # waiting keys whose object has changed since
 
-    def record_invocation(self, key: object, is_reinvoked: bool, is_changed: bool) -> None:
-        """Records that a webhook or policy has run. `is_reinvoked` is true if its reinvocationPolicy is IfNeeded."""
+    def record_invocation(self, key: object, is_reinvocable: bool, is_changed: bool) -> None:
+        """Records that a webhook or policy has run. `is_reinvocable` is true if its reinvocationPolicy is IfNeeded."""
         if is_changed:
             self.is_needed = True
             self.outdated |= self.waiting
             self.waiting.clear()
-        if is_reinvoked:
+        if is_reinvocable:
             self.waiting.add(key)
 
 

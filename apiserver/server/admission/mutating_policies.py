@@ -74,7 +74,7 @@ class MutatingPolicies(Policies):
         policy, version = invocation.policy, invocation.version
         data = {**await build_activation(attributes, version, self._decide), "params": invocation.params}
         try:
-            if not await policy.conditions.hold(data):
+            if not await policy.conditions.all_match(data):
                 return False, []
         except MatchConditionError as error:
             return False, [str(error)]

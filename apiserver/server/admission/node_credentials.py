@@ -154,8 +154,8 @@ async def _check_pod_certificate(allows: Allows, attributes: Attributes, node: s
     if node_name != node:
         message = f'PodCertificateRequest.Spec.NodeName="{node_name}", which is not the requesting node "{node}"'
         raise reject(attributes, message)
-    await _get_named(attributes, "node", "nodes", "")
-    pod = await _get_named(attributes, "pod", "pods", attributes.namespace)
+    await _get_referenced(attributes, "node", "nodes", "")
+    pod = await _get_referenced(attributes, "pod", "pods", attributes.namespace)
     subject = f'pod "{attributes.namespace}/{spec["podName"]}"'
     if pod["spec"].get("nodeName") != node:
         raise reject(attributes, f'{subject} is not running on node "{node}" named in the PodCertificateRequest')
@@ -164,14 +164,14 @@ async def _check_pod_certificate(allows: Allows, attributes: Attributes, node: s
     if account != (running := pod["spec"].get("serviceAccountName", "")):
         message = f'contains serviceAccountName ("{account}") that differs from running pod ("{running}")'
         raise reject(attributes, f"PodCertificateRequest for {subject} {message}")
-    await _get_named(attributes, "serviceAccount", "serviceaccounts", attributes.namespace)
+    await _get_referenced(attributes, "serviceAccount", "serviceaccounts", attributes.namespace)
     if any(source.get("signerName") == signer for source in _projections(pod, "podCertificate")):
         return
     if not _is_granted(allows, attributes, SIGNER_VERB, signer.replace("/", ":"), account):
         raise reject(attributes, f'{subject} does not mount a podCertificate projected volume for signer "{signer}"')
 
 
-async def _get_named(attributes: Attributes, field: str, plural: str, namespace: str) -> Object:
+async def _get_referenced(attributes: Attributes, field: str, plural: str, namespace: str) -> Object:
     """Returns the object that a PodCertificateRequest names in the spec fields `field` + "Name" and `field` + "UID".
 
     Raises StatusError 500 if the object does not exist, as Kubernetes does: a cache may be stale, so the kubelet should

@@ -15,7 +15,7 @@ from apiserver.errors import not_found
 from apiserver.objects.meta import Object
 from apiserver.objects.placement import MIRROR, objects_of_pod
 from apiserver.server.admission.chain import CREATE, DELETE, UPDATE, Attributes, Plugin, PluginStep, reject
-from apiserver.server.auth import LEASES_NAMESPACE, node_of
+from apiserver.server.auth import LEASES_NAMESPACE, kubelet_node_name
 
 Check = Callable[[Attributes, str], Awaitable[None]]
 """Checks a request of a kubelet, given the name of its node. Raises StatusError to deny it."""
@@ -71,7 +71,7 @@ def _check_node_update(attributes: Attributes, node: str) -> None:
     if attributes.obj["spec"].get("configSource") not in (None, attributes.old["spec"].get("configSource")):
         raise reject(attributes, f'node "{node}" is not allowed to update configSource to a new non-nil configSource')
     for section, field in ("spec", "taints"), ("metadata", "ownerReferences"):
-        if _changes(attributes, section, field):
+        if _is_field_changed(attributes, section, field):
             raise reject(attributes, f'node "{node}" is not allowed to modify {field}')
     if labels := _changed_reserved_labels(attributes.obj, attributes.old):
         raise reject(attributes, f"is not allowed to modify labels: {labels}")
@@ -125,7 +125,7 @@ def _check_pod_status(attributes: Attributes, node: str) -> None:
     if _node_name(attributes.old) != node:
         raise reject(attributes, f'node "{node}" can only update pod status for pods with spec.nodeName set to itself')
     for (section, field), description in _PROTECTED_POD_FIELDS.items():
-        if _changes(attributes, section, field):
+        if _is_field_changed(attributes, section, field):
             raise reject(attributes, f'node "{node}" cannot update {description}')
 
 
@@ -188,7 +188,7 @@ async def _check_pvc(attributes: Attributes, node: str) -> None:
     writable = {"metadata": ("managedFields", "resourceVersion"), "spec": (), "status": _EXPANSION_FIELDS}
     for section, allowed in writable.items():
         fields = {*(attributes.obj.get(section) or ()), *(attributes.old.get(section) or ())}
-        if any(_changes(attributes, section, field) for field in fields.difference(allowed)):
+        if any(_is_field_changed(attributes, section, field) for field in fields.difference(allowed)):
             message = f'node "{node}" is not allowed to update fields other than status.quantity and status.conditions'
             raise reject(attributes, message)
 
@@ -223,7 +223,7 @@ def _requested_name(attributes: Attributes) -> str:
     return "" if attributes.is_unnamed else attributes.name
 
 
-def _changes(attributes: Attributes, section: str, field: str) -> bool:
+def _is_field_changed(attributes: Attributes, section: str, field: str) -> bool:
     """Returns whether an update changes a field of the metadata, spec or status. An empty field equals a missing one."""
     new, old = ((obj.get(section) or {}).get(field) or None for obj in (attributes.obj, attributes.old or {}))
     return bool(new != old)
@@ -249,7 +249,7 @@ def restrict_nodes(checks: Mapping[str, Check]) -> Plugin:
 
     async def step(attributes: Attributes) -> None:
         user = attributes.options.user
-        node = node_of(user)
+        node = kubelet_node_name(user)
         if node is None:
             return
         if not node:

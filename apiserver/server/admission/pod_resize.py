@@ -1,4 +1,4 @@
-"""Admission plugins that deny in-place pod resizes which the node cannot carry out.
+"""Admission plugins that deny in-place pod resizes which the node cannot perform.
 
 NodeDeclaredFeatureValidator denies a resize if the kubelet is too old to support it. PodResizeValidator denies a resize
 if the pod alone would exceed the node's allocatable resources.
@@ -12,9 +12,9 @@ from apiserver.errors import Cause
 from apiserver.objects.meta import Object
 from apiserver.objects.placement import (
     POD_RESOURCES,
-    count_resources,
     features_to_resize,
     missing_features,
+    parse_resource_list,
     pod_requests,
 )
 from apiserver.server.admission.chain import UPDATE, Attributes, Plugin, PluginStep, reject
@@ -53,7 +53,7 @@ async def _check_allocatable(attributes: Attributes) -> None:
     if os != "linux":
         message = f'pod resize is only supported on linux nodes, node "{name}" is "{os}"'
         raise reject(attributes, message, [Cause("UnsupportedPlatform", "", "")])
-    allocatable, requested = count_resources((node.get("status") or {}).get("allocatable")), pod_requests(spec)
+    allocatable, requested = parse_resource_list((node.get("status") or {}).get("allocatable")), pod_requests(spec)
     missing = [
         f"{resource}, requested: {requested[resource]}, allocatable: {allocatable.get(resource, 0)}"
         for resource in POD_RESOURCES

@@ -42,12 +42,12 @@ class Standard(NamedTuple):
         """Formats the violations of a pod or pod template, such as `host namespaces (hostPID=true)`; "" if none."""
         if self.level == PRIVILEGED:
             return ""
-        return ", ".join(f"{reason} ({detail})" for reason, detail in violations(self.level, self._read(pod)))
+        return ", ".join(f"{reason} ({detail})" for reason, detail in violations(self.level, self._with_version(pod)))
 
     def reasons(self, pod: Object) -> str:
-        return ", ".join(found.reason for found in violations(self.level, self._read(pod)))
+        return ", ".join(found.reason for found in violations(self.level, self._with_version(pod)))
 
-    def _read(self, pod: Object) -> Pod:
+    def _with_version(self, pod: Object) -> Pod:
         """Returns the pod with the version of the standards, which is at most the version of the cluster."""
         version = LATEST if self.version == "latest" else int(self.version.removeprefix("v1."))
         return Pod(pod.get("metadata") or {}, pod.get("spec") or {}, min(version, current_features().minor))

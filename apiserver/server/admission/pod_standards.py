@@ -58,7 +58,7 @@ class Pod(NamedTuple):
         for field in ("initContainers", "containers", "ephemeralContainers"):
             yield from self.spec.get(field) or ()
 
-    def setters(self, field: str) -> Iterator[tuple[str, Any]]:
+    def security_context_values(self, field: str) -> Iterator[tuple[str, Any]]:
         """Yields (name, value) for each container that sets securityContext.`field`. The name is "" for the pod."""
         for name, owner in (("", self.spec), *((each["name"], each) for each in self.containers())):
             value = (owner.get("securityContext") or {}).get(field)
@@ -70,7 +70,7 @@ def quoted(values: Iterable[str]) -> str:
     return ", ".join(f'"{value}"' for value in values)
 
 
-def _named(noun: str, names: list[str]) -> str:
+def _format_names(noun: str, names: list[str]) -> str:
     """Formats names for a message: `container "a"` or `containers "a", "b"`."""
     return f"{noun}{'s' if len(names) > 1 else ''} {quoted(names)}"
 
@@ -78,7 +78,9 @@ def _named(noun: str, names: list[str]) -> str:
 def _format_subjects(names: list[str]) -> str:
     """Formats container names as `pod and container "a"`. The name "" stands for the pod itself."""
     containers = [name for name in names if name]
-    return " and ".join([*(["pod"] if "" in names else []), *([_named("container", containers)] if containers else [])])
+    return " and ".join(
+        [*(["pod"] if "" in names else []), *([_format_names("container", containers)] if containers else [])]
+    )
 
 
 # Baseline -------------------------------------------------------------------------------------------------------------
@@ -86,7 +88,9 @@ def _format_subjects(names: list[str]) -> str:
 
 def _app_armor(pod: Pod) -> PodViolation | None:
     bad = [
-        (name, profile["type"]) for name, profile in pod.setters("appArmorProfile") if profile["type"] not in _PROFILES
+        (name, profile["type"])
+        for name, profile in pod.security_context_values("appArmorProfile")
+        if profile["type"] not in _PROFILES
     ]
     values = sorted({value for _, value in bad})
     subjects = [_format_subjects([name for name, _ in bad])] if bad else []
@@ -108,11 +112,11 @@ def _app_armor(pod: Pod) -> PodViolation | None:
 
 def _added_capabilities(pod: Pod, allowed: frozenset[str]) -> str:
     """Describes the containers that add forbidden capabilities. Returns "" if there are none."""
-    added = [(name, (value.get("add") or ())) for name, value in pod.setters("capabilities")]
+    added = [(name, (value.get("add") or ())) for name, value in pod.security_context_values("capabilities")]
     bad = [name for name, names in added if not allowed.issuperset(names)]
     forbidden = sorted({each for _, names in added for each in names} - allowed)
     return (
-        f"{_named('container', bad)} must not include {quoted(forbidden)} in securityContext.capabilities.add"
+        f"{_format_names('container', bad)} must not include {quoted(forbidden)} in securityContext.capabilities.add"
         if bad
         else ""
     )
@@ -130,7 +134,7 @@ def _host_namespaces(pod: Pod) -> PodViolation | None:
 
 def _host_paths(pod: Pod) -> PodViolation | None:
     names = [volume["name"] for volume in pod.spec.get("volumes") or () if volume.get("hostPath") is not None]
-    return PodViolation("hostPath volumes", _named("volume", names)) if names else None
+    return PodViolation("hostPath volumes", _format_names("volume", names)) if names else None
 
 
 def _format_uses(what: str, found: dict[str, set[str]], show: Callable[[Iterable[str]], str]) -> str:
@@ -146,7 +150,7 @@ def _host_ports(pod: Pod) -> PodViolation | None:
     }
     bad = {name: used for name, used in ports.items() if used}
     return (
-        PodViolation("hostPort", f"{_named('container', list(bad))} {_format_uses('hostPort', bad, ', '.join)}")
+        PodViolation("hostPort", f"{_format_names('container', list(bad))} {_format_uses('hostPort', bad, ', '.join)}")
         if bad
         else None
     )
@@ -166,12 +170,12 @@ def _probed_hosts(pod: Pod) -> PodViolation | None:
     what = "hostProbesOrHostLifecycles" if len(forbidden) > 1 else "hostProbeOrHostLifecycle"
     verb = "use" if len(bad) > 1 else "uses"
     return PodViolation(
-        "hostProbesOrHostLifecycle", f"{_named('container', list(bad))} {verb} {what} {quoted(forbidden)}"
+        "hostProbesOrHostLifecycle", f"{_format_names('container', list(bad))} {verb} {what} {quoted(forbidden)}"
     )
 
 
 def _privileged(pod: Pod) -> PodViolation | None:
-    names = [name for name, value in pod.setters("privileged") if value]
+    names = [name for name, value in pod.security_context_values("privileged") if value]
     return (
         PodViolation("privileged", f"{_format_subjects(names)} must not set securityContext.privileged=true")
         if names
@@ -180,7 +184,7 @@ def _privileged(pod: Pod) -> PodViolation | None:
 
 
 def _proc_mount(pod: Pod) -> PodViolation | None:
-    bad = {name: value for name, value in pod.setters("procMount") if value != "Default"}
+    bad = {name: value for name, value in pod.security_context_values("procMount") if value != "Default"}
     detail = (
         f"{_format_subjects(list(bad))} must not set securityContext.procMount to {quoted(sorted(set(bad.values())))}"
     )
@@ -204,7 +208,7 @@ def _selinux(pod: Pod) -> PodViolation | None:
         "container_kvm_t",
         *(["container_engine_t"] if pod.version >= 31 else []),
     )
-    found = list(pod.setters("seLinuxOptions"))
+    found = list(pod.security_context_values("seLinuxOptions"))
     types = sorted({value.get("type", "") for _, value in found} - set(allowed))
     forbidden_options = [f"type{'s' if len(types) > 1 else ''} {quoted(types)}"] if types else []
     forbidden_options += [
@@ -216,7 +220,11 @@ def _selinux(pod: Pod) -> PodViolation | None:
 
 
 def _seccomp(pod: Pod) -> PodViolation | None:
-    bad = {name: value["type"] for name, value in pod.setters("seccompProfile") if value["type"] not in _PROFILES}
+    bad = {
+        name: value["type"]
+        for name, value in pod.security_context_values("seccompProfile")
+        if value["type"] not in _PROFILES
+    }
     types = quoted(sorted(set(bad.values())))
     detail = f"{_format_subjects(list(bad))} must not set securityContext.seccompProfile.type to {types}"
     return PodViolation("seccompProfile", detail) if bad else None
@@ -229,7 +237,7 @@ def _sysctls(pod: Pod) -> PodViolation | None:
 
 
 def _windows_host_process(pod: Pod) -> PodViolation | None:
-    names = [name for name, value in pod.setters("windowsOptions") if value.get("hostProcess")]
+    names = [name for name, value in pod.security_context_values("windowsOptions") if value.get("hostProcess")]
     detail = f"{_format_subjects(names)} must not set securityContext.windowsOptions.hostProcess=true"
     return PodViolation("hostProcess", detail) if names else None
 
@@ -241,19 +249,19 @@ def _is_windows(pod: Pod) -> bool:
     return pod.version >= 25 and (pod.spec.get("os") or {}).get("name") == "windows"
 
 
-def _escalation(pod: Pod) -> PodViolation | None:
-    good = {name for name, value in pod.setters("allowPrivilegeEscalation") if value is False}
+def _privilege_escalation(pod: Pod) -> PodViolation | None:
+    good = {name for name, value in pod.security_context_values("allowPrivilegeEscalation") if value is False}
     bad = [each["name"] for each in pod.containers() if each["name"] not in good]
     if not bad or _is_windows(pod):
         return None
-    detail = f"{_named('container', bad)} must set securityContext.allowPrivilegeEscalation=false"
+    detail = f"{_format_names('container', bad)} must set securityContext.allowPrivilegeEscalation=false"
     return PodViolation("allowPrivilegeEscalation != false", detail)
 
 
 def _restricted_capabilities(pod: Pod) -> PodViolation | None:
-    good = {name for name, value in pod.setters("capabilities") if "ALL" in (value.get("drop") or ())}
+    good = {name for name, value in pod.security_context_values("capabilities") if "ALL" in (value.get("drop") or ())}
     bad = [each["name"] for each in pod.containers() if each["name"] not in good]
-    details = [f'{_named("container", bad)} must set securityContext.capabilities.drop=["ALL"]'] if bad else []
+    details = [f'{_format_names("container", bad)} must set securityContext.capabilities.drop=["ALL"]'] if bad else []
     details += filter(None, [_added_capabilities(pod, frozenset(("NET_BIND_SERVICE",)))])
     return PodViolation("unrestricted capabilities", "; ".join(details)) if details and not _is_windows(pod) else None
 
@@ -261,30 +269,32 @@ def _restricted_capabilities(pod: Pod) -> PodViolation | None:
 def _volume_types(pod: Pod) -> PodViolation | None:
     bad = {volume["name"]: volume.keys() - _VOLUMES - {"name"} for volume in pod.spec.get("volumes") or ()}
     bad = {name: kinds for name, kinds in bad.items() if kinds}
-    detail = f"{_named('volume', list(bad))} {_format_uses('restricted volume type', bad, quoted)}" if bad else ""
+    detail = (
+        f"{_format_names('volume', list(bad))} {_format_uses('restricted volume type', bad, quoted)}" if bad else ""
+    )
     return PodViolation("restricted volume types", detail) if bad else None
 
 
-def _unset(pod: Pod, field: str) -> list[str]:
+def _containers_without(pod: Pod, field: str) -> list[str]:
     """Returns the containers that do not set securityContext.`field`, or [] if the pod sets that field."""
-    setter_names = {name for name, _ in pod.setters(field)}
+    setter_names = {name for name, _ in pod.security_context_values(field)}
     return [] if "" in setter_names else [each["name"] for each in pod.containers() if each["name"] not in setter_names]
 
 
 def _run_as_non_root(pod: Pod) -> PodViolation | None:
     reason = "runAsNonRoot != true"
-    bad = [name for name, value in pod.setters("runAsNonRoot") if value is False]
+    bad = [name for name, value in pod.security_context_values("runAsNonRoot") if value is False]
     if _has_user_namespace(pod):
         return None
     if bad:
         return PodViolation(reason, f"{_format_subjects(bad)} must not set securityContext.runAsNonRoot=false")
-    unset = _unset(pod, "runAsNonRoot")
-    detail = f"pod or {_named('container', unset)} must set securityContext.runAsNonRoot=true"
+    unset = _containers_without(pod, "runAsNonRoot")
+    detail = f"pod or {_format_names('container', unset)} must set securityContext.runAsNonRoot=true"
     return PodViolation(reason, detail) if unset else None
 
 
 def _run_as_user(pod: Pod) -> PodViolation | None:
-    names = [name for name, value in pod.setters("runAsUser") if value == 0]
+    names = [name for name, value in pod.security_context_values("runAsUser") if value == 0]
     return (
         PodViolation("runAsUser=0", f"{_format_subjects(names)} must not set runAsUser=0")
         if names and not _has_user_namespace(pod)
@@ -295,9 +305,9 @@ def _run_as_user(pod: Pod) -> PodViolation | None:
 def _seccomp_is_set(pod: Pod) -> PodViolation | None:
     if _is_windows(pod):
         return None
-    unset = _unset(pod, "seccompProfile")
+    unset = _containers_without(pod, "seccompProfile")
     wanted = 'securityContext.seccompProfile.type to "RuntimeDefault" or "Localhost"'
-    detail = f"pod or {_named('container', unset)} must set {wanted}"
+    detail = f"pod or {_format_names('container', unset)} must set {wanted}"
     return _seccomp(pod) or (PodViolation("seccompProfile", detail) if unset else None)
 
 
@@ -307,30 +317,30 @@ class Check(NamedTuple):
     Attributes:
         find: The function that returns the violation, if any.
         since: The first version that has the rule.
-        is_replaced: Whether "restricted" replaces it with a stricter rule.
+        is_overridden: Whether "restricted" replaces it with a stricter rule.
     """
 
     find: Callable[[Pod], PodViolation | None]
     since: int = 0
-    is_replaced: bool = False
+    is_overridden: bool = False
 
 
 _BASELINE_CHECKS = (
     Check(_app_armor),
-    Check(_default_capabilities, is_replaced=True),
+    Check(_default_capabilities, is_overridden=True),
     Check(_host_namespaces),
-    Check(_host_paths, is_replaced=True),
+    Check(_host_paths, is_overridden=True),
     Check(_host_ports),
     Check(_probed_hosts, 34),
     Check(_privileged),
-    Check(_proc_mount_of_host_users, is_replaced=True),
+    Check(_proc_mount_of_host_users, is_overridden=True),
     Check(_selinux),
-    Check(_seccomp, is_replaced=True),
+    Check(_seccomp, is_overridden=True),
     Check(_sysctls),
     Check(_windows_host_process),
 )
 _RESTRICTED_CHECKS = (
-    Check(_escalation, 8),
+    Check(_privilege_escalation, 8),
     Check(_restricted_capabilities, 22),
     Check(_proc_mount),
     Check(_volume_types),
@@ -346,6 +356,6 @@ def violations(level: str, pod: Pod) -> list[PodViolation]:
         return []
     checks: tuple[Check, ...] = _BASELINE_CHECKS
     if level == RESTRICTED:
-        checks = (*(check for check in _BASELINE_CHECKS if not check.is_replaced), *_RESTRICTED_CHECKS)
+        checks = (*(check for check in _BASELINE_CHECKS if not check.is_overridden), *_RESTRICTED_CHECKS)
     found = (check.find(pod) for check in checks if pod.version >= check.since)
     return [each for each in found if each is not None]

@@ -48,7 +48,7 @@ def _resource(resource: Resource) -> Object:
     return {"group": resource.group, "version": resource.version, "resource": resource.plural}
 
 
-def find_other_kind(version: Resource, subresource: str) -> Subresource | None:
+def find_subresource_with_own_kind(version: Resource, subresource: str) -> Subresource | None:
     """Returns the subresource if its body has a different kind than the resource, such as Scale or Eviction."""
     found = version.find_subresource(subresource)
     return None if found is None or found.kind == version.kind else found
@@ -56,7 +56,7 @@ def find_other_kind(version: Resource, subresource: str) -> Subresource | None:
 
 def request_kind(resource: Resource, subresource: str) -> Object:
     """Returns the kind of the body: a subresource may have its own kind, such as Scale."""
-    declared = find_other_kind(resource, subresource)
+    declared = find_subresource_with_own_kind(resource, subresource)
     if declared is None:
         return {"group": resource.group, "version": resource.version, "kind": resource.kind}
     return {

@@ -111,7 +111,7 @@ async def _evaluate_invocation(invocation: PolicyInvocation, activation: Object)
         )
     data = {**activation, "params": invocation.params}
     try:
-        if not await policy.conditions.hold(data):
+        if not await policy.conditions.all_match(data):
             return PolicyResult([], {})
     except MatchConditionError as error:
         return PolicyResult([] if policy.ignores_failures else [ValidationFailure(str(error))], {})

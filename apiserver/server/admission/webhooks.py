@@ -59,7 +59,7 @@ class Webhook:
         """Parses `source`, a defaulted item of `webhooks`. `decide` is the authorizer for matchConditions."""
         self.name: str = source["name"]
         self.key = (configuration["metadata"]["name"], self.name)
-        self.is_reinvoked = source.get("reinvocationPolicy") == "IfNeeded"
+        self.is_reinvocable = source.get("reinvocationPolicy") == "IfNeeded"
         self.matcher = AdmissionMatcher(source)
         self._decide = decide
         self._conditions = Conditions(source["matchConditions"]) if source.get("matchConditions") else None
@@ -102,7 +102,7 @@ class Webhook:
         if self._conditions is None:
             return True
         try:
-            return await self._conditions.hold(await build_activation(attributes, version, self._decide))
+            return await self._conditions.all_match(await build_activation(attributes, version, self._decide))
         except MatchConditionError as error:
             if self._may_fail:
                 return False
@@ -160,7 +160,7 @@ class Webhooks:
             result = await webhook.invoke(self._call, attributes, may_patch=True) if is_wanted(webhook.key) else None
             if result is not None:
                 is_changed = await _patch(webhook.name, attributes, *result)
-                reinvocation.record_invocation(webhook.key, webhook.is_reinvoked, is_changed)
+                reinvocation.record_invocation(webhook.key, webhook.is_reinvocable, is_changed)
 
 
 async def _patch(webhook: str, attributes: Attributes, version: Resource, response: ReviewResponse) -> bool:

@@ -24,7 +24,7 @@ import orjson
 from apiserver.errors import StatusError, ignoring, no_such_resource
 from apiserver.objects.kinds import AGGREGATED_MEDIA_TYPE, OpenApiDocument
 from apiserver.objects.meta import Object, encode, find_condition, format_time, set_condition
-from apiserver.server.aggregation.availability import Availability, check, read_json
+from apiserver.server.aggregation.availability import Availability, check_availability, read_json
 from apiserver.server.aggregation.documents import (
     Extension,
     add_discovery,
@@ -36,7 +36,7 @@ from apiserver.server.aggregation.documents import (
 )
 from apiserver.server.auth import User
 from apiserver.server.http import Request, Response, Serve, object_response, openapi_v2_response, text_response
-from apiserver.server.registry import Registry, Write, edited
+from apiserver.server.registry import Registry, Write, as_change
 from apiserver.server.upstreams import ServiceAddresses, tls_context
 from kvcluster.process.tasks import cancel_tasks
 
@@ -152,12 +152,12 @@ class ApiAggregator:
                 if self._serves(remote.spec):
                     found = Availability(True, "Local", "Local APIServices are always available")
                 else:
-                    found = await check(self._registry, self._addresses, remote.spec, remote.tls)
+                    found = await check_availability(self._registry, self._addresses, remote.spec, remote.tls)
                 remote.availability = found
                 if found.resources is not None and found.resources != described:
                     described = found.resources
                     await self._read_openapi(remote)
-                await self._write(name, found)
+                await self._write_condition(name, found)
             except (StatusError, OSError) as error:
                 log.warning("API service %s: %s", name, error)
             except Exception:
@@ -179,7 +179,7 @@ class ApiAggregator:
             pass
         remote.openapi_url, remote.openapi = url, found
 
-    async def _write(self, name: str, found: Availability) -> None:
+    async def _write_condition(self, name: str, found: Availability) -> None:
         """Writes the condition Available, if it has changed."""
         resource = self._registry.catalog.builtin(GROUP, "v1", "apiservices")
         value = "True" if found.is_available else "False"
@@ -189,7 +189,7 @@ class ApiAggregator:
             set_condition(service.setdefault("status", {}), wanted, format_time(self._registry.clock.now_s()))
 
         with ignoring("NotFound"):
-            await self._registry.update(Write(resource, "", name, edited(change), "status"))
+            await self._registry.update(Write(resource, "", name, as_change(change), "status"))
 
     # ---- requests ----
 

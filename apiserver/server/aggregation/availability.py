@@ -34,7 +34,9 @@ class Availability(NamedTuple):
     resources: list[Object] | None = None
 
 
-async def check(registry: Registry, addresses: ServiceAddresses, spec: Object, tls: SSLContext) -> Availability:
+async def check_availability(
+    registry: Registry, addresses: ServiceAddresses, spec: Object, tls: SSLContext
+) -> Availability:
     """Checks the server of the APIService with this spec."""
     namespace, name = spec["service"]["namespace"], spec["service"]["name"]
     port, subject = spec["service"].get("port", 443), f'service/{name} in "{namespace}"'

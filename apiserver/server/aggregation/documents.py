@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from apiserver.objects.kinds.documents.discovery import discover
+from apiserver.objects.kinds.documents.discovery import to_aggregated_resources
 from apiserver.objects.meta import Object
 from apiserver.objects.protobuf import encode_openapi_v2
 
@@ -60,7 +60,7 @@ def add_discovery(document: Object, extensions: Sequence[Extension], priorities:
             resources = known[group, version]
             entry: Object = {"version": version, "freshness": "Stale" if resources is None else "Current"}
             if resources is not None:
-                entry["resources"] = discover(resources, group, version)
+                entry["resources"] = to_aggregated_resources(resources, group, version)
             versions.append(entry)
         groups[group] = {"metadata": {"name": group}, "versions": versions}
     return {**document, "items": _sorted(groups, priorities)}

@@ -52,7 +52,7 @@ ClusterIpsByService = Mapping[tuple[str, str], Sequence[str]]
 """The cluster IPs of all Services, by namespace and name."""
 
 
-class Repairs(NamedTuple):
+class RepairPlan(NamedTuple):
     """A repair plan: `stale` IPAddress objects to delete, then `missing` IPs to create, each with its Service's key."""
 
     stale: list[Stored]
@@ -154,28 +154,30 @@ class ClusterIpAllocator:
         if not stored.obj["metadata"].get("finalizers"):
             await store.remove(stored)
 
-    def plan_repairs(self, addresses: Iterable[Stored], holdings: ClusterIpsByService) -> Repairs:
+    def plan_repairs(self, addresses: Iterable[Stored], ips_by_service: ClusterIpsByService) -> RepairPlan:
         """Compares the IPAddress objects with the cluster IPs of the Services."""
-        missing = {ip: service for service, ips in holdings.items() for ip in ips}
+        missing = {ip: service for service, ips in ips_by_service.items() for ip in ips}
         stale = []
         for stored in addresses:
             metadata, service = stored.obj["metadata"], _parent_service(stored.obj)
             ip, labels = metadata["name"], metadata.get("labels") or {}
             if ip in missing:
                 is_stale = (
-                    service is None or ip not in holdings.get(service, ()) or not _labels(ip).items() <= labels.items()
+                    service is None
+                    or ip not in ips_by_service.get(service, ())
+                    or not _labels(ip).items() <= labels.items()
                 )
             else:
                 age_s = self._registry.clock.now_s() - parse_time(metadata.get("creationTimestamp") or EPOCH)
-                may_be_stored = service is not None and service not in holdings and age_s <= GRACE_S
+                may_be_stored = service is not None and service not in ips_by_service and age_s <= GRACE_S
                 is_stale = labels.get(IP_MANAGED_BY) == IP_ALLOCATOR and not may_be_stored
             if is_stale and not metadata.get("finalizers"):
                 stale.append(stored)
             else:
                 missing.pop(ip, None)
-        return Repairs(stale, missing)
+        return RepairPlan(stale, missing)
 
-    async def repair(self, repairs: Repairs) -> None:
+    async def repair(self, repairs: RepairPlan) -> None:
         """Deletes and creates IPAddress objects. An object that has changed since it was read is not deleted."""
         for stored in repairs.stale:
             await self._store().remove(stored)

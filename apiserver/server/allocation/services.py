@@ -24,7 +24,7 @@ from apiserver.objects.kinds import Resource
 from apiserver.objects.kinds.core.service_update import (
     EXTERNAL_NAME,
     NODE_PORT,
-    addresses_of,
+    cluster_ips_of,
     has_node_ports,
     needs_health_check_node_port,
 )
@@ -175,7 +175,7 @@ class ServiceAllocator:
         self._set_families(service, before)
         if len(spec["ipFamilies"]) > 2 or any(family not in ("IPv4", "IPv6") for family in spec["ipFamilies"]):
             return  # validation rejects it
-        addresses = list(addresses_of(spec))
+        addresses = list(cluster_ips_of(spec))
         for index, family in enumerate(spec["ipFamilies"]):
             wanted = addresses[index] if index < len(addresses) else ""
             if not wanted:
@@ -292,7 +292,7 @@ def _is_headless(spec: Object) -> bool:
 
 def _addresses(spec: Object) -> list[str]:
     """Returns the cluster IPs of a service."""
-    return [address for address in addresses_of(spec) if address and address != HEADLESS]
+    return [address for address in cluster_ips_of(spec) if address and address != HEADLESS]
 
 
 def _cluster_ips_by_service(services: Iterable[Object]) -> ClusterIpsByService:

@@ -44,7 +44,7 @@ from apiserver.server.configuration import MODES, RBAC_GROUP, build_authorizer
 from apiserver.server.registry import Registry, Write
 from kvcluster.errors import KvClusterError
 from kvcluster.process.listening import is_loopback
-from kvcluster.process.private_dir import keep_private
+from kvcluster.process.private_dir import hide_from_pods
 from kvcluster.process.user_files import read_file
 
 log = logging.getLogger(__name__)
@@ -53,7 +53,7 @@ MIN_TOKEN_LIMIT_S = 3600
 """The lowest value of --service-account-max-token-expiration, as in kube-apiserver."""
 
 
-def check_access(config: AccessConfig, host: str) -> None:
+def check_access_config(config: AccessConfig, host: str) -> None:
     """Raises ValueError for contradictory settings, and for an unprotected server on a non-loopback address."""
     unknown = [mode for mode in config.authorization_modes if mode not in MODES]
     if unknown or not config.authorization_modes:
@@ -92,7 +92,7 @@ class AccessControl:
             config.proxy_client_key_file,
         ):
             if path:
-                keep_private(path)
+                hide_from_pods(path)
         self._config = config
         self._registry = registry
         self.authorizer, self._indexes = build_authorizer(config.authorization_modes, registry)
@@ -111,7 +111,7 @@ class AccessControl:
             self._label_secret,
             registry.clock.now_s,
             max_seconds=config.service_account_max_token_expiration_s,
-            extends=config.service_account_extend_token_expiration,
+            extends_expiration=config.service_account_extend_token_expiration,
         )
         anonymous = config.anonymous_auth
         if anonymous is None or self.authorizer is ALWAYS_ALLOW:

@@ -21,9 +21,9 @@ from kvcluster.security.pki import (
     KeyPair,
     PkiError,
     choose_server_name,
-    covers,
     find_pair,
     is_generated,
+    is_valid_for,
     issue_serving,
     load_pair,
     make_ca,
@@ -62,7 +62,7 @@ class CertDir:
         A generated certificate is also replaced if it does not cover all `names` or expires soon.
         """
         found = self._find(SERVING)
-        if found is not None and (not is_generated(found, ca) or covers(found, names)):
+        if found is not None and (not is_generated(found, ca) or is_valid_for(found, names)):
             return found
         return self._write(SERVING, issue_serving(ca, names))
 

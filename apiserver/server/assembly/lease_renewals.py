@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable
 
 from apiserver.objects.meta import format_micro_time, format_time
 from apiserver.server.admission import UPDATE
-from apiserver.server.registry import Registry, write_as
+from apiserver.server.registry import Registry, set_write_author
 from apiserver.server.storage import Replacement
 
 LEASES = "coordination.k8s.io", "v1", "leases"
@@ -37,7 +37,7 @@ async def renew_leases(
         renewed = b"" if stored is None else renew(stored.value)
         if stored is not None and renewed:
             changes[name] = stored, renewed
-    write_as(user, user_agent)
+    set_write_author(user, user_agent)
     done: set[str] = set()
     for offset in range(0, len(changes), MAX_BATCH_SIZE):
         batch = list(changes)[offset : offset + MAX_BATCH_SIZE]

@@ -21,11 +21,11 @@ from apiserver.config import ApiServerConfig, features_of
 from apiserver.errors import service_unavailable
 from apiserver.features import using_features
 from apiserver.objects.kinds import METRICS, Catalog, catalog_of
-from apiserver.objects.kinds.runtime_config import disable_resources, find_unserved, parse_runtime_config
+from apiserver.objects.kinds.runtime_config import disable_resources, find_unserved_versions, parse_runtime_config
 from apiserver.objects.meta import format_time
 from apiserver.server.aggregation import ApiAggregator
 from apiserver.server.allocation import ServiceAllocator, ServiceRanges
-from apiserver.server.assembly.access_control import AccessControl, check_access
+from apiserver.server.assembly.access_control import AccessControl, check_access_config
 from apiserver.server.assembly.admission_chain import build_plugins
 from apiserver.server.assembly.bootstrap import bootstrap
 from apiserver.server.assembly.identity import Credentials, ServerIdentity
@@ -37,15 +37,24 @@ from apiserver.server.auth import LOOPBACK_USER, User, issue_for_secret
 from apiserver.server.configuration import (
     API_SERVICES,
     ConfigurationWatches,
-    CustomResources,
+    CrdController,
     EmptyResources,
     StoredWebhooks,
     build_policy_plugins,
 )
-from apiserver.server.http import Extension, InFlight, Interceptor, Pipeline, Request, Response, Serve, StoreHealth
-from apiserver.server.registry import Allocator, Registry, limit_periodically
+from apiserver.server.http import (
+    Extension,
+    InFlightLimiter,
+    Interceptor,
+    Pipeline,
+    Request,
+    Response,
+    Serve,
+    StoreHealth,
+)
+from apiserver.server.registry import Allocator, Registry, enforce_limit_periodically
 from apiserver.server.storage import compact_periodically
-from apiserver.server.subresources import Kubelets, build_handlers, socket_of
+from apiserver.server.subresources import Kubelets, build_handlers, kubelet_socket_path
 from apiserver.server.upstreams import ServiceAddresses
 from kvcluster.client import Client
 from kvcluster.errors import KvClusterError
@@ -84,7 +93,7 @@ class ApiServer:
         self._config = config
         self._kv = kv
         self._catalog = kinds
-        check_access(config.access, config.host)
+        check_access_config(config.access, config.host)
         self.registry = Registry(
             kinds, kv, clock, seed=config.seed, lifetime_s=config.event_ttl_s, features=features_of(config)
         )
@@ -92,7 +101,7 @@ class ApiServer:
         ranges = ServiceRanges(config.service_networks, config.node_ports)
         self._services = ServiceAllocator(self.registry, kv, ranges)
         self._repair = RepairLoop(self.registry, kv, self._services, clock)
-        self.service_addresses = ServiceAddresses(self.registry, socket_of)
+        self.service_addresses = ServiceAddresses(self.registry, kubelet_socket_path)
         """The addresses of webhooks and aggregated API servers. Tests can set them."""
         self._access = AccessControl(config.access, self.registry)
         self._watches = ConfigurationWatches(self.registry)
@@ -110,12 +119,12 @@ class ApiServer:
         self.registry.extend(plugins, allocators, empty.is_empty)
         self._identity = ServerIdentity()
         self._signing: tuple[bytes, bytes] | None = None
-        self.custom_resources = CustomResources(self.registry, kinds)
+        self.custom_resources = CrdController(self.registry, kinds)
         self._aggregator: ApiAggregator | None = None
         self.control: Extension | None = None
         """The handler for requests below /kvcluster/, which inspect and control this server's cluster."""
         self.may_be_healthy = asyncio.Event()
-        """The event that health checks wait for. A command clears it while other components are starting."""
+        """The event that health checks wait for. A CLI command clears it while other components are starting."""
         self.may_be_healthy.set()
         self._pipeline: Pipeline | None = None
         self._interceptor: Interceptor | None = None
@@ -187,7 +196,7 @@ class ApiServer:
             self._pipeline = Pipeline(
                 self.registry, f"{config.advertise_address or host}:{port}", self._check_store, self._access.auth, scheme=scheme,
                 handlers=build_handlers(kubelets, self.service_addresses),
-                in_flight=InFlight(config.max_requests_in_flight, config.max_mutating_in_flight),
+                in_flight=InFlightLimiter(config.max_requests_in_flight, config.max_mutating_in_flight),
                 interceptor=self._interceptor, auditor=self._auditor, extension=self._serve_extensions,
             )  # fmt: skip
             self._access.trust_clients(self._identity.client_ca)
@@ -215,7 +224,7 @@ class ApiServer:
         if config.compaction_interval_s:
             on_compacted = self.registry.evict_changes
             self._start_task(compact_periodically(self._kv, config.compaction_interval_s, on_compacted), "compaction")
-        self._start_task(limit_periodically(self.registry, self._kv, config.max_events), "old events")
+        self._start_task(enforce_limit_periodically(self.registry, self._kv, config.max_events), "old events")
         self._start_task(self._repair.run(objects), "repair")
 
     async def _serve_extensions(self, request: Request, serve: Serve) -> Response | None:
@@ -292,7 +301,7 @@ class ApiServer:
     async def _check_certificates(self, tls: Any) -> None:
         while True:
             await asyncio.sleep(CERTIFICATE_CHECK_S)
-            error = tls.check_files()
+            error = tls.reload_if_changed()
             if error:
                 log.warning("the serving certificate was not reloaded: %s", error)
 
@@ -363,7 +372,7 @@ def build_catalog(config: ApiServerConfig) -> Catalog:
     features = features_of(config)
     catalog = catalog_of(features.version)
     runtime_config = parse_runtime_config(config.runtime_config, catalog, features)
-    unsupported = [*features.find_unsupported(), *find_unserved(runtime_config)]
+    unsupported = [*features.find_unsupported(), *find_unserved_versions(runtime_config)]
     if unsupported:
         log.warning("these feature gates and APIs are not implemented: %s", ", ".join(unsupported))
     return disable_resources(catalog, runtime_config, features)

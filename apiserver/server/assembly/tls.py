@@ -98,7 +98,7 @@ class ApiServerTls:
     def _read_mtimes(self) -> tuple[int, ...]:
         return tuple(os.stat(file).st_mtime_ns for file in self._files or ())
 
-    def check_files(self) -> str:
+    def reload_if_changed(self) -> str:
         """Reloads the certificate if its files have changed. On failure, keeps the old certificate and returns the
         error.
         """

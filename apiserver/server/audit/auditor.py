@@ -24,7 +24,7 @@ from apiserver.objects.meta import Object, format_micro_time
 from apiserver.server.audit.log_file import LogFile
 from apiserver.server.audit.policy import API_VERSION, COMPLETE, LEVELS, RECEIVED, STARTED, AuditPolicy, AuditRule
 from apiserver.server.auth import User
-from apiserver.server.http import BodyStream, Request, Response, Serve, StreamSink, decode_content, identify
+from apiserver.server.http import BodyStream, Request, Response, Serve, StreamSink, authenticate_early, decode_content
 from apiserver.server.storage import EncodedLines
 from kvcluster.timing.clock import Clock
 
@@ -46,11 +46,11 @@ class Auditor:
 
     async def __call__(self, request: Request, serve: Serve) -> Response:
         received_s = self._clock.now_s()
-        user = await identify(request)
+        user = await authenticate_early(request)
         rule = self._policy.find(request, user)
         if not rule.level:
             return await serve(request)
-        entry = _Entry(self, request, user, rule, received_s)
+        entry = _RequestEvents(self, request, user, rule, received_s)
         entry.log(RECEIVED, None)
         response = None
         try:
@@ -94,7 +94,7 @@ class Auditor:
         self._file.close()
 
 
-class _Entry:
+class _RequestEvents:
     """The events of one request."""
 
     def __init__(self, auditor: Auditor, request: Request, user: User, rule: AuditRule, received_s: float) -> None:
@@ -167,9 +167,9 @@ class _Entry:
 class _AuditedStream:
     """A BodyStream that logs ResponseComplete when it is closed."""
 
-    def __init__(self, stream: BodyStream, entry: _Entry, response: Response) -> None:
+    def __init__(self, stream: BodyStream, entry: _RequestEvents, response: Response) -> None:
         self._stream = stream
-        self._entry: _Entry | None = entry
+        self._entry: _RequestEvents | None = entry
         self._response = response
 
     def initial(self) -> AsyncIterator[EncodedLines]:

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from apiserver.config import AUDIT_LOG_MB, AuditConfig
-from kvcluster.process.private_dir import keep_private
+from kvcluster.process.private_dir import hide_from_pods
 
 log = logging.getLogger(__name__)
 
@@ -64,7 +64,7 @@ class LogFile:
 
     def _append(self, lines: bytes) -> int:
         try:
-            if self._path is not None and self._file.closed:  # the last rotation has failed
+            if self._path is not None and self._file.closed:  # the last rotation failed
                 self._open(self._path)
             if self._path is not None and self._size and self._size + len(lines) > self._max_bytes:
                 self._rotate(self._path)
@@ -78,7 +78,7 @@ class LogFile:
 
     def _open(self, path: Path) -> None:
         path.parent.mkdir(parents=True, exist_ok=True)
-        keep_private(path)
+        hide_from_pods(path)
         path.touch(mode=0o600)
         self._file = path.open("ab", buffering=0)
         self._size = path.stat().st_size
@@ -87,7 +87,7 @@ class LogFile:
         self._file.close()
         stamp = datetime.now(UTC).strftime("%Y-%m-%dT%H-%M-%S.%f")
         backup = path.with_name(f"{path.stem}-{stamp}{path.suffix}")
-        keep_private(backup)
+        hide_from_pods(backup)
         path.rename(backup)
         self._open(path)
         old = sorted(

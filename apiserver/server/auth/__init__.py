@@ -5,7 +5,7 @@ Upstream: apiserver/pkg/authentication, apiserver/pkg/authorization and plugin/p
 
 from __future__ import annotations
 
-from apiserver.server.auth.authentication import UNSECURED_USER, AuthChain, Authenticator, without_bearer
+from apiserver.server.auth.authentication import UNSECURED_USER, AuthChain, Authenticator, without_websocket_token
 from apiserver.server.auth.authorization import (
     ALWAYS_ALLOW,
     SUPERUSER_RULES,
@@ -27,7 +27,13 @@ from apiserver.server.auth.credentials import (
 from apiserver.server.auth.escalation import escalation_message
 from apiserver.server.auth.front_proxy import FrontProxies, ProxyHeaders
 from apiserver.server.auth.impersonation import IMPERSONATION, impersonate
-from apiserver.server.auth.node_authorizer import LEASES_NAMESPACE, NODE_GROUP, NodeAuthorizer, NodeObjects, node_of
+from apiserver.server.auth.node_authorizer import (
+    LEASES_NAMESPACE,
+    NODE_GROUP,
+    NodeAuthorizer,
+    NodeGraph,
+    kubelet_node_name,
+)
 from apiserver.server.auth.rbac import RoleIndex
 from apiserver.server.auth.service_account_tokens import (
     DEFAULT_SECONDS,

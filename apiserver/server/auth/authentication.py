@@ -83,7 +83,9 @@ class Authenticator:
         Header names are in lower case. `certificate` is the client certificate (DER), already verified by TLS.
         `warn` receives warnings for the client.
         """
-        return self.find_user(headers, certificate) or await self._authenticate_account(find_bearer(headers), warn)
+        return self.find_user(headers, certificate) or await self._authenticate_account(
+            find_bearer_token(headers), warn
+        )
 
     def find_user(self, headers: Mapping[str, str], certificate: bytes) -> User | None:
         """Authenticates synchronously. Returns None for a token that needs verification by `authenticate`."""
@@ -91,7 +93,7 @@ class Authenticator:
             user = self._find_certificate_user(headers, certificate)
             if user is not None:
                 return user
-        token = find_bearer(headers)
+        token = find_bearer_token(headers)
         if token:
             return self._tokens.get(token)
         if self._is_open:
@@ -165,7 +167,7 @@ def _read_certificate(der: bytes) -> User | None:
     return None if user is None else with_authenticated(user)
 
 
-def find_bearer(headers: Mapping[str, str]) -> str:
+def find_bearer_token(headers: Mapping[str, str]) -> str:
     """Returns the bearer token of a request; "" if there is none."""
     authorization = headers.get("authorization")
     if authorization:
@@ -177,7 +179,7 @@ def find_bearer(headers: Mapping[str, str]) -> str:
     return _decode_protocol(next(protocol for protocol in protocols.split(",") if BEARER_PROTOCOL in protocol))
 
 
-def without_bearer(headers: Mapping[str, str]) -> Mapping[str, str]:
+def without_websocket_token(headers: Mapping[str, str]) -> Mapping[str, str]:
     """Returns the headers without the token that a WebSocket client has sent, which no other server may see."""
     protocols = headers.get("sec-websocket-protocol", "")
     if BEARER_PROTOCOL not in protocols:

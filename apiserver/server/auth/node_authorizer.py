@@ -1,6 +1,6 @@
 """The Node authorizer: a kubelet may read its own Node, and the Secrets, ConfigMaps, PVCs and PVs of its pods.
 
-`NodeObjects` is the graph of which node needs which object. `set` and `replace` are called with every change of these
+`NodeGraph` is the graph of which node needs which object. `set` and `replace` are called with every change of these
 resources:
 
     pods                → Secrets, ConfigMaps, PVCs, ResourceClaims, the ServiceAccount
@@ -28,14 +28,14 @@ NODE_PREFIX, NODE_GROUP = "system:node:", "system:nodes"
 LEASES_NAMESPACE = "kube-node-lease"
 
 
-def node_of(user: User) -> str | None:
+def kubelet_node_name(user: User) -> str | None:
     """Returns the node name of a kubelet's user, or None for other users. It is "" for the user "system:node:"."""
     if user.name.startswith(NODE_PREFIX) and NODE_GROUP in user.groups:
         return user.name.removeprefix(NODE_PREFIX)
     return None
 
 
-class NodeObjects:
+class NodeGraph:
     """The graph of each node's objects: node → pods → Secrets and PVCs → the PVCs' PVs → their Secrets."""
 
     def __init__(self) -> None:
@@ -83,13 +83,13 @@ class NodeObjects:
 class NodeAuthorizer:
     """Authorizes the requests of kubelets. `rules` are those of the ClusterRole system:node."""
 
-    def __init__(self, objects: NodeObjects, rules: list[dict[str, list[str]]]) -> None:
+    def __init__(self, objects: NodeGraph, rules: list[dict[str, list[str]]]) -> None:
         self._objects = objects
         self._grants = Grants(rules)
 
     def decide(self, access: AuthorizationRequest) -> Decision:
         """Authorizes a request. A negative decision means "no opinion": another authorizer may still allow it."""
-        node = node_of(access.user)
+        node = kubelet_node_name(access.user)
         if node is None:
             return Decision(False)
         if not node:

@@ -199,7 +199,7 @@ class RoleIndex:
 
     def _resolve(self, user: User, namespace: str) -> _UserRoles:
         if len(namespace) > MAX_NAMESPACE_CHARS:
-            namespace = ""  # there is no such namespace, so only the roles for the whole cluster apply
+            namespace = ""  # there is no such namespace, so only cluster-wide bindings apply
         key = (user.name, user.groups, namespace)
         applied = self._applied.get(key)
         if applied is None:

@@ -60,7 +60,7 @@ class InvalidTokenError(Exception):
     """A token issued by this server is invalid. The message never contains the token."""
 
 
-class Verified(NamedTuple):
+class VerifiedToken(NamedTuple):
     user: User
     audiences: tuple[str, ...]
     warning: str = ""
@@ -77,7 +77,7 @@ class ServiceAccountTokens:
         label_secret: Records the last use of a token in its Secret.
         now_s: Returns the current time in seconds since the epoch.
         max_seconds: The maximum lifetime of new tokens, or 0 for no limit.
-        extends: Whether the tokens of pods are valid for a year; see WARN_ONLY_SECONDS.
+        extends_expiration: Whether the tokens of pods are valid for a year; see WARN_ONLY_SECONDS.
     """
 
     def __init__(
@@ -90,7 +90,7 @@ class ServiceAccountTokens:
         now_s: Callable[[], float],
         *,
         max_seconds: int = 0,
-        extends: bool = True,
+        extends_expiration: bool = True,
     ) -> None:
         self.keys = keys
         self.issuer = issuers[0]
@@ -100,7 +100,7 @@ class ServiceAccountTokens:
         self._lookup = lookup
         self._label_secret = label_secret
         self._now_s = now_s
-        self._extends = extends
+        self._extends_expiration = extends_expiration
         self._signed: dict[str, Claims] = {}  # the claims of tokens with a valid signature
 
     # ---- issue ----
@@ -131,7 +131,7 @@ class ServiceAccountTokens:
         is_kubelet_token = (
             "pod" in private_claims and seconds == WARN_ONLY_SECONDS and set(audiences) <= set(self.audiences)
         )
-        if self._extends and is_kubelet_token:
+        if self._extends_expiration and is_kubelet_token:
             private_claims["warnafter"] = expires
             expires = now + EXTENDED_SECONDS
         claims: Claims = {
@@ -163,7 +163,7 @@ class ServiceAccountTokens:
         issuer = claims.get("iss")
         return isinstance(issuer, str) and (issuer == LEGACY_ISSUER or issuer in self._issuers)
 
-    async def verify(self, token: str, audiences: Sequence[str]) -> Verified:
+    async def verify(self, token: str, audiences: Sequence[str]) -> VerifiedToken:
         """Returns the token's user, and the `audiences` that the token is valid for.
 
         Call it only if `has_known_issuer` is true. Raises InvalidTokenError.
@@ -187,14 +187,14 @@ class ServiceAccountTokens:
                 f"token audiences {_format_list(claimed)} is invalid for the target audiences {_format_list(audiences)}"
             )
         if not is_legacy:
-            return Verified(await self._check_objects(claims), common)
+            return VerifiedToken(await self._check_objects(claims), common)
         user, warning = await self._check_legacy(token, claims)
-        return Verified(user, common, warning)
+        return VerifiedToken(user, common, warning)
 
     def _check_signature(self, token: str) -> Claims:
         import jwt  # noqa: PLC0415 - PyJWT is slow to load
 
-        if self.keys.is_unused:
+        if self.keys.is_empty:
             raise InvalidTokenError("invalid signature")
         try:
             wanted = jwt.get_unverified_header(token).get("kid")

@@ -90,7 +90,7 @@ class SigningKeys:
         return self._public
 
     @property
-    def is_unused(self) -> bool:
+    def is_empty(self) -> bool:
         """Whether there is no key yet, so that no token can be valid."""
         return self._public is None
 

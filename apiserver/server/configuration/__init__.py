@@ -12,6 +12,6 @@ Upstream: apiserver/pkg/admission/configuration and the controllers of apiextens
 
 from apiserver.server.configuration.api_services import GROUP as API_SERVICES
 from apiserver.server.configuration.authorizers import MODES, RBAC_GROUP, build_authorizer
-from apiserver.server.configuration.custom_resources import CustomResources
+from apiserver.server.configuration.custom_resources import CrdController
 from apiserver.server.configuration.plugins import EmptyResources, StoredWebhooks, build_policy_plugins
 from apiserver.server.configuration.watches import ConfigurationWatches

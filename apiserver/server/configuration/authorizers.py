@@ -16,11 +16,11 @@ from apiserver.server.auth import (
     Authorizer,
     Decision,
     NodeAuthorizer,
-    NodeObjects,
+    NodeGraph,
     ResolvedRules,
     RoleIndex,
     User,
-    node_of,
+    kubelet_node_name,
     read_default_role,
 )
 from apiserver.server.configuration.stored_index import StoredIndex
@@ -81,13 +81,13 @@ def _build_rbac_authorizer(registry: Registry) -> tuple[Authorizer, StoredIndex]
 
 
 def _build_node_authorizer(registry: Registry) -> tuple[Authorizer, StoredIndex]:
-    objects = NodeObjects()
+    objects = NodeGraph()
     with using_features(registry.features):
         authorizer = NodeAuthorizer(objects, read_default_role("system:node"))
     stored = StoredIndex(registry, objects, OBJECTS_OF_NODES)
 
     def decide(access: AuthorizationRequest) -> Decision:
-        if node_of(access.user) is None:
+        if kubelet_node_name(access.user) is None:
             return Decision(False)
         stored.refresh()
         return authorizer.decide(access)

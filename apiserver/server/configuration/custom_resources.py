@@ -36,7 +36,7 @@ from apiserver.objects.kinds.apiextensions.crd_status import (
 from apiserver.objects.meta import Object, format_time, is_condition_true
 from apiserver.server.configuration.api_services import sync_api_services
 from apiserver.server.configuration.watches import ConfigurationWatch
-from apiserver.server.registry import DeleteOptions, Registry, Write, edited
+from apiserver.server.registry import DeleteOptions, Registry, Write, as_change
 from kvcluster.process.tasks import cancel_tasks
 
 log = logging.getLogger(__name__)
@@ -48,7 +48,7 @@ RETRY_S = 0.5
 """The backoff between retries, while the store is unreachable or finalizers block the deletion of objects."""
 
 
-class CustomResources:
+class CrdController:
     """Syncs the catalog with the CRDs. `builtin` has the resources that are always served."""
 
     def __init__(self, registry: Registry, builtin: Catalog) -> None:
@@ -249,12 +249,12 @@ class CustomResources:
             try:
                 _, resources = self._declared.get(uid, (None, []))
                 if resources:
-                    await self._update(name, edited(lambda crd: self._set_condition(crd, DELETION_IN_PROGRESS)))
+                    await self._update(name, as_change(lambda crd: self._set_condition(crd, DELETION_IN_PROGRESS)))
                 while resources:
                     if await self._delete_remaining(_storage_version(resources)):
                         break
                     await asyncio.sleep(RETRY_S)
-                return await self._update(name, edited(self._remove_finalizer))
+                return await self._update(name, as_change(self._remove_finalizer))
             except Exception:
                 log.exception("removing the objects of %s", name)
                 await asyncio.sleep(RETRY_S)

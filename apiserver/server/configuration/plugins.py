@@ -29,7 +29,7 @@ class StoredWebhooks:
         self, registry: Registry, watches: ConfigurationWatches, addresses: ServiceAddresses, decide: Decide
     ) -> None:
         self._addresses = addresses
-        self._calls: Any = None  # a WebhookCalls, whose module loads aiohttp
+        self._calls: Any = None  # a WebhookClient, whose module loads aiohttp
         mutating = Webhooks(self.call, registry.versions_of, decide)
         validating = Webhooks(self.call, registry.versions_of, decide)
         watches.add_admission("mutatingwebhookconfigurations", mutating.configure)
@@ -39,9 +39,9 @@ class StoredWebhooks:
     async def call(self, client: Object, review: Object, timeout_s: float) -> object:
         """Posts a review to a webhook, and returns the decoded response. Raises CallError."""
         if self._calls is None:
-            from apiserver.server.configuration.webhook_calls import WebhookCalls  # noqa: PLC0415 - aiohttp is slow to load
+            from apiserver.server.configuration.webhook_calls import WebhookClient  # noqa: PLC0415 - aiohttp is slow to load
 
-            self._calls = WebhookCalls(self._addresses)
+            self._calls = WebhookClient(self._addresses)
         return await self._calls(client, review, timeout_s)
 
     async def close(self) -> None:

@@ -41,7 +41,7 @@ MAX_IDLE = 64
 """The maximum number of idle connections in the pool."""
 
 
-class WebhookCalls:
+class WebhookClient:
     """An HTTP client for webhooks, with a connection pool. It must be closed."""
 
     def __init__(self, addresses: ServiceAddresses) -> None:

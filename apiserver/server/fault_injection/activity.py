@@ -19,7 +19,7 @@ from apiserver.server.fault_injection.contents import sent_name
 from apiserver.server.fault_injection.streams import WatchBody
 from apiserver.server.fault_injection.watches import WatchFaults
 from apiserver.server.http import Request, Response, Serve
-from apiserver.server.registry import Registry, Write, edited
+from apiserver.server.registry import Registry, Write, as_change
 
 ROUTINE_RESOURCES = ("events", "leases")
 """The resources that clients write even when they are idle."""
@@ -97,7 +97,7 @@ class ClientActivity:
         leases, self._leases = self._leases, {}
         for namespace, name in leases:
             with suppress(StatusError):  # the Lease was deleted
-                await self._registry.update(Write(resource, namespace, name, edited(_release), is_internal=True))
+                await self._registry.update(Write(resource, namespace, name, as_change(_release), is_internal=True))
 
 
 def _release(lease: Object) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from apiserver.server.http import Request, RequestInfo, decode_content, selected
+from apiserver.server.http import Request, RequestInfo, decode_content, selected_field_value
 
 
 def find_metadata(body: bytes, media_type: str = "") -> dict[str, Any]:
@@ -30,7 +30,7 @@ def object_name(info: RequestInfo, query: Mapping[str, str], body: bytes = b"", 
     if info.name:
         return info.name
     if info.verb != "create":
-        return selected(query, "metadata.name")
+        return selected_field_value(query, "metadata.name")
     name = find_metadata(body, media_type).get("name")
     return name if isinstance(name, str) else ""
 

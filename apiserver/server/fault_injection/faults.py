@@ -20,7 +20,7 @@ from apiserver.errors import StatusError
 from apiserver.server.fault_injection.contents import read_body
 from apiserver.server.fault_injection.rejections import build_rejection
 from apiserver.server.fault_injection.rules import FaultAction, FaultMatch, FaultRule, RequestRule
-from apiserver.server.fault_injection.streams import CutBody, lose
+from apiserver.server.fault_injection.streams import CutBody, lost_response
 from apiserver.server.fault_injection.watches import WatchFaults, WatchMatch
 from apiserver.server.http import Request, Response, Serve, error_response
 from apiserver.server.registry import Registry
@@ -60,7 +60,7 @@ class ApiFaults:
     async def __call__(self, request: Request, serve: Serve) -> Response:
         if self._fenced and (fence := self._fenced.get(request.user.name)) is not None:
             request.faults.append("fenced")
-            return lose(Response(0, {}), self._fences[fence])
+            return lost_response(Response(0, {}), self._fences[fence])
         if request.info.verb == "list":
             serve = partial(self.watches.serve_list, serve=serve)
         response = await (self._dispatch(request, serve, self._rules) if self._rules else serve(request))
@@ -209,7 +209,7 @@ class ApiFaults:
         """
 
         async def action(rule: RequestRule, request: Request, serve: Serve) -> Response:
-            return lose(await serve(request))
+            return lost_response(await serve(request))
 
         return self._add("lose_response", action, requests)
 
@@ -238,7 +238,7 @@ class ApiFaults:
         async def action(trigger: RequestRule, request: Request, serve: Serve) -> Response:
             self._fenced[request.user.name] = fence
             try:
-                return lose(await serve(request), ended)
+                return lost_response(await serve(request), ended)
             finally:
                 fence.hit()
 

@@ -10,7 +10,7 @@ from typing import Protocol
 from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES, ClientActivity
 from apiserver.server.fault_injection.faults import ApiFaults
 from apiserver.server.fault_injection.request_log import RequestLog
-from apiserver.server.http import Interceptor, Request, Response, Serve, identify
+from apiserver.server.http import Interceptor, Request, Response, Serve, authenticate_early
 from apiserver.server.registry import Registry
 from kvcluster.timing.timers import TimerClock
 
@@ -66,7 +66,7 @@ class ApiFaultInjector:
             return response
         self._clients_in_flight += 1
         try:
-            activity = self._tracked.get((await identify(request)).name)
+            activity = self._tracked.get((await authenticate_early(request)).name)
             return await self.requests(request, serve if activity is None else partial(activity, serve=serve))
         finally:
             self._clients_in_flight -= 1

@@ -61,7 +61,7 @@ class RequestMatcher:
     """A compiled `Match`. Raises ValueError for an unknown verb, and for a resource that is not served."""
 
     __slots__ = (
-        "description", "names_objects", "_agent", "_name", "_namespace", "_resource", "_subresource", "_user", "_verb",
+        "description", "needs_object_name", "_agent", "_name", "_namespace", "_resource", "_subresource", "_user", "_verb",
     )  # fmt: skip
 
     def __init__(
@@ -88,7 +88,7 @@ class RequestMatcher:
             "user_agent": user_agent, "user": user,
         }  # fmt: skip
         self.description = ", ".join(f"{field}={value!r}" for field, value in fields.items() if value) or "any request"
-        self.names_objects = bool(name)
+        self.needs_object_name = bool(name)
         """Whether the matcher needs the name of the object."""
         self._verb = _compile(verb)
         self._resource = _compile(plural)
@@ -126,7 +126,7 @@ class RequestMatcher:
         return self._name is None or self._name(read_name())
 
     def covers_request(self, request: Request) -> bool:
-        """Returns whether a request matches. If `names_objects` is true, the body of a create must have been read."""
+        """Returns whether a request matches. If `needs_object_name` is true, the body of a create must have been read."""
         agent = request.headers.get("user-agent", "")
         return self.covers(request.info, request.user.name, agent, lambda: sent_name(request))
 

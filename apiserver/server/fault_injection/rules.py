@@ -147,7 +147,7 @@ class RequestRule(FaultRule):
 
         Raises StatusError if the body is too large.
         """
-        if self.matcher.names_objects and request.info.verb == "create":
+        if self.matcher.needs_object_name and request.info.verb == "create":
             await read_body(request)
         if self.is_over or self._is_exhausted:
             return False

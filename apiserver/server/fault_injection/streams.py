@@ -56,7 +56,7 @@ class LostBody:
         """Does nothing: the stream holds no resources."""
 
 
-def lose(response: Response, until: asyncio.Event | None = None) -> Response:
+def lost_response(response: Response, until: asyncio.Event | None = None) -> Response:
     """Returns a response that the request log records, but the client never receives. See LostBody for `until`."""
     response.close()
     return response._replace(stream=LostBody(until), tunnel=None, is_upgradable=False, is_lost=True)

@@ -29,19 +29,19 @@ Upstream: apiserver/pkg/endpoints.
 
 from typing import TYPE_CHECKING
 
-from apiserver.server.http.access import authorization_request, authorize, identify, selected
+from apiserver.server.http.access import authenticate_early, authorization_request, authorize, selected_field_value
 from apiserver.server.http.bodies import (
     patch_options,
     patch_type,
-    read_configuration,
+    read_apply_configuration,
     read_object,
-    read_object_of,
     read_patch,
+    read_subresource_body,
     write_options,
 )
 from apiserver.server.http.discovery import openapi_v2_response
 from apiserver.server.http.health import StoreHealth
-from apiserver.server.http.in_flight import InFlight
+from apiserver.server.http.in_flight import InFlightLimiter
 from apiserver.server.http.media import PROTOBUF, ResponseFormat
 from apiserver.server.http.objects import Handlers
 from apiserver.server.http.pipeline import Extension, Interceptor, Pipeline, Serve
@@ -62,7 +62,7 @@ from apiserver.server.http.responses import (
     text_response,
     warning_values,
 )
-from apiserver.server.http.sandbox import cors_headers, is_navigation, key_of, without_origin
+from apiserver.server.http.sandbox import backend_key, cors_headers, is_navigation, without_origin
 from apiserver.server.http.timeouts import SWEEP_S, RequestTimeout
 from apiserver.server.http.watch_events import encode_error
 from apiserver.server.http.watching import read_stream

@@ -23,13 +23,13 @@ from apiserver.server.auth import (
     impersonate,
     is_superuser,
     rejection,
-    without_bearer,
+    without_websocket_token,
 )
 from apiserver.server.http.requests import Request
-from apiserver.server.http.sandbox import has_key
+from apiserver.server.http.sandbox import has_backend_key
 
 ADMIN_FROM_POD_MESSAGE = (
-    "the credentials of an administrator are not valid in a pod: it could take them from a file on the host. Give the pod a "
+    "the credentials of an administrator are not valid in a pod: it could read them from a file on the host. Give the pod a "
     "service account with the roles that it needs"
 )
 
@@ -45,7 +45,7 @@ async def authenticate_and_authorize(request: Request, auth: AuthChain) -> None:
         _check_user(request, auth)
 
 
-async def identify(request: Request) -> User:
+async def authenticate_early(request: Request) -> User:
     """Authenticates a request ahead of the pipeline, for middleware. Returns the user before impersonation.
 
     The name is empty if the credentials or the origin are invalid; the pipeline rejects such a request later.
@@ -64,7 +64,9 @@ async def identify(request: Request) -> User:
 def try_authenticate_and_authorize(request: Request, auth: AuthChain) -> bool:
     """Works like `authenticate_and_authorize`, but returns False if a token needs asynchronous verification."""
     request.auth = auth
-    if request.user is ANONYMOUS_USER:  # otherwise an in-process caller or `identify` has already set the user
+    if (
+        request.user is ANONYMOUS_USER
+    ):  # otherwise an in-process caller or `authenticate_early` has already set the user
         _check_request_origin(request)
         user = auth.authenticator.find_user(request.headers, request.certificate)
         if user is None:
@@ -79,7 +81,7 @@ def _check_user(request: Request, auth: AuthChain) -> None:
     if request.is_from_pod and is_superuser(request.user) and request.user is not UNSECURED_USER:
         raise StatusError(403, "Forbidden", ADMIN_FROM_POD_MESSAGE)
     if "sec-websocket-protocol" in request.headers:
-        request.headers = without_bearer(request.headers)
+        request.headers = without_websocket_token(request.headers)
     if IMPERSONATION in " ".join(request.headers):
         access = authorization_request(request)
         request.user, request.impersonation_constraint = impersonate(access, request.headers, auth.authorizer.decide)
@@ -103,15 +105,15 @@ def authorization_request(request: Request, verb: str = "") -> AuthorizationRequ
         return AuthorizationRequest(request.user, verb, path=request.path)
     name, node = info.name, ""
     if not name and verb in ("list", "watch", "deletecollection"):
-        node = selected(request.query, "spec.nodeName")
+        node = selected_field_value(request.query, "spec.nodeName")
         if verb != "deletecollection":
-            name = selected(request.query, "metadata.name")
+            name = selected_field_value(request.query, "metadata.name")
     return AuthorizationRequest(
         request.user, verb, info.group, info.resource, info.namespace, name, info.subresource, info.version, "", node
     )
 
 
-def selected(query: Mapping[str, str], field: str) -> str:
+def selected_field_value(query: Mapping[str, str], field: str) -> str:
     """Returns the only value that the field selector allows for a field, or "".
 
     A list that selects one name is authorized as a request for that name.
@@ -133,7 +135,7 @@ LOCAL_SUFFIXES = (".localhost", ".local", ".internal", ".svc", ".test", ".locald
 
 
 def _check_request_origin(request: Request) -> None:
-    check_origin(request.headers, is_open=request.auth.is_open, may_be_sandboxed=has_key(request.info))
+    check_origin(request.headers, is_open=request.auth.is_open, may_be_sandboxed=has_backend_key(request.info))
 
 
 def check_origin(headers: Mapping[str, str], *, is_open: bool = True, may_be_sandboxed: bool = False) -> None:

@@ -28,7 +28,7 @@ from apiserver.objects.meta import (
     LARGE_BYTES,
     Object,
     Type,
-    check_objects,
+    check_object_count,
     decode_json,
     decode_patch,
     decode_yaml,
@@ -186,12 +186,12 @@ async def read_object(
     return obj
 
 
-async def read_object_of(
-    request: Request, schema_name: str, group: str, field_validation: str, also: tuple[str, ...] = ()
+async def read_subresource_body(
+    request: Request, schema_name: str, group: str, field_validation: str, other_versions: tuple[str, ...] = ()
 ) -> Object:
     """Decodes the body of a subresource whose kind is not a served resource, such as a Scale.
 
-    `schema_name` is a name such as "autoscaling.v1.Scale", and `also` lists other accepted versions. Raises BadRequest
+    `schema_name` is a name such as "autoscaling.v1.Scale", and `other_versions` lists other accepted versions. Raises BadRequest
     or UnsupportedMediaType.
     """
     _, version, kind = schema_name.split(".")
@@ -199,12 +199,12 @@ async def read_object_of(
     weight = _decode_cost(request.body, media)
     if media == PROTOBUF:
         obj = await offload(weight, _decode, request.body, schema_name, kind)
-        check_type_meta(obj, group, version, kind, also)
+        check_type_meta(obj, group, version, kind, other_versions)
         return obj
     schema = find_type(schema_name)
     decoded = await offload(
         weight, decode_body_of, request.body, schema, group, version, kind,
-        yaml=media == YAML, field_validation=field_validation, also=also,
+        yaml=media == YAML, field_validation=field_validation, other_versions=other_versions,
     )  # fmt: skip
     request.warnings.extend(decoded.warnings)
     return decoded.obj
@@ -244,7 +244,7 @@ def _decode(body: bytes, message: str, kind: str) -> Object:
     except ProtobufError as error:
         version = split_api_version(envelope.api_version or "v1")[1]
         raise bad_request(f'{kind} in version "{version}" cannot be handled as a {kind}: {error}') from None
-    check_objects(obj, len(envelope.message) // 2)  # an empty object takes two bytes
+    check_object_count(obj, len(envelope.message) // 2)  # an empty object takes two bytes
     return {**type_meta, **obj}
 
 
@@ -336,7 +336,7 @@ _DIFFERS_IN_YAML = re.compile(rb"\x7f|\xc2[\x80-\x9f]|\xe2\x80[\xa8\xa9]|\xef\xb
 """Valid JSON that YAML rejects or reads differently: control characters, Unicode line breaks and escaped surrogates."""
 
 
-async def read_configuration(request: Request, field_validation: str) -> Object:
+async def read_apply_configuration(request: Request, field_validation: str) -> Object:
     """Decodes the YAML or JSON body of a server-side apply. Adds warnings to the request. Raises BadRequest."""
     body = request.body
     config, warnings = await offload(yaml_weight(body), _read_configuration, body, field_validation)

@@ -23,9 +23,9 @@ from aiohttp.http import RawRequestMessage, StreamWriter
 from aiohttp.http_exceptions import HttpProcessingError
 
 from apiserver.errors import StatusError
-from apiserver.protocols.forwarding import is_pod
-from apiserver.protocols.upgrading import join
-from apiserver.server.auth import without_bearer
+from apiserver.protocols.forwarding import is_pod_address
+from apiserver.protocols.upgrading import upgrade_and_proxy
+from apiserver.server.auth import without_websocket_token
 from apiserver.server.http.exchanges import Exchange, ServerState
 from apiserver.server.http.pipeline import Pipeline
 from apiserver.server.http.responses import status_response
@@ -99,7 +99,7 @@ class HttpConnection(web.RequestHandler):
         tls = transport.get_extra_info("ssl_object")
         if tls is not None:
             self.certificate = tls.getpeercert(binary_form=True) or b""
-        self.is_from_pod = is_pod(self.address)
+        self.is_from_pod = is_pod_address(self.address)
 
     def data_received(self, data: bytes) -> None:
         idle, self._waiter = self._waiter, None  # so that aiohttp queues the requests without waking its task up
@@ -254,13 +254,13 @@ class HttpServer:
                 try:
                     from apiserver.server.http.messages import send_messages  # noqa: PLC0415 - WebSockets are slow to load
 
-                    offered = without_bearer(headers).get("sec-websocket-protocol", "")
+                    offered = without_websocket_token(headers).get("sec-websocket-protocol", "")
                     return await send_messages(incoming, response, offered)
                 except StatusError as error:
                     response = status_response(error)
             if response.tunnel is not None:
                 connection.expires_s = float("inf")
-                return await join(incoming, response.headers, *response.tunnel)
+                return await upgrade_and_proxy(incoming, response.headers, *response.tunnel)
             return _SentResponse(keeps_connection=await exchange.send(response))
         finally:
             connection.finish_exchange()

@@ -23,7 +23,7 @@ from aiohttp.http import RawRequestMessage
 from multidict import CIMultiDict
 
 from apiserver.errors import StatusError, bad_request, timeout
-from apiserver.server.http.parsing import ParsedUrl, RequestConnection, Uploads, read_headers, read_url
+from apiserver.server.http.parsing import BodyReader, ParsedUrl, RequestConnection, read_headers, read_url
 from apiserver.server.http.pipeline import Pipeline
 from apiserver.server.http.requests import REQUEST_TIMEOUT_S, Request, request_timeout_s
 from apiserver.server.http.responses import WATCH_BUFFER_BYTES, BodyStream, Response, status_response, warning_values
@@ -66,7 +66,7 @@ class ServerState:
 
     def __init__(self, pipeline: Pipeline) -> None:
         self.pipeline = pipeline
-        self.uploads = Uploads()
+        self.uploads = BodyReader()
         self.is_stopping = False
         self.date = ""
         self._audit_prefix, self._audit_number = str(uuid4())[:24], 0
@@ -119,7 +119,7 @@ class Exchange:
             return False
         if transport is None or transport.get_write_buffer_size() or not self._content.is_eof():
             return False
-        response = self._shared.pipeline.find(self._read(read_url(message.path)), GZIP_BYTES)
+        response = self._shared.pipeline.try_serve_cached(self._read(read_url(message.path)), GZIP_BYTES)
         if response is None:
             return False
         transport.write(

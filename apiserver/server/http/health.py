@@ -56,7 +56,7 @@ class HealthChecks:
         self.latest: dict[tuple[str, str], bool] = {}
         self.counts: Counter[tuple[str, str, bool]] = Counter()
 
-    async def find(self, request: Request) -> Response | None:
+    async def serve(self, request: Request) -> Response | None:
         """Runs all checks of an endpoint, or the one that the path names. Returns None for other paths."""
         endpoint, _, name = request.path.strip("/").partition("/")
         if endpoint not in CHECKS or (name and name not in CHECKS[endpoint]):

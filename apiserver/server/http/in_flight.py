@@ -59,8 +59,8 @@ Seat = str | Flow
 """The seat that a request occupies: READ_ONLY, MUTATING, a reserved seat of a flow, or "" for none."""
 
 
-class InFlight:
-    """The seats of one server.
+class InFlightLimiter:
+    """The max-in-flight limiter of one server.
 
     Attributes:
         now: Requests being served, by READ_ONLY or MUTATING, without those in reserved seats.
@@ -78,7 +78,7 @@ class InFlight:
         self._by_level: Counter[str] = Counter()
         self._by_flow: Counter[Flow] = Counter()
 
-    def try_enter(self, request: Request) -> Seat | None:
+    def try_acquire_seat(self, request: Request) -> Seat | None:
         """Admits an authorized request. Returns its seat, which must be passed to `release`, or None if no seat is free."""
         kind = READ_ONLY if request.method in READ_ONLY_METHODS else MUTATING
         if request.info.is_long_running:

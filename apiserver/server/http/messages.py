@@ -41,7 +41,7 @@ async def send_messages(incoming: web.BaseRequest, response: Response, offered: 
             message = f"the server does not support the requested protocols: {offered}"
             raise StatusError(403, "Forbidden", message, {})
         socket = await upgrade_to_websocket(incoming, protocol)
-        messages = _Messages(socket, response.headers["Content-Type"], is_base64=protocol == LOG_PROTOCOLS[-1])
+        messages = _MessageSink(socket, response.headers["Content-Type"], is_base64=protocol == LOG_PROTOCOLS[-1])
         tasks = asyncio.ensure_future(messages.send(response)), asyncio.ensure_future(_ignore_messages(socket))
         try:
             await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
@@ -64,7 +64,7 @@ async def _ignore_messages(socket: WebSocket) -> None:
         pass
 
 
-class _Messages:
+class _MessageSink:
     """Splits the body of a response into messages. It is the StreamSink of a live stream."""
 
     def __init__(self, socket: WebSocket, content_type: str, *, is_base64: bool) -> None:

@@ -15,7 +15,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 from prometheus_client.registry import Collector
 
 from apiserver.server.http.health import HealthChecks
-from apiserver.server.http.in_flight import InFlight
+from apiserver.server.http.in_flight import InFlightLimiter
 from apiserver.server.http.request_counts import BUCKETS_S, Labels, RequestCounts
 from apiserver.server.registry import Registry
 
@@ -28,7 +28,7 @@ _STAGES = {"A": "ALPHA", "B": "BETA", "G": "", "D": "DEPRECATED"}
 class ServerCollector(Collector):
     """The metrics of one server."""
 
-    def __init__(self, requests: RequestCounts, in_flight: InFlight, registry: Registry) -> None:
+    def __init__(self, requests: RequestCounts, in_flight: InFlightLimiter, registry: Registry) -> None:
         self._requests = requests
         self._in_flight = in_flight
         self._registry = registry

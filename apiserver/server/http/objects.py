@@ -19,7 +19,7 @@ from apiserver.server.http.bodies import (
     drop_duplicate_owners,
     patch_options,
     patch_type,
-    read_configuration,
+    read_apply_configuration,
     read_delete_options,
     read_object,
     read_patch,
@@ -45,7 +45,7 @@ from apiserver.server.registry import (
     apply_object,
     as_served,
     check_names,
-    clear_revision,
+    clear_resource_version,
     delete_warnings,
     parse_delete_options,
 )
@@ -66,7 +66,7 @@ def find_object(registry: Registry, request: Request, target: RequestTarget) -> 
     return None if stored is None else responder.object(as_served(target.resource, stored))
 
 
-def _type_changed(resource: Resource, name: str, obj: Object) -> StatusError:
+def _type_change_error(resource: Resource, name: str, obj: Object) -> StatusError:
     """Returns the error for a patch that changes kind or apiVersion."""
     if not resource.is_custom or not obj.get("kind"):
         return bad_request("the patch may not change kind or apiVersion")
@@ -145,7 +145,7 @@ async def update(registry: Registry, request: Request, target: RequestTarget) ->
         if error.reason != "NotFound" or not resource.create_on_update or target.subresource:
             raise
         obj = deep_copy(obj)  # it may share fields with the last state of the object
-        clear_revision(obj)
+        clear_resource_version(obj)
         stored = await registry.create(resource, target.namespace, obj, options.write)
         return responder.object(stored, 201)
     return responder.object(stored)
@@ -174,7 +174,7 @@ async def patch(registry: Registry, request: Request, target: RequestTarget) -> 
         except StatusError as error:
             raise decoded_patch.rejection(error, old) from None
         if obj.get("kind") != resource.kind or obj.get("apiVersion") != resource.api_version:
-            raise _type_changed(resource, target.name, obj)
+            raise _type_change_error(resource, target.name, obj)
         obj["metadata"] = dict(obj["metadata"])  # because later steps change it
         request.warnings.extend((*warnings, *drop_duplicate_owners(obj)))
         check_names(target.resource, obj["metadata"], target.namespace, target.name)
@@ -188,7 +188,7 @@ async def patch(registry: Registry, request: Request, target: RequestTarget) -> 
 async def _apply(
     registry: Registry, request: Request, target: RequestTarget, options: WriteParameters, responder: Responder
 ) -> Response:
-    config = await read_configuration(request, options.field_validation)
+    config = await read_apply_configuration(request, options.field_validation)
     stored, created = await apply_object(
         registry, target.resource, target.namespace, target.name, config, options.write,
         force=parse_bool(request.query, "force"), subresource=target.subresource,
@@ -197,11 +197,11 @@ async def _apply(
 
 
 async def _delete_options(request: Request) -> DeleteOptions:
-    options = parse_delete_options(await read_delete_options(request) or _options_in(request.query))
+    options = parse_delete_options(await read_delete_options(request) or _delete_options_from_query(request.query))
     return options._replace(user=request.user, warn=request.warnings.append, annotations=request.annotations)
 
 
-def _options_in(query: Mapping[str, str]) -> Object:
+def _delete_options_from_query(query: Mapping[str, str]) -> Object:
     """Returns the DeleteOptions in the parameters of a request without a body. Raises BadRequest."""
     options: Object = {"propagationPolicy": query.get("propagationPolicy")}
     if query.get("dryRun"):

@@ -133,7 +133,7 @@ def _read_headers(raw: tuple[tuple[bytes, bytes], ...]) -> Headers:
 MAX_UNFINISHED_BYTES = 64 * 1024 * 1024
 
 
-class Uploads:
+class BodyReader:
     """Reads request bodies. `unfinished` has the bytes received of each incomplete body, by connection, oldest first."""
 
     def __init__(self) -> None:
@@ -143,7 +143,7 @@ class Uploads:
     async def read(self, connection: RequestConnection, headers: Headers, content: StreamReader) -> bytes:
         """Reads a body. Raises RequestEntityTooLarge, or BadRequest if the body is not valid HTTP."""
         if int(headers.values.get("content-length", "0")) > MAX_BODY_BYTES:
-            raise _rejection()
+            raise _too_large_error()
         if headers.expects_continue and connection.transport is not None:
             connection.transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
         chunks: list[bytes] = []
@@ -153,17 +153,17 @@ class Uploads:
                 chunk = await content.readany()
                 size += len(chunk)
                 if size > MAX_BODY_BYTES:
-                    raise _rejection()
+                    raise _too_large_error()
                 chunks.append(chunk)
                 if not content.is_eof():
-                    self._count(connection, len(chunk))
+                    self._track_unfinished(connection, len(chunk))
         except web.RequestPayloadError as error:
             raise bad_request(f"the body cannot be read: {error}") from None
         finally:
             self._total -= self.unfinished.pop(connection, 0)
         return chunks[0] if len(chunks) == 1 else b"".join(chunks)
 
-    def _count(self, connection: RequestConnection, size: int) -> None:
+    def _track_unfinished(self, connection: RequestConnection, size: int) -> None:
         self.unfinished[connection] = self.unfinished.get(connection, 0) + size
         self._total += size
         while self._total > MAX_UNFINISHED_BYTES:
@@ -173,5 +173,5 @@ class Uploads:
                 oldest.transport.abort()
 
 
-def _rejection() -> StatusError:
+def _too_large_error() -> StatusError:
     return too_large(f"Request entity too large: limit is {MAX_BODY_BYTES}")

@@ -6,7 +6,7 @@ An auditor, if there is one, wraps these steps and logs requests and responses. 
 and its response, and may respond in place of the server.
 
 The body of a request that is rejected is never read. A request that impersonates a user (Impersonate-* headers) is authorized as
-that user. `handle` raises nothing: every exception becomes a response.
+that user. `handle` never raises: every exception becomes a response.
 
 Upstream: DefaultBuildHandlerChain in apiserver/pkg/server.
 """
@@ -31,7 +31,7 @@ from apiserver.server.http.discovery import (
     find_root,
 )
 from apiserver.server.http.health import HealthChecks, StoreHealth
-from apiserver.server.http.in_flight import READ_ONLY, READ_ONLY_METHODS, InFlight, Seat, too_many_requests
+from apiserver.server.http.in_flight import READ_ONLY, READ_ONLY_METHODS, InFlightLimiter, Seat, too_many_requests
 from apiserver.server.http.objects import OBJECT_HANDLERS, Handler, Handlers, find_object
 from apiserver.server.http.request_counts import (
     PLAIN,
@@ -45,7 +45,7 @@ from apiserver.server.http.request_counts import (
 from apiserver.server.http.requests import Request, RequestTarget
 from apiserver.server.http.responses import Response, error_response, indented, text_response, wants_pretty
 from apiserver.server.http.routes import find_handler, find_target
-from apiserver.server.registry import Registry, write_as
+from apiserver.server.registry import Registry, set_write_author
 from kvcluster.process.tasks import cancel_tasks
 
 Serve = Callable[[Request], Awaitable[Response]]
@@ -89,13 +89,13 @@ class Pipeline:
         handlers: Handlers,
         extension: Extension,
         scheme: str = "http",
-        in_flight: InFlight | None = None,
+        in_flight: InFlightLimiter | None = None,
         interceptor: Interceptor | None = None,
         auditor: Interceptor | None = None,
     ) -> None:
         self.interceptor = interceptor
         self.auditor = auditor
-        self.in_flight = in_flight or InFlight()
+        self.in_flight = in_flight or InFlightLimiter()
         self._extension = extension
         self._counts = RequestCounts()
         self._url = f"{scheme}://{address}"
@@ -120,7 +120,7 @@ class Pipeline:
             CURRENT_FEATURES.reset(token)
         return indented(response) if wants_pretty(request) else response
 
-    def find(self, request: Request, max_bytes: int) -> Response | None:
+    def try_serve_cached(self, request: Request, max_bytes: int) -> Response | None:
         """Serves a GET without parameters for a cached object, on a synchronous fast path.
 
         Returns None if the request would have to wait, or the response is an error or larger than `max_bytes`. Then
@@ -153,20 +153,20 @@ class Pipeline:
             if len(request.body) > MAX_BODY_BYTES:
                 raise too_large(f"Request entity too large: limit is {MAX_BODY_BYTES}")
             await authenticate_and_authorize(request, self._auth)
-            seat = self.in_flight.try_enter(request)
+            seat = self.in_flight.try_acquire_seat(request)
             if seat is not None and request.unread is not None and request.method not in READ_ONLY_METHODS:
                 self.in_flight.release(seat)  # a request is not counted while its body arrives
                 request.body = await request.unread()
-                seat = self.in_flight.try_enter(request)
+                seat = self.in_flight.try_acquire_seat(request)
         except Exception as error:
             return error_response(error, request.headers.get("accept", ""))
         if seat is None:
             return too_many_requests()
         if request.method in READ_ONLY_METHODS:
             return await self._dispatch(request, seat)
-        return await self._finish(request, seat)
+        return await self._await_write(request, seat)
 
-    async def _finish(self, request: Request, seat: Seat) -> Response:
+    async def _await_write(self, request: Request, seat: Seat) -> Response:
         """Waits for a write, which is completed even if the client disconnects or the request times out.
 
         An object and the IPs that were reserved for it must stay consistent. The store's timeouts bound how long this
@@ -183,7 +183,7 @@ class Pipeline:
 
     async def _write(self, request: Request, seat: Seat, result: asyncio.Future[Response]) -> None:
         agent, manager = request.headers.get("user-agent", ""), request.query.get("fieldManager", "")
-        write_as(request.user.name, agent, manager, request.info.subresource)
+        set_write_author(request.user.name, agent, manager, request.info.subresource)
         try:
             response = await self._dispatch(request, seat)
             if result.cancelled():
@@ -276,7 +276,7 @@ class Pipeline:
     async def _serve_health(self, request: Request) -> Response | None:
         """Serves a health check. As upstream, only the requests for all checks of an endpoint are counted."""
         started_s = perf_counter()
-        response = await self._health.find(request)
+        response = await self._health.serve(request)
         if response is not None and request.path.count("/") == 1:
             counts = self._counts.find(Labels("GET", subresource=request.path))
             counts.record(response.status, perf_counter() - started_s)

@@ -9,7 +9,7 @@ from bisect import bisect_left
 from typing import NamedTuple
 
 from apiserver.objects.kinds import Resource
-from apiserver.server.http.access import selected
+from apiserver.server.http.access import selected_field_value
 from apiserver.server.http.requests import LONG_RUNNING_SUBRESOURCES, Request, RequestInfo
 
 BUCKETS_S = (
@@ -50,7 +50,7 @@ def request_variant(request: Request, resource: Resource) -> Variant:
     return (
         "" if dry_run is None else "All" if dry_run == "All" else "invalid",
         verb == "patch" and request.headers.get("content-type") == _APPLY_PATCH,
-        resource.is_custom and verb in ("list", "watch") and bool(selected(request.query, "metadata.name")),
+        resource.is_custom and verb in ("list", "watch") and bool(selected_field_value(request.query, "metadata.name")),
     )
 
 

@@ -58,7 +58,15 @@ from apiserver.server.http.media import (
 )
 from apiserver.server.http.requests import Request
 from apiserver.server.registry import Registry
-from apiserver.server.storage import MAX_SHARED_BYTES, EncodedLines, Page, Stored, end_of_chunk, size_of, size_of_page
+from apiserver.server.storage import (
+    MAX_SHARED_BYTES,
+    EncodedLines,
+    Page,
+    Stored,
+    end_of_chunk,
+    page_size_bytes,
+    size_of,
+)
 from kvcluster.errors import EtcdError, KvClusterError
 
 log = logging.getLogger(__name__)
@@ -106,7 +114,7 @@ class BodyStream(Protocol):
 
 
 class Tunnel(NamedTuple):
-    """A backend connection that is joined to the client's after an upgrade. See `upgrading.join` for `waits`."""
+    """A backend connection that is joined to the client's after an upgrade. See `upgrade_and_proxy` for `waits`."""
 
     reader: asyncio.StreamReader
     writer: asyncio.StreamWriter
@@ -218,7 +226,7 @@ class Responder:
         elif media == JSON:
             body = stored.encoded
         elif media == PROTOBUF:
-            body = wrap(resource.api_version, resource.kind, message_of(resource, stored))
+            body = wrap(resource.api_version, resource.kind, protobuf_message(resource, stored))
         else:
             body = encode_yaml(stored.obj)
         return Response(status, self._headers, body)
@@ -246,7 +254,7 @@ class Responder:
         elif form != OBJECT:
             body = encode_as(media, partial_object_list([stored.obj for stored in items], metadata))
         elif media == PROTOBUF:
-            messages = [message_of(resource, stored) for stored in items]
+            messages = [protobuf_message(resource, stored) for stored in items]
             body = encode_list(resource.api_version, resource.list_kind, metadata, messages)
         elif media == YAML:
             body = encode_yaml({**_list_head(resource, metadata), "items": [_item(resource, each) for each in items]})
@@ -272,7 +280,7 @@ class Responder:
         shared = page.shared if form == OBJECT and media == JSON else None
         cached = None if shared is None else shared.find(resource)
         if cached is None:
-            if size_of_page(page) > CHUNKED_LIST_BYTES:
+            if page_size_bytes(page) > CHUNKED_LIST_BYTES:
                 return await self._chunked_list(page, metadata)
             if shared is None:
                 if form == OBJECT and media == PROTOBUF:
@@ -287,13 +295,13 @@ class Responder:
         request, (form, media) = self._request, self.format
         is_indented = media == JSON and wants_pretty(request)
         if media == PROTOBUF:
-            encoding = await self._frame_protobuf(page.items, metadata)
+            encoding = await self._protobuf_encoding(page.items, metadata)
         else:
-            encoding = self._frame_text(metadata, is_indented=is_indented)
+            encoding = self._text_encoding(metadata, is_indented=is_indented)
             if (
                 encoding.chunk_bytes == CHUNK_BYTES
                 and page.shared is not None
-                and size_of_page(page) <= MAX_SHARED_BYTES
+                and page_size_bytes(page) <= MAX_SHARED_BYTES
             ):
                 encoding = encoding._replace(chunk_bytes=SHARED_CHUNK_BYTES)
         shared = page.shared if form == OBJECT else None  # tables are not shared: their ages change
@@ -303,7 +311,7 @@ class Responder:
         body = kind(page.items, encoding, shared, (self._resource, media, is_indented))
         return Response(200, headers, stream=body)
 
-    def _frame_text(self, metadata: Object, *, is_indented: bool) -> Encoding:
+    def _text_encoding(self, metadata: Object, *, is_indented: bool) -> Encoding:
         """Returns the JSON or YAML encoding of a list. Its head and tail are taken from an empty list."""
         form, media = self.format
 
@@ -328,7 +336,7 @@ class Responder:
         is_quick = form == OBJECT and media == JSON and not is_indented
         return Encoding(head, encode_batch, separator, tail, CHUNK_BYTES if is_quick else SLOW_CHUNK_BYTES)
 
-    async def _frame_protobuf(self, items: Sequence[Stored], metadata: Object) -> Encoding:
+    async def _protobuf_encoding(self, items: Sequence[Stored], metadata: Object) -> Encoding:
         """Returns the protobuf encoding of a list. It is length-prefixed, so all items are encoded up front.
 
         The messages of whole objects are cached. Metadata is encoded again when it is sent.
@@ -337,7 +345,7 @@ class Responder:
 
         def write(batch: Sequence[Stored]) -> bytes:
             if is_full_object:
-                return encode_items([message_of(resource, stored) for stored in batch])
+                return encode_items([protobuf_message(resource, stored) for stored in batch])
             return encode_items([encode_message(PARTIAL_MESSAGE, partial_object(stored.obj)) for stored in batch])
 
         async def encode_batch(batch: Sequence[Stored]) -> bytes:
@@ -391,7 +399,7 @@ def _list_tail(resource: Resource, items: Sequence[Stored]) -> bytes:
     return b",".join(encoded_items)
 
 
-def message_of(resource: Resource, stored: Stored) -> bytes:
+def protobuf_message(resource: Resource, stored: Stored) -> bytes:
     """Returns the object's protobuf message, without an envelope."""
     message = stored.message
     if message is None:
@@ -403,7 +411,7 @@ async def encode_messages(resource: Resource, items: Sequence[Stored]) -> None:
     """Encodes the protobuf messages of a long list in batches, yielding to other requests between them."""
     for start in range(0, len(items) - ENCODE_BATCH_SIZE, ENCODE_BATCH_SIZE):
         for stored in items[start : start + ENCODE_BATCH_SIZE]:
-            message_of(resource, stored)
+            protobuf_message(resource, stored)
         await asyncio.sleep(0)
 
 

@@ -40,16 +40,16 @@ def sandbox_headers(headers: Iterable[tuple[str, str]]) -> list[tuple[str, str]]
     return [*kept, ("Content-Security-Policy", SANDBOX)]  # a second policy can only add restrictions
 
 
-def key_of(info: RequestInfo) -> str:
+def backend_key(info: RequestInfo) -> str:
     """Returns the key of a backend: the path segment after …/proxy/ in requests from its pages. It begins with "~"."""
     backend = "/".join((info.group, info.resource, info.namespace, info.name))
     return f"~{hmac.digest(_SECRET, backend.encode(), 'sha256').hex()[:32]}"
 
 
-def has_key(info: RequestInfo) -> bool:
+def has_backend_key(info: RequestInfo) -> bool:
     if info.subresource != "proxy" or not info.extra:
         return False
-    return hmac.compare_digest(info.extra[0].encode(), key_of(info).encode())
+    return hmac.compare_digest(info.extra[0].encode(), backend_key(info).encode())
 
 
 def is_navigation(headers: Mapping[str, str]) -> bool:

@@ -14,7 +14,7 @@ from apiserver.objects.kinds import Resource
 from apiserver.objects.meta import INCLUDE_METADATA, Object, build_table, encode, partial_object
 from apiserver.objects.protobuf import encode_message, watch_frame, wrap
 from apiserver.server.http.media import OBJECT, PROTOBUF, TABLE, ResponseFormat
-from apiserver.server.http.responses import encode_as, message_of
+from apiserver.server.http.responses import encode_as, protobuf_message
 from apiserver.server.registry import as_served
 from apiserver.server.storage import BOOKMARK, JsonRender, Render, Stored
 from kvcluster.timing.clock import Clock
@@ -45,7 +45,7 @@ class _ProtobufRenderer:
 
     def __call__(self, type: str, stored: Stored, first: bool) -> bytes:
         resource = self._resource
-        return watch_frame(type, wrap(resource.api_version, resource.kind, message_of(resource, stored)))
+        return watch_frame(type, wrap(resource.api_version, resource.kind, protobuf_message(resource, stored)))
 
 
 class _TableRenderer:

@@ -326,7 +326,7 @@ async def open_watch(
         request = PageRequest(revision if query.get("resourceVersion") else None)
         page = await cache.read_page(selection.key[0], selection.accepts, request)
     elif revision == 0:
-        revision = cache.revision if query.get("resourceVersion") else await cache.store_watch.newest()
+        revision = cache.revision if query.get("resourceVersion") else await cache.store_watch.newest_revision()
     if shares_objects and format.form == OBJECT and resource.hub is None:
         render: Render | SharedRender = SharedRender()
     elif shares_objects and format.form == PARTIAL:

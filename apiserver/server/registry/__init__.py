@@ -19,10 +19,10 @@ Upstream: apiserver/pkg/registry/generic/registry.
 from apiserver.server.admission import DeleteOptions, WriteOptions
 from apiserver.server.registry.apply import apply_object, check_configuration
 from apiserver.server.registry.deletion import delete_warnings, parse_delete_options
-from apiserver.server.registry.event_limit import limit_periodically
-from apiserver.server.registry.metadata import check_identity, check_names, check_namespace, clear_revision
+from apiserver.server.registry.event_limit import enforce_limit_periodically
+from apiserver.server.registry.metadata import check_identity, check_names, check_namespace, clear_resource_version
 from apiserver.server.registry.registry import Allocator, Registry, Reservation
 from apiserver.server.registry.resources import as_served
 from apiserver.server.registry.stored_protobuf import convert_stored, find_unreadable
-from apiserver.server.registry.writers import Writers, write_as
-from apiserver.server.registry.writes import Write, edited
+from apiserver.server.registry.writers import Writers, set_write_author
+from apiserver.server.registry.writes import Write, as_change

@@ -22,7 +22,7 @@ from apiserver.server.registry.field_versions import VersionConverter
 from apiserver.server.registry.metadata import (
     build_write_context,
     check_names,
-    clear_revision,
+    clear_resource_version,
     has_same_content,
     has_same_metadata,
 )
@@ -90,7 +90,7 @@ async def apply_object(
             if error.reason != "NotFound" or not is_same_object or subresource:
                 raise
         obj = change({})
-        clear_revision(obj)
+        clear_resource_version(obj)
         try:
             return await registry.create(resource, namespace, obj, options), True
         except StatusError as error:

@@ -82,7 +82,7 @@ def check_preconditions(resource: Resource, obj: Object, options: DeleteOptions)
         raise conflict(resource.group, resource.kind, metadata["name"], message)
 
 
-def is_gone(resource: Resource, obj: Object) -> bool:
+def is_ready_for_removal(resource: Resource, obj: Object) -> bool:
     """Returns whether an object is being deleted and has no finalizers or grace period left.
 
     An update that leaves an object in this state removes the object.
@@ -98,8 +98,8 @@ def _has_spec_finalizers(resource: Resource, obj: Object) -> bool:
     return resource.has_spec_finalizers and bool((obj.get("spec") or {}).get("finalizers"))
 
 
-def copy(obj: Object) -> Object:
-    """Returns a shallow copy for `plan`, which shares the fields that a deletion does not mutate."""
+def copy_for_deletion(obj: Object) -> Object:
+    """Returns a shallow copy for `begin_deletion`, which shares the fields that a deletion does not mutate."""
     metadata = {**obj["metadata"]}
     if "finalizers" in metadata:
         metadata["finalizers"] = [*metadata["finalizers"]]
@@ -109,7 +109,7 @@ def copy(obj: Object) -> Object:
     return result
 
 
-def plan(resource: Resource, obj: Object, options: DeleteOptions, now_s: float) -> str:
+def begin_deletion(resource: Resource, obj: Object, options: DeleteOptions, now_s: float) -> str:
     """Marks the object as being deleted, in place. Returns KEEP, MARK, REMOVE or MARK_FIRST."""
     metadata = obj["metadata"]
     if resource.has_spec_finalizers and not metadata.get("deletionTimestamp"):

@@ -33,7 +33,7 @@ async def delete_oldest(registry: Registry, kv: Client, limit: int) -> None:
                 await kv.txn([], [DeleteOp(key) for key in keys[start : start + DELETE_BATCH_SIZE]])
 
 
-async def limit_periodically(registry: Registry, kv: Client, limit: int) -> None:
+async def enforce_limit_periodically(registry: Registry, kv: Client, limit: int) -> None:
     """Enforces the limit periodically until cancelled. Retries if the store is unreachable."""
     while True:
         await asyncio.sleep(CHECK_S)

@@ -1,7 +1,7 @@
 """The version converter of the field manager: converts objects to the versions in which their managers own fields.
 
 The field manager is synchronous, but a conversion webhook is not. A conversion that needs the webhook therefore
-interrupts the computation. `run_converting` calls the webhook, remembers the result and starts the computation again.
+interrupts the computation. `run_with_conversions` calls the webhook, caches the result and starts the computation again.
 
 Upstream: apimachinery/pkg/util/managedfields/internal/versionconverter.go.
 """
@@ -71,11 +71,11 @@ class VersionConverter:
         source = self._find_builtin(obj["apiVersion"])
         if source is None or source is target:
             return obj
-        converted = target.from_hub(source.to_hub(_decoded(source, deep_copy(obj))))
-        return _decoded(target, converted)
+        converted = target.from_hub(source.to_hub(_with_zero_values(source, deep_copy(obj))))
+        return _with_zero_values(target, converted)
 
     def _convert_custom(self, target: Resource, obj: Object) -> Object:
-        """Converts a custom resource. It is not pruned, so a field that the target version lacks is an error."""
+        """Converts a custom resource. It is not pruned, so a field unknown to the target version is an error."""
         if obj["apiVersion"] == target.api_version:
             return obj
         if target.conversion is None or obj.keys() == {"apiVersion", "kind"}:  # upstream: isEmptyUnstructuredObject
@@ -91,7 +91,7 @@ class VersionConverter:
         return converted
 
     async def call_webhook(self, obj: Object, target: Resource) -> None:
-        """Converts an object by the webhook, and remembers the result or the error."""
+        """Converts an object with the webhook, and caches the result or the error."""
         key = target.api_version, sorted_json(obj)
         try:
             self._results[key] = await self._registry.convert(obj, self._resource.versions[obj["apiVersion"]], target)
@@ -99,7 +99,7 @@ class VersionConverter:
             self._results[key] = error
 
 
-async def run_converting(size_bytes: int, function: Callable[P, T], *arguments: P.args, **named: P.kwargs) -> T:
+async def run_with_conversions(size_bytes: int, function: Callable[P, T], *arguments: P.args, **named: P.kwargs) -> T:
     """Calls a function that uses a VersionConverter, and reruns it after each webhook call that it needs.
 
     `size_bytes` is as in `offload`.
@@ -112,7 +112,7 @@ async def run_converting(size_bytes: int, function: Callable[P, T], *arguments: 
     raise StatusError(500, "", f"the managedFields need more than {MAX_CONVERSIONS} conversions")
 
 
-def _decoded(resource: Resource, obj: Object) -> Object:
+def _with_zero_values(resource: Resource, obj: Object) -> Object:
     """Adds to a partial object the zero values that its Go type would have. Pruning keeps fields with such values."""
     decode_object(obj, resource.schema, resource.version, resource.kind, field_validation="Ignore")
     add_zero_values(obj, resource.schema)

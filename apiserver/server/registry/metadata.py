@@ -42,10 +42,10 @@ _STATUS: FieldNode = {"f:status": {}}
 
 
 MAX_KEYS = 100_000
-"""The maximum number of keys for which `Identities` counts created objects. Beyond it, all counts are reset."""
+"""The maximum number of keys for which `IdentityGenerator` counts created objects. Beyond it, all counts are reset."""
 
 
-class Identities:
+class IdentityGenerator:
     """Generates uids and names of objects, at random or reproducibly from a seed.
 
     With a seed, they depend only on the seed, on the object's key (resource, namespace, name or generateName) and on the number
@@ -84,7 +84,7 @@ class Identities:
         return Random(f"{self._seed} {key} {self._created[key]}")
 
 
-def fill_new(resource: Resource, obj: Object, namespace: str, uid: str, now: str) -> None:
+def fill_system_fields(resource: Resource, obj: Object, namespace: str, uid: str, now: str) -> None:
     """Sets the server-managed metadata of a new object, except its name."""
     metadata = obj["metadata"]
     for field in _SET_BY_CREATE:
@@ -116,14 +116,14 @@ def check_names(resource: Resource, metadata: Object, namespace: str, name: str)
         check_namespace(metadata, namespace)
 
 
-def check_new_revision(metadata: Object) -> None:
+def check_no_resource_version(metadata: Object) -> None:
     """Rejects a new object that has a resourceVersion. Kubernetes ignores a non-numeric value here."""
     with contextlib.suppress(ValueError):
         if parse_revision(metadata.get("resourceVersion") or ""):
             raise bad_request("resourceVersion should not be set on objects to be created")
 
 
-def sent_revision(metadata: Object) -> int:
+def parse_resource_version(metadata: Object) -> int:
     """Returns the resourceVersion that a client sent with an update; 0 if there is none.
 
     Raises BadRequest if it is not a number.
@@ -134,9 +134,9 @@ def sent_revision(metadata: Object) -> int:
         raise bad_request(str(error)) from None
 
 
-def clear_revision(obj: Object) -> None:
+def clear_resource_version(obj: Object) -> None:
     """Clears the resourceVersion of an update that creates its object. Raises BadRequest if it is not a number."""
-    sent_revision(obj["metadata"])
+    parse_resource_version(obj["metadata"])
     obj["metadata"].pop("resourceVersion", None)
 
 
@@ -158,7 +158,7 @@ def check_identity(resource: Resource, obj: Object, old: Object, *, is_replaced:
         )
         raise conflict(resource.group, resource.plural, old_metadata["name"], message)
     if metadata.get("resourceVersion") != old_metadata["resourceVersion"]:
-        version = sent_revision(metadata)
+        version = parse_resource_version(metadata)
         if not version and not resource.unconditional_update:
             cause = invalid_value("metadata.resourceVersion", 0, "must be specified for an update")
             raise invalid(resource.group, resource.plural, old_metadata["name"], [cause])
@@ -168,7 +168,7 @@ def check_identity(resource: Resource, obj: Object, old: Object, *, is_replaced:
         raise invalid(resource.group, resource.kind, old_metadata["name"], [immutable("metadata.uid", uid)])
 
 
-def restore(obj: Object, old: Object) -> None:
+def restore_system_fields(obj: Object, old: Object) -> None:
     """Restores the metadata that clients may not change. Validation rejects a new deletionTimestamp or grace period."""
     metadata, old_metadata = obj["metadata"], old["metadata"]
     metadata.pop("selfLink", None)
@@ -207,7 +207,7 @@ def track_create(resource: Resource, obj: Object, options: WriteOptions, now: st
     obj["metadata"].pop("managedFields", None)
     if resource.lifetime_s or (resource.is_custom and not _can_track(resource, obj)):
         return
-    view = resource.from_hub(deep_copy(obj)) if resource.follows_hub else obj
+    view = resource.from_hub(deep_copy(obj)) if resource.uses_hub_hooks else obj
     if resource.has_status:
         view = {key: value for key, value in view.items() if key != "status"}
     entries = create_entries(resource.shape, view, WriteContext(options.manager, resource.api_version, "", now))
@@ -222,7 +222,7 @@ def track_update(resource: Resource, obj: Object, old: Object, writer: WriteCont
     entries: list[Object] = []
     if (sent or old["metadata"].get("managedFields")) and (not resource.is_custom or _can_track(resource, obj, old)):
         before, after = old, obj
-        if resource.follows_hub:
+        if resource.uses_hub_hooks:
             before, after = resource.from_hub(deep_copy(old)), resource.from_hub(deep_copy(obj))
         entries = update_entries(resource.shape, before, after, writer, sent)
     if entries:

@@ -62,19 +62,19 @@ from apiserver.server.admission import (
     mutate,
 )
 from apiserver.server.registry import deletion
-from apiserver.server.registry.field_versions import VersionConverter, run_converting
+from apiserver.server.registry.field_versions import VersionConverter, run_with_conversions
 from apiserver.server.registry.leases import Leases
 from apiserver.server.registry.metadata import (
-    Identities,
+    IdentityGenerator,
     build_write_context,
     check_identity,
     check_namespace,
-    check_new_revision,
-    fill_new,
+    check_no_resource_version,
+    fill_system_fields,
     has_same_content,
     has_same_metadata,
     is_unchanged,
-    restore,
+    restore_system_fields,
     track_create,
     track_update,
 )
@@ -130,7 +130,7 @@ class Registry(ServedResources):
         features: FeatureSet = find_features(),
     ) -> None:
         self.features = features
-        self.identities = Identities(seed)
+        self.identities = IdentityGenerator(seed)
         self._chain = Chain(())
         self._allocators: Mapping[str, Allocator] = {}
         self._quota_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()  # by namespace
@@ -177,10 +177,10 @@ class Registry(ServedResources):
             options.may_create()
         metadata = obj["metadata"]
         if not options.dry_run:
-            check_new_revision(metadata)
+            check_no_resource_version(metadata)
         if resource.namespaced:
             check_namespace(metadata, namespace)
-        if resource.follows_hub:
+        if resource.uses_hub_hooks:
             obj = resource.to_hub(obj)
         base = metadata.get("generateName")
         is_generated = bool(base) and not metadata.get("name")
@@ -198,12 +198,12 @@ class Registry(ServedResources):
         self, served: Resource, namespace: str, obj: Object, options: WriteOptions, *, is_unnamed: bool
     ) -> Stored | None:
         """Makes one attempt to create the object. Returns None if the name exists."""
-        resource = served.rules if served.follows_hub else served
+        resource = served.rules if served.uses_hub_hooks else served
         name, now = obj["metadata"].get("name", ""), format_time(self.clock.now_s())
         if resource.is_terminating:
             message = "create not allowed while custom resource definition is terminating"
             raise forbidden(resource.group, resource.plural, name, message)
-        fill_new(resource, obj, namespace, self.identities.uid(served, namespace, name), now)
+        fill_system_fields(resource, obj, namespace, self.identities.uid(served, namespace, name), now)
         resource.defaults(obj)
         if options.tracks_fields:
             track_create(served, obj, options, now)
@@ -255,7 +255,7 @@ class Registry(ServedResources):
         now = format_time(self.clock.now_s())
         status = obj.pop("status", None)
         namespace, name = obj["metadata"].get("namespace", ""), obj["metadata"]["name"]
-        fill_new(resource, obj, namespace, self.new_uid(resource, namespace, name), now)
+        fill_system_fields(resource, obj, namespace, self.new_uid(resource, namespace, name), now)
         resource.defaults(obj)
         track_create(resource, obj, WriteOptions(), now)
         resource.prepare_create(obj)
@@ -293,13 +293,13 @@ class Registry(ServedResources):
         seen = old if served is resource else as_served(served, before).obj
         shares_fields = served.shares_fields and before.is_checked
         if before.size_bytes > LARGE_BYTES or resource.conversion is not None:
-            obj = await run_converting(before.size_bytes, _change, write, seen, shares_fields)
+            obj = await run_with_conversions(before.size_bytes, _change, write, seen, shares_fields)
         else:
             obj = _change(write, seen, shares_fields)
         if served is not resource:
             obj = changed_to_hub(write, obj, seen, old)
         check_identity(resource, obj, old, is_replaced=write.is_replaced)
-        restore(obj, old)
+        restore_system_fields(obj, old)
         has_new_spec = not shares_fields or (not write.is_internal and obj.get("spec") is not old["spec"])
         if has_new_spec and write.sets_defaults:
             resource.defaults(obj)
@@ -308,7 +308,7 @@ class Registry(ServedResources):
             if resource.conversion is None:
                 track_update(served, obj, old, writer)
             else:
-                await run_converting(0, track_update, served, obj, old, writer)
+                await run_with_conversions(0, track_update, served, obj, old, writer)
         attributes = Attributes(
             operation=UPDATE, resource=resource, subresource=subresource, namespace=write.namespace, name=write.name, obj=obj,
             old=old, objects=self, options=options, requested=served,
@@ -414,7 +414,7 @@ class Registry(ServedResources):
             decoded = attributes.old if old is before else None  # because `old.obj` may have to decode it again
             if is_unchanged(obj, decoded or old.obj):
                 return old
-            is_gone = deletion.is_gone(resource, obj)
+            is_gone = deletion.is_ready_for_removal(resource, obj)
             if is_gone and not options.dry_run:
                 removed = await self.store(resource).remove(old)
                 if removed is None:
@@ -463,8 +463,8 @@ class Registry(ServedResources):
             await self._admit(
                 Attributes(DELETE, resource, "", namespace, requested, None, known, self, options, served)
             )
-            obj = deletion.copy(known)
-            outcome = deletion.plan(resource, obj, options, self.clock.now_s())
+            obj = deletion.copy_for_deletion(known)
+            outcome = deletion.begin_deletion(resource, obj, options, self.clock.now_s())
             is_gone = outcome in (deletion.REMOVE, deletion.MARK_FIRST)
             if outcome == deletion.KEEP or (outcome == deletion.MARK and obj == known):
                 return old, False

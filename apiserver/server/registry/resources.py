@@ -66,7 +66,7 @@ class ServedResources:
             if prefix not in self._stores:
                 self._stores[prefix] = ObjectStore(self._kv, prefix, self._to_json, self.writers.record)
             elif self._stored[prefix] is not resource and prefix in self._caches:
-                self._caches[prefix].renew()
+                self._caches[prefix].close_watches()
         removed = [prefix for prefix in self._stores if prefix not in stored]
         for prefix in removed:
             del self._stores[prefix]

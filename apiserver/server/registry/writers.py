@@ -1,6 +1,6 @@
 """Records the authors of recent writes, since objects do not show who deleted them or removed a field.
 
-    write_as("ada", "kubectl/v1.37", manager="kubectl-edit")        # every later write of this task has this author
+    set_write_author("ada", "kubectl/v1.37", manager="kubectl-edit")        # every later write of this task has this author
 
 Writes from any other task are attributed to the API server.
 """
@@ -40,7 +40,7 @@ _SERVER = WriteAuthor()
 _writer: ContextVar[WriteAuthor] = ContextVar("writer", default=_SERVER)
 
 
-def write_as(user: str, user_agent: str, manager: str = "", subresource: str = "") -> None:
+def set_write_author(user: str, user_agent: str, manager: str = "", subresource: str = "") -> None:
     """Sets the author of subsequent writes by this task, and by tasks that it creates."""
     _writer.set(_find_writer(user, user_agent, manager, subresource))
 

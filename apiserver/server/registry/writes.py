@@ -78,7 +78,7 @@ def changed_to_hub(write: Write, obj: Object, seen: Object, old: Object) -> Obje
     return kept
 
 
-def edited(edit: Callable[[Object], object]) -> Change:
+def as_change(edit: Callable[[Object], object]) -> Change:
     """Wraps a function that mutates an object as a `Change`."""
 
     def change(old: Object) -> Object:

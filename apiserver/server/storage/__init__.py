@@ -28,8 +28,8 @@ from apiserver.server.storage.pagination import (
     SharedChunks,
     decode_continue,
     end_of_chunk,
+    page_size_bytes,
     size_of,
-    size_of_page,
 )
 from apiserver.server.storage.store_watch import StoreWatch
 from apiserver.server.storage.stored import MAX_REVISION, Stored, encode_value, parse_revision

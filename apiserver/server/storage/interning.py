@@ -1,6 +1,6 @@
 """Interns equal subtrees of decoded objects, such as the tolerations and volumes of pods from one template.
 
-This makes a small pod two thirds smaller, and takes about as long as decoding it. It is safe because decoded objects are
+This cuts a small pod's memory by two thirds, and takes about as long as decoding it. It is safe because decoded objects are
 read-only.
 """
 

@@ -67,7 +67,7 @@ class Page(NamedTuple):
     shared: SharedChunks | None = None
 
 
-def size_of_page(page: Page) -> int:
+def page_size_bytes(page: Page) -> int:
     """Returns the length of the stored bytes of all objects, which is computed once for a complete list."""
     shared = page.shared
     if shared is None:

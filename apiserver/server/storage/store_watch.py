@@ -40,7 +40,7 @@ PROGRESS_INTERVAL_S = 0.1
 PLAIN_BYTES = 16 * 1024 * 1024
 """The total size of the newest objects, which stay uncompressed. Reading a compressed object takes up to 50 µs more."""
 YIELD_EVERY = 100
-"""One in this many reads queries the store even if it need not, so that the reader yields to other tasks."""
+"""One in this many reads queries the store even when that is unnecessary, so that the reader yields to other tasks."""
 _PROBE = b"/registry/revision"
 
 
@@ -115,7 +115,7 @@ class StoreWatch:
         self._is_stopped = True
         self._opened.clear()
         self._cancel_progress_timer()
-        self._fail_waiting()
+        self._wake_waiters()
 
     async def restart(self) -> None:
         """Opens the watch again after the store was restored to another state. All caches drop their objects."""
@@ -211,9 +211,9 @@ class StoreWatch:
         self.current.forget()
         self.replaced.forget()
         self._cancel_progress_timer()
-        self._fail_waiting()
+        self._wake_waiters()
 
-    def _fail_waiting(self) -> None:
+    def _wake_waiters(self) -> None:
         """Wakes all waiting readers, which then check the state again."""
         waiting, self._waiting = self._waiting, []
         for _, future in waiting:
@@ -222,7 +222,7 @@ class StoreWatch:
 
     # ---- consistent reads ----
 
-    async def newest(self) -> int:
+    async def newest_revision(self) -> int:
         """Returns the store's revision at or after the time of the call.
 
         Calls that arrive during a request to the store share the next request.
@@ -287,7 +287,7 @@ class StoreWatch:
                     self._waiting = [each for each in self._waiting if each[1] is not future]
         return True
 
-    def has(self, key: bytes, revision: int) -> bool:
+    def is_current(self, key: bytes, revision: int) -> bool:
         """Returns whether `revision` is the newest revision of a key. Returns False if that is unknown without waiting."""
         if self._find_revision is None or self._local_reads % YIELD_EVERY == 0:
             return False
@@ -305,7 +305,7 @@ class StoreWatch:
             seen = self._find_revision()
             if seen is not None and seen == self.revision and self.is_open:
                 return True
-        revision = await self.newest()
+        revision = await self.newest_revision()
         if revision <= self.revision and self.is_open:
             return True
         return await self.wait_for_revision(revision, None if self._has_exact_progress else PROGRESS_INTERVAL_S)

@@ -173,7 +173,7 @@ class Stored:
         obj = self._obj
         if obj is None:
             obj = self._decode()
-            self._keep(obj)
+            self._cache_decoded(obj)
         return obj
 
     def _decode(self) -> Object:
@@ -183,7 +183,7 @@ class Stored:
             metadata["resourceVersion"] = str(self.revision)
         return obj
 
-    def _keep(self, obj: Object) -> None:
+    def _cache_decoded(self, obj: Object) -> None:
         self._obj = obj
         if self._shared is None:
             _decoded.add(self, MAX_DECODED, MAX_DECODED_BYTES)
@@ -205,7 +205,7 @@ class Stored:
         known = (None, None) if former is None else (former._shared, former._obj)
         shared = self._shared = interned_copy({**_FIRST, **obj, "metadata": metadata}, *known)
         if self._obj is not None:
-            self._keep(self._obj)
+            self._cache_decoded(self._obj)
         return shared
 
     def share_subtrees_with(self, former: Stored) -> None:
@@ -230,7 +230,7 @@ class Stored:
         """Sets the decoded object. The caller must not mutate it afterwards."""
         if obj is not self._obj:
             obj["metadata"]["resourceVersion"] = str(self.revision)
-            self._keep(obj)
+            self._cache_decoded(obj)
 
     def drop_decoded(self) -> None:
         """Drops everything but the stored bytes, for objects that are rarely read again."""

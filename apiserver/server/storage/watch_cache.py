@@ -8,7 +8,7 @@ The cache has exactly the objects that the store had at `revision`, because the 
 change, in order. Each version of an object is decoded only once, whether it comes from the store watch, from a list (`known`) or
 from a write of this server (`add`).
 
-The resourceVersion and resourceVersionMatch of a read determine which state it gets:
+The resourceVersion and resourceVersionMatch of a read determine which state it returns:
 
     ""              the newest: the cache, once it is as new as the store
     "0"             the cache as it is
@@ -187,7 +187,7 @@ class WatchCache:
             self.watches.terminate_all(expired("The resourceVersion for the provided watch is too old."))
             self._clear()
 
-    def renew(self) -> None:
+    def close_watches(self) -> None:
         """Closes every watch after the resource's CRD has changed, so that clients start new ones."""
         was_listed, self.is_listed = self.is_listed, False  # so that the watches close normally instead of aborting
         self.watches.terminate_all()
@@ -228,14 +228,14 @@ class WatchCache:
         stored = self.find_newest(namespace, name) if revision is None else None
         if stored is not None:
             return stored
-        if await self._is_new_enough(revision):
+        if await self._wait_until_fresh(revision):
             return self.find(namespace, name)
         return await self.store.find(namespace, name)
 
     def find_newest(self, namespace: str, name: str) -> Stored | None:
         """Returns an object that is known to be current despite concurrent writes, or None if `read` is needed."""
         stored = self.find(namespace, name) if self.is_listed else None
-        return stored if stored is not None and self.store_watch.has(stored.key, stored.revision) else None
+        return stored if stored is not None and self.store_watch.is_current(stored.key, stored.revision) else None
 
     async def read_page(self, namespace: str, accepts: Accepts | None, request: PageRequest = NEWEST) -> Page:
         """Returns a page of the objects that `accepts` selects.
@@ -251,7 +251,7 @@ class WatchCache:
         if revision == 0:
             limit = 0  # resourceVersion 0 ignores the limit, as in Kubernetes
         at = (revision or 0) if is_exact else 0
-        if await self._is_new_enough(revision) and (not is_exact or self.changed_revision <= at):
+        if await self._wait_until_fresh(revision) and (not is_exact or self.changed_revision <= at):
             if accepts is None:
                 return self.page(namespace, revision=at, limit=limit, position=position)
             return await self._select(self.page(namespace, revision=at), namespace, accepts, limit, position)
@@ -259,7 +259,7 @@ class WatchCache:
             namespace, revision=at, limit=limit, position=position, accepts=accepts, known=self.known
         )
 
-    async def _is_new_enough(self, revision: int | None) -> bool:
+    async def _wait_until_fresh(self, revision: int | None) -> bool:
         """Waits for a revision. Returns False if the store has reached it, but the cache may not have. Raises 504."""
         if revision is None:
             is_fresh = await self.store_watch.catch_up()
@@ -268,7 +268,7 @@ class WatchCache:
         else:
             is_fresh = await self.store_watch.wait_for_revision(revision, WAIT_S)
             if not is_fresh:
-                newest = await self.store_watch.newest()
+                newest = await self.store_watch.newest_revision()
                 if newest < revision:
                     raise too_large_resource_version(revision, newest)
         if not self.is_listed:
@@ -313,7 +313,9 @@ class WatchCache:
         first = list(islice(keys, limit))
         items = [objects[key] for key in first]
         left = objects.bisect_left(end) - objects.bisect_right(first[-1]) if first else 0
-        return Page(items, revision, _token(revision, prefix, first[-1]), left) if left else Page(items, revision)
+        return (
+            Page(items, revision, _continue_token(revision, prefix, first[-1]), left) if left else Page(items, revision)
+        )
 
     async def _select(
         self, whole: Page, namespace: str, accepts: Accepts, limit: int, position: ListPosition | None
@@ -332,7 +334,7 @@ class WatchCache:
             if accepts(each):
                 items.append(each)
                 if len(items) == limit and number + 1 < len(all_items):
-                    return Page(items, revision, _token(revision, prefix, each.key))
+                    return Page(items, revision, _continue_token(revision, prefix, each.key))
             left -= each.size_bytes
             if left < 0:
                 left = SELECT_BYTES
@@ -510,13 +512,13 @@ class WatchCache:
         next_s = self.watches.next_flush_s()
         if next_s is not None and not self._is_flush_scheduled:
             self._is_flush_scheduled = True
-            loop.call_at(next_s, self._flush_again)
+            loop.call_at(next_s, self._run_scheduled_flush)
 
-    def _flush_again(self) -> None:
+    def _run_scheduled_flush(self) -> None:
         self._is_flush_scheduled = False
         self.flush()
 
 
-def _token(revision: int, prefix: bytes, last: bytes) -> str:
+def _continue_token(revision: int, prefix: bytes, last: bytes) -> str:
     """Returns the continue token for the page whose last key is `last`."""
     return encode_continue(ListPosition(revision, f"{last[len(prefix) :].decode()}\0"))

@@ -120,7 +120,7 @@ class CacheEvent:
         self._deleted: Stored | None = None
 
     def filter(self, accepts: Accepts | None) -> tuple[str, Stored] | None:
-        """Returns the event type and object for a watch with this predicate, or None if it gets no event."""
+        """Returns the event type and object for a watch with this predicate, or None if there is no event."""
         now, before = self.now, self.before
         if now is not None and (accepts is None or accepts(now)):
             return (MODIFIED if before is not None and (accepts is None or accepts(before)) else ADDED), now

@@ -19,7 +19,7 @@ from apiserver.server.subresources import (
     scale,
     service_account_tokens,
 )
-from apiserver.server.subresources.kubelets import Kubelets, socket_of
+from apiserver.server.subresources.kubelets import Kubelets, kubelet_socket_path
 from apiserver.server.upstreams import ServiceAddresses
 
 

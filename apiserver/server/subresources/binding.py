@@ -9,7 +9,7 @@ from apiserver.errors import bad_request, conflict, invalid
 from apiserver.features import is_enabled
 from apiserver.objects.meta import Object, check_dns1123_subdomain, format_time, missing, not_supported
 from apiserver.objects.meta import invalid as invalid_value
-from apiserver.server.http import Handlers, Request, RequestTarget, Response, read_object_of, write_options
+from apiserver.server.http import Handlers, Request, RequestTarget, Response, read_subresource_body, write_options
 from apiserver.server.registry import Registry, Write, check_identity, check_namespace
 from apiserver.server.subresources.shared import created_response, set_condition_true
 
@@ -22,7 +22,7 @@ async def post_binding_by_name(registry: Registry, request: Request, target: Req
 async def post_binding(registry: Registry, request: Request, target: RequestTarget) -> Response:
     """Assigns a pod to a node. If `target` has no name, the body names the pod. Raises Conflict, BadRequest or Invalid."""
     options = write_options(request, "CreateOptions")
-    binding = await read_object_of(request, "core.v1.Binding", "", options.field_validation)
+    binding = await read_subresource_body(request, "core.v1.Binding", "", options.field_validation)
     check_namespace(binding.get("metadata") or {}, target.namespace)
     sent = binding.get("metadata") or {}
     name = target.name or sent.get("name")

@@ -23,14 +23,14 @@ from apiserver.objects.meta import (
     label_selector_of,
     set_condition,
 )
-from apiserver.server.http import Handlers, Request, RequestTarget, Response, read_object_of, write_options
+from apiserver.server.http import Handlers, Request, RequestTarget, Response, read_subresource_body, write_options
 from apiserver.server.registry import (
     DeleteOptions,
     Registry,
     Write,
     WriteOptions,
+    as_change,
     check_namespace,
-    edited,
     parse_delete_options,
 )
 from apiserver.server.subresources.shared import created_response, set_condition_true
@@ -45,7 +45,9 @@ _REJECTED = "Cannot evict pod as it would violate the pod's disruption budget."
 async def post_eviction(registry: Registry, request: Request, target: RequestTarget) -> Response:
     options = write_options(request, "CreateOptions")
     old = ("v1beta1",)  # kubectl before 1.22
-    eviction = await read_object_of(request, "policy.v1.Eviction", "policy", options.field_validation, also=old)
+    eviction = await read_subresource_body(
+        request, "policy.v1.Eviction", "policy", options.field_validation, other_versions=old
+    )
     check_namespace(eviction.get("metadata") or {}, target.namespace)
     await registry.admit(
         "CREATE", target.resource, target.namespace, target.name, target.subresource, eviction, options.write
@@ -86,7 +88,7 @@ async def _evict(registry: Registry, target: RequestTarget, eviction: Object, wr
             return
         except StatusError as error:
             if error.reason == "Conflict" and not options.resource_version:
-                raise _still_processing(pdb["metadata"]["name"]) from None
+                raise _pdb_not_synced_error(pdb["metadata"]["name"]) from None
             raise
     await _count_disruption(registry, target, pdb["metadata"]["name"], write, dry_run=options.dry_run)
     await _delete(registry, target, options)
@@ -116,7 +118,7 @@ async def _delete(registry: Registry, target: RequestTarget, options: DeleteOpti
     if not options.dry_run:
         now = format_time(registry.clock.now_s())
 
-        def disrupt(pod: Object) -> None:
+        def add_disruption_condition(pod: Object) -> None:
             if options.resource_version:
                 pod["metadata"]["resourceVersion"] = options.resource_version
             set_condition_true(
@@ -125,7 +127,15 @@ async def _delete(registry: Registry, target: RequestTarget, options: DeleteOpti
 
         write = WriteOptions(user=options.user)
         stored = await registry.update(
-            Write(target.resource, target.namespace, target.name, edited(disrupt), "status", write, is_internal=True)
+            Write(
+                target.resource,
+                target.namespace,
+                target.name,
+                as_change(add_disruption_condition),
+                "status",
+                write,
+                is_internal=True,
+            )
         )
         if options.resource_version:
             options = options._replace(resource_version=stored.obj["metadata"]["resourceVersion"])
@@ -177,18 +187,18 @@ async def _count_disruption(
         status = pdb["status"]
         status["disruptionsAllowed"] -= 1
         if not status["disruptionsAllowed"]:
-            _set_not_allowed(pdb, now)
+            _set_disruption_not_allowed(pdb, now)
         status["disruptedPods"] = {**(status.get("disruptedPods") or {}), target.name: now}
 
     options = WriteOptions(dry_run=dry_run, user=write.user)
-    await registry.update(Write(pdbs, target.namespace, pdb_name, edited(count), "status", options))
+    await registry.update(Write(pdbs, target.namespace, pdb_name, as_change(count), "status", options))
 
 
 def _check_pdb(pdb: Object) -> None:
     metadata, status = pdb["metadata"], pdb.setdefault("status", {})
     name = metadata["name"]
     if status.get("observedGeneration", 0) < metadata.get("generation", 0):
-        raise _still_processing(name)
+        raise _pdb_not_synced_error(name)
     allowed = status.get("disruptionsAllowed", 0)
     if allowed < 0:
         raise forbidden("policy", "poddisruptionbudget", name, "pdb disruptions allowed is negative")
@@ -222,11 +232,11 @@ def _too_many_requests(cause: str, retry_after_s: int) -> StatusError:
     return StatusError(429, "TooManyRequests", _REJECTED, details)
 
 
-def _still_processing(name: str) -> StatusError:
+def _pdb_not_synced_error(name: str) -> StatusError:
     return _too_many_requests(f"The disruption budget {name} is still being processed by the server.", RETRY_AFTER_S)
 
 
-def _set_not_allowed(pdb: Object, now: str) -> None:
+def _set_disruption_not_allowed(pdb: Object, now: str) -> None:
     status = pdb["status"]
     condition = {"type": "DisruptionAllowed", "status": "False", "reason": "InsufficientPods", "message": ""}
     set_condition(status, {**condition, "observedGeneration": status.get("observedGeneration", 0)}, now)

@@ -40,18 +40,18 @@ CONNECT_S = 5.0
 MAX_REJECTION_BYTES = 64 * 1024
 
 
-def choose_container(pod: Object, wanted: str) -> str:
-    """Returns `wanted`, or the pod's only container if `wanted` is "". Raises BadRequest if it is missing or ambiguous."""
+def choose_container(pod: Object, requested: str) -> str:
+    """Returns `requested`, or the pod's only container if `requested` is "". Raises BadRequest if it is missing or ambiguous."""
     spec, name = pod["spec"], pod["metadata"]["name"]
     containers = [c["name"] for c in spec.get("containers") or ()]
     other_containers = {
         "init containers": [c["name"] for c in spec.get("initContainers") or ()],
         "ephemeral containers": [c["name"] for c in spec.get("ephemeralContainers") or ()],
     }
-    if wanted:
-        if wanted in containers or any(wanted in names for names in other_containers.values()):
-            return wanted
-        raise bad_request(f"container {wanted} is not valid for pod {name}")
+    if requested:
+        if requested in containers or any(requested in names for names in other_containers.values()):
+            return requested
+        raise bad_request(f"container {requested} is not valid for pod {name}")
     if len(containers) == 1:
         return str(containers[0])
     message = f"a container name must be specified for pod {name}"
@@ -63,7 +63,7 @@ def choose_container(pod: Object, wanted: str) -> str:
     raise bad_request(message)
 
 
-def socket_of(node: Object) -> str:
+def kubelet_socket_path(node: Object) -> str:
     """Returns the path of the kubelet's socket; "" if the Node does not name a valid one."""
     path = str((node["metadata"].get("annotations") or {}).get(SOCKET_ANNOTATION, ""))
     return path if PurePath(path).name == SOCKET_NAME else ""
@@ -92,7 +92,7 @@ class Kubelets:
         return found
 
     def locate(self, node: Object) -> Upstream | None:
-        if socket := socket_of(node):
+        if socket := kubelet_socket_path(node):
             return Upstream(HOST, socket=socket)
         status = node.get("status") or {}
         addresses = {each["type"]: each["address"] for each in reversed(status.get("addresses") or ())}

@@ -34,7 +34,7 @@ WINDOW = "1s"
 
 
 async def get_metrics(kubelets: Kubelets, registry: Registry, request: Request, target: RequestTarget) -> Response:
-    for stored in await _build(kubelets, registry, target):
+    for stored in await _collect_metrics(kubelets, registry, target):
         metadata = stored.obj["metadata"]
         if metadata["name"] == target.name and metadata.get("namespace", "") == target.namespace:
             return Responder(registry, request, target.resource, READ_FORMS).object(stored)
@@ -43,11 +43,13 @@ async def get_metrics(kubelets: Kubelets, registry: Registry, request: Request, 
 
 async def list_metrics(kubelets: Kubelets, registry: Registry, request: Request, target: RequestTarget) -> Response:
     accepts = parse_selection(target.resource, target.namespace, "", request.query).accepts
-    found = [stored for stored in await _build(kubelets, registry, target) if accepts is None or accepts(stored)]
+    found = [
+        stored for stored in await _collect_metrics(kubelets, registry, target) if accepts is None or accepts(stored)
+    ]
     return Responder(registry, request, target.resource, LIST_FORMS).list(found, {})
 
 
-async def _build(kubelets: Kubelets, registry: Registry, target: RequestTarget) -> list[Stored]:
+async def _collect_metrics(kubelets: Kubelets, registry: Registry, target: RequestTarget) -> list[Stored]:
     """Returns the metrics of all nodes, or of all running pods."""
     usage = await _read_kubelets(kubelets, registry)
     pods = [pod for pod in await registry.list_cached("pods") if _key(pod) in usage]

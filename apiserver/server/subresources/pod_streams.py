@@ -40,7 +40,7 @@ async def open_stream(kubelets: Kubelets, registry: Registry, request: Request, 
     if not is_superuser(request.user) and is_enabled("AuthorizePodWebsocketUpgradeCreatePermission"):
         authorize(request, "create")  # a GET is authorized as "get", but read-only users must not exec
     pod = (await registry.get(target.resource, target.namespace, target.name)).obj
-    await admit_connection(registry, request, target, _describe(request, target))
+    await admit_connection(registry, request, target, _parse_options(request, target))
     path = f"{quote(target.namespace)}/{quote(target.name)}"
     query: list[tuple[str, str]]
     if target.subresource == "portforward":
@@ -75,7 +75,7 @@ async def open_stream(kubelets: Kubelets, registry: Registry, request: Request, 
     return Response(101, dict(response.headers.items()), tunnel=Tunnel(*response.streams, waits=True))
 
 
-def _describe(request: Request, target: RequestTarget) -> Object:
+def _parse_options(request: Request, target: RequestTarget) -> Object:
     """Returns the fields of a PodExecOptions, PodAttachOptions or PodPortForwardOptions."""
     options: Object = {name: True for name in _FLAGS if parse_bool(request.query, name)}
     if request.query.get("container"):

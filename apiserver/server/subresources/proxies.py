@@ -25,13 +25,13 @@ from apiserver.server.http import (
     RequestTarget,
     Response,
     authorize,
+    backend_key,
     cors_headers,
     is_navigation,
-    key_of,
     without_origin,
 )
 from apiserver.server.registry import Registry
-from apiserver.server.subresources.kubelets import Kubelets, socket_of
+from apiserver.server.subresources.kubelets import Kubelets, kubelet_socket_path
 from apiserver.server.subresources.shared import admit_connection
 from apiserver.server.upstreams import ServiceAddresses, Upstream, tls_context
 
@@ -53,7 +53,7 @@ def build_handlers(kubelets: Kubelets, addresses: ServiceAddresses) -> Handlers:
             raise bad_request("the path must not be encoded up to the subresource")
         rest, query = found["rest"], found["query"] or ""
         prefix = request.url[found.start() : found.start("rest")]
-        key = f"/{key_of(request.info)}"
+        key = f"/{backend_key(request.info)}"
         is_from_page = rest.startswith(key)
         if is_from_page:
             prefix, rest = prefix + key, rest.removeprefix(key)
@@ -87,7 +87,7 @@ def build_handlers(kubelets: Kubelets, addresses: ServiceAddresses) -> Handlers:
 async def _find_upstream(
     kubelets: Kubelets, registry: Registry, request: Request, target: RequestTarget, addresses: ServiceAddresses
 ) -> Upstream:
-    scheme, name, port = _split(target)
+    scheme, name, port = _split_scheme_name_port(target)
     if target.resource.plural == "services":
         number = int(port) if re.fullmatch("[0-9]{1,5}", port) else port
         return await addresses.resolve(target.namespace, name, number, scheme or "http", only_in_cluster=True)
@@ -99,7 +99,7 @@ async def _find_upstream(
     return await _find_pod(registry, pod, scheme or "http", port)
 
 
-def _split(target: RequestTarget) -> tuple[str, str, str]:
+def _split_scheme_name_port(target: RequestTarget) -> tuple[str, str, str]:
     """Splits "name", "name:port" or "scheme:name:port" into (scheme, name, port). Missing components are ""."""
     components = target.name.split(":")
     if len(components) == 3 and components[0] in ("", "http", "https") and components[1]:
@@ -115,7 +115,7 @@ async def _find_pod(registry: Registry, pod: Object, scheme: str, port: str) -> 
     number = port or (str(named[0]) if named else "443" if scheme == "https" else "80")
     address = (pod.get("status") or {}).get("podIP", "")
     node = await registry.find_cached("nodes", "", pod["spec"].get("nodeName", ""))
-    socket = "" if node is None else socket_of(node)
+    socket = "" if node is None else kubelet_socket_path(node)
     if not number.isdecimal() or not address or (not socket and not _is_proxyable(address)):
         raise bad_request("address not allowed")
     host = f"[{address}]" if ":" in address else address

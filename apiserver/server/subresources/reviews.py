@@ -30,7 +30,7 @@ from apiserver.server.http import (
     Responder,
     Response,
     read_object,
-    selected,
+    selected_field_value,
     write_options,
 )
 from apiserver.server.registry import Registry
@@ -102,7 +102,7 @@ def _authorization_request(user: User, spec: Object) -> AuthorizationRequest:
 
 def _selected_node(selector: Object) -> str:
     if selector.get("rawSelector"):
-        return selected({"fieldSelector": selector["rawSelector"]}, "spec.nodeName")
+        return selected_field_value({"fieldSelector": selector["rawSelector"]}, "spec.nodeName")
     for term in selector.get("requirements") or ():
         if term.get("key") == "spec.nodeName" and term.get("operator") == "In" and len(term.get("values") or ()) == 1:
             return str(term["values"][0])

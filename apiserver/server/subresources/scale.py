@@ -49,12 +49,12 @@ from apiserver.server.http import (
     parse_bool,
     patch_options,
     patch_type,
-    read_configuration,
-    read_object_of,
+    read_apply_configuration,
     read_patch,
+    read_subresource_body,
     write_options,
 )
-from apiserver.server.registry import Registry, Write, WriteOptions, check_configuration, check_names, edited
+from apiserver.server.registry import Registry, Write, WriteOptions, as_change, check_configuration, check_names
 
 SCALE_VERSION = "autoscaling/v1"
 _SCHEMA = "autoscaling.v1.Scale"
@@ -80,7 +80,7 @@ async def get_scale(registry: Registry, request: Request, target: RequestTarget)
 
 async def put_scale(registry: Registry, request: Request, target: RequestTarget) -> Response:
     options = write_options(request, "UpdateOptions")
-    sent = await read_object_of(request, _SCHEMA, "autoscaling", options.field_validation)
+    sent = await read_subresource_body(request, _SCHEMA, "autoscaling", options.field_validation)
     sent.setdefault("metadata", {})
     check_names(target.resource, sent["metadata"], target.namespace, target.name)
     scale = await _write_scale(
@@ -94,7 +94,7 @@ async def patch_scale(registry: Registry, request: Request, target: RequestTarge
     options = patch_options(request, kind)
     schema = find_type(_SCHEMA)
     if kind == "apply":
-        config = await read_configuration(request, options.field_validation)
+        config = await read_apply_configuration(request, options.field_validation)
         check_configuration(config, SCALE_VERSION, "Scale")
         edit = _apply_to_scale(target, config, force=parse_bool(request.query, "force"))
     else:
@@ -128,7 +128,7 @@ async def _write_scale(
     """Writes and returns the Scale. `is_replaced` is as in Write. Raises Conflict, Invalid or the errors of `edit`."""
     resource, paths = target.resource, target.resource.scale
     assert paths is not None
-    shape = _shape()
+    shape = _scale_shape()
 
     def change(obj: Object) -> None:
         writer = WriteContext(options.manager, SCALE_VERSION, "scale", format_time(registry.clock.now_s()), _STATUS)
@@ -163,7 +163,7 @@ async def _write_scale(
         resource,
         target.namespace,
         target.name,
-        edited(change),
+        as_change(change),
         "scale",
         options,
         is_replaced=is_replaced,
@@ -182,13 +182,13 @@ def _apply_to_scale(target: RequestTarget, config: Object, *, force: bool) -> Ed
 
     def edit(live: Object, writer: WriteContext) -> tuple[Object, list[Object] | None]:
         if is_custom and not live["metadata"].get("managedFields"):
-            raise _not_converted("failed to create manager for existing fields: failed to convert live object", "/")
-        scale, entries = apply_configuration(_shape(), live, config, writer, force=force)
+            raise _conversion_error("failed to create manager for existing fields: failed to convert live object", "/")
+        scale, entries = apply_configuration(_scale_shape(), live, config, writer, force=force)
         scale = deep_copy(scale)
         decode_object(scale, find_type(_SCHEMA), "v1", "Scale", field_validation="Ignore")
         if is_custom and find_field(scale, "spec.replicas", 0) != find_field(live, "spec.replicas", 0):
             metadata = config.get("metadata") or {}
-            raise _not_converted(
+            raise _conversion_error(
                 "failed to convert new object", f"{metadata.get('namespace', '')}/{metadata.get('name', '')}"
             )
         return scale, entries
@@ -196,12 +196,12 @@ def _apply_to_scale(target: RequestTarget, config: Object, *, force: bool) -> Ed
     return edit
 
 
-def _not_converted(prefix: str, name: str) -> StatusError:
+def _conversion_error(prefix: str, name: str) -> StatusError:
     reason = f"request to convert CR to an invalid group/version: {SCALE_VERSION}"
     return StatusError(500, "", f"{prefix} ({name}; {SCALE_VERSION}, Kind=Scale) to proper version: {reason}")
 
 
-def _shape() -> Shape:
+def _scale_shape() -> Shape:
     return shape_of(find_type(_SCHEMA))
 
 

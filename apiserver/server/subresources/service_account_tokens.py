@@ -19,7 +19,7 @@ from apiserver.server.http import (
     RequestTarget,
     Response,
     object_response,
-    read_object_of,
+    read_subresource_body,
     write_options,
 )
 from apiserver.server.registry import Registry
@@ -34,7 +34,7 @@ async def post_token(registry: Registry, request: Request, target: RequestTarget
         raise no_such_resource()
     options = write_options(request, "CreateOptions")
     schema = "authentication.v1.TokenRequest"
-    token_request = await read_object_of(request, schema, _GROUP, options.field_validation)
+    token_request = await read_subresource_body(request, schema, _GROUP, options.field_validation)
     spec: Object = token_request.setdefault("spec", {})
     _check_names(token_request, target)
     account = (await registry.get(target.resource, target.namespace, target.name)).obj
@@ -61,7 +61,7 @@ async def post_token(registry: Registry, request: Request, target: RequestTarget
         seconds = min(seconds, accounts.max_seconds)
     audiences = spec["audiences"]
     reference = spec.get("boundObjectRef")
-    bound, node = await _find_bound(registry, target, reference) if reference else (None, None)
+    bound, node = await _find_bound_object(registry, target, reference) if reference else (None, None)
     token, expires_s = accounts.issue(account, audiences, seconds, bound, node, str(uuid4()))
     metadata = {
         **(token_request.get("metadata") or {}),
@@ -99,7 +99,7 @@ def _check_expiration(seconds: int) -> None:
         raise invalid(_GROUP, "TokenRequest", "", [invalid_field("spec.expirationSeconds", seconds, message)])
 
 
-async def _find_bound(
+async def _find_bound_object(
     registry: Registry, target: RequestTarget, reference: Object
 ) -> tuple[tuple[str, Object] | None, Object | None]:
     """Returns the object that the token is bound to, as (kind, object), and its node if that object is a pod.

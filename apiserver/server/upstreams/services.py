@@ -45,11 +45,11 @@ class Upstream(NamedTuple):
 
 
 class ServiceAddresses:
-    """Resolves Services to servers. `socket_of` returns the path of a Node's kubelet socket, or ""."""
+    """Resolves Services to servers. `kubelet_socket_path` returns the path of a Node's kubelet socket, or ""."""
 
-    def __init__(self, objects: ServiceLister, socket_of: Callable[[Object], str]) -> None:
+    def __init__(self, objects: ServiceLister, kubelet_socket_path: Callable[[Object], str]) -> None:
         self._objects = objects
-        self._socket_of = socket_of
+        self._socket_of = kubelet_socket_path
         self._named: dict[str, str] = {}
         self._baseline: dict[str, str] = {}
 
@@ -88,8 +88,8 @@ class ServiceAddresses:
 
         `port` is a port number or name of the Service, or "" for the unnamed port.
 
-        `only_in_cluster` ignores the type ExternalName, and endpoints with a host name. Use it for user requests, who
-        must not reach every host that the API server can.
+        `only_in_cluster` ignores the type ExternalName, and endpoints with a host name. Use it for requests of users,
+        who must not reach every host that the API server can.
         """
         named = self.find_override(namespace, name)
         if named is not None:

@@ -17,10 +17,10 @@ from kvcluster.security.trust import build_client_context, load_ca_bundle
 CONNECT_TIMEOUT_S = 5.0
 READ_BUFFER_BYTES = 1024 * 1024
 TRANSPORT_ERRORS = (aiohttp.ClientError, TimeoutError, OSError)
-"""Exceptions of a request that got no response."""
+"""The exceptions raised when a request receives no response."""
 
 
-class Rejected(LoadError):
+class HttpStatusError(LoadError):
     """A response with a status of 400 or above."""
 
     def __init__(self, status: int, message: str) -> None:
@@ -65,7 +65,7 @@ class Api:
     async def request(
         self, method: str, path: str, body: Any = None, *, content_type: str = "application/json", server: int = 0
     ) -> Mapping[str, Any]:
-        """Returns the decoded JSON object. Raises Rejected, and LoadError if no response arrived."""
+        """Returns the decoded JSON object. Raises HttpStatusError, and LoadError if no response arrived."""
         url = self._urls[server % len(self._urls)]
         timeout = aiohttp.ClientTimeout(total=self._timeout_s, sock_connect=CONNECT_TIMEOUT_S)
         try:
@@ -75,9 +75,9 @@ class Api:
             ) as response:  # fmt: skip
                 payload = await response.read()
         except TRANSPORT_ERRORS as error:
-            raise LoadError(unreachable(url, error)) from error
+            raise LoadError(describe_transport_error(url, error)) from error
         if response.status >= 400:
-            raise Rejected(response.status, f"{method} {path}: {error_message(response.status, payload)}")
+            raise HttpStatusError(response.status, f"{method} {path}: {error_message(response.status, payload)}")
         try:
             return dict(json.loads(payload))
         except (ValueError, TypeError):
@@ -90,9 +90,11 @@ class Api:
         try:
             response = await self._session.get(url + path, timeout=timeout)
             if response.status >= 400:
-                raise Rejected(response.status, f"GET {path}: {error_message(response.status, await response.read())}")
+                raise HttpStatusError(
+                    response.status, f"GET {path}: {error_message(response.status, await response.read())}"
+                )
         except TRANSPORT_ERRORS as error:
-            raise LoadError(unreachable(url, error)) from error
+            raise LoadError(describe_transport_error(url, error)) from error
         return response
 
     async def close(self) -> None:
@@ -103,7 +105,7 @@ def base_url(endpoint: str) -> str:
     return (endpoint if "://" in endpoint else f"http://{endpoint}").rstrip("/")
 
 
-def unreachable(url: str, error: BaseException) -> str:
+def describe_transport_error(url: str, error: BaseException) -> str:
     if isinstance(error, TimeoutError):
         return f"{url} did not respond in time"
     if isinstance(error, aiohttp.ClientConnectorCertificateError):

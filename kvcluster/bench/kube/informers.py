@@ -14,7 +14,7 @@ import asyncio
 from typing import Any
 
 from kvcluster.bench.connections import LoadError
-from kvcluster.bench.kube.api import TRANSPORT_ERRORS, Api, unreachable
+from kvcluster.bench.kube.api import TRANSPORT_ERRORS, Api, describe_transport_error
 from kvcluster.bench.kube.lines import make_receiver, parse_bookmark, parse_line
 from kvcluster.bench.kube.objects import collection_path
 from kvcluster.bench.watching import BatchCache, EventReader, Watchers, WriteReport
@@ -71,7 +71,9 @@ class Informers(EventReader):
         except LoadError as error:
             self._context.interrupt(str(error))
         except TRANSPORT_ERRORS as error:
-            self._context.interrupt(f"a watch was disconnected: {unreachable(str(response.url.origin()), error)}")
+            self._context.interrupt(
+                f"a watch was disconnected: {describe_transport_error(str(response.url.origin()), error)}"
+            )
         finally:
             response.close()
 

@@ -57,7 +57,7 @@ def object_name(number: int) -> str:
     return f"bench-{number}"
 
 
-def verb_of(put: int, objects: int) -> str:
+def verb_for_write(put: int, objects: int) -> str:
     return CYCLE[put // objects % len(CYCLE)]
 
 

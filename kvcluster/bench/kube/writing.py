@@ -11,9 +11,16 @@ import contextlib
 from typing import Any
 
 from kvcluster.bench.connections import LoadError
-from kvcluster.bench.kube.api import Api, Rejected
-from kvcluster.bench.kube.objects import SELECTOR, build_object, build_patch, collection_path, object_name, verb_of
-from kvcluster.bench.watching import Done, TimestampWriter, wait_readers
+from kvcluster.bench.kube.api import Api, HttpStatusError
+from kvcluster.bench.kube.objects import (
+    SELECTOR,
+    build_object,
+    build_patch,
+    collection_path,
+    object_name,
+    verb_for_write,
+)
+from kvcluster.bench.watching import Done, TimestampWriter, wait_for_readers
 from kvcluster.bench.workloads import BenchWorkload, WorkerContext
 from kvcluster.process.tasks import Tasks, cancel_tasks
 
@@ -39,7 +46,7 @@ class ObjectWriter(BenchWorkload):
         namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": plan.namespace}}
         try:
             await self._api.request("POST", "/api/v1/namespaces", namespace)
-        except Rejected as rejected:
+        except HttpStatusError as rejected:
             if rejected.status != 409:  # creating it may be forbidden although it exists
                 await self._api.request("GET", f"/api/v1/namespaces/{plan.namespace}")
         if plan.resource == "pods":
@@ -51,7 +58,7 @@ class ObjectWriter(BenchWorkload):
         account = {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "default"}}
         try:
             await api.request("POST", f"/api/v1/namespaces/{self._context.plan.namespace}/serviceaccounts", account)
-        except Rejected as rejected:
+        except HttpStatusError as rejected:
             if rejected.status != 409:
                 raise
 
@@ -66,7 +73,9 @@ class ObjectWriter(BenchWorkload):
 
     async def run(self) -> None:
         await self._writer.run(self._readers)
-        await wait_readers(self._context, self._readers)  # the readers must finish before `close` deletes the objects
+        await wait_for_readers(
+            self._context, self._readers
+        )  # the readers must finish before `close` deletes the objects
 
     def _write(self, number: int, written_ns: int, done: Done) -> None:
         self._tasks.start(self._send(number, written_ns, done))
@@ -78,7 +87,7 @@ class ObjectWriter(BenchWorkload):
         name = object_name(index)
         try:
             async with self._locks[index]:
-                verb = verb_of(number, plan.objects)
+                verb = verb_for_write(number, plan.objects)
                 if verb == "create":
                     body = build_object(plan.resource, name, written_ns, number, plan.val_size)
                     await api.request("POST", self._path, body, server=number)
@@ -87,7 +96,7 @@ class ObjectWriter(BenchWorkload):
                     await api.request("PATCH", path, body, content_type=MERGE_PATCH, server=number)
                 else:
                     await api.request("DELETE", f"{self._path}/{name}?gracePeriodSeconds=0", server=number)
-        except Rejected as rejected:
+        except HttpStatusError as rejected:
             done(f"{verb}: {rejected}")
         except LoadError as error:
             self._context.interrupt(str(error))

@@ -17,5 +17,5 @@ from kvcluster.bench.report.metrics import (
     read_result,
     read_runs,
 )
-from kvcluster.bench.report.plots import check_plots, draw_png
+from kvcluster.bench.report.plots import draw_png, require_matplotlib
 from kvcluster.bench.report.text import build_text

@@ -42,12 +42,12 @@ def _pyplot() -> Any:
     return pyplot
 
 
-def check_plots() -> None:
+def require_matplotlib() -> None:
     """Raises PlotsMissingError if matplotlib is not installed."""
     _pyplot()
 
 
-def _thousands(axes: Any) -> None:
+def _format_thousands(axes: Any) -> None:
     from matplotlib.ticker import FuncFormatter
 
     axes.yaxis.set_major_formatter(FuncFormatter(lambda value, _: f"{value:,.0f}" if value >= 10 else f"{value:g}"))
@@ -80,7 +80,7 @@ def plot_throughput(axes: Any, result: Mapping[str, Any]) -> None:
     axes.set_xlabel("seconds")
     axes.set_xlim(left=0)
     axes.set_ylim(0, 1.15 * max(result["throughput"], *rates))
-    _thousands(axes)
+    _format_thousands(axes)
 
 
 def plot_latency(axes: Any, result: Mapping[str, Any]) -> None:

@@ -15,8 +15,8 @@ Upstream: etcd's tools/benchmark/cmd/watch.go.
 
 from kvcluster.bench.watching.batch import Batch, BatchCache
 from kvcluster.bench.watching.deliveries import Deliveries, Watchers
-from kvcluster.bench.watching.metrics import merge, partial_result_of
-from kvcluster.bench.watching.phases import WriteReport, run_reader_phases, wait_readers
+from kvcluster.bench.watching.metrics import merge, reader_partial_result
+from kvcluster.bench.watching.phases import WriteReport, run_reader_phases, wait_for_readers
 from kvcluster.bench.watching.reader import EventReader, Reader
 from kvcluster.bench.watching.selection import KeySelection
 from kvcluster.bench.watching.value_header import encode_value, format_header, parse_header

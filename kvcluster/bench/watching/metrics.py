@@ -1,6 +1,6 @@
 """Aggregates the workers' partial results into the "watch" metrics of a benchmark result.
 
-Partial results are plain JSON. `partial_result_of` builds a reader's result; the writer's result has "puts",
+Partial results are plain JSON. `reader_partial_result` builds a reader's result; the writer's result has "puts",
 "first_put_ns" and "last_put_ns". All processes use the same clock. The skew of a revision is the time between its first
 and last delivery to any watcher; revisions that only one watcher receives have no skew.
 """
@@ -18,7 +18,7 @@ PartialResult = Mapping[str, Any]
 COUNTERS = ("watchers", "streams", "delivered", "responses", "expected", "lost", "duplicates", "out_of_order", "puts")
 
 
-def partial_result_of(deliveries: Deliveries) -> dict[str, Any]:
+def reader_partial_result(deliveries: Deliveries) -> dict[str, Any]:
     """Returns the counts of a reader. The caller adds watchers, streams, expected and lost."""
     return {
         "delivered": deliveries.events,

@@ -82,10 +82,10 @@ def parse_body(body: bytes) -> Batch | None:
     except Exception:  # google.protobuf's DecodeError
         return None
     fields = response.ListFields()
-    return batch_of(response, len(body)) if [field.name for field, _ in fields] == ["events"] else None
+    return batch_from_response(response, len(body)) if [field.name for field, _ in fields] == ["events"] else None
 
 
-def batch_of(response: pb.WatchResponse, size_bytes: int) -> Batch:
+def batch_from_response(response: pb.WatchResponse, size_bytes: int) -> Batch:
     """Returns the events of this run in a response. Skips deletions and values without a timestamp."""
     revisions, keys, write_times_ns = [], [], []
     for event in response.events:

@@ -37,7 +37,7 @@ def report_written(context: WorkerContext, written: WriteReport) -> None:
     context.broadcast({"written": [written.puts, list(written.failed), written.is_last]})
 
 
-async def wait_readers(context: WorkerContext, readers: int) -> None:
+async def wait_for_readers(context: WorkerContext, readers: int) -> None:
     """Blocks the writer until all readers are ready for the next phase, or the run is stopped."""
     ready: set[int] = set()
     while len(ready) < readers:
@@ -69,7 +69,7 @@ async def run_reader_phases(
             written = await _receive_written(context)
             if written is None:
                 return None
-            await _settle(context, deliveries, partial(missing, written))
+            await _wait_for_missing_events(context, deliveries, partial(missing, written))
             if written.is_last:
                 return written
             reset(written)
@@ -103,7 +103,7 @@ async def _receive(context: WorkerContext, grace_s: float | None) -> Any:
         stopping.cancel()
 
 
-async def _settle(context: WorkerContext, deliveries: Deliveries, missing: Callable[[], int]) -> None:
+async def _wait_for_missing_events(context: WorkerContext, deliveries: Deliveries, missing: Callable[[], int]) -> None:
     """Waits until no event is missing, or for the quiet period. The measurement stops at the last delivery."""
     loop = asyncio.get_running_loop()
     seen, since_s = -1, loop.time()

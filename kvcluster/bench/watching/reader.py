@@ -14,8 +14,8 @@ from kvcluster import pb
 from kvcluster.bench.connections import LoadError, open_channels
 from kvcluster.bench.watching.batch import BatchCache
 from kvcluster.bench.watching.deliveries import Deliveries, Watchers
-from kvcluster.bench.watching.metrics import partial_result_of
-from kvcluster.bench.watching.payload import batch_of, make_receiver, parse_body
+from kvcluster.bench.watching.metrics import reader_partial_result
+from kvcluster.bench.watching.payload import batch_from_response, make_receiver, parse_body
 from kvcluster.bench.watching.phases import WriteReport, run_reader_phases
 from kvcluster.bench.watching.selection import KeySelection
 from kvcluster.bench.workloads import BenchWorkload, WorkerContext
@@ -61,7 +61,7 @@ class EventReader(BenchWorkload):
         if written is not None:
             expected = self._expected(written) - self._expected(self._before)
         lost = 0 if written is None else self._missing(written)
-        return {**partial_result_of(self.deliveries), **self._sizes, "expected": expected, "lost": lost}
+        return {**reader_partial_result(self.deliveries), **self._sizes, "expected": expected, "lost": lost}
 
 
 class Reader(EventReader):
@@ -135,7 +135,7 @@ class Reader(EventReader):
                 self._ready.set_result(None)
         elif response.events:
             if 0 < response.watch_id < len(watchers.lasts):
-                batch = self.deliveries.register_batch(batch_of(response, len(payload)))
+                batch = self.deliveries.register_batch(batch_from_response(response, len(payload)))
                 if batch is not None:
                     self.deliveries.deliver(watchers, response.watch_id, batch)
             else:

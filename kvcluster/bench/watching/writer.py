@@ -14,7 +14,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from kvcluster.bench.watching.phases import WriteReport, report_written, wait_readers
+from kvcluster.bench.watching.phases import WriteReport, report_written, wait_for_readers
 from kvcluster.bench.workloads import WorkerContext
 
 Done = Callable[[str | None], None]
@@ -47,11 +47,11 @@ class TimestampWriter:
     async def run(self, readers: int) -> None:
         """Writes the warm-up phase and then the measured phase (phases.py)."""
         context, plan = self._context, self._context.plan
-        await wait_readers(context, readers)
+        await wait_for_readers(context, readers)
         if plan.warm_up_s:
             await self._write_phase(0, plan.warm_up_s)
             report_written(context, WriteReport(self.puts, self.failed, False))
-            await wait_readers(context, readers)
+            await wait_for_readers(context, readers)
         await self._write_phase(0 if plan.duration_s else plan.put_total, plan.duration_s)
         report_written(context, WriteReport(self.puts, self.failed, True))
 
@@ -72,7 +72,7 @@ class TimestampWriter:
             self._send_due(context.now_ns(), self.puts)
         else:
             for _ in range(plan.clients):
-                self._call()
+                self._run_caller()
         await self._wait_completed()
         if self._timer is not None:
             self._timer.cancel()
@@ -84,12 +84,12 @@ class TimestampWriter:
         context = self._context
         return self.puts >= self._limit or context.stop.is_set() or context.now() >= self._deadline
 
-    def _call(self) -> None:
+    def _run_caller(self) -> None:
         """Runs one caller of the closed loop: one put after the other."""
         if self._is_over():
             self._check_finished()
         else:
-            self._send(self._context.now_ns(), self._call)
+            self._send(self._context.now_ns(), self._run_caller)
 
     def _send_due(self, start_ns: int, first: int) -> None:
         """Runs the open loop: sends all puts that are due, then sets a timer."""

@@ -80,11 +80,11 @@ class BenchWorkload(ABC):
     async def close(self) -> None: ...
 
 
-def module_of(workload: str) -> ModuleType:
+def import_workload(workload: str) -> ModuleType:
     """Imports the module of a Plan's workload, which defines `make(context) -> BenchWorkload`."""
     return importlib.import_module(f"kvcluster.bench.workloads.{workload.replace('-', '_')}")
 
 
 def count_processes(plan: Plan) -> int:
-    processes = getattr(module_of(plan.workload), "processes", None)
+    processes = getattr(import_workload(plan.workload), "processes", None)
     return int(processes(plan)) if processes is not None else plan.workers

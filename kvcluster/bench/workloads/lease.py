@@ -75,7 +75,7 @@ class KeepAlives(Unary):
         await super().prepare()
         plan, index = self._context.plan, self._context.index
         grant = pb.LeaseGrantRequest(TTL=TTL_S).SerializeToString()
-        for _ in range(max(plan.portion(plan.leases, index), 1)):
+        for _ in range(max(plan.worker_share(plan.leases, index), 1)):
             outcome = await call_and_wait(self._channels[0], GRANT, grant, plan.timeout_s)
             if outcome.code:
                 raise LoadError(f"granting leases: {outcome.details} (code {outcome.code})")

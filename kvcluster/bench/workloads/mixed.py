@@ -10,14 +10,25 @@ from random import Random
 
 from kvcluster.bench.workloads import BenchWorkload, WorkerContext
 from kvcluster.bench.workloads.range import fill_requests, range_requests
-from kvcluster.bench.workloads.unary import PUT, RANGE, Unary, key_numbers, make_key, put_template, ring_size
+from kvcluster.bench.workloads.unary import (
+    PUT,
+    RANGE,
+    Unary,
+    key_numbers,
+    make_key,
+    prebuilt_request_count,
+    put_template,
+)
 
 
 def make(context: WorkerContext) -> BenchWorkload:
     plan = context.plan
     template = put_template(plan)
     rng = Random(f"mixed {plan.seed} {context.index}")
-    puts = [template.fill(make_key(plan, number)) for number in key_numbers(plan, context.index, ring_size(plan))]
+    puts = [
+        template.fill(make_key(plan, number))
+        for number in key_numbers(plan, context.index, prebuilt_request_count(plan))
+    ]
     requests = [
         (RANGE, range_) if rng.random() < plan.read_ratio else (PUT, put)
         for range_, put in zip(range_requests(plan, context.index), puts, strict=True)

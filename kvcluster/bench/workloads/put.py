@@ -6,7 +6,15 @@ Upstream: etcd's tools/benchmark/cmd/put.go.
 from __future__ import annotations
 
 from kvcluster.bench.workloads import BenchWorkload, WorkerContext
-from kvcluster.bench.workloads.unary import PUT, Unary, cycle_requests, key_numbers, make_key, put_template, ring_size
+from kvcluster.bench.workloads.unary import (
+    PUT,
+    Unary,
+    cycle_requests,
+    key_numbers,
+    make_key,
+    prebuilt_request_count,
+    put_template,
+)
 
 
 def make(context: WorkerContext) -> BenchWorkload:
@@ -22,5 +30,5 @@ def make(context: WorkerContext) -> BenchWorkload:
             return PUT, template.fill(make_key(plan, number % plan.key_space_size))
 
         return Unary(context, "puts", source)
-    numbers = key_numbers(plan, context.index, ring_size(plan))
+    numbers = key_numbers(plan, context.index, prebuilt_request_count(plan))
     return Unary(context, "puts", cycle_requests(PUT, [template.fill(make_key(plan, number)) for number in numbers]))

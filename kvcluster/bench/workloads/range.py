@@ -10,7 +10,15 @@ from collections.abc import Iterator
 from kvcluster import pb
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.workloads import BenchWorkload, WorkerContext
-from kvcluster.bench.workloads.unary import RANGE, Unary, cycle_requests, key_numbers, make_key, put_template, ring_size
+from kvcluster.bench.workloads.unary import (
+    RANGE,
+    Unary,
+    cycle_requests,
+    key_numbers,
+    make_key,
+    prebuilt_request_count,
+    put_template,
+)
 
 
 def make(context: WorkerContext) -> BenchWorkload:
@@ -22,7 +30,7 @@ def make(context: WorkerContext) -> BenchWorkload:
 def range_requests(plan: Plan, index: int) -> list[bytes]:
     serializable = plan.consistency == "s"
     requests = []
-    for number in key_numbers(plan, index, ring_size(plan)):
+    for number in key_numbers(plan, index, prebuilt_request_count(plan)):
         range_end = b""
         if plan.range_keys:
             number = min(number, max(plan.key_space_size - plan.range_keys, 0))

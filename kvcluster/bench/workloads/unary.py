@@ -56,8 +56,8 @@ class Unary(BenchWorkload):
     async def prepare(self) -> None:
         plan, index = self._context.plan, self._context.index
         # Each worker opens its share of the connections, at least one; together they are spread over all endpoints.
-        first = sum(plan.portion(plan.conns, earlier) for earlier in range(index))
-        self._channels = await open_channels(plan.endpoints, max(plan.portion(plan.conns, index), 1), offset=first)
+        first = sum(plan.worker_share(plan.conns, earlier) for earlier in range(index))
+        self._channels = await open_channels(plan.endpoints, max(plan.worker_share(plan.conns, index), 1), offset=first)
         if index == 0:
             await fill(self._channels[0].connection, self._fill)
 
@@ -76,7 +76,7 @@ class Unary(BenchWorkload):
             )  # fmt: skip
         else:
             arrivals = ClosedLoop(
-                connections, self._source, context.recorder, clients=max(plan.portion(plan.clients, context.index), 1),
+                connections, self._source, context.recorder, clients=max(plan.worker_share(plan.clients, context.index), 1),
                 now=context.now, check=self._check,
             )  # fmt: skip
         self._arrivals = arrivals
@@ -89,7 +89,7 @@ class Unary(BenchWorkload):
         arrivals.stop()
 
     def begin(self) -> None:
-        self._limit = self._context.plan.portion(self._context.plan.total, self._context.index)
+        self._limit = self._context.plan.worker_share(self._context.plan.total, self._context.index)
         if self._arrivals is not None:
             self._arrivals.begin(self._limit)
 
@@ -198,7 +198,7 @@ def cycle_requests(path: str, requests: Iterable[bytes]) -> Source:
     return lambda caller: next_request()
 
 
-def ring_size(plan: Plan) -> int:
+def prebuilt_request_count(plan: Plan) -> int:
     """Returns the number of requests to build. Sequential keys need one request for each key."""
     if plan.sequential_keys:
         return plan.key_space_size

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from apiserver.controllers.autoscaling.limits import ScalingHistory, limit
+from apiserver.controllers.autoscaling.limits import ScalingHistory, apply_limits
 from apiserver.controllers.autoscaling.replicas import (
     MetricError,
     Sample,
@@ -120,7 +120,7 @@ def _limit(current: int, proposed: int, past: ScalingHistory | None = None, **be
     spec = {"minReplicas": 2, "maxReplicas": 20}
     if behavior:
         spec["behavior"] = {"scaleUp": UP, "scaleDown": DOWN, **behavior}  # type: ignore[assignment]
-    verdict = limit(past or ScalingHistory([], []), spec, current, proposed, NOW_S)
+    verdict = apply_limits(past or ScalingHistory([], []), spec, current, proposed, NOW_S)
     return verdict.replicas, verdict.able[1], verdict.limited[1]
 
 

@@ -214,6 +214,6 @@ async def test_a_delayed_start_still_finds_earlier_deletions(world):
     await world.client.delete("configmaps", "owner", "default")
     await world.settle()
     assert "child" in await world.names("configmaps")
-    manager.begin_collecting()
+    manager.start_garbage_collector()
     await world.settle()
     assert "child" not in await world.names("configmaps")

@@ -44,7 +44,7 @@ def default_profile() -> SchedulingProfile:
 
 def schedule(profile: SchedulingProfile, pod: PodInfo, cache: Cache, choice: int = 0) -> ScheduleResult:
     """Runs one scheduling cycle. `choice` replaces the random number that breaks ties."""
-    return SchedulingCycle(profile, cache, lambda count: choice % count).decide(pod)
+    return SchedulingCycle(profile, cache, lambda count: choice % count).schedule_pod(pod)
 
 
 def test_the_message_counts_nodes_by_reason_like_kube_scheduler():
@@ -232,7 +232,7 @@ def test_pods_of_two_deployments_with_equal_templates_share_the_results_of_plugi
         reference = {"kind": "ReplicaSet", "uid": owner, "controller": True}
         metadata = {**pod["metadata"], "name": f"p{number}", "ownerReferences": [reference]}
         info = PodInfo({**pod, "metadata": metadata})
-        cache.assume(info, decider.decide(info).node_name)
+        cache.assume(info, decider.schedule_pod(info).node_name)
     assert len(asked) == 3 + 3, "each node is asked about once, and again after each change"
 
 
@@ -245,7 +245,7 @@ def test_the_first_pod_of_a_deployment_does_not_scan_every_node():
         metadata = {"namespace": "d", "name": owner, "uid": owner, "ownerReferences": [reference]}
         info = PodInfo({**pod_info().pod, "metadata": metadata})
         with CountedCalls("apiserver.scheduler.plugins") as counted:
-            cache.assume(info, decider.decide(info).node_name)
+            cache.assume(info, decider.schedule_pod(info).node_name)
         calls.append(len(counted.names))
     assert calls[0] > 200 > calls[1]
 
@@ -257,7 +257,7 @@ def test_the_cached_candidates_of_a_deployment_are_dropped_when_outdated():
         reference = {"kind": "ReplicaSet", "uid": f"owner-{number}", "controller": True}
         metadata = {"namespace": "d", "name": f"p{number}", "uid": f"{number}", "ownerReferences": [reference]}
         info = PodInfo({"metadata": metadata, "spec": {"containers": []}})
-        cache.assume(info, decider.decide(info).node_name)
+        cache.assume(info, decider.schedule_pod(info).node_name)
     assert len(decider._classes) <= 2 * MIN_CHANGES + 1
 
 

@@ -80,7 +80,7 @@ def test_messages_equal_those_of_kube_scheduler(incoming: dict[str, Any], nodes:
         metadata = {"name": name, "labels": {HOSTNAME: name}}
         cache.set_node({"metadata": metadata, "spec": nodes, "status": {"allocatable": allocatable}})
         cache.set_pod(web_pod(f"on-{name}", name, port=80))
-    decision = SchedulingCycle(SchedulingProfile(default_plugins(None)), cache, lambda count: 0).decide(
+    decision = SchedulingCycle(SchedulingProfile(default_plugins(None)), cache, lambda count: 0).schedule_pod(
         web_pod("p", **incoming)
     )
     assert decision.reason == f"0/2 nodes are available: {message}"
@@ -90,9 +90,9 @@ def test_the_node_affinity_of_a_profile_has_its_own_message():
     terms = {"nodeSelectorTerms": [{"matchExpressions": [{"key": ZONE, "operator": "Exists"}]}]}
     cache, arguments = Cache(), {"NodeAffinity": {"added_affinity": {REQUIRED: terms}}}
     cache.set_node({"metadata": {"name": "a"}, "status": {"allocatable": {"pods": "9"}}})
-    decision = SchedulingCycle(SchedulingProfile(default_plugins(None, arguments)), cache, lambda count: 0).decide(
-        web_pod("p")
-    )
+    decision = SchedulingCycle(
+        SchedulingProfile(default_plugins(None, arguments)), cache, lambda count: 0
+    ).schedule_pod(web_pod("p"))
     assert decision.reason.startswith(
         "0/1 nodes are available: 1 node(s) didn't match scheduler-enforced node affinity. "
     )

@@ -42,7 +42,7 @@ def decide(incoming: PodInfo, *budgets: dict[str, Any], **nodes: list[PodInfo]) 
             cache.set_pod(each.on_node(name))
     profile = SchedulingProfile(default_plugins(None))
     fill_informers(profile, budgets)
-    return SchedulingCycle(profile, cache, lambda count: 0).decide(incoming)
+    return SchedulingCycle(profile, cache, lambda count: 0).schedule_pod(incoming)
 
 
 def victims(decision: ScheduleResult) -> tuple[str | None, list[str]]:
@@ -119,12 +119,12 @@ def test_resources_of_a_nominated_pod_are_reserved_against_lower_priorities():
         cache.set_node({"metadata": {"name": name}, "status": {"allocatable": {"cpu": "1", "pods": "10"}}})
     decider = SchedulingCycle(SchedulingProfile(default_plugins(None)), cache, lambda count: 0)
     cache.nominate(HIGH, "b")
-    assert decider.decide(HIGH).node_name == "b"
-    assert decider.decide(ranked_pod("low")).node_name == "a"
+    assert decider.schedule_pod(HIGH).node_name == "b"
+    assert decider.schedule_pod(ranked_pod("low")).node_name == "a"
     cache.assume(ranked_pod("low"), "a")
-    rejected = decider.decide(ranked_pod("lower"))
+    rejected = decider.schedule_pod(ranked_pod("lower"))
     assert rejected.reason.startswith("0/2 nodes are available: 2 Insufficient cpu.")
-    assert decider.decide(ranked_pod("higher", priority=101)).node_name == "b"
+    assert decider.schedule_pod(ranked_pod("higher", priority=101)).node_name == "b"
 
 
 def test_pods_do_not_count_on_resources_freed_for_others():
@@ -136,11 +136,11 @@ def test_pods_do_not_count_on_resources_freed_for_others():
     found = []
     for name in ("x", "y", "z"):
         important = ranked_pod(name, priority=100)
-        decision = decider.decide(important)
+        decision = decider.schedule_pod(important)
         found.append(victims(decision))
         if decision.nomination.node_name:
             cache.nominate(important, "n")
             for victim in decision.nomination.victims:
                 cache.remove_pod(victim.key)
     assert found == [("n", ["b"]), ("n", ["a"]), (None, [])]
-    assert decider.decide(ranked_pod("x", priority=100)).node_name == "n"
+    assert decider.schedule_pod(ranked_pod("x", priority=100)).node_name == "n"

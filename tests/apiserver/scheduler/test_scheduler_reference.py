@@ -155,7 +155,7 @@ class Comparison:
         """Lets both decide, compares the results, and places the pod on the scheduler's node."""
         expected = decide(pod, list(self.nodes.values()), self.pods)
         info = PodInfo(pod)
-        decision = self.decider.decide(info)
+        decision = self.decider.schedule_pod(info)
         if decision.node_name is None:
             assert expected.best == []
             assert decision.reason.partition(" no new claims")[0] == expected.reason

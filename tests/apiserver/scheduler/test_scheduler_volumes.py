@@ -81,7 +81,7 @@ def decide(incoming: PodInfo, *objects: Object, **existing: PodInfo) -> Schedule
         cache.assume(other, name)
     profile = SchedulingProfile(default_plugins(None))
     fill_informers(profile, objects)
-    return SchedulingCycle(profile, cache, lambda count: 0).decide(incoming)
+    return SchedulingCycle(profile, cache, lambda count: 0).schedule_pod(incoming)
 
 
 REQUIRED_DRIVER = {

@@ -243,7 +243,7 @@ def keys_in(key: bytes, end: bytes) -> list[bytes]:
 @given(st.lists(st.tuples(some_key, some_end), max_size=5), some_key, some_end)
 def test_key_ranges_agree_with_a_model(ranges: list[tuple[bytes, bytes]], key: bytes, end: bytes) -> None:
     """A single key is covered exactly if some range contains it. If a range is covered, all its keys are in some range."""
-    covers = KeyRanges(ranges).cover(key, end)
+    covers = KeyRanges(ranges).contains_range(key, end)
     allowed = {each for each in KEYS if any(each in keys_in(*each_range) for each_range in ranges)}
     if covers:
         assert set(keys_in(key, end)) <= allowed

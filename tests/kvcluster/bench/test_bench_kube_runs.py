@@ -14,7 +14,7 @@ from aiohttp import web
 from apiserver.cluster import AsyncLocalCluster
 from kvcluster.bench import BenchProgress, LoadError, Plan, run_plan
 from kvcluster.bench.kube.lines import make_receiver, parse_bookmark, parse_line
-from kvcluster.bench.kube.objects import WRITE_TIME_ANNOTATION, verb_of
+from kvcluster.bench.kube.objects import WRITE_TIME_ANNOTATION, verb_for_write
 from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.watching import BatchCache, Deliveries, Watchers, format_header
 from tests.waiting import WAIT_S
@@ -97,7 +97,7 @@ def test_bookmarks_errors_and_invalid_lines_are_passed_on():
 
 
 def test_objects_are_created_updated_and_deleted_in_cycles():
-    verbs = [verb_of(put, 2) for put in range(10)]
+    verbs = [verb_for_write(put, 2) for put in range(10)]
     assert verbs == ["create"] * 2 + ["update"] * 4 + ["delete"] * 2 + ["create"] * 2
 
 

@@ -36,7 +36,7 @@ def test_invalid_values_are_errors_that_name_the_field(fields: dict[str, Any], m
 @given(st.integers(0, 10**7), st.integers(1, 64))
 def test_shares_of_the_workers_add_up_and_differ_by_at_most_one(amount: int, workers: int):
     plan = Plan(workload="put", workers=workers)
-    portions = [plan.portion(amount, index) for index in range(workers)]
+    portions = [plan.worker_share(amount, index) for index in range(workers)]
     assert sum(portions) == amount and max(portions) - min(portions) <= 1
 
 

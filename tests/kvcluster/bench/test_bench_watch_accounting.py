@@ -8,8 +8,8 @@ from kvcluster import pb
 from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.watching.batch import BatchCache
 from kvcluster.bench.watching.deliveries import MAX_SAMPLED_REVISIONS, Deliveries, Watchers
-from kvcluster.bench.watching.metrics import merge, partial_result_of
-from kvcluster.bench.watching.payload import batch_of, make_receiver, parse_body
+from kvcluster.bench.watching.metrics import merge, reader_partial_result
+from kvcluster.bench.watching.payload import batch_from_response, make_receiver, parse_body
 from kvcluster.bench.watching.selection import KeySelection
 from kvcluster.bench.watching.value_header import decode_header, encode_value, format_header, parse_header
 from tests.call_counter import CountedCalls
@@ -155,7 +155,7 @@ def test_skew_is_the_time_between_first_and_last_delivery_in_all_processes():
     here.turn(3 * MS, response(2, 2))
     there.turn(9 * MS, response(1, 2))
     there.turn(20 * MS, response(1, 3))  # only one watcher, so no skew
-    block = merge([partial_result_of(here.deliveries), partial_result_of(there.deliveries)])
+    block = merge([reader_partial_result(here.deliveries), reader_partial_result(there.deliveries)])
     assert block["skew_ms"] == {"p50": 8.0, "p99": 8.0, "max": 8.0}
 
 
@@ -170,7 +170,7 @@ def test_number_of_skew_samples_is_limited():
 def test_results_of_the_workers_are_merged():
     reader = Reader()
     reader.turn(4_000 * MS, *(response(watcher, 2, 3) for watcher in (1, 2, 3)))
-    partial_result = {**partial_result_of(reader.deliveries), "watchers": 3, "streams": 1, "expected": 6, "lost": 0}
+    partial_result = {**reader_partial_result(reader.deliveries), "watchers": 3, "streams": 1, "expected": 6, "lost": 0}
     writer = {"puts": 2, "first_put_ns": 2_000 * MS, "last_put_ns": 3_000 * MS}
     block = merge(json.loads(json.dumps([partial_result, partial_result, writer])))
     assert block == {
@@ -181,7 +181,7 @@ def test_results_of_the_workers_are_merged():
 
 
 def test_metrics_without_any_delivery_are_zero():
-    block = merge([partial_result_of(Reader().deliveries)])
+    block = merge([reader_partial_result(Reader().deliveries)])
     assert block["fan_out"] == block["events_per_response"] == block["puts_per_s"] == block["delivering_s"] == 0
 
 
@@ -229,7 +229,7 @@ def test_responses_parsed_by_protobuf_are_counted_equally():
     slow.now_ns = 7 * MS
     for payload in payloads:
         message = pb.WatchResponse.FromString(payload)
-        batch = slow.deliveries.register_batch(batch_of(message, 7))
+        batch = slow.deliveries.register_batch(batch_from_response(message, 7))
         assert batch is not None
         slow.deliveries.deliver(slow.watchers, message.watch_id, batch)
     slow.deliveries.end_turn()

@@ -16,7 +16,7 @@ from kvcluster.bench.watching import (
     TimestampWriter,
     Watchers,
     WriteReport,
-    partial_result_of,
+    reader_partial_result,
     run_reader_phases,
 )
 from kvcluster.bench.workloads import WorkerContext
@@ -96,7 +96,7 @@ async def test_writer_makes_exactly_the_planned_puts():
     run = Run(PLAN, readers=2)
     assert await run.run() == [WriteReport(20, [], True)] * 2
     assert run.numbers == list(range(20))
-    assert [partial_result_of(deliveries)["delivered"] for deliveries in run.deliveries] == [20, 20]
+    assert [reader_partial_result(deliveries)["delivered"] for deliveries in run.deliveries] == [20, 20]
     partial_result = run.writer.partial_result()
     assert (
         partial_result["puts"] == 20

@@ -13,7 +13,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvcluster.cli.config_file import read_config_file
-from kvcluster.cli.flags import FLAGS, IGNORED, REJECTED, canonical, env_var_name, help_text, parse_flags
+from kvcluster.cli.flags import (
+    FLAGS,
+    IGNORED,
+    REJECTED,
+    env_var_name,
+    help_text,
+    parse_flags,
+    strip_experimental_prefix,
+)
 from kvcluster.cli.logs import JsonFormatter, set_up_logs
 from kvcluster.cli.serving import build_config
 from kvcluster.errors import ConfigError
@@ -93,7 +101,7 @@ def test_every_flag_of_etcd_is_known() -> None:
     names = re.findall(r"^ *--([a-z0-9-]+)", help_of_3_5.stdout + help_of_3_5.stderr, re.MULTILINE)
     assert "experimental-enable-v2v3" in names
     known = {*FLAGS, *IGNORED, *REJECTED, "version", "help"}
-    assert [name for name in (*names, *ADDED_BY_ETCD_3_6) if canonical(name) not in known] == []
+    assert [name for name in (*names, *ADDED_BY_ETCD_3_6) if strip_experimental_prefix(name) not in known] == []
 
 
 def test_the_unsupported_flags_are_documented() -> None:

@@ -46,7 +46,7 @@ async def test_error_is_raised_after_the_queued_batches_and_stays():
     queue.put(1, 1)
     queue.fail(ValueError("first"))
     queue.fail(ValueError("second"))
-    assert queue.is_over and queue.put(2, 1), "the queue reports that it is full after the error"
+    assert queue.is_finished and queue.put(2, 1), "the queue reports that it is full after the error"
     assert await queue.get() == 1
     for _ in range(2):
         with pytest.raises(ValueError, match="first"):

@@ -15,26 +15,26 @@ from kvcluster.errors import ConfigError, RequestTimeoutError
 def test_revision_mode_keeps_the_last_revisions():
     compactor = build_compactor("revision", "1000")
     assert compactor is not None and compactor.interval_s == 300
-    assert compactor.due(0, 900) is None
-    assert compactor.due(300, 1500) == 500
-    assert compactor.due(600, 1500) is None, "there was no new revision to compact"
-    assert compactor.due(900, 1501) == 501
+    assert compactor.due_revision(0, 900) is None
+    assert compactor.due_revision(300, 1500) == 500
+    assert compactor.due_revision(600, 1500) is None, "there was no new revision to compact"
+    assert compactor.due_revision(900, 1501) == 501
 
 
 def test_periodic_mode_keeps_the_last_period():
     compactor = build_compactor("periodic", "10m")
     assert compactor is not None and compactor.interval_s == 60
-    due = [compactor.due(60.0 * minute, 100 + minute) for minute in range(14)]
+    due = [compactor.due_revision(60.0 * minute, 100 + minute) for minute in range(14)]
     assert due == [None] * 10 + [100, 101, 102, 103]
 
 
 def test_a_new_leader_starts_without_old_revisions():
     compactor = build_compactor("periodic", "10m")
     assert compactor is not None
-    compactor.due(0, 100)
+    compactor.due_revision(0, 100)
     compactor.clear()
-    assert compactor.due(600, 200) is None
-    assert compactor.due(1200, 300) == 200
+    assert compactor.due_revision(600, 200) is None
+    assert compactor.due_revision(1200, 300) == 200
 
 
 async def test_a_failed_compaction_is_retried():

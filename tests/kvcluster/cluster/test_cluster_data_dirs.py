@@ -14,7 +14,7 @@ from kvcluster.cluster import ClusterError, StateDir
 from kvcluster.cluster.signals import is_running
 from kvcluster.configuration.config import ServerConfig
 from kvcluster.process.private_dir import open_private_file
-from kvcluster.server import check_hash, restore_snapshot
+from kvcluster.server import extract_database, restore_snapshot
 from tests.ports import free_ports
 from tests.waiting import WAIT_S
 
@@ -81,7 +81,7 @@ async def test_restored_members_are_started_with_their_data(tmp_path: Path, name
             initial_cluster=",".join(f"{name}={url}" for name, url in urls.items()),
         )  # fmt: skip
         data.mkdir(exist_ok=True)
-        restore_snapshot(config, check_hash(database))
+        restore_snapshot(config, extract_database(database))
     (data / "unrelated").mkdir()
     (data / "unrelated" / "member.json").write_text("{}")
     fast = ("--heartbeat-interval", "20", "--election-timeout", "200")

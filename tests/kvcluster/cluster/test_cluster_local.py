@@ -13,7 +13,7 @@ import pytest
 from kvcluster import AsyncCluster, WatchBatch, Watcher, connect
 from kvcluster.cluster.snapshots import MAX_FROZEN_BYTES, MEMBER_BYTES
 from kvcluster.errors import ConfigError, NotLeaderError, RequestTimeoutError, StoppedError
-from kvcluster.server import check_hash
+from kvcluster.server import extract_database
 from kvcluster.timing.virtual_clock import VirtualClock
 from tests.ports import free_ports
 
@@ -246,7 +246,7 @@ async def test_a_backup_replaces_the_data_but_not_the_members():
     async with AsyncCluster() as cluster:
         async with await connect(await cluster.listen()) as client:
             await client.put(b"a", b"1")
-            backup = check_hash(b"".join([piece async for piece in client.snapshot()]))
+            backup = extract_database(b"".join([piece async for piece in client.snapshot()]))
         await cluster.promote(await cluster.add_member())
         await cluster.remove_member(0)
         await cluster.client().put(b"a", b"2")

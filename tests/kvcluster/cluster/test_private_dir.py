@@ -15,8 +15,8 @@ import pytest
 from kvcluster.process.private_dir import (
     PrivateDir,
     find_temp_files,
+    hide_from_pods,
     is_locked,
-    keep_private,
     open_private_file,
     private_paths,
     try_lock,
@@ -113,8 +113,8 @@ def test_the_contents_of_mounts_stay(tmp_path: Path):
 def test_written_files_are_registered_as_private_paths(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     write_private_file(tmp_path / "token", "secret")
-    keep_private(tmp_path / "later")
-    keep_private(tmp_path / "later/inner")
+    hide_from_pods(tmp_path / "later")
+    hide_from_pods(tmp_path / "later/inner")
     with PrivateDir() as directory:
         write_private_file(Path(directory, "token"), "secret")
         assert {*private_paths()} == {str(Path(directory).parent), str(tmp_path / "token"), str(tmp_path / "later")}

@@ -20,7 +20,7 @@ import pytest
 from kvcluster.client import READWRITE, RangeResult, RemoteClient, connect
 from kvcluster.configuration.config import ServerConfig
 from kvcluster.errors import CorruptSnapshotError, PermissionDeniedError
-from kvcluster.server import Server, check_hash, restore_snapshot
+from kvcluster.server import Server, extract_database, restore_snapshot
 from tests.kvcluster.etcdctl.sides import serving
 from tests.ports import free_ports
 from tests.processes import find_binary, find_bundled, run_process
@@ -166,7 +166,7 @@ async def test_a_cluster_of_three_can_be_restored_from_one_snapshot(tmp_path: Pa
                 name=name, data_dir=str(tmp_path / name), listen_peer_urls=(url,), initial_advertise_peer_urls=(url,),
                 initial_cluster=",".join(f"{each}={at}" for each, at in urls.items()),
             )  # fmt: skip
-            restore_snapshot(config, check_hash(b"".join(chunks)))
+            restore_snapshot(config, extract_database(b"".join(chunks)))
             servers.append(Server(config))
             await servers[-1].start()
         async with await connect([server.client_url for server in servers]) as client:
@@ -188,7 +188,7 @@ def test_a_corrupt_snapshot_is_rejected(tmp_path: Path):
         ),
     ):
         with pytest.raises(CorruptSnapshotError, match=error):
-            restore_snapshot(build_config(data_dir=str(tmp_path / "data")), check_hash(file))
+            restore_snapshot(build_config(data_dir=str(tmp_path / "data")), extract_database(file))
     assert not (tmp_path / "data").exists()
 
 

@@ -113,15 +113,15 @@ class CutCounter:
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.cuts = 0
         self.freed = 0
-        cut = KeyIndex.cut
+        compact_key = KeyIndex.compact_key
 
         def counting(index: KeyIndex, key: bytes, revision: int) -> None:
             before = _count_versions(index, key)
-            cut(index, key, revision)
+            compact_key(index, key, revision)
             self.cuts += 1
             self.freed += before - _count_versions(index, key)
 
-        monkeypatch.setattr(KeyIndex, "cut", counting)
+        monkeypatch.setattr(KeyIndex, "compact_key", counting)
 
     def count(self, action: Callable[[], object]) -> tuple[int, int]:
         """Runs the action and returns its (cuts, freed versions)."""

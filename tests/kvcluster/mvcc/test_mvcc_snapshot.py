@@ -159,14 +159,14 @@ def test_reading_a_history_continues_if_a_snapshot_replaces_the_store():
     for number in range(1000):
         store.put(b"%03d" % (number % 500), b"")
     store.compact(400)
-    walk = store.begin_history()
+    walk = store.begin_history_walk()
     expected = list(walk.versions())
     versions = walk.versions()
     found = [next(versions)]
     store.load(Store().snapshot())
     store.compact_step(10_000)
     assert found + list(versions) == expected
-    store.end_history()
+    store.end_history_walk()
     while store.compact_step():
         pass
 
@@ -174,7 +174,7 @@ def test_reading_a_history_continues_if_a_snapshot_replaces_the_store():
 def test_chunk_reader_reads_sections_across_chunks():
     source = ChunkReader([b"ab", b"", b"cdefg", b"hi"])
     source.begin_section(8)
-    assert (source.read(1), source.read(4), source.left_bytes) == (b"a", b"bcde", 3)
+    assert (source.read(1), source.read(4), source.remaining_bytes) == (b"a", b"bcde", 3)
     source.begin_checksum()
     assert (source.read(3), source.checksum()) == (b"fgh", zlib.crc32(b"fgh"))
     with pytest.raises(EOFError):

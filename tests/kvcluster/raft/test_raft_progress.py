@@ -104,7 +104,7 @@ def test_a_quorum_confirms_a_read_round_and_all_earlier_ones():
 def test_a_new_configuration_keeps_the_progress_of_remaining_members():
     tracker = Tracker(ConfState((1, 2, 3)), 8)
     tracker.progress[2].try_update(7)
-    tracker.switch(ConfState((1, 2), (4,)), next=9)
+    tracker.switch_to_config(ConfState((1, 2), (4,)), next=9)
     assert tracker.progress[2].match == 7
     assert (tracker.progress[4].match, tracker.progress[4].next) == (0, 9)
     assert list(tracker.progress) == [1, 2, 4]

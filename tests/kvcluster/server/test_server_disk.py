@@ -12,7 +12,7 @@ from kvcluster import connect
 from kvcluster.configuration.config import ServerConfig
 from kvcluster.embedded import EmbeddedClient
 from kvcluster.errors import ConfigError, CorruptLogError
-from kvcluster.server import Server, check_hash, restore_snapshot
+from kvcluster.server import Server, extract_database, restore_snapshot
 
 from .conftest import StartServer
 
@@ -63,7 +63,7 @@ async def test_new_directories_are_durable_before_they_are_used(
     assert {str(tmp_path), str(tmp_path / "new")} <= set(synced)
     async with await connect(server.client_url) as client:
         database = b"".join([piece async for piece in client.snapshot()])
-    restore_snapshot(ServerConfig(data_dir=str(tmp_path / "restored")), check_hash(database))
+    restore_snapshot(ServerConfig(data_dir=str(tmp_path / "restored")), extract_database(database))
     assert synced[-1] == str(tmp_path)
 
 
@@ -127,7 +127,7 @@ async def test_member_that_has_lost_files_does_not_start_with_less(start: StartS
         with pytest.raises(CorruptLogError, match=f"{data}/[^ ]+ is missing.* kvcluster snapshot restore"):
             await start(data_dir=str(data), snapshot_count=20)
     assert find_files(data, "*.snapshot") == snapshots
-    restore_snapshot(ServerConfig(data_dir=str(restored)), check_hash(snapshots[-1].read_bytes()))
+    restore_snapshot(ServerConfig(data_dir=str(restored)), extract_database(snapshots[-1].read_bytes()))
     found = await client_of(await start(data_dir=str(restored))).range(b"\0", b"\0")
     assert 20 <= len(found.kvs) <= 60
 

@@ -336,7 +336,7 @@ def test_certificate_that_changes_while_it_is_loaded_is_reported(authority: Auth
     monkeypatch.setattr(
         "kvcluster.security.tls.build_server_context", lambda files: authority.write("server.crt", b"incomplete\n")
     )
-    assert "do not match" in str(tls.check_files())
+    assert "do not match" in str(tls.reload_if_changed())
 
 
 async def test_metrics_and_http_can_have_their_own_ports(start: StartServer):

@@ -26,8 +26,8 @@ from apiserver.nodes.runtimes.node_network import (
     StdioFds,
     open_http_proxy,
 )
-from apiserver.nodes.runtimes.requirements import find_busybox, find_plugins, search_path
-from kvcluster.process.private_dir import keep_private
+from apiserver.nodes.runtimes.requirements import find_busybox, find_cni_plugin_dir, search_path
+from kvcluster.process.private_dir import hide_from_pods
 
 log = logging.getLogger(__name__)
 
@@ -90,7 +90,7 @@ def lock_dir() -> Iterator[Path]:
     """
     for number in itertools.count():
         directory = default_dir() / f"containerd-{number}"
-        keep_private(directory)
+        hide_from_pods(directory)
         directory.mkdir(parents=True, exist_ok=True)
         lock = os.open(directory, os.O_RDONLY)
         try:
@@ -144,9 +144,11 @@ class Containerd:
             async with asyncio.timeout(START_S):
                 while not await self._is_responding():
                     if running.exited.done():
-                        raise RuntimeFailure("", f"containerd has exited: {self._last_line()}")
+                        raise RuntimeFailure("", f"containerd has exited: {self._last_log_line()}")
         except TimeoutError:
-            raise RuntimeFailure("", f"containerd did not respond within {START_S:g} s: {self._last_line()}") from None
+            raise RuntimeFailure(
+                "", f"containerd did not respond within {START_S:g} s: {self._last_log_line()}"
+            ) from None
         await self._load_pause(busybox)
         self._supervisor_task = asyncio.create_task(self._keep_running(running, proxy))
 
@@ -156,7 +158,7 @@ class Containerd:
             code = await running.exited
             if not self._node.is_running:
                 return
-            log.warning("containerd exited with code %s and will be restarted: %s", code, self._last_line())
+            log.warning("containerd exited with code %s and will be restarted: %s", code, self._last_log_line())
             await asyncio.sleep(RESTART_S)
             with contextlib.suppress(RuntimeFailure):
                 running = await self._run(proxy)
@@ -175,7 +177,12 @@ class Containerd:
 
     def _write_configs(self) -> None:
         (self._directory / "cni").mkdir(exist_ok=True)
-        values = {"directory": self._directory, "socket": self.socket, "pause": PAUSE_IMAGE, "plugins": find_plugins()}
+        values = {
+            "directory": self._directory,
+            "socket": self.socket,
+            "pause": PAUSE_IMAGE,
+            "plugins": find_cni_plugin_dir(),
+        }
         (self._directory / "config.toml").write_text(
             _CONFIG.format(**values, is_rootless=str(self._is_rootless).lower())
         )
@@ -203,7 +210,7 @@ class Containerd:
             os.close(null)
             os.close(output)
 
-    def _last_line(self) -> str:
+    def _last_log_line(self) -> str:
         return (self._directory / "log").read_text(errors="replace").strip().rpartition("\n")[2]
 
     async def _is_responding(self) -> bool:

@@ -124,7 +124,7 @@ class BareNode:
         error_pipe, error_pipe_writer = os.pipe()
         try:
             with tempfile.TemporaryFile() as file:
-                file.write(_adapt(spec, environment.variables).encode())
+                file.write(_adapt_spec(spec, environment.variables).encode())
                 file.flush()
                 descriptors = self._lifeline, file.fileno(), error_pipe_writer
                 allowed = environment.allowed
@@ -156,7 +156,7 @@ class BareNode:
             for volume in sorted(spec.volumes or (), key=lambda volume: volume.target):
                 path = f"{os.path.realpath(volume.source)}/{volume.sub_path}"
                 source = path_of(opened.enter_context(open_beneath("/", path)))
-                _link(volume, host_paths)
+                _link_volume(volume, host_paths)
                 host_paths[volume.target] = source
                 (readable if volume.read_only else writable).append(source)
             os.makedirs(root + "/tmp", exist_ok=True)
@@ -187,7 +187,7 @@ class BareNode:
         return read_private_memory(process)
 
 
-def _link(volume: Volume, host_paths: dict[str, str]) -> None:
+def _link_volume(volume: Volume, host_paths: dict[str, str]) -> None:
     """Creates the symlink to a volume. The link may be inside another volume, which workloads can change.
 
     `host_paths` maps the targets that are already linked to their host paths.
@@ -211,7 +211,7 @@ def _close_all(descriptors: Iterable[int]) -> None:
         os.close(descriptor)
 
 
-def _adapt(spec: ProcessSpec, variables: dict[str, str]) -> ProcessSpec:
+def _adapt_spec(spec: ProcessSpec, variables: dict[str, str]) -> ProcessSpec:
     """Adapts a spec to run without namespaces. A working directory missing on the host is looked up under $POD_ROOT."""
     directory = spec.directory if os.path.isdir(spec.directory) else variables["POD_ROOT"] + spec.directory
     env = {**variables, **spec.env}

@@ -40,7 +40,7 @@ class MemoryLimits:
         if limits.memory_bytes or limits.pod_memory_bytes:
             self._limits[process] = _Limit(limits.memory_bytes or inf, pod, limits.pod_memory_bytes or inf)
         if self._limits and self._task is None:
-            self._task = asyncio.create_task(self._check())
+            self._task = asyncio.create_task(self._poll_loop())
 
     def remove(self, process: int) -> str:
         """Stops tracking an exited process. Returns "OOMKilled" if it was killed for its memory usage, or else ""."""
@@ -58,7 +58,7 @@ class MemoryLimits:
             self._task.cancel()
             self._task = None
 
-    async def _check(self) -> None:
+    async def _poll_loop(self) -> None:
         while self._limits:
             await asyncio.sleep(CHECK_S)
             with suppress(OSError, RuntimeFailure):  # the node or the runtime does not respond

@@ -139,7 +139,7 @@ class NodeNamespace:
     def _command(self) -> list[str]:
         user, python = self._user, [self._python, "-I", "-S", "-c"]
         command = [*_NEW_NAMESPACES, *(_OWN_MOUNTS if self._runs_images else [])]
-        if user == os.getuid() == 0 and _is_admin():
+        if user == os.getuid() == 0 and _can_create_namespaces():
             if not self._runs_images:  # Nodes that run images use cgroups, which need real root.
                 command = [*python, _IN_USER_NAMESPACE, *command]
         else:
@@ -386,7 +386,7 @@ def _primary_group(user: int) -> int:
         return user
 
 
-def _is_admin() -> bool:
+def _can_create_namespaces() -> bool:
     """Returns whether this process may create namespaces without a user namespace. Root in a container often may not."""
     with open("/proc/self/status") as file:
         (capabilities,) = (int(line.split()[1], 16) for line in file if line.startswith("CapEff:"))

@@ -117,7 +117,7 @@ def _network_files(pod: SandboxConfig, ip: str) -> dict[str, str]:
     }
 
 
-def explain(error: OSError, spec: ProcessSpec, config: ContainerConfig | None = None) -> str:
+def format_start_error(error: OSError, spec: ProcessSpec, config: ContainerConfig | None = None) -> str:
     """Formats a start error as other runtimes do. `config` is given for a container's main process."""
     reason = (error.strerror or str(error)).lower().replace("$path", "$PATH")
     if error.filename == spec.command[0]:

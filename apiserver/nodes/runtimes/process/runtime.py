@@ -33,7 +33,13 @@ from apiserver.nodes.runtimes.node_network import (
     StdioFds,
 )
 from apiserver.nodes.runtimes.process.container_log import ContainerLog
-from apiserver.nodes.runtimes.process.entrypoints import IMAGES, KnownImage, build_process_spec, explain, find_image
+from apiserver.nodes.runtimes.process.entrypoints import (
+    IMAGES,
+    KnownImage,
+    build_process_spec,
+    find_image,
+    format_start_error,
+)
 from apiserver.nodes.runtimes.process.streams import ParentStdio, ProcessStreams
 from apiserver.nodes.runtimes.sandbox.safe_open import open_beneath
 from kvcluster import __version__
@@ -238,12 +244,12 @@ class ProcessRuntime:
             run.log = ContainerLog(os.path.join(directory, run.config.log_path))
             run.held = _hold_volumes(run.config, directory)
             run.stdio = ParentStdio(terminal=run.config.tty, stdin=run.config.stdin, log=run.log)
-            async with _opened(run.stdio) as streams:
+            async with _child_stdio(run.stdio) as streams:
                 run.running = await self._node.start_process(
                     run.spec, streams, pod=run.container.sandbox_id, pid_namespace_of=sharing.process if sharing else 0
                 )
         except OSError as error:
-            message = explain(error, run.spec, run.config)
+            message = format_start_error(error, run.spec, run.config)
             self._finish(
                 run, run.container._replace(started_s=started_s, exit_code=128, reason="StartError", message=message)
             )
@@ -352,12 +358,12 @@ class ProcessRuntime:
         spec = run.spec._replace(command=[*command], env=env, volumes=None, terminal=tty)
         stdio = ParentStdio(terminal=tty, stdin=stdin)
         try:
-            async with _opened(stdio) as streams:
+            async with _child_stdio(stdio) as streams:
                 readers = stdio.attach()  # before the process can write
                 running = await self._node.start_process(spec, streams, container_of=run.running.process)
         except OSError as error:
             stdio.close()
-            raise RuntimeFailure("", explain(error, spec)) from error
+            raise RuntimeFailure("", format_start_error(error, spec)) from error
 
         run.commands.add(running.process)
         running.exited.add_done_callback(lambda _: run.commands.discard(running.process))
@@ -420,7 +426,7 @@ async def _kill_when_started(starting: asyncio.Task[AttachedStreams]) -> None:
 
 
 @contextlib.asynccontextmanager
-async def _opened(stdio: ParentStdio) -> AsyncIterator[StdioFds]:
+async def _child_stdio(stdio: ParentStdio) -> AsyncIterator[StdioFds]:
     """Yields the child's ends of its streams, and closes them once it has started."""
     streams = await stdio.open()
     try:

@@ -10,7 +10,7 @@ netlink       network interfaces, addresses and routes
 masked_paths  the masked and read-only paths in /proc and /sys
 kernel        system call wrappers
 seccomp       isolates keyrings, rlimits and priorities
-owners        lets chown to unmapped users succeed
+owners        makes chown to unmapped users a no-op
 usage         CPU time and memory of workloads
 
 The closest counterpart elsewhere is runc's libcontainer.

@@ -21,7 +21,7 @@ from types import MappingProxyType
 from typing import NamedTuple, NoReturn
 
 from apiserver.nodes.runtimes.sandbox import kernel
-from apiserver.nodes.runtimes.sandbox.owners import ignore_unknown_owners
+from apiserver.nodes.runtimes.sandbox.owners import ignore_chown_to_unmapped_users
 from apiserver.nodes.runtimes.sandbox.rootfs import Volume, change_root
 from apiserver.nodes.runtimes.sandbox.seccomp import join_new_keyring
 
@@ -126,11 +126,11 @@ def run(streams: LaunchFds, namespaces: dict[int, int], allowed: AllowedPaths | 
         if spec.user or spec.group:
             _change_user(spec.user, spec.group)
         if namespaces:
-            ignore_unknown_owners()
+            ignore_chown_to_unmapped_users()
         with contextlib.suppress(OSError):
             os.makedirs(spec.directory, exist_ok=True)
         os.chdir(spec.directory)
-        os.execve(_find(spec.command[0], spec.env.get("PATH", os.defpath)), spec.command, spec.env)
+        os.execve(_find_executable(spec.command[0], spec.env.get("PATH", os.defpath)), spec.command, spec.env)
     except BaseException as error:
         if isinstance(error, OSError):
             details = [error.errno, error.strerror, os.fsdecode(error.filename or "")]
@@ -173,7 +173,7 @@ def _raise_oom_score(score: int) -> None:
             file.write(str(score))
 
 
-def _find(name: str, path: str) -> str:
+def _find_executable(name: str, path: str) -> str:
     if "/" in name:
         return name
     for directory in path.split(":"):

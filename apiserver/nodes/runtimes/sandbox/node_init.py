@@ -155,7 +155,7 @@ class NodeInit:
 
         Without `namespaces`, it joins all namespaces of that process.
         """
-        self._check(process)
+        self._require_workload(process)
         target = kernel.pidfd_open(process)
         try:
             kernel.setns(target, kernel.CLONE_NEWPID)
@@ -172,10 +172,10 @@ class NodeInit:
         return process
 
     def do_signal(self, process: int, number: int) -> None:
-        self._check(process)
+        self._require_workload(process)
         os.kill(process, number)
 
-    def _check(self, process: int) -> None:
+    def _require_workload(self, process: int) -> None:
         if process not in self._workloads:
             raise ProcessLookupError(3, "the process has exited")
 

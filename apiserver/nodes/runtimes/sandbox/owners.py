@@ -1,6 +1,6 @@
 """A seccomp filter that turns chown to unmapped users into a successful no-op.
 
-A rootless pod has a single UID. When they run as root in the pod, `tar` (and so `kubectl cp`), `cp -a` and many
+A rootless pod has a single UID. When run as root in the pod, `tar` (and so `kubectl cp`), `cp -a` and many
 entrypoint scripts chown files to other users. They would fail, because the kernel rejects IDs that are not mapped.
 
 Sources: seccomp(2), user_namespaces(7).
@@ -33,7 +33,7 @@ _SPEC_ALLOW = 4
 """SECCOMP_FILTER_FLAG_SPEC_ALLOW. Without it, Linux before 5.16 slows down all processes with a filter."""
 
 
-def ignore_unknown_owners() -> None:
+def ignore_chown_to_unmapped_users() -> None:
     """Installs the filter if this process is root and the only mapped user. Without seccomp, such calls still fail."""
     with open("/proc/self/uid_map") as ranges:
         users = sum(int(line.split()[2]) for line in ranges)

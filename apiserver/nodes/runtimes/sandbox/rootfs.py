@@ -95,10 +95,10 @@ def change_root(
         for mount in kernel.read_mounts()
         if mount.path.startswith(_HOST_ROOT + "/") and mount.source != MEMORY_VOLUME
     }
-    view = _View(mounted, home, mounts)
+    view = _HostView(mounted, home, mounts)
     for name in os.listdir(_HOST_ROOT):
         if name not in _NEW:
-            view.show("/" + name)
+            view.expose("/" + name)
     for path in hidden:
         if not view.try_delete(path):
             _mask_path(path, path)
@@ -161,10 +161,13 @@ def _make_new_dirs() -> None:
     _mount(Volume(_HOST_ROOT + "/sys", "/sys", read_only=True))
 
 
-def _protect_host(view: _View) -> None:
+def _protect_host(view: _HostView) -> None:
     """Covers paths under _HOST_ROOT: the container's private directories replace the host's, and sockets are masked."""
     # A mount on a socket would keep its file system in use when the host unmounts it.
-    own, sockets = (*view.overlays, "/dev", "/proc", "/run"), {*view.hidden, *filter(view.is_used, _find_sockets())}
+    own, sockets = (
+        (*view.overlays, "/dev", "/proc", "/run"),
+        {*view.hidden, *filter(view.stays_mounted, _find_sockets())},
+    )
     for path in own:
         with suppress(FileNotFoundError):  # the host has just deleted it
             kernel.mount(path, _HOST_ROOT + path, flags=kernel.MS_BIND)
@@ -221,7 +224,7 @@ def _make_mount_point(volume: Volume, path: str) -> None:
         os.close(os.open(path, os.O_CREAT | os.O_WRONLY, 0o644))
 
 
-class _View:
+class _HostView:
     """Exposes the host's files at the same paths. `mounted` are the host's mount points; `volumes` are mounted later.
 
     Attributes:
@@ -237,7 +240,7 @@ class _View:
         self._volumes = volumes
         self._used = {path for path in mounted if path in _SYSTEM or (home + "/").startswith(path + "/")}
 
-    def show(self, path: str, depth: int = 1) -> None:
+    def expose(self, path: str, depth: int = 1) -> None:
         source = _HOST_ROOT + path
         if any(volume.target == path for volume in self._volumes):
             return
@@ -252,13 +255,13 @@ class _View:
             os.symlink(source, path)
         elif any(mount.startswith(path + "/") for mount in self._mounted):
             if contains_volumes or depth < _DEPTH:
-                self._show_contents(path, depth)
+                self._expose_contents(path, depth)
             else:
                 os.symlink(source, path)
-        elif depth <= _DEPTH and self.is_used(path) and self._add_overlay(path):
+        elif depth <= _DEPTH and self.stays_mounted(path) and self._add_overlay(path):
             self.overlays.append(path)
         elif contains_volumes or depth < _DEPTH:
-            self._show_contents(path, _DEPTH)
+            self._expose_contents(path, _DEPTH)
         else:
             os.symlink(source, path)
 
@@ -270,13 +273,13 @@ class _View:
                 return True
         return False
 
-    def is_used(self, path: str) -> bool:
+    def stays_mounted(self, path: str) -> bool:
         """Returns whether the file system of a path stays mounted while the node runs."""
         while path and path not in self._mounted:
             path = path.rpartition("/")[0]
         return not path or path in self._used
 
-    def _show_contents(self, path: str, depth: int) -> None:
+    def _expose_contents(self, path: str, depth: int) -> None:
         os.mkdir(path)
         os.chmod(path, os.stat(_HOST_ROOT + path).st_mode & 0o7777)
         try:
@@ -285,7 +288,7 @@ class _View:
             return
         for name in names:
             with suppress(FileNotFoundError):  # the host has just deleted it
-                self.show(f"{path}/{name}", (depth if len(names) < _MAX_ENTRIES else _DEPTH) + 1)
+                self.expose(f"{path}/{name}", (depth if len(names) < _MAX_ENTRIES else _DEPTH) + 1)
 
     def _add_overlay(self, path: str) -> bool:
         """Mounts an overlay. Returns False if the kernel is too old, or the file system cannot be a lower layer."""

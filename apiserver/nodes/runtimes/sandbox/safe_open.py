@@ -59,7 +59,7 @@ def open_beneath(
 ) -> Iterator[int]:
     """Opens a path under a directory without following symlinks, and yields an O_PATH descriptor.
 
-    `make` says what to create, with its parents, if the path is missing. `mode` is the mode of new entries; by default,
+    `make` specifies what to create, with its parents, if the path is missing. `mode` is the mode of new entries; by default,
     the umask applies. Raises OSError, for example if a path component is a symlink.
     """
     names = [name for name in path.split("/") if name not in ("", ".")]

@@ -1,7 +1,7 @@
 """Isolates keyrings, rlimits and priorities with seccomp.
 
 Each workload gets its own session keyring. Without namespaces, a workload sees all processes of its user. Its
-supervisor then decides on each system call that names a process:
+supervisor then allows or denies each system call that targets a process:
 
     workload  prlimit(PID, …)  ─▶  kernel waits  ─▶  supervisor: is PID the workload's own?  ─▶  EPERM, or the call runs
 

@@ -86,7 +86,7 @@ def variable_types(
     return types
 
 
-def compile_for(
+def compile_with_types(
     expression: str,
     types: Mapping[str, CelType],
     *wanted: str,
@@ -114,7 +114,7 @@ def compile_condition(expression: str, has_params: bool = False) -> Program:
 
 @lru_cache(maxsize=1024)
 def _compile_condition(expression: str, has_params: bool, _features: FeatureSet) -> Program:
-    return compile_for(expression, variable_types(has_params=has_params), "bool")
+    return compile_with_types(expression, variable_types(has_params=has_params), "bool")
 
 
 def find_compile_error(expression: str, has_params: bool = False) -> str:

@@ -17,7 +17,7 @@ MATCH_POLICIES = enum("v1.MatchPolicyType")
 _OPERATIONS = enum("v1.OperationType")
 
 
-def default_matching(obj: Object, *rule_fields: str) -> None:
+def default_match_fields(obj: Object, *rule_fields: str) -> None:
     obj.setdefault("matchPolicy", "Equivalent")
     obj.setdefault("namespaceSelector", {})
     obj.setdefault("objectSelector", {})
@@ -29,18 +29,18 @@ def default_matching(obj: Object, *rule_fields: str) -> None:
 def default_constraints(spec: Object, field: str) -> None:
     """Sets the defaults of a policy's matchConstraints or of its binding's matchResources."""
     if spec.get(field) is not None:
-        default_matching(spec[field], "resourceRules", "excludeResourceRules")
+        default_match_fields(spec[field], "resourceRules", "excludeResourceRules")
 
 
 def validate_constraints(match: Object, path: str) -> list[Cause]:
     """Validates the matchConstraints of a policy or the matchResources of its binding."""
     causes = validate_selectors(match, path)
     for field in ("resourceRules", "excludeResourceRules"):
-        causes += each(match.get(field), f"{path}.{field}", _named_rule)
+        causes += each(match.get(field), f"{path}.{field}", _validate_named_rule)
     return causes + choice(match.get("matchPolicy"), f"{path}.matchPolicy", MATCH_POLICIES, nullable=True)
 
 
-def _named_rule(rule: Object, path: str) -> list[Cause]:
+def _validate_named_rule(rule: Object, path: str) -> list[Cause]:
     """Validates a rule that may have resourceNames."""
     causes: list[Cause] = []
     names: set[str] = set()

@@ -13,7 +13,7 @@ from functools import partial
 from typing import Any
 
 from apiserver.errors import Cause
-from apiserver.objects.kinds.admissionregistration.expressions import compile_for, variable_types
+from apiserver.objects.kinds.admissionregistration.expressions import compile_with_types, variable_types
 from apiserver.objects.meta import Object, compile_failure
 from apiserver.objects.meta.cel import (
     DYN,
@@ -82,7 +82,7 @@ class PolicyExpressions:
                 continue  # reported by the validation of the policy
             try:  # a variable can use only those before it, and cannot create objects or patches
                 types = variable_types(has_params=self._has_params, variables=self._types)
-                compiled = self.variables[name] = compile_for(expression, types)
+                compiled = self.variables[name] = compile_with_types(expression, types)
                 self._types[name] = declared_type(compiled.type)
             except ValueError as error:
                 self._types[name] = DYN
@@ -94,7 +94,9 @@ class PolicyExpressions:
         Raises ValueError with Kubernetes' message.
         """
         types = variable_types(has_params=self._has_params, has_authorizer=has_authorizer, variables=self._types)
-        return compile_for(expression, types, *wanted, structs=_find_struct if self._is_mutating else lambda name: None)
+        return compile_with_types(
+            expression, types, *wanted, structs=_find_struct if self._is_mutating else lambda name: None
+        )
 
     def check(self, path: str, expression: str | None, *wanted: str, has_authorizer: bool = True) -> list[Cause]:
         """Returns the compile errors of the expression at `path`. A missing expression is valid."""

@@ -59,7 +59,7 @@ def find_warnings(policy: Object, kinds: Mapping[str, Kind], params: Kind | None
     for index, rule in enumerate(spec.get("validations") or ()):
         for field in ("expression", "messageExpression"):
             problems = [
-                f"{name}: {why}\n" for name, each in checked.items() for why in _problems(each, rule.get(field))
+                f"{name}: {why}\n" for name, each in checked.items() for why in _type_errors(each, rule.get(field))
             ]
             if problems:
                 where = f"spec.validations[{index}].{field}"
@@ -82,7 +82,7 @@ def _declare_variables(spec: Object, object_type: CelType, params: Kind | None) 
     return types
 
 
-def _problems(types: Mapping[str, CelType], expression: str | None) -> Iterator[str]:
+def _type_errors(types: Mapping[str, CelType], expression: str | None) -> Iterator[str]:
     try:
         check_types(expression or "true", types)
     except CompileError as error:
@@ -92,15 +92,15 @@ def _problems(types: Mapping[str, CelType], expression: str | None) -> Iterator[
 def _type_of(kind: str, schema: Type | Object) -> CelType:
     name = f"{kind}0"  # Kubernetes appends a random number
     if isinstance(schema, Type):
-        return _convert(schema, name) or DYN
+        return _to_cel_type(schema, name) or DYN
     found = type_of(Schema(schema), name, is_resource=True)
     if not isinstance(found, StructType):
         return DYN
-    metadata = _convert(find_type("meta.v1.ObjectMeta"), f"{name}.metadata") or DYN
+    metadata = _to_cel_type(find_type("meta.v1.ObjectMeta"), f"{name}.metadata") or DYN
     return StructType(name, {**(found.fields or {}), "metadata": metadata})
 
 
-def _convert(type_: Type, name: str) -> CelType | None:
+def _to_cel_type(type_: Type, name: str) -> CelType | None:
     """Converts an API type to a CEL type. Objects are named by their paths, so they all have different types.
 
     Returns None for a quantity, and for a list or map of quantities: a quantity has no single type in OpenAPI.
@@ -108,10 +108,10 @@ def _convert(type_: Type, name: str) -> CelType | None:
     if type_.kind == "struct":
         return StructType(name, _Fields(type_, name))
     if type_.kind == "list" and type_.item is not None:
-        item = _convert(type_.item, f"{name}.@idx")
+        item = _to_cel_type(type_.item, f"{name}.@idx")
         return item and CelType(LIST, item)
     if type_.kind == "map" and type_.item is not None:
-        item = _convert(type_.item, f"{name}.@elem")
+        item = _to_cel_type(type_.item, f"{name}.@elem")
         return item and CelType(MAP, parse_type("string"), item)
     if type_.kind == "raw":
         return StructType(name, {})
@@ -126,7 +126,7 @@ class _Fields(Mapping[str, CelType]):
         self._types = {escape(key) or key: field.type for key, field in type_.fields.items()}
 
     def __getitem__(self, key: str) -> CelType:
-        found = _convert(self._types[key], f"{self._name}.{key}")
+        found = _to_cel_type(self._types[key], f"{self._name}.{key}")
         if found is None:
             raise KeyError(key)
         return found

@@ -11,7 +11,7 @@ from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.admissionregistration.matching import (
     FAILURE_POLICIES,
     MATCH_POLICIES,
-    default_matching,
+    default_match_fields,
     validate_conditions,
     validate_rule,
     validate_selectors,
@@ -27,7 +27,7 @@ _SIDE_EFFECTS = ("None", "NoneOnDryRun")
 
 def default_webhooks(configuration: Object) -> None:
     for webhook in configuration.get("webhooks") or ():
-        default_matching(webhook, "rules")
+        default_match_fields(webhook, "rules")
         service = webhook.setdefault("clientConfig", {}).get("service")
         if service is not None:
             service.setdefault("port", 443)

@@ -15,9 +15,9 @@ from apiserver.objects.meta.structural import (
     Schema,
     check_keywords,
     check_structural,
-    describe,
     find_causes,
     find_unsupported,
+    format_causes,
     prune,
     walk,
 )
@@ -122,7 +122,7 @@ def _validate_metadata_default(schema: Schema, path: str, keys: tuple[str | None
         value = [value] if key is None else {key: value}
     resource = {"apiVersion": "validation/v1", "kind": "Validation", **value}
     if causes := decode_embedded(resource, _RESOURCE, []) or validate_embedded(resource, _RESOURCE):
-        return [invalid(path, schema.default, f"must result in valid metadata: {describe(causes)}")]
+        return [invalid(path, schema.default, f"must result in valid metadata: {format_causes(causes)}")]
     return _validate_value(schema.default, schema, path)
 
 

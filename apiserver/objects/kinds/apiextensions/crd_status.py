@@ -133,7 +133,7 @@ def structural_condition(crd: Object) -> Object | None:
 
     This server accepts only structural schemas.
     """
-    from apiserver.objects.meta.structural import check_structural, describe  # noqa: PLC0415 - only CRDs need it
+    from apiserver.objects.meta.structural import check_structural, format_causes  # noqa: PLC0415 - only CRDs need it
 
     causes: list[Cause] = []
     for index, version in enumerate(crd["spec"].get("versions") or ()):
@@ -142,7 +142,7 @@ def structural_condition(crd: Object) -> Object | None:
             causes += check_structural(schema, f"spec.versions[{index}].schema.openAPIV3Schema")
     if not causes:
         return None
-    return _condition("NonStructuralSchema", "True", "Violations", describe(causes))
+    return _condition("NonStructuralSchema", "True", "Violations", format_causes(causes))
 
 
 def approval_condition(crd: Object) -> Object | None:

@@ -21,8 +21,8 @@ from apiserver.objects.kinds.tables import AGE, NAME, column, format_labels, tab
 from apiserver.objects.kinds.workloads import (
     ON_DELETE,
     ROLLING_UPDATE,
-    labels_match,
-    status_counts,
+    status_counts_validator,
+    validate_labels_match,
     warnings_for_template,
 )
 from apiserver.objects.meta import EVERYTHING, NOTHING, Object, invalid, missing, not_supported
@@ -66,7 +66,7 @@ def _validate(daemon_set: Object) -> list[Cause]:
     template, given = spec.get("template") or {}, spec.get("selector")
     selector, causes = parse_selector(given) if given is not None else (NOTHING, [])
     if not causes:
-        causes += labels_match(selector, template)
+        causes += validate_labels_match(selector, template)
     if selector == EVERYTHING:
         causes.append(invalid("spec.selector", given, "empty selector is invalid for daemonset"))
     causes += validate_long_running_template(template, "DaemonSet")
@@ -120,7 +120,7 @@ RESOURCE = declare(
     validate=_validate,
     validate_update=immutable_fields("spec.selector"),
     prepare_status_update=replace_status_with(_EMPTY_STATUS),
-    validate_status=status_counts(
+    validate_status=status_counts_validator(
         "currentNumberScheduled", "numberMisscheduled", "desiredNumberScheduled", "numberReady", "observedGeneration",
         "updatedNumberScheduled", "numberAvailable", "numberUnavailable", "collisionCount",
     ),

@@ -9,9 +9,9 @@ from apiserver.errors import Cause, Causes, StatusError
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import (
     at_most_100_percent,
+    fields_not_negative,
     immutable_fields,
     int_or_percent,
-    none_negative,
     percent_value,
 )
 from apiserver.objects.kinds.pod_template.template import default_pod_template
@@ -21,8 +21,8 @@ from apiserver.objects.kinds.tables import AGE, NAME, READY, column, container_c
 from apiserver.objects.kinds.workloads import (
     RECREATE,
     ROLLING_UPDATE,
-    selected_template,
-    status_counts,
+    status_counts_validator,
+    validate_selector_and_template,
     warnings_for_template,
 )
 from apiserver.objects.meta import Object, forbidden, invalid, label_selector_of, missing, not_supported
@@ -57,12 +57,12 @@ def _generation_changed(deployment: Object, old: Object) -> bool:
 
 def _validate(deployment: Object) -> Causes:
     spec = deployment.get("spec") or {}
-    yield from none_negative(spec, "spec", "replicas")
-    yield from selected_template(
+    yield from fields_not_negative(spec, "spec", "replicas")
+    yield from validate_selector_and_template(
         spec, "ReplicaSet", "empty selector is invalid for deployment", "invalid label selector"
     )
     yield from _validate_strategy(spec.get("strategy") or {})
-    yield from none_negative(spec, "spec", "minReadySeconds", "revisionHistoryLimit", "progressDeadlineSeconds")
+    yield from fields_not_negative(spec, "spec", "minReadySeconds", "revisionHistoryLimit", "progressDeadlineSeconds")
     deadline = spec.get("progressDeadlineSeconds")
     if deadline is not None and deadline <= spec.get("minReadySeconds", 0):
         yield invalid("spec.progressDeadlineSeconds", deadline, "must be greater than minReadySeconds")
@@ -119,7 +119,7 @@ RESOURCE = declare(
     status_reset_fields={"f:spec": {}, "f:metadata": {"f:labels": {}}},
     validate=_validate,
     validate_update=immutable_fields("spec.selector"),
-    validate_status=status_counts(
+    validate_status=status_counts_validator(
         "observedGeneration", "replicas", "updatedReplicas", "readyReplicas", "availableReplicas", "unavailableReplicas",
         "terminatingReplicas", "collisionCount",
     ),

@@ -7,12 +7,16 @@ from __future__ import annotations
 
 from apiserver.errors import Cause
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.fields import immutable_fields, none_negative
+from apiserver.objects.kinds.fields import fields_not_negative, immutable_fields
 from apiserver.objects.kinds.pod_template.template import default_pod_template
 from apiserver.objects.kinds.resource import ScalePaths
 from apiserver.objects.kinds.strategy import initial_status, replace_status_with
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of, workload_columns
-from apiserver.objects.kinds.workloads import selected_template, status_counts, warnings_for_template
+from apiserver.objects.kinds.workloads import (
+    status_counts_validator,
+    validate_selector_and_template,
+    warnings_for_template,
+)
 from apiserver.objects.meta import Object
 
 
@@ -24,8 +28,8 @@ def _default(replica_set: Object) -> None:
 
 def _validate(replica_set: Object) -> list[Cause]:
     spec = replica_set.get("spec") or {}
-    causes = none_negative(spec, "spec", "replicas", "minReadySeconds")
-    return causes + selected_template(
+    causes = fields_not_negative(spec, "spec", "replicas", "minReadySeconds")
+    return causes + validate_selector_and_template(
         spec, "ReplicaSet", "empty selector is invalid for deployment", "invalid label selector"
     )
 
@@ -33,7 +37,7 @@ def _validate(replica_set: Object) -> list[Cause]:
 _EMPTY_STATUS = {"replicas": 0}
 prepare_create = initial_status(_EMPTY_STATUS)
 prepare_status_update = replace_status_with(_EMPTY_STATUS)
-validate_status = status_counts(
+validate_status = status_counts_validator(
     "replicas",
     "fullyLabeledReplicas",
     "readyReplicas",

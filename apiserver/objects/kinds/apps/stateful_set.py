@@ -17,21 +17,21 @@ from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import (
     as_go_struct,
     at_most_100_percent,
+    fields_not_negative,
     int_or_percent,
-    none_negative,
     not_negative,
     optional,
     percent_value,
 )
-from apiserver.objects.kinds.pod_template.template import default_pod_template, is_spec_new
+from apiserver.objects.kinds.pod_template.template import default_pod_template, is_spec_new_or_changed
 from apiserver.objects.kinds.resource import ScalePaths
 from apiserver.objects.kinds.strategy import initial_status, replace_status_with, set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, READY, container_columns, nested, table_of
 from apiserver.objects.kinds.workloads import (
     ON_DELETE,
     ROLLING_UPDATE,
-    selected_template,
-    status_counts,
+    status_counts_validator,
+    validate_selector_and_template,
     warnings_for_template,
 )
 from apiserver.objects.meta import Object, check_dns1123_label, forbidden, invalid, missing, not_supported
@@ -77,11 +77,11 @@ def _validate(stateful_set: Object) -> Causes:
             yield not_supported(where, retention.get(field, ""), ("Retain", "Delete"))
     for index, claim in enumerate(spec.get("volumeClaimTemplates") or ()):
         yield from validate_claim_spec(claim.get("spec") or {}, f"spec.volumeClaimTemplates[{index}].spec")
-    yield from none_negative(spec, "spec", "replicas", "minReadySeconds")
+    yield from fields_not_negative(spec, "spec", "replicas", "minReadySeconds")
     yield from not_negative((spec.get("ordinals") or {}).get("start"), "spec.ordinals.start")
     yield from optional(spec.get("serviceName"), "spec.serviceName", check_dns1123_label)
     spec = {**spec, "template": _pod_template(spec)}
-    yield from selected_template(spec, "StatefulSet", "empty selector is invalid for statefulset", "")
+    yield from validate_selector_and_template(spec, "StatefulSet", "empty selector is invalid for statefulset", "")
 
 
 def _pod_template(spec: Object) -> Object:
@@ -144,7 +144,7 @@ _warnings_for_template = warnings_for_template()
 
 
 def _warn(stateful_set: Object, old: Object | None) -> list[str]:
-    if not is_spec_new(stateful_set, old):
+    if not is_spec_new_or_changed(stateful_set, old):
         return []
     found, spec = _warnings_for_template(stateful_set, old), stateful_set.get("spec") or {}
     for index, claim in enumerate(spec.get("volumeClaimTemplates") or ()):
@@ -166,7 +166,7 @@ RESOURCE = declare(
     prepare_status_update=replace_status_with(_EMPTY_STATUS),
     validate=_validate,
     validate_update=_validate_update,
-    validate_status=status_counts(
+    validate_status=status_counts_validator(
         "observedGeneration", "replicas", "updatedReplicas", "readyReplicas", "availableReplicas", "currentReplicas",
         "collisionCount",
     ),

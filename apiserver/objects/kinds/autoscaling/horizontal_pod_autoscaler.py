@@ -26,7 +26,7 @@ from apiserver.objects.kinds.tables import (
     table_of,
     truncated_list,
 )
-from apiserver.objects.kinds.workloads import status_counts
+from apiserver.objects.kinds.workloads import status_counts_validator
 from apiserver.objects.meta import Object, forbidden, invalid, missing, not_supported, parse_quantity
 
 _METRICS = {
@@ -44,7 +44,7 @@ _SHOWN_METRICS = 2
 
 
 def cpu_metric(percent: int | None = None) -> Object:
-    """Returns the metric for a target of CPU utilization, which is 80 % by default."""
+    """Returns the metric for a target of CPU utilization, which is 80% by default."""
     target = {"type": "Utilization", "averageUtilization": 80 if percent is None else percent}
     return {"type": "Resource", "resource": {"name": "cpu", "target": target}}
 
@@ -252,5 +252,5 @@ RESOURCE = declare(
     prepare_create=_prepare_create,
     generation_changed=lambda hpa, old: is_enabled("HPAGeneration") and spec_changed(hpa, old),
     validate=_validate,
-    validate_status=status_counts("currentReplicas", "desiredReplicas"),
+    validate_status=status_counts_validator("currentReplicas", "desiredReplicas"),
 )

@@ -61,7 +61,9 @@ def _to_v2(hpa: Object) -> Object:
     """Converts a v1 HPA to v2. Drops invalid annotations, which clients should not write."""
     spec, status = hpa.get("spec") or {}, hpa.get("status") or {}
     annotations = hpa["metadata"].get("annotations") or {}
-    other_metrics = [_metric_to_v2(metric, "target") for metric in _read_list(annotations.pop(_METRICS, None))]
+    other_metrics = [
+        _metric_to_v2(metric, "target") for metric in _parse_list_annotation(annotations.pop(_METRICS, None))
+    ]
     metrics = _canonical_or_none("Spec", "metrics", other_metrics) or []
     cpu = spec.pop("targetCPUUtilizationPercentage", None)
     if cpu is not None or not metrics:  # the conversion itself adds the default metric
@@ -70,16 +72,16 @@ def _to_v2(hpa: Object) -> Object:
     if not status.get("currentReplicas"):
         status.pop("currentReplicas", None)  # v2 omits a zero
     used = status.pop("currentCPUUtilizationPercentage", None)
-    observed = [_metric_to_v2(metric, "current") for metric in _read_list(annotations.pop(_CURRENT, None))]
+    observed = [_metric_to_v2(metric, "current") for metric in _parse_list_annotation(annotations.pop(_CURRENT, None))]
     current = _canonical_or_none("Status", "currentMetrics", observed)
     if not current and used is not None:
         current = [{"type": "Resource", "resource": {"name": "cpu", "current": {"averageUtilization": used}}}]
     if current:
         status["currentMetrics"] = current
-    conditions = _canonical_or_none("Status", "conditions", _read_list(annotations.pop(_CONDITIONS, None)))
+    conditions = _canonical_or_none("Status", "conditions", _parse_list_annotation(annotations.pop(_CONDITIONS, None)))
     if conditions:
         status["conditions"] = conditions
-    internal = _read(annotations.pop(_BEHAVIOR, None))
+    internal = _parse_annotation(annotations.pop(_BEHAVIOR, None))
     behavior = (
         _canonical_or_none("Spec", "behavior", _from_internal(internal, _BEHAVIOR_FIELDS))
         if isinstance(internal, dict)
@@ -111,15 +113,15 @@ def _is_cpu(metric: Object, side: str) -> bool:
     return is_cpu and (resource.get(side) or {}).get("averageUtilization") is not None
 
 
-def _read(annotation: str | None) -> Any:
+def _parse_annotation(annotation: str | None) -> Any:
     try:
         return orjson.loads(annotation) if annotation else None
     except orjson.JSONDecodeError:
         return None
 
 
-def _read_list(annotation: str | None) -> list[Object]:
-    read = _read(annotation)
+def _parse_list_annotation(annotation: str | None) -> list[Object]:
+    read = _parse_annotation(annotation)
     return [item for item in read if isinstance(item, dict)] if isinstance(read, list) else []
 
 

@@ -12,7 +12,7 @@ from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.batch.job_spec import default_job_spec, validate_job_spec, warnings_for_job_spec
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import enum
-from apiserver.objects.kinds.fields import choice, none_negative, not_negative
+from apiserver.objects.kinds.fields import choice, fields_not_negative, not_negative
 from apiserver.objects.kinds.strategy import empty_status, set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, Cell, column, nested, table_of, workload_columns
 from apiserver.objects.meta import Column, CronError, Object, age, invalid, missing, parse_schedule
@@ -46,7 +46,7 @@ def _validate(cron_job: Object) -> Causes:
     if job.get("manualSelector"):
         message = 'Unsupported value: true: supported values: "nil", "false"'
         yield Cause("FieldValueNotSupported", message, "spec.jobTemplate.spec.manualSelector")
-    yield from none_negative(spec, "spec", "successfulJobsHistoryLimit", "failedJobsHistoryLimit")
+    yield from fields_not_negative(spec, "spec", "successfulJobsHistoryLimit", "failedJobsHistoryLimit")
     if len(name) > _MAX_NAME:
         yield invalid("metadata.name", name, f"must be no more than {_MAX_NAME} characters")
 

@@ -18,7 +18,7 @@ from apiserver.objects.kinds.resource import field_reader
 from apiserver.objects.kinds.selectors import parse_selector
 from apiserver.objects.kinds.strategy import replace_status
 from apiserver.objects.kinds.tables import AGE, NAME, Cell, column, nested, table_of, workload_columns
-from apiserver.objects.kinds.workloads import labels_match
+from apiserver.objects.kinds.workloads import validate_labels_match
 from apiserver.objects.meta import (
     NOTHING,
     Column,
@@ -86,11 +86,11 @@ def _validate(job: Object) -> list[Cause]:
     causes = [*_validate_generated_selector(job, spec), *validate_job_spec(spec, "spec")]
     given = spec.get("selector")
     if given is None:
-        return [*causes, missing("spec.selector"), *labels_match(NOTHING, spec.get("template") or {})]
+        return [*causes, missing("spec.selector"), *validate_labels_match(NOTHING, spec.get("template") or {})]
     selector, problems = parse_selector(given)
     causes += problems
     if not problems:
-        causes += labels_match(selector, spec.get("template") or {})
+        causes += validate_labels_match(selector, spec.get("template") or {})
     if spec.get("completionMode") == INDEXED and spec.get("completions"):
         last = f"{name}-{spec['completions'] - 1}"
         if check_dns1123_label(last):

@@ -14,15 +14,15 @@ from apiserver.objects.kinds.fields import (
     as_go_struct,
     choice,
     domain_path,
+    fields_not_negative,
     label_name,
-    none_negative,
     not_negative,
     too_many,
     unique,
 )
 from apiserver.objects.kinds.pod_template.template import default_pod_template, validate_pod_template
 from apiserver.objects.kinds.strategy import set_missing
-from apiserver.objects.kinds.workloads import is_spec_new, warnings_for_template
+from apiserver.objects.kinds.workloads import is_spec_new_or_changed, warnings_for_template
 from apiserver.objects.meta import (
     Object,
     find_field,
@@ -52,7 +52,7 @@ def default_job_spec(spec: Object) -> None:
 
 
 def validate_job_spec(spec: Object, path: str) -> Causes:
-    yield from none_negative(spec, path, *_COUNTS)
+    yield from fields_not_negative(spec, path, *_COUNTS)
     yield from _validate_indexes(spec, path)
     if spec.get("podFailurePolicy") is not None:
         yield from _validate_failure_policy(spec, f"{path}.podFailurePolicy")
@@ -78,7 +78,7 @@ def validate_job_spec(spec: Object, path: str) -> Causes:
 
 def _validate_indexes(spec: Object, path: str) -> Causes:
     mode, per_index, failed = spec.get("completionMode"), spec.get("backoffLimitPerIndex"), spec.get("maxFailedIndexes")
-    yield from none_negative(spec, path, "backoffLimitPerIndex", "maxFailedIndexes")
+    yield from fields_not_negative(spec, path, "backoffLimitPerIndex", "maxFailedIndexes")
     if failed is not None and per_index is None:
         yield missing(f"{path}.backoffLimitPerIndex", "when maxFailedIndexes is specified")
     if mode is not None and mode not in (INDEXED, NON_INDEXED):
@@ -222,7 +222,7 @@ def warnings_for_job_spec(path: str) -> Callable[[Object, Object | None], list[s
     def warn(obj: Object, old: Object | None) -> list[str]:
         spec, found = find_field(obj, path, {}), warnings_for_pods(obj, old)
         is_large = spec.get("completions", 0) > 100_000 and spec.get("parallelism", 0) > 10_000
-        if is_large and spec.get("completionMode") == INDEXED and is_spec_new(obj, old):
+        if is_large and spec.get("completionMode") == INDEXED and is_spec_new_or_changed(obj, old):
             message = (
                 "In Indexed Jobs with a number of completions higher than 10^5 and a parallelism higher than 10^4, "
                 "Kubernetes might not be able to track completedIndexes when a big number of indexes fail"

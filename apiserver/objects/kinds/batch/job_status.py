@@ -12,7 +12,7 @@ from collections.abc import Iterator
 
 from apiserver.errors import Cause
 from apiserver.objects.kinds.batch.job_spec import INDEXED, parse_indexes
-from apiserver.objects.kinds.fields import as_go_struct, none_negative
+from apiserver.objects.kinds.fields import as_go_struct, fields_not_negative
 from apiserver.objects.meta import (
     Object,
     duplicate,
@@ -73,7 +73,7 @@ def validate_job_status(job: Object, old: Object) -> list[Cause]:
 
 
 def _validate_values(update: _StatusUpdate) -> Iterator[Cause]:
-    yield from none_negative(update.status, "status", "active", "succeeded", "failed", "ready", "terminating")
+    yield from fields_not_negative(update.status, "status", "active", "succeeded", "failed", "ready", "terminating")
     seen = set()
     for field in ("succeeded", "failed"):
         for index, uid in enumerate((update.status.get("uncountedTerminatedPods") or {}).get(field) or ()):
@@ -147,7 +147,7 @@ def _validate_indexes(update: _StatusUpdate) -> Iterator[Cause]:
         yield invalid(
             "status.failedIndexes", failed, "cannot set non-null failedIndexes when backoffLimitPerIndex is null"
         )
-    both = _first_common(completed, failed_ranges) if is_new or is_failed_new else None
+    both = _first_common_index(completed, failed_ranges) if is_new or is_failed_new else None
     if both is not None:
         yield invalid("status.failedIndexes", failed, f"failedIndexes and completedIndexes overlap at index: {both}")
 
@@ -164,7 +164,7 @@ def _validate_pods(update: _StatusUpdate) -> Iterator[Cause]:
         yield invalid("status.ready", status["ready"], "cannot set more ready pods than active")
 
 
-def _first_common(left: list[range], right: list[range]) -> int | None:
+def _first_common_index(left: list[range], right: list[range]) -> int | None:
     """Returns the smallest index that is in both sorted lists of ranges, or None."""
     at = 0
     for interval in left:

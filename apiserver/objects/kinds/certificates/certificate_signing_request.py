@@ -1,6 +1,6 @@
 """CertificateSigningRequest, CSR (certificates.k8s.io/v1): a request that is approved and then signed.
 
-After its creation only the status can change. Approvers write conditions through the subresource `approval`.
+After creation, only the status can change. Approvers write conditions through the subresource `approval`.
 
 Upstream: pkg/apis/certificates/validation, pkg/registry/certificates/certificates.
 """
@@ -114,7 +114,7 @@ def _validate_status(request: Object, old: Object) -> Causes:
 
 def _certificate_error(pem: str) -> str:
     """Returns the error in a PEM certificate chain, or "" if it is valid."""
-    from apiserver.objects.kinds.certificates.x509 import find_certificate, pem_blocks  # noqa: PLC0415 - cryptography is slow to load
+    from apiserver.objects.kinds.certificates.x509 import parse_der_certificate, pem_blocks  # noqa: PLC0415 - cryptography is slow to load
 
     blocks = pem_blocks(pem)
     for block in blocks:
@@ -122,7 +122,7 @@ def _certificate_error(pem: str) -> str:
             return f'only CERTIFICATE PEM blocks are allowed, found "{block.kind}"'
         if block.has_headers:
             return "no PEM block headers are permitted"
-        if find_certificate(block.content) is None:
+        if parse_der_certificate(block.content) is None:
             return "x509: malformed certificate"
     return "" if blocks else "must contain at least one CERTIFICATE PEM block"
 

@@ -40,7 +40,7 @@ def _validate_certificates(pem: str) -> list[Cause]:
             problems.append(f"entry {index} has bad block type: {block.kind}")
         elif block.has_headers:
             problems.append(f"entry {index} has PEM block headers")
-        elif (certificate := x509.find_certificate(block.content)) is None:
+        elif (certificate := x509.parse_der_certificate(block.content)) is None:
             problems.append(f"entry {index} does not parse as X.509")
         elif not x509.is_ca(certificate):
             problems.append(f"entry {index} does not have the CA bit set")

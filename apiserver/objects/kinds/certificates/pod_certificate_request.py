@@ -1,6 +1,6 @@
 """PodCertificateRequest (certificates.k8s.io/v1): a kubelet's request for the certificate of a pod.
 
-A signer decides once, in the status: Issued, Denied or Failed.
+A signer sets one final condition: Issued, Denied or Failed.
 
 Upstream: pkg/apis/certificates/validation. Unlike upstream, a certificate's validity may begin at any time.
 """
@@ -64,10 +64,10 @@ def _validate_request(content: bytes) -> list[Cause]:
         return [invalid_without_value("spec", why)]
     if len(content) > _MAX_REQUEST_BYTES:
         return [too_long(path, _MAX_REQUEST_BYTES)]
-    request = x509.find_request(content)
+    request = x509.parse_der_csr(content)
     if request is None:
         return [invalid_without_value(path, "must be a valid PKCS#10 CSR")]
-    algorithm, parameter = x509.key_type(x509.find_key(request))
+    algorithm, parameter = x509.key_type(x509.public_key_or_none(request))
     if not algorithm:
         why = "unknown public key type; supported types are Ed25519, ECDSA, and RSA"
         return [invalid_without_value(path, why)]
@@ -126,13 +126,13 @@ def _validate_chain(request: Object) -> Causes:
         return [invalid(path, chain, "issued certificate chain must contain at least one certificate")]
     if any(block.kind != x509.CERTIFICATE for block in blocks):
         return [invalid(path, chain, "issued certificate chain must consist entirely of CERTIFICATE PEM blocks")]
-    leaf, *intermediates = [x509.find_certificate(block.content) for block in blocks]
+    leaf, *intermediates = [x509.parse_der_certificate(block.content) for block in blocks]
     if leaf is None:
         return [invalid(path, chain, "leaf certificate does not parse as valid X.509")]
     if None in intermediates:
         return [invalid(path, chain, "intermediate certificate does not parse as valid X.509")]
-    csr = x509.find_request(b64decode(spec["stubPKCS10Request"]))
-    if csr is None or x509.find_key(leaf) != x509.find_key(csr):
+    csr = x509.parse_der_csr(b64decode(spec["stubPKCS10Request"]))
+    if csr is None or x509.public_key_or_none(leaf) != x509.public_key_or_none(csr):
         return [invalid(path, chain, "leaf certificate was not issued to the requested public key")]
     begin_s, end_s = leaf.not_valid_before_utc.timestamp(), leaf.not_valid_after_utc.timestamp()
     if end_s - begin_s < _HOUR_S:

@@ -46,7 +46,7 @@ def pem_blocks(pem: str) -> list[PemBlock]:
     return blocks
 
 
-def find_certificate(content: bytes) -> Certificate | None:
+def parse_der_certificate(content: bytes) -> Certificate | None:
     """Parses a DER certificate. Returns None if it is invalid."""
     try:
         return load_der_x509_certificate(content)
@@ -54,7 +54,7 @@ def find_certificate(content: bytes) -> Certificate | None:
         return None
 
 
-def find_request(content: bytes) -> CertificateSigningRequest | None:
+def parse_der_csr(content: bytes) -> CertificateSigningRequest | None:
     """Parses a DER certificate request. Returns None if it is invalid."""
     try:
         return load_der_x509_csr(content)
@@ -70,7 +70,7 @@ def is_ca(certificate: Certificate) -> bool:
         return False
 
 
-def find_key(source: Certificate | CertificateSigningRequest) -> Any:
+def public_key_or_none(source: Certificate | CertificateSigningRequest) -> Any:
     """Returns the public key, or None if its type is unsupported or its content is invalid."""
     try:
         return source.public_key()
@@ -99,14 +99,14 @@ def key_pair_error(certificates: str, key: str) -> str:
         return _missing_block(blocks, "certificate", f'"{CERTIFICATE}" PEM block')
     if private is None:
         return _missing_block(keys, "key", f'PEM block with type ending in "{_PRIVATE_KEY}"')
-    certificate = find_certificate(leaf.content)
+    certificate = parse_der_certificate(leaf.content)
     if certificate is None:
         return "x509: malformed certificate"
     try:
         public = load_der_private_key(private.content, None).public_key()
     except (TypeError, UnsupportedAlgorithm, ValueError):
         return "tls: failed to parse private key"
-    return "" if public == find_key(certificate) else "tls: private key does not match public key"
+    return "" if public == public_key_or_none(certificate) else "tls: private key does not match public key"
 
 
 def _missing_block(blocks: list[PemBlock], source: str, wanted: str) -> str:

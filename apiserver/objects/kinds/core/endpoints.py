@@ -47,7 +47,7 @@ def _validate(endpoints: Object) -> Causes:
                 if errors and errors[0].message.endswith(INVALID_IP):  # reported twice, as in Kubernetes
                     yield invalid(f"{path}.ip", address.get("ip", ""), "must be a valid IP address")
                 elif not errors and not is_api_server:
-                    yield from ip(address["ip"], f"{path}.ip", special=False)
+                    yield from ip(address["ip"], f"{path}.ip", allow_special=False)
         ports = subset.get("ports") or []
         for position, entry in enumerate(ports):
             path = f"{where}.ports[{position}]"

@@ -38,7 +38,7 @@ def _default(event: Object) -> None:
         event.setdefault(field, value)
 
 
-def validate_any_event(event: Object, controller: str) -> Causes:
+def validate_common_event_fields(event: Object, controller: str) -> Causes:
     """Validates an event of either API group. `controller` is the group's name for the field reportingComponent.
 
     An event is in the namespace of its object; events of cluster-scoped objects are in "default" or "kube-system". A
@@ -129,6 +129,6 @@ RESOURCE = declare(
         "type": field_reader("type"),
     },
     defaults=_default,
-    validate=lambda event: validate_any_event(event, "reportingComponent"),
+    validate=lambda event: validate_common_event_fields(event, "reportingComponent"),
     validate_update=_validate_update,
 )

@@ -10,10 +10,17 @@ from collections.abc import Callable
 
 from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.fields import choice, cidr, find_network, label_name, label_value, warnings_for_cidr
+from apiserver.objects.kinds.fields import (
+    choice,
+    cidr,
+    label_name,
+    label_value,
+    parse_network_or_none,
+    warnings_for_cidr,
+)
 from apiserver.objects.kinds.pod_template.placement import TAINT_EFFECTS
 from apiserver.objects.kinds.resource import field_reader
-from apiserver.objects.kinds.resource_lists import any_name, resource_list, round_quantities
+from apiserver.objects.kinds.resource_lists import accept_any_name, resource_list, round_quantities
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, UNKNOWN, column, nested, table_of, wide
 from apiserver.objects.meta import Object, duplicate, forbidden, invalid
 
@@ -69,7 +76,7 @@ def _validate(node: Object) -> Causes:
     networks = spec.get("podCIDRs") or []
     for index, value in enumerate(networks):
         yield from cidr(value, f"spec.podCIDRs[{index}]")
-    versions = [network and network.version for network in map(find_network, networks)]
+    versions = [network and network.version for network in map(parse_network_or_none, networks)]
     if len(networks) > 2 or (len(networks) == 2 and None not in versions and versions[0] == versions[1]):
         yield invalid("spec.podCIDRs", networks, "may specify no more than one CIDR for each IP family")
 
@@ -79,7 +86,7 @@ def _validate_status(node: Object, old: Object) -> Causes:
     yield from (
         cause
         for field in ("capacity", "allocatable")
-        for cause in resource_list(status.get(field), f"status.{field}", any_name)
+        for cause in resource_list(status.get(field), f"status.{field}", accept_any_name)
     )
     seen = []
     for index, address in enumerate(status.get("addresses") or ()):

@@ -112,7 +112,7 @@ def validate_claim_spec(spec: Object, path: str) -> list[Cause]:
     causes += choice(spec.get("volumeMode"), f"{path}.volumeMode", VOLUME_MODES, nullable=True)
     for field in ("dataSource", "dataSourceRef"):
         if spec.get(field) is not None:
-            causes += _data_source(spec[field], f"{path}.{field}")
+            causes += _validate_data_source(spec[field], f"{path}.{field}")
     if spec.get("dataSource") and spec.get("dataSourceRef"):
         source, source_ref = spec["dataSource"], spec["dataSourceRef"]
         is_same = all(source.get(key) == source_ref.get(key) for key in ("apiGroup", "kind", "name"))
@@ -122,7 +122,7 @@ def validate_claim_spec(spec: Object, path: str) -> list[Cause]:
     return causes
 
 
-def _data_source(source: Object, path: str) -> list[Cause]:
+def _validate_data_source(source: Object, path: str) -> list[Cause]:
     causes = [missing(f"{path}.{field}") for field in ("name", "kind") if not source.get(field)]
     group, kind = source.get("apiGroup") or "", source.get("kind", "")
     if not group and kind != "PersistentVolumeClaim":

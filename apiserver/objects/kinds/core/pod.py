@@ -20,10 +20,10 @@ from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.pod_template.annotations import validate_pod_annotations
 from apiserver.objects.kinds.pod_template.containers import validate_image_whitespace
 from apiserver.objects.kinds.pod_template.resources import default_pod_resources
-from apiserver.objects.kinds.pod_template.security import set_profiles
+from apiserver.objects.kinds.pod_template.security import copy_app_armor_annotations
 from apiserver.objects.kinds.pod_template.template import (
     default_pod_spec,
-    is_spec_new,
+    is_spec_new_or_changed,
     validate_pod_spec,
     warnings_for_name,
     warnings_for_pod_template,
@@ -56,7 +56,7 @@ def _prepare_create(pod: Object) -> None:
     if "affinity" in spec or "topologySpreadConstraints" in spec:
         _expand_match_label_keys(spec, metadata.get("labels") or {})
     if metadata.get("annotations"):
-        set_profiles(spec, metadata["annotations"])
+        copy_app_armor_annotations(spec, metadata["annotations"])
     if spec.get("schedulingGates"):
         status["conditions"] = [
             {
@@ -149,7 +149,7 @@ def _validate_token_projections(spec: Object) -> list[Cause]:
 
 
 def _warn(pod: Object, old: Object | None) -> list[str]:
-    if not is_spec_new(pod, old):
+    if not is_spec_new_or_changed(pod, old):
         return []
     return warnings_for_name(pod, old, "the Pod's hostname") + warnings_for_pod_template(pod, "")
 

@@ -66,7 +66,7 @@ def _row(pod: Object, now: float) -> list[Any]:
         addresses[0].get("ip") or NONE,
         spec.get("nodeName") or NONE,
         status.get("nominatedNodeName") or NONE,
-        _gates(pod),
+        _format_readiness_gates(pod),
     ]
 
 
@@ -75,7 +75,7 @@ def summarize_pod(pod: Object) -> PodSummary:
     sidecars = {c.get("name") for c in spec.get("initContainers") or () if c.get("restartPolicy") == "Always"}
     summary = _summarize(pod, sidecars)
     total = len(spec.get("containers") or ()) + len(sidecars)
-    status = _deletion(pod, nested(pod, "status")) or summary.reason
+    status = _deletion_status(pod, nested(pod, "status")) or summary.reason
     return PodSummary(status, f"{summary.ready}/{total}", summary.restarts, summary.last_restart)
 
 
@@ -84,7 +84,7 @@ def pod_status(pod: Object) -> str:
     return summarize_pod(pod).status
 
 
-def _deletion(pod: Object, status: Object) -> str:
+def _deletion_status(pod: Object, status: Object) -> str:
     if not pod["metadata"].get("deletionTimestamp"):
         return ""
     if status.get("reason") == "NodeLost":
@@ -97,7 +97,7 @@ def _summarize(pod: Object, sidecars: set[Any]) -> _Summary:
     reason = status.get("reason") or status.get("phase", "")
     if (find_condition(pod, "PodScheduled") or {}).get("reason") == "SchedulingGated":
         reason = "SchedulingGated"
-    ready, waiting, started = _init_state(pod, sidecars)
+    ready, waiting, started = _summarize_init_containers(pod, sidecars)
     if waiting and not is_condition_true(pod, "Initialized"):
         return _Summary(waiting, ready, *_restarts(started))
     reason = waiting or reason
@@ -118,7 +118,7 @@ def _summarize(pod: Object, sidecars: set[Any]) -> _Summary:
     return _Summary(reason, ready, *_restarts([c for c in started if c.get("name") in sidecars] + containers))
 
 
-def _init_state(pod: Object, sidecars: set[Any]) -> tuple[int, str, list[Object]]:
+def _summarize_init_containers(pod: Object, sidecars: set[Any]) -> tuple[int, str, list[Object]]:
     """Summarizes the init containers.
 
     Returns the number of ready sidecars, the "Init:…" reason of the container that the pod waits for (or ""), and the
@@ -164,7 +164,7 @@ def _exit_reason(terminated: Object) -> str:
     return f"Signal:{signal}" if signal else f"ExitCode:{terminated.get('exitCode', 0)}"
 
 
-def _gates(pod: Object) -> str:
+def _format_readiness_gates(pod: Object) -> str:
     gates = nested(pod, "spec").get("readinessGates")
     if not gates:
         return NONE

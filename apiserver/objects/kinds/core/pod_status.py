@@ -60,13 +60,13 @@ def complete_status(status: Object, old: Object) -> Object:
     for field in ("qosClass", "observedGeneration"):
         if field in old and not status.get(field):
             status[field] = old[field]
-    _keep_generations(status.get("conditions") or [], old.get("conditions") or [])
+    _keep_observed_generations(status.get("conditions") or [], old.get("conditions") or [])
     _align_addresses(status)
     return status
 
 
-def _keep_generations(conditions: list[Object], old: list[Object]) -> None:
-    """Replaces each condition that lacks observedGeneration with a copy that has the previous value."""
+def _keep_observed_generations(conditions: list[Object], old: list[Object]) -> None:
+    """Replaces each condition without observedGeneration with a copy that has the previous value."""
     known = {}
     for before in old:
         known[before.get("type")] = before.get("observedGeneration")

@@ -31,13 +31,13 @@ _REQUEST_METADATA = (
 )
 
 
-def _prepare_with(take: Callable[[Object, Object], None]) -> Callable[[Object, Object], None]:
-    """Returns a prepare hook that restores the old pod, except for what `take(old spec, new spec)` copies."""
+def _prepare_with(copy_fields: Callable[[Object, Object], None]) -> Callable[[Object, Object], None]:
+    """Returns a prepare hook that restores the old pod, except for what `copy_fields(old spec, new spec)` copies."""
 
     def prepare(pod: Object, old: Object) -> None:
         kept = deep_copy(old)
         restore(kept["metadata"], pod["metadata"], *_REQUEST_METADATA)
-        take(kept["spec"], pod.get("spec") or {})
+        copy_fields(kept["spec"], pod.get("spec") or {})
         pod.clear()
         pod.update(kept)
 

@@ -13,7 +13,7 @@ from apiserver.objects.kinds.metadata import validate_labels
 from apiserver.objects.kinds.pod_template.template import default_pod_template, validate_long_running_template
 from apiserver.objects.kinds.resource import ScalePaths, field_reader
 from apiserver.objects.kinds.tables import container_columns, format_labels, table_of, wide
-from apiserver.objects.kinds.workloads import labels_match, warnings_for_template
+from apiserver.objects.kinds.workloads import validate_labels_match, warnings_for_template
 from apiserver.objects.meta import Object, check_long_name, label_selector_of, missing
 
 
@@ -42,7 +42,7 @@ def _validate(controller: Object) -> list[Cause]:
     if template is None:
         return [*causes, missing("spec.template")]
     if selector:
-        causes += labels_match(label_selector_of({"matchLabels": selector}), template)
+        causes += validate_labels_match(label_selector_of({"matchLabels": selector}), template)
     return [*causes, *validate_long_running_template(template, "ReplicationController")]
 
 

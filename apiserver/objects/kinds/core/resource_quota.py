@@ -93,10 +93,10 @@ _LIMIT = (
 )
 
 
-def _usage(*, of_limits: bool) -> Callable[[Object], str]:
+def _usage_formatter(*, for_limits: bool) -> Callable[[Object], str]:
     def show(status: Object) -> str:
         used, hard = status.get("used") or {}, sorted((status.get("hard") or {}).items())
-        shown = [(name, limit) for name, limit in hard if name.startswith("limits.") == of_limits]
+        shown = [(name, limit) for name, limit in hard if name.startswith("limits.") == for_limits]
         return ", ".join(f"{name}: {used.get(name, '0')}/{limit}" for name, limit in shown)
 
     return show
@@ -106,8 +106,8 @@ RESOURCE = declare(
     "v1 resourcequotas",
     table=table_of(
         NAME,
-        column("Request", "status", {}, show=_usage(of_limits=False), description=_REQUEST),
-        column("Limit", "status", {}, show=_usage(of_limits=True), description=_LIMIT),
+        column("Request", "status", {}, show=_usage_formatter(for_limits=False), description=_REQUEST),
+        column("Limit", "status", {}, show=_usage_formatter(for_limits=True), description=_LIMIT),
         AGE,
     ),
     returns_deleted=True,

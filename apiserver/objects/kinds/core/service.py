@@ -104,22 +104,22 @@ def _validate(service: Object) -> Causes:
     type_, ports = spec.get("type", ""), spec.get("ports") or []
     if not ports and type_ != EXTERNAL_NAME and not is_headless(spec):
         yield missing("spec.ports")
-    yield from _type(spec, type_, ports)
-    yield from _ports(ports)
+    yield from _validate_type(spec, type_, ports)
+    yield from _validate_ports(ports)
     yield from validate_labels(spec.get("selector") or {}, "spec.selector")
     yield from choice(spec.get("sessionAffinity"), "spec.sessionAffinity", enum("v1.ServiceAffinity"))
-    yield from _affinity(spec)
+    yield from _validate_affinity(spec)
     if type_ != EXTERNAL_NAME:
-        yield from _addresses(spec)
+        yield from _validate_addresses(spec)
     for index, address in enumerate(spec.get("externalIPs") or ()):
-        yield from ip(address, f"spec.externalIPs[{index}]", special=False)
+        yield from ip(address, f"spec.externalIPs[{index}]", allow_special=False)
     yield from choice(type_, "spec.type", _TYPES)
-    yield from _duplicate_ports(ports, type_)
-    yield from _load_balancer(spec, type_)
-    yield from _traffic_policies(spec, type_)
+    yield from _validate_unique_ports(ports, type_)
+    yield from _validate_load_balancer(spec, type_)
+    yield from _validate_traffic_policies(spec, type_)
 
 
-def _type(spec: Object, type_: str, ports: list[Object]) -> Causes:
+def _validate_type(spec: Object, type_: str, ports: list[Object]) -> Causes:
     if type_ == LOAD_BALANCER:
         why = f"may not expose port {_KUBELET_PORT} externally since it is used by kubelet"
         for index, entry in enumerate(ports):
@@ -134,7 +134,7 @@ def _type(spec: Object, type_: str, ports: list[Object]) -> Causes:
         yield from needs(spec.get("externalName", "").removesuffix("."), "spec.externalName", check_dns1123_subdomain)
 
 
-def _ports(ports: list[Object]) -> Causes:
+def _validate_ports(ports: list[Object]) -> Causes:
     names: set[str] = set()
     for index, entry in enumerate(ports):
         where, name = f"spec.ports[{index}]", entry.get("name", "")
@@ -153,7 +153,7 @@ def _ports(ports: list[Object]) -> Causes:
 _NO_PORT = {"Name": "", "Protocol": "", "AppProtocol": None, "Port": 0, "TargetPort": 0, "NodePort": 0}
 
 
-def _duplicate_ports(ports: list[Object], type_: str) -> Causes:
+def _validate_unique_ports(ports: list[Object], type_: str) -> Causes:
     if type_ == CLUSTER_IP:
         why = "may not be used when `type` is 'ClusterIP'"
         yield from (
@@ -173,7 +173,7 @@ def _duplicate_ports(ports: list[Object], type_: str) -> Causes:
             taken.add((field, protocol, number))
 
 
-def _affinity(spec: Object) -> list[Cause]:
+def _validate_affinity(spec: Object) -> list[Cause]:
     config, type_, where = spec.get("sessionAffinityConfig"), spec.get("sessionAffinity"), "spec.sessionAffinityConfig"
     if type_ == "None" and config is not None:
         return [forbidden(where, "must not be set when session affinity is None")]
@@ -189,7 +189,7 @@ def _affinity(spec: Object) -> list[Cause]:
     return []
 
 
-def _addresses(spec: Object) -> Causes:
+def _validate_addresses(spec: Object) -> Causes:
     """Validates clusterIPs and ipFamilies, and that they match."""
     addresses, families = spec.get("clusterIPs") or [], spec.get("ipFamilies") or []
     path = "spec.clusterIPs"
@@ -222,7 +222,7 @@ def _addresses(spec: Object) -> Causes:
             yield invalid(f"{path}[{index}]", addresses[index], why)
 
 
-def _load_balancer(spec: Object, type_: str) -> list[Cause]:
+def _validate_load_balancer(spec: Object, type_: str) -> list[Cause]:
     sources, why = spec.get("loadBalancerSourceRanges") or [], "may only be used when `type` is 'LoadBalancer'"
     path = "spec.LoadBalancerSourceRanges"  # Kubernetes' spelling
     causes = [forbidden(path, why)] if sources and type_ != LOAD_BALANCER else []
@@ -236,7 +236,7 @@ def _load_balancer(spec: Object, type_: str) -> list[Cause]:
     return causes + [forbidden(f"spec.{field}", why) for field in fields if spec.get(field) is not None]
 
 
-def _traffic_policies(spec: Object, type_: str) -> Causes:
+def _validate_traffic_policies(spec: Object, type_: str) -> Causes:
     external, internal = spec.get("externalTrafficPolicy", ""), spec.get("internalTrafficPolicy")
     if is_externally_accessible(spec):
         yield from choice(external, "spec.externalTrafficPolicy", _TRAFFIC_POLICIES)

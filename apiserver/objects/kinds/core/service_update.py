@@ -111,7 +111,7 @@ def validate_update(service: Object, old: Object) -> Causes:
     spec, before = service["spec"], old.get("spec") or {}
     if EXTERNAL_NAME in (spec.get("type"), before.get("type")) or (is_headless(spec) and is_headless(before)):
         return
-    now, was = addresses_of(spec), addresses_of(before)
+    now, was = cluster_ips_of(spec), cluster_ips_of(before)
     if was and not now:
         yield invalid("spec.clusterIPs[0]", [], "primary clusterIP can not be unset")
     for index, address in enumerate(was if len(now) == len(was) else was[:1]):
@@ -126,6 +126,6 @@ def validate_update(service: Object, old: Object) -> Causes:
             yield invalid("spec.loadBalancerClass", new_class, "may not change once set")
 
 
-def addresses_of(spec: Object) -> list[str]:
+def cluster_ips_of(spec: Object) -> list[str]:
     """Returns the cluster IPs of a Service. A client may have set only the legacy field clusterIP."""
     return spec.get("clusterIPs") or ([spec["clusterIP"]] if spec.get("clusterIP") else [])

@@ -28,7 +28,7 @@ from apiserver.objects.meta.cel import (
 )
 from apiserver.objects.meta.cel.types import KEYWORDS
 from apiserver.objects.meta.cel.values import Evaluation, Invalid, LazyObject, equal_items, no_overload
-from apiserver.objects.meta.structural import Schema, same
+from apiserver.objects.meta.structural import Schema, deep_equal
 from apiserver.objects.meta.structural.formats import parse_schema_duration
 
 _BASE64 = re.compile("(?:[-_A-Za-z0-9]{4})*+(?:[-_A-Za-z0-9]{2}==|[-_A-Za-z0-9]{3}=)?")
@@ -141,7 +141,7 @@ def _convert_list(values: list[Any], schema: Schema, items: Schema) -> _List:
 def _is_identical(left: Any, right: Any, run: Evaluation) -> bool:
     """Compares two JSON values that have no schema."""
     run.work(len(encode(left)) / 10)
-    return same(left, right)
+    return deep_equal(left, right)
 
 
 class _Untyped:
@@ -243,9 +243,9 @@ class _List(list[Any]):
         if not isinstance(other, list):
             raise no_overload()
         run.work(len(self))
-        return len(self) == len(other) and self._has_items_of(other, run)
+        return len(self) == len(other) and self._has_same_items(other, run)
 
-    def _has_items_of(self, other: list[Any], run: Evaluation) -> bool:
+    def _has_same_items(self, other: list[Any], run: Evaluation) -> bool:
         return all(equal_items(one, two, run) for one, two in zip(self, other, strict=True))
 
     def concatenate(self, other: list[Any]) -> list[Any]:
@@ -257,7 +257,7 @@ class _Set(_List):
 
     __slots__ = ()
 
-    def _has_items_of(self, other: list[Any], run: Evaluation) -> bool:
+    def _has_same_items(self, other: list[Any], run: Evaluation) -> bool:
         return set(map(_set_key, self)) == set(map(_set_key, other))
 
     def concatenate(self, other: list[Any]) -> list[Any]:
@@ -304,7 +304,7 @@ class _MapList(_List):
         """
         return tuple(encode(item.raw.get(key)) for key in self.keys) if isinstance(item, _Fields) else object()
 
-    def _has_items_of(self, other: list[Any], run: Evaluation) -> bool:
+    def _has_same_items(self, other: list[Any], run: Evaluation) -> bool:
         key_of = self._key if self.is_merged else self._raw_key
         mine, keys = {key_of(item): item for item in self}, list(map(key_of, other))
         pairs = zip(keys, other, strict=True)
@@ -356,7 +356,7 @@ class _JsonSet(_JsonList):
         known = {_set_key(item) for item in self._raw if item is not None}
         return [item for key, item in {_set_key(item): item for item in other}.items() if key not in known]
 
-    def _has_items_of(self, other: list[Any], run: Evaluation) -> bool:
+    def _has_same_items(self, other: list[Any], run: Evaluation) -> bool:
         return not self._find_new(other)
 
     def concatenate(self, other: list[Any]) -> list[Any]:
@@ -372,7 +372,7 @@ class _JsonMapList(_MapList):
     def _key(self, item: Any) -> Hashable:
         return self._raw_key(item)
 
-    def _has_items_of(self, other: list[Any], run: Evaluation) -> bool:
+    def _has_same_items(self, other: list[Any], run: Evaluation) -> bool:
         mine = {self._key(item): item for item in self}
         return all((key := self._key(item)) in mine and equal_items(mine[key], item, run) for item in other)
 

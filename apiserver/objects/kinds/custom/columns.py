@@ -54,12 +54,12 @@ def _column(printer_column: Object) -> Cell:
 
     def cell(obj: Object, now: float) -> Any:
         found = find(obj)
-        return _convert(found, column_type, now) if found else None
+        return _to_cell(found, column_type, now) if found else None
 
     return Cell(column, cell)
 
 
-def _convert(found: list[Any], column_type: str, now: float) -> Any:
+def _to_cell(found: list[Any], column_type: str, now: float) -> Any:
     """Returns the first JSONPath match as a cell value, or None if it is not of the column's type."""
     value = found[0]
     is_number = isinstance(value, int | float) and not isinstance(value, bool)

@@ -28,7 +28,7 @@ from apiserver.objects.meta import (
     missing,
     reencode,
 )
-from apiserver.objects.meta.structural import Schema, describe, drop_nulls, prune
+from apiserver.objects.meta.structural import Schema, drop_nulls, format_causes, prune
 
 _SORTED_METADATA = ("labels", "annotations")
 
@@ -53,7 +53,7 @@ def decode_custom(obj: Object, schema: Schema) -> list[str]:
     drop_nulls(obj, schema)
     in_embedded: list[str] = []
     if causes := decode_embedded(obj, schema, in_embedded):
-        raise DecodeError(describe(causes))
+        raise DecodeError(format_causes(causes))
     return unknown + sorted(pruned) + sorted(in_embedded)
 
 

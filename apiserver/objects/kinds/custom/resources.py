@@ -51,11 +51,11 @@ from apiserver.objects.meta import (
 from apiserver.objects.meta.structural import (
     Schema,
     build_type,
+    deep_equal,
     find_causes,
     find_causes_of_change,
     find_duplicates,
     pattern_size,
-    same,
     set_defaults,
 )
 
@@ -270,7 +270,7 @@ class VersionRules:
     def conforms(self, obj: Object) -> bool:
         """Implements `Resource.conforms`. Returns False for a large object, whose check would block the event loop."""
         has_type = type(obj.get("apiVersion")) is str and type(obj.get("kind")) is str
-        return has_type and self._conforming.covers(obj, LARGE_BYTES / self._weight)
+        return has_type and self._conforming.covers(obj, LARGE_BYTES / self._cost_factor)
 
     def prepare_create(self, obj: Object) -> None:
         if self._has_status:
@@ -293,15 +293,15 @@ class VersionRules:
     def generation_changed(self, obj: Object, old: Object) -> bool:
         ignored = ("apiVersion", "kind", "metadata", *(("status",) if self._has_status else ()))
         new, previous = ({key: value for key, value in each.items() if key not in ignored} for each in (obj, old))
-        return not same(new, previous)
+        return not deep_equal(new, previous)
 
     @cached_property
-    def _weight(self) -> int:
+    def _cost_factor(self) -> int:
         return 1 + pattern_size(self.schema) // LIGHT_PATTERN
 
     def validation_cost(self, obj: Object) -> int:
         """Estimates the cost of validating the object, as `Resource.validation_cost` requires."""
-        return len(encode(obj)) * self._weight
+        return len(encode(obj)) * self._cost_factor
 
     def validate(self, obj: Object, old: Object | None = None) -> list[Cause]:
         """Validates a custom resource. On an update, most invalid values that are unchanged pass (ratcheting)."""

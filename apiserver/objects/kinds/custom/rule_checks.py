@@ -83,7 +83,7 @@ def check_expressions(schema: Schema, path: str, skipped: Container[str] = ()) -
 
 def _check(schema: Schema, location: _Location, costs: _Costs, skipped: Container[str]) -> Causes:
     """Checks the rules of a schema, after those of its nested schemas."""
-    for inner, below in _nested(schema, location):
+    for inner, below in _nested_schemas(schema, location):
         yield from _check(inner, below, costs, skipped)
     if not schema.rules or location.path in skipped:
         return
@@ -99,7 +99,7 @@ def _check(schema: Schema, location: _Location, costs: _Costs, skipped: Containe
         yield from _check_rule(source, rule, location._replace(path=at(path, index)), costs)
 
 
-def _nested(schema: Schema, location: _Location) -> Iterator[tuple[Schema, _Location]]:
+def _nested_schemas(schema: Schema, location: _Location) -> Iterator[tuple[Schema, _Location]]:
     """Yields the schemas of fields and items that contain rules, with their locations."""
     path, typed, cardinality = location.path, location.typed, location.cardinality
     is_below_rule = location.is_below_rule or bool(schema.rules)

@@ -80,7 +80,7 @@ def validate_claim(spec: Object, path: str) -> list[Cause]:
 
     if selectors_size(_device_requests(spec)) > MAX_SELECTORS_CHARS:
         return [too_long(f"{where}.requests", MAX_SELECTORS_CHARS)]
-    causes = bounded(devices.get("requests"), f"{where}.requests", MAX_REQUESTS, _request, _name, "name")
+    causes = bounded(devices.get("requests"), f"{where}.requests", MAX_REQUESTS, _validate_request, _name, "name")
     causes += bounded(devices.get("constraints"), f"{where}.constraints", MAX_CONSTRAINTS, constraint)
     return causes + configurations(devices.get("config"), f"{where}.config", names, MAX_CONFIGURATIONS)
 
@@ -115,23 +115,23 @@ def _name(request: Object) -> str:
     return name
 
 
-def _request(request: Object, path: str) -> list[Cause]:
+def _validate_request(request: Object, path: str) -> list[Cause]:
     causes = dns_label(_name(request), f"{path}.name")
     exactly, alternatives = request.get("exactly"), request.get("firstAvailable")
     if exactly is None and not alternatives:
         return [*causes, missing(path, _ONE_OF)]
     has_both = exactly is not None and bool(alternatives)
     if not (has_both and is_enabled("DeviceErrorsReworded")):
-        causes += bounded(alternatives, f"{path}.firstAvailable", MAX_ALTERNATIVES, _subrequest, _name, "name")
-        causes += [] if exactly is None else _device_request(exactly, f"{path}.exactly")
+        causes += bounded(alternatives, f"{path}.firstAvailable", MAX_ALTERNATIVES, _validate_subrequest, _name, "name")
+        causes += [] if exactly is None else _validate_device_request(exactly, f"{path}.exactly")
     return [*causes, invalid(path, None, f"{_ONE_OF}, but multiple fields are set")] if has_both else causes
 
 
-def _subrequest(device_request: Object, path: str) -> list[Cause]:
-    return dns_label(_name(device_request), f"{path}.name") + _device_request(device_request, path)
+def _validate_subrequest(device_request: Object, path: str) -> list[Cause]:
+    return dns_label(_name(device_request), f"{path}.name") + _validate_device_request(device_request, path)
 
 
-def _device_request(device_request: Object, path: str) -> list[Cause]:
+def _validate_device_request(device_request: Object, path: str) -> list[Cause]:
     causes = needs(device_request.get("deviceClassName", ""), f"{path}.deviceClassName", check_dns1123_subdomain)
     causes += selectors(device_request.get("selectors"), f"{path}.selectors")
     mode, count = device_request.get("allocationMode", ""), device_request.get("count", 0)

@@ -47,23 +47,23 @@ def validate_device(device: Object, path: str) -> Causes:
         return
     for name, value in attributes.items():
         yield from qualified_name(name, f"{path}.attributes")
-        yield from _attribute(value, f"{path}.attributes[{name}]")
+        yield from _validate_attribute(value, f"{path}.attributes[{name}]")
     for name, value in capacity.items():
         yield from qualified_name(name, f"{path}.capacity")
         policy, where = value.get("requestPolicy"), f"{path}.capacity[{name}].requestPolicy"
         if policy is not None and not device.get("allowMultipleAllocations"):
             yield forbidden(where, "allowMultipleAllocations must be true")
         elif policy is not None:
-            yield from _request_policy(policy, parse_quantity(value["value"]), str(value["value"]), where)
+            yield from _validate_request_policy(policy, parse_quantity(value["value"]), str(value["value"]), where)
     yield from bounded(device.get("taints"), f"{path}.taints", MAX_TAINTS, taint)
     consumed, where = device.get("consumesCounters"), f"{path}.consumesCounters"
     yield from bounded(
-        consumed, where, MAX_CONSUMPTIONS, _consumption, lambda each: each.get("counterSet", ""), "counterSet"
+        consumed, where, MAX_CONSUMPTIONS, _validate_consumption, lambda each: each.get("counterSet", ""), "counterSet"
     )
     yield from binding_conditions(device, path)
 
 
-def _attribute(attribute: Object, path: str) -> Causes:
+def _validate_attribute(attribute: Object, path: str) -> Causes:
     version = attribute.get("version")
     if version is not None and not SEMVER.fullmatch(version):
         yield invalid(f"{path}.version", version, "must be a string compatible with semver.org spec 2.0.0")
@@ -77,7 +77,7 @@ def _attribute(attribute: Object, path: str) -> Causes:
         yield invalid(path, attribute or "", why)
 
 
-def _consumption(consumption: Object, path: str) -> list[Cause]:
+def _validate_consumption(consumption: Object, path: str) -> list[Cause]:
     name, where = consumption.get("counterSet"), f"{path}.counterSet"
     causes = dns_label(name, where) if name else [missing(where)]
     return causes + counters(consumption.get("counters"), f"{path}.counters")
@@ -94,8 +94,8 @@ def counters(found: Object | None, path: str) -> list[Cause]:
 # Request policies -----------------------------------------------------------------------------------------------------
 
 
-def _request_policy(policy: Object, capacity: Decimal, shown: str, path: str) -> list[Cause]:
-    """Validates a request policy. `capacity` is the device's capacity as a number, `shown` as a string."""
+def _validate_request_policy(policy: Object, capacity: Decimal, capacity_text: str, path: str) -> list[Cause]:
+    """Validates a request policy. `capacity` is the device's capacity as a number, `capacity_text` as a string."""
     values, limits, default = policy.get("validValues"), policy.get("validRange"), policy.get("default")
     if not values and limits is None:
         return []
@@ -104,11 +104,11 @@ def _request_policy(policy: Object, capacity: Decimal, shown: str, path: str) ->
     if default is None:
         return [missing(f"{path}.default", f"required when {'validValues' if values else 'validRange'} is defined")]
     if limits is None:
-        return _values(values, default, capacity, shown, f"{path}.validValues")
-    return _range(limits, default, capacity, shown, f"{path}.validRange")
+        return _validate_valid_values(values, default, capacity, capacity_text, f"{path}.validValues")
+    return _validate_range(limits, default, capacity, capacity_text, f"{path}.validRange")
 
 
-def _values(values: Any, default: str, capacity: Decimal, shown: str, path: str) -> list[Cause]:
+def _validate_valid_values(values: Any, default: str, capacity: Decimal, capacity_text: str, path: str) -> list[Cause]:
     quantities = [parse_quantity(value) for value in values]
     causes = [
         invalid(f"{path}[{index}]", values[index], "values must be sorted in ascending order")
@@ -120,7 +120,7 @@ def _values(values: Any, default: str, capacity: Decimal, shown: str, path: str)
     else:
         for index, quantity in enumerate(quantities):
             if quantity > capacity:
-                why = f"option is larger than capacity value: {shown}"
+                why = f"option is larger than capacity value: {capacity_text}"
                 causes.append(invalid(f"{path}[{index}]", values[index], why))
         causes += no_duplicates((format(quantity.normalize(), "f") for quantity in quantities), path)
     if parse_quantity(default) not in quantities[:MAX_VALUES]:
@@ -128,7 +128,7 @@ def _values(values: Any, default: str, capacity: Decimal, shown: str, path: str)
     return causes
 
 
-def _range(limits: Object, default: str, capacity: Decimal, shown: str, path: str) -> list[Cause]:
+def _validate_range(limits: Object, default: str, capacity: Decimal, capacity_text: str, path: str) -> list[Cause]:
     if limits.get("min") is None:
         return [missing(f"{path}.min", "required when validRange is defined")]
     strings = {"default": default} | {
@@ -137,13 +137,13 @@ def _range(limits: Object, default: str, capacity: Decimal, shown: str, path: st
     quantities = {name: parse_quantity(string) for name, string in strings.items()}
     minimum, maximum, step = quantities["min"], quantities.get("max"), quantities.get("step")
     checks = [
-        ("min", "min", minimum > capacity, f"min is larger than capacity value: {shown}"),
+        ("min", "min", minimum > capacity, f"min is larger than capacity value: {capacity_text}"),
         ("default", "default", quantities["default"] < minimum, f"default is less than min: {strings['min']}"),
     ]
     if maximum is not None:
         checks += [
             ("max", "min", minimum > maximum, f"min is larger than max: {strings['max']}"),
-            ("max", "max", maximum > capacity, f"max is larger than capacity value: {shown}"),
+            ("max", "max", maximum > capacity, f"max is larger than capacity value: {capacity_text}"),
             ("default", "default", quantities["default"] > maximum, f"default is more than max: {strings['max']}"),
         ]
     causes = [invalid(f"{path}.{field}", strings[name], why) for field, name, is_invalid, why in checks if is_invalid]
@@ -156,11 +156,11 @@ def _range(limits: Object, default: str, capacity: Decimal, shown: str, path: st
         ]
         if too_fine:
             return causes + too_fine
-    return causes if step is None else causes + _step(quantities, strings, capacity, shown, path)
+    return causes if step is None else causes + _validate_step(quantities, strings, capacity, capacity_text, path)
 
 
-def _step(
-    quantities: dict[str, Decimal], strings: dict[str, str], capacity: Decimal, shown: str, path: str
+def _validate_step(
+    quantities: dict[str, Decimal], strings: dict[str, str], capacity: Decimal, capacity_text: str, path: str
 ) -> list[Cause]:
     """Validates the step of a range. The default and the maximum must be the minimum plus a whole number of steps."""
     minimum, step = quantities["min"], quantities["step"]
@@ -168,7 +168,7 @@ def _step(
         return [invalid(f"{path}.step", strings["step"], POSITIVE)]
     causes: list[Cause] = []
     if minimum + step > capacity:
-        why = f"one step {format_quantity(minimum + step)} is larger than capacity value: {shown}"
+        why = f"one step {format_quantity(minimum + step)} is larger than capacity value: {capacity_text}"
         causes.append(invalid(f"{path}.step", strings["step"], why))
     negative = [
         invalid(f"{path}.{name}", strings[name], NOT_NEGATIVE) for name, quantity in quantities.items() if quantity < 0

@@ -89,10 +89,12 @@ def _validate_status(claim: Object, old: Object) -> list[Cause]:
     status, before = nested(claim, "status"), nested(old, "status")
     allocation, reserved = status.get("allocation"), status.get("reservedFor") or []
     path = "status.reservedFor"
-    causes = bounded(reserved, path, MAX_RESERVATIONS, _consumer, lambda consumer: consumer.get("uid", ""), "uid")
+    causes = bounded(
+        reserved, path, MAX_RESERVATIONS, _validate_consumer, lambda consumer: consumer.get("uid", ""), "uid"
+    )
     allocated = set(map(device_id, claim_devices(claim)))
     devices = status.get("devices")
-    causes += each(devices, "status.devices", lambda device, where: _device_status(device, where, allocated))
+    causes += each(devices, "status.devices", lambda device, where: _validate_device_status(device, where, allocated))
     causes += no_duplicates(map(device_id, devices or ()), "status.devices", "deviceID")
     if reserved and allocation is None:
         causes.append(forbidden(path, "may not be specified when `allocated` is not set"))
@@ -105,19 +107,19 @@ def _validate_status(claim: Object, old: Object) -> list[Cause]:
         return causes
     if before.get("allocation") is not None:
         return causes + unchanged(allocation, "status.allocation", before["allocation"])
-    return causes + _allocation(allocation, "status.allocation", request_names(nested(claim, "spec")))
+    return causes + _validate_allocation(allocation, "status.allocation", request_names(nested(claim, "spec")))
 
 
-def _consumer(consumer: Object, path: str) -> list[Cause]:
+def _validate_consumer(consumer: Object, path: str) -> list[Cause]:
     return [missing(f"{path}.{field}") for field in ("resource", "name", "uid") if not consumer.get(field)]
 
 
-def _allocation(allocation: Object, path: str, names: RequestNames) -> list[Cause]:
+def _validate_allocation(allocation: Object, path: str, names: RequestNames) -> list[Cause]:
     devices = nested(allocation, "devices")
 
     def result(item: Object, location: str) -> Causes:
         yield from reference(item.get("request", ""), f"{location}.request", names)
-        yield from _device_names(item, location)
+        yield from _validate_device_names(item, location)
         yield from binding_conditions(item, location)
         yield from each(item.get("tolerations"), f"{location}.tolerations", toleration)
         yield from _validate_share_id(item, location)
@@ -133,7 +135,7 @@ def _allocation(allocation: Object, path: str, names: RequestNames) -> list[Caus
     return causes
 
 
-def _device_names(device: Object, path: str) -> list[Cause]:
+def _validate_device_names(device: Object, path: str) -> list[Cause]:
     causes = csi_driver(device.get("driver", ""), f"{path}.driver") + pool_name(device.get("pool", ""), f"{path}.pool")
     return causes + dns_label(device.get("device", ""), f"{path}.device")
 
@@ -154,8 +156,8 @@ def _validate_share_id(device: Object, path: str) -> list[Cause]:
     return [invalid(where, uid, why)]
 
 
-def _device_status(device: Object, path: str, allocated: set[str]) -> list[Cause]:
-    causes = _device_names(device, path) + _validate_share_id(device, path)
+def _validate_device_status(device: Object, path: str, allocated: set[str]) -> list[Cause]:
+    causes = _validate_device_names(device, path) + _validate_share_id(device, path)
     if device_id(device) not in allocated:
         causes.append(invalid(path, device_id(device), "must be an allocated device in the claim"))
     found, where = device.get("conditions") or [], f"{path}.conditions"
@@ -164,18 +166,20 @@ def _device_status(device: Object, path: str, allocated: set[str]) -> list[Cause
     causes += conditions(found, where)
     if device.get("data") is not None:
         causes += raw_object(device["data"], f"{path}.data", MAX_DATA_BYTES)
-    return causes + _network(device.get("networkData") or {}, f"{path}.networkData")
+    return causes + _validate_network(device.get("networkData") or {}, f"{path}.networkData")
 
 
-def _network(data: Object, path: str) -> list[Cause]:
+def _validate_network(data: Object, path: str) -> list[Cause]:
     limits = (("interfaceName", MAX_INTERFACE_NAME), ("hardwareAddress", MAX_HARDWARE_ADDRESS))
     causes = [
         too_long(f"{path}.{field}", limit) for field, limit in limits if len(data.get(field, "").encode()) > limit
     ]
-    return causes + bounded(data.get("ips"), f"{path}.ips", MAX_IPS, _interface_address, lambda address: address)
+    return causes + bounded(
+        data.get("ips"), f"{path}.ips", MAX_IPS, _validate_interface_address, lambda address: address
+    )
 
 
-def _interface_address(value: str, path: str) -> list[Cause]:
+def _validate_interface_address(value: str, path: str) -> list[Cause]:
     """Validates an IP address with a prefix length: 10.9.8.7/24."""
     try:
         address = parse_cidr(value)

@@ -47,8 +47,8 @@ def _default(resource_slice: Object) -> None:
 
 def _validate(resource_slice: Object) -> list[Cause]:
     spec = nested(resource_slice, "spec")
-    causes = csi_driver(spec.get("driver", ""), "spec.driver") + _pool(nested(spec, "pool"), "spec.pool")
-    causes += _nodes(
+    causes = csi_driver(spec.get("driver", ""), "spec.driver") + _validate_pool(nested(spec, "pool"), "spec.pool")
+    causes += _validate_nodes(
         spec, "spec", (*_FIELDS, "perDeviceNodeSelection"), _ONE_OF, f"{_ONE_OF}, but multiple fields are set"
     )
     devices, counter_sets = spec.get("devices"), spec.get("sharedCounters")
@@ -60,14 +60,14 @@ def _validate(resource_slice: Object) -> list[Cause]:
     causes += found
     if len(devices or ()) <= limit:
         for index, device in enumerate(devices or ()):
-            causes += _nodes_of_device(device, f"spec.devices[{index}]", spec.get("perDeviceNodeSelection"))
+            causes += _validate_nodes_of_device(device, f"spec.devices[{index}]", spec.get("perDeviceNodeSelection"))
     sets = bounded(
-        counter_sets, "spec.sharedCounters", MAX_COUNTER_SETS, _counter_set, lambda each: each.get("name", "")
+        counter_sets, "spec.sharedCounters", MAX_COUNTER_SETS, _validate_counter_set, lambda each: each.get("name", "")
     )
     return causes + sets
 
 
-def _pool(pool: Object, path: str) -> list[Cause]:
+def _validate_pool(pool: Object, path: str) -> list[Cause]:
     causes, count = pool_name(pool.get("name", ""), f"{path}.name"), pool.get("resourceSliceCount", 0)
     if count <= 0:
         causes.append(invalid(f"{path}.resourceSliceCount", count, POSITIVE))
@@ -76,13 +76,13 @@ def _pool(pool: Object, path: str) -> list[Cause]:
     return causes
 
 
-def _counter_set(counter_set: Object, path: str) -> list[Cause]:
+def _validate_counter_set(counter_set: Object, path: str) -> list[Cause]:
     name = counter_set.get("name")
     causes = dns_label(name, f"{path}.name") if name else [missing(f"{path}.name")]
     return causes + counters(counter_set.get("counters"), f"{path}.counters")
 
 
-def _nodes(holder: Object, path: str, fields: tuple[str, ...], none_message: str, many_message: str) -> Causes:
+def _validate_nodes(holder: Object, path: str, fields: tuple[str, ...], none_message: str, many_message: str) -> Causes:
     """Validates that exactly one of the node selection `fields` is set.
 
     `none_message` and `many_message` are the errors for no field and for several fields.
@@ -113,9 +113,9 @@ def _nodes(holder: Object, path: str, fields: tuple[str, ...], none_message: str
         yield invalid(path, f"{{{', '.join(given)}}}", many_message)
 
 
-def _nodes_of_device(device: Object, path: str, per_device: bool | None) -> Causes:
+def _validate_nodes_of_device(device: Object, path: str, per_device: bool | None) -> Causes:
     if per_device:
-        return _nodes(device, path, _FIELDS, _ONE_OF_DEVICE, _ONE_OF_DEVICE)
+        return _validate_nodes(device, path, _FIELDS, _ONE_OF_DEVICE, _ONE_OF_DEVICE)
     return [invalid(path, None, _NOT_OF_DEVICE)] if any(device.get(field) is not None for field in _FIELDS) else []
 
 

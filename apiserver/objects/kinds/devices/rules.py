@@ -76,12 +76,14 @@ def qualified_name(name: str, path: str) -> list[Cause]:
     """Validates the name of an attribute or capacity: an identifier with an optional domain prefix."""
     segments = name.split("/", 2)
     if len(segments) == 1:
-        return _identifier(name, path)
+        return _validate_identifier(name, path)
     if len(segments) > 2:
         return [invalid(path, name, "must not contain more than one slash")]
     domain, identifier = segments
     causes = csi_driver(domain, path) if domain else [invalid(path, "", "the domain must not be empty")]
-    return causes + (_identifier(identifier, path) if identifier else [invalid(path, "", "the name must not be empty")])
+    return causes + (
+        _validate_identifier(identifier, path) if identifier else [invalid(path, "", "the name must not be empty")]
+    )
 
 
 def full_name(name: str, path: str) -> Causes:
@@ -92,7 +94,7 @@ def full_name(name: str, path: str) -> Causes:
         yield invalid(path, name, why if is_enabled("DeviceErrorsReworded") else "must include a domain")
 
 
-def _identifier(name: str, path: str) -> list[Cause]:
+def _validate_identifier(name: str, path: str) -> list[Cause]:
     causes = [too_long(path, MAX_IDENTIFIER)] if len(name) > MAX_IDENTIFIER else []
     return causes if _IDENTIFIER.fullmatch(name) else [*causes, invalid(path, name, _IDENTIFIER_MESSAGE)]
 
@@ -101,10 +103,10 @@ def _identifier(name: str, path: str) -> list[Cause]:
 
 
 def selectors(items: list[Object] | None, path: str) -> list[Cause]:
-    return bounded(items, path, MAX_SELECTORS, _selector)
+    return bounded(items, path, MAX_SELECTORS, _validate_selector)
 
 
-def _selector(selector: Object, path: str) -> list[Cause]:
+def _validate_selector(selector: Object, path: str) -> list[Cause]:
     cel = selector.get("cel")
     if cel is None:
         return [missing(f"{path}.cel")]

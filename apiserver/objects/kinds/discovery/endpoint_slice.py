@@ -86,7 +86,7 @@ def _validate_endpoint(endpoint: Object, path: str, address_type: str, is_api_se
         if address_type == "FQDN":
             yield from dns_subdomain(address, where)
             continue
-        errors = ip(address, where, special=is_api_server, is_canonical=address_type != "IPv4")
+        errors = ip(address, where, allow_special=is_api_server, is_canonical=address_type != "IPv4")
         if not errors and address_type in ("IPv4", "IPv6") and f"IPv{parse_legacy_ip(address).version}" != address_type:
             errors = [invalid(f"{path}.addresses", address, f"must be an {address_type} address")]
         yield from errors

@@ -124,7 +124,7 @@ def _aggregated_group(catalog: Catalog, group: str, versions: tuple[str, ...]) -
     listed = [
         {
             "version": version,
-            "resources": discover(_entries(catalog, group, version)),
+            "resources": to_aggregated_resources(_entries(catalog, group, version)),
             "freshness": "Current",
         }
         for version in versions
@@ -132,7 +132,7 @@ def _aggregated_group(catalog: Catalog, group: str, versions: tuple[str, ...]) -
     return {"metadata": {"name": group} if group else {}, "versions": listed}
 
 
-def discover(entries: Iterable[Document], group: str = "", version: str = "") -> list[Document]:
+def to_aggregated_resources(entries: Iterable[Document], group: str = "", version: str = "") -> list[Document]:
     """Converts the entries of an APIResourceList to the aggregated form, which nests subresources in their resources.
 
     `group` and `version` are the defaults for kinds that do not name their own. This server's kinds do not need them.

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from apiserver.errors import Causes
 from apiserver.objects.kinds.core.event import RESOURCE as CORE_EVENTS
-from apiserver.objects.kinds.core.event import validate_any_event
+from apiserver.objects.kinds.core.event import validate_common_event_fields
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.metadata import check_path_segment, validate_metadata, validate_metadata_update
 from apiserver.objects.kinds.resource import HubConversion
@@ -52,7 +52,7 @@ def _validate(event: Object) -> Causes:
     """Validates a new event, which must have eventTime. As in Kubernetes, errors name the core group's fields."""
     event = _to_core(dict(event))
     event_type = event.get("type", "")
-    yield from validate_any_event(event, "reportingController")
+    yield from validate_common_event_fields(event, "reportingController")
     yield from _validate_series(event.get("series"))
     if event.get("eventTime") is None:
         yield missing("eventTime")
@@ -78,7 +78,7 @@ def _validate_change(event: Object, old: Object) -> Causes:
     """
     event, old = _to_core(dict(event)), _to_core(dict(old))
     yield from validate_metadata(event["metadata"], check_path_segment, namespaced=True)
-    yield from validate_any_event(event, "reportingController")
+    yield from validate_common_event_fields(event, "reportingController")
     yield from validate_metadata_update(event["metadata"], old["metadata"])
     if event.get("series") != old.get("series"):
         yield from _validate_series(event.get("series"))

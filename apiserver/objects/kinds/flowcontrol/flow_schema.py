@@ -8,7 +8,7 @@ from __future__ import annotations
 from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import as_go_struct, dns_label, dns_subdomain, each, needs, unique
-from apiserver.objects.kinds.strategy import empty_status, replace_status_without_metadata, set_missing
+from apiserver.objects.kinds.strategy import empty_status, replace_status_keeping_metadata, set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, column, nested, table_of
 from apiserver.objects.meta import Object, check_dns1123_label, forbidden, invalid, missing, not_supported
 
@@ -35,7 +35,7 @@ def _validate(schema: Object) -> list[Cause]:
         causes.append(not_supported("spec.distinguisherMethod.type", as_go_struct(method, type=""), _METHODS))
     where, level = "spec.priorityLevelConfiguration.name", nested(spec, "priorityLevelConfiguration").get("name")
     causes += dns_subdomain(level, where) if level else [missing(where, "must reference a priority level")]
-    return causes + each(spec.get("rules"), "spec.rules", _rule)
+    return causes + each(spec.get("rules"), "spec.rules", _validate_rule)
 
 
 def validate_status(obj: Object, old: Object) -> list[Cause]:
@@ -48,18 +48,18 @@ def validate_status(obj: Object, old: Object) -> list[Cause]:
     return causes
 
 
-def _rule(rule: Object, path: str) -> Causes:
+def _validate_rule(rule: Object, path: str) -> Causes:
     subjects, resources, non_resources = (rule.get(name) for name in ("subjects", "resourceRules", "nonResourceRules"))
-    yield from each(subjects, f"{path}.subjects", _subject)
+    yield from each(subjects, f"{path}.subjects", _validate_subject)
     if not subjects:
         yield missing(f"{path}.subjects", "subjects must contain at least one value")
     if not resources and not non_resources:
         yield missing(path, "at least one of resourceRules and nonResourceRules has to be non-empty")
-    yield from each(resources, f"{path}.resourceRules", _resource_rule)
-    yield from each(non_resources, f"{path}.nonResourceRules", _non_resource_rule)
+    yield from each(resources, f"{path}.resourceRules", _validate_resource_rule)
+    yield from each(non_resources, f"{path}.nonResourceRules", _validate_non_resource_rule)
 
 
-def _subject(subject: Object, path: str) -> list[Cause]:
+def _validate_subject(subject: Object, path: str) -> list[Cause]:
     kind = subject.get("kind", "")
     if kind not in _KINDS:
         return [not_supported(f"{path}.kind", kind, _KINDS)]
@@ -72,7 +72,7 @@ def _subject(subject: Object, path: str) -> list[Cause]:
     elif kind == "ServiceAccount" and named["name"] != "*":
         causes += dns_subdomain(named["name"], f"{where}.name")
     if named is not None and kind == "ServiceAccount":
-        causes += _namespace(named.get("namespace", ""), f"{where}.namespace")
+        causes += _validate_namespace(named.get("namespace", ""), f"{where}.namespace")
     return causes + [
         forbidden(f"{path}.{field}", f"{field} is forbidden when subject kind is not '{other}'")
         for other, field in _KINDS.items()
@@ -80,13 +80,13 @@ def _subject(subject: Object, path: str) -> list[Cause]:
     ]
 
 
-def _namespace(name: str, path: str) -> list[Cause]:
+def _validate_namespace(name: str, path: str) -> list[Cause]:
     if not name:
         return [missing(path, "must specify namespace for service account")]
     return needs(name, path, check_dns1123_label)
 
 
-def _list(rule: Object, path: str, field: str, empty: str, noun: str) -> list[Cause]:
+def _validate_wildcard_list(rule: Object, path: str, field: str, empty: str, noun: str) -> list[Cause]:
     """Validates a list that must not be empty, and must have no other items if it has "*"."""
     values = rule.get(field)
     if not values:
@@ -96,21 +96,25 @@ def _list(rule: Object, path: str, field: str, empty: str, noun: str) -> list[Ca
     return []
 
 
-def _verbs(rule: Object, path: str) -> Causes:
-    yield from _list(rule, path, "verbs", "verbs must contain at least one value", "verbs")
+def _validate_verbs(rule: Object, path: str) -> Causes:
+    yield from _validate_wildcard_list(rule, path, "verbs", "verbs must contain at least one value", "verbs")
     verbs = rule.get("verbs") or ()
     if "*" not in verbs and not set(_VERBS).issuperset(verbs):
         yield not_supported(f"{path}.verbs", verbs, _VERBS)
 
 
-def _resource_rule(rule: Object, path: str) -> Causes:
-    yield from _verbs(rule, path)
-    yield from _list(rule, path, "apiGroups", "resource rules must supply at least one api group", "api groups")
-    yield from _list(rule, path, "resources", "resource rules must supply at least one resource", "resources")
+def _validate_resource_rule(rule: Object, path: str) -> Causes:
+    yield from _validate_verbs(rule, path)
+    yield from _validate_wildcard_list(
+        rule, path, "apiGroups", "resource rules must supply at least one api group", "api groups"
+    )
+    yield from _validate_wildcard_list(
+        rule, path, "resources", "resource rules must supply at least one resource", "resources"
+    )
     namespaces = rule.get("namespaces") or ()
     if namespaces or not rule.get("clusterScope"):
         empty = "resource rules that are not cluster scoped must supply at least one namespace"
-        yield from _list(rule, path, "namespaces", empty, "namespaces")
+        yield from _validate_wildcard_list(rule, path, "namespaces", empty, "namespaces")
     for index, name in enumerate(() if "*" in namespaces else namespaces):
         for cause in dns_label(name, f"{path}.namespaces[{index}]"):
             intro = "each member of this list must be '*' or a DNS-1123 label; "
@@ -118,14 +122,14 @@ def _resource_rule(rule: Object, path: str) -> Causes:
             yield cause._replace(message=f'{before}"{name}": {intro}{why}')
 
 
-def _non_resource_rule(rule: Object, path: str) -> Causes:
+def _validate_non_resource_rule(rule: Object, path: str) -> Causes:
     empty, urls = "nonResourceURLs must contain at least one value", rule.get("nonResourceURLs") or ()
-    yield from _verbs(rule, path)
-    yield from _list(rule, path, "nonResourceURLs", empty, "non-resource URLs")
-    yield from each(() if "*" in urls else urls, f"{path}.nonResourceURLs", _url)
+    yield from _validate_verbs(rule, path)
+    yield from _validate_wildcard_list(rule, path, "nonResourceURLs", empty, "non-resource URLs")
+    yield from each(() if "*" in urls else urls, f"{path}.nonResourceURLs", _validate_url)
 
 
-def _url(url: str, path: str) -> list[Cause]:
+def _validate_url(url: str, path: str) -> list[Cause]:
     if url == "/":
         return []
     checks = (
@@ -138,7 +142,7 @@ def _url(url: str, path: str) -> list[Cause]:
     return next(([invalid(path, url, why)] for is_invalid, why in checks if is_invalid), [])
 
 
-def _is_dangling(schema: Object) -> str:
+def _dangling_status(schema: Object) -> str:
     """Returns the status of the Dangling condition, which reports a missing priority level; "?" if it is unset."""
     conditions = nested(schema, "status").get("conditions") or ()
     return next((str(each.get("status", "")) for each in conditions if each.get("type") == "Dangling"), "?")
@@ -152,12 +156,12 @@ RESOURCE = declare(
         column("MatchingPrecedence", "spec.matchingPrecedence"),
         column("DistinguisherMethod", "spec.distinguisherMethod.type", NONE),
         AGE,
-        column("MissingPL", _is_dangling),
+        column("MissingPL", _dangling_status),
     ),
     tracks_generation=True,
     defaults=lambda schema: set_missing(schema.setdefault("spec", {}), "matchingPrecedence", 1000),
     prepare_create=empty_status,
-    prepare_status_update=replace_status_without_metadata,
+    prepare_status_update=replace_status_keeping_metadata,
     status_reset_fields={"f:spec": {}, "f:metadata": {}},
     validate=_validate,
     validate_status=validate_status,

@@ -10,7 +10,7 @@ from math import ceil, log2
 from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.flowcontrol.flow_schema import EXEMPT, validate_status
-from apiserver.objects.kinds.strategy import empty_status, replace_status_without_metadata, set_missing
+from apiserver.objects.kinds.strategy import empty_status, replace_status_keeping_metadata, set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, column, nested, table_of
 from apiserver.objects.meta import Object, forbidden, invalid, missing, not_supported
 
@@ -40,7 +40,7 @@ def _validate(level: Object) -> Causes:
     if type_ == "Exempt":
         if limited is not None:
             yield forbidden("spec.limited", "must be nil if the type is not Limited")
-        yield from _shares(exempt or {}, "spec.exempt")
+        yield from _validate_shares(exempt or {}, "spec.exempt")
         return
     if type_ != "Limited":
         yield not_supported("spec.type", type_, ("Exempt", "Limited"))
@@ -50,10 +50,10 @@ def _validate(level: Object) -> Causes:
     if limited is None:
         yield missing("spec.limited", "must not be empty when type is Limited")
         return
-    yield from _limited(limited, "spec.limited")
+    yield from _validate_limited(limited, "spec.limited")
 
 
-def _shares(holder: Object, path: str) -> list[Cause]:
+def _validate_shares(holder: Object, path: str) -> list[Cause]:
     shares, percent = holder.get("nominalConcurrencyShares", 0), holder.get("lendablePercent", 0)
     causes = []
     if shares < 0:
@@ -63,8 +63,8 @@ def _shares(holder: Object, path: str) -> list[Cause]:
     return causes
 
 
-def _limited(limited: Object, path: str) -> list[Cause]:
-    causes, borrowed = _shares(limited, path), limited.get("borrowingLimitPercent")
+def _validate_limited(limited: Object, path: str) -> list[Cause]:
+    causes, borrowed = _validate_shares(limited, path), limited.get("borrowingLimitPercent")
     if borrowed is not None and borrowed < 0:
         why = "if specified, must be a non-negative integer"
         causes.append(invalid(f"{path}.borrowingLimitPercent", borrowed, why))
@@ -76,13 +76,13 @@ def _limited(limited: Object, path: str) -> list[Cause]:
         if type_ == "Queue":
             causes.append(missing(f"{where}.queuing", "must not be empty if limited.limitResponse.type is Limited"))
     elif type_ == "Queue":
-        causes += _queuing(queuing, f"{where}.queuing")
+        causes += _validate_queuing(queuing, f"{where}.queuing")
     else:
         causes.append(forbidden(f"{where}.queuing", "must be nil if limited.limitResponse.type is not Limited"))
     return causes
 
 
-def _queuing(queuing: Object, path: str) -> Causes:
+def _validate_queuing(queuing: Object, path: str) -> Causes:
     """Validates shuffle sharding: a hash of a request's flow chooses `handSize` candidates from all queues."""
     queues, hand = queuing["queues"], queuing["handSize"]
     yield from (
@@ -116,7 +116,7 @@ RESOURCE = declare(
     tracks_generation=True,
     defaults=_default,
     prepare_create=empty_status,
-    prepare_status_update=replace_status_without_metadata,
+    prepare_status_update=replace_status_keeping_metadata,
     status_reset_fields={"f:spec": {}, "f:metadata": {}},
     validate=_validate,
     validate_status=validate_status,

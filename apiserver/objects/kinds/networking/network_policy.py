@@ -12,7 +12,7 @@ from apiserver.objects.kinds.fields import (
     choice,
     cidr,
     each,
-    find_network,
+    parse_network_or_none,
     port,
     port_number,
     warnings_for_cidr,
@@ -84,9 +84,9 @@ def _validate_block(block: Object, path: str) -> list[Cause]:
     value = block.get("cidr", "")
     if not value:
         return [missing(f"{path}.cidr")]
-    network, causes = find_network(value), cidr(value, f"{path}.cidr")
+    network, causes = parse_network_or_none(value), cidr(value, f"{path}.cidr")
     for index, excluded in enumerate(block.get("except") or ()):
-        where, inner = f"{path}.except[{index}]", find_network(excluded)
+        where, inner = f"{path}.except[{index}]", parse_network_or_none(excluded)
         causes += cidr(excluded, where)
         if (
             inner is not None

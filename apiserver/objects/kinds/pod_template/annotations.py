@@ -28,14 +28,14 @@ def validate_pod_annotations(annotations: Object, spec: Object, path: str) -> Ca
             f"{path}[{MIRROR}]", annotations[MIRROR], "must set spec.nodeName if mirror pod annotation is set"
         )
     if annotations.get(_TOLERATIONS):
-        yield from _tolerations(annotations[_TOLERATIONS], path)
+        yield from _validate_tolerations(annotations[_TOLERATIONS], path)
     cost = annotations.get(DELETION_COST)
     if cost is not None and not (_COST.fullmatch(cost) and -MAX_INT32 - 1 <= int(cost) <= MAX_INT32):
         yield invalid(f"{path}[{DELETION_COST}]", cost, "must be a 32bit integer")
     yield from validate_profile_annotations(annotations, spec, path)
 
 
-def _tolerations(annotation: str, path: str) -> Causes:
+def _validate_tolerations(annotation: str, path: str) -> Causes:
     try:
         spec = {"tolerations": orjson.loads(annotation)}
         decode_typed(spec, find_type("core.v1.PodSpec"))

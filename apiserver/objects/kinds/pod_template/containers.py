@@ -129,18 +129,18 @@ def validate_containers(spec: Object, path: str, pod: PodContext) -> Causes:
     for index, container in enumerate(given):
         where = f"{path}.containers[{index}]"
         yield from _validate_common_fields(container, where, pod)
-        yield from _unique_name(container, where, names)
-        yield from _restart(container, where, is_init=False)
-        yield from _probes_and_hooks(container, where, pod.grace_s)
-    yield from _host_ports(given, f"{path}.containers")
+        yield from _validate_unique_name(container, where, names)
+        yield from _validate_restart(container, where, is_init=False)
+        yield from _validate_probes_and_hooks(container, where, pod.grace_s)
+    yield from _validate_host_ports(given, f"{path}.containers")
     for index, container in enumerate(spec.get("initContainers") or ()):
         where = f"{path}.initContainers[{index}]"
         yield from _validate_common_fields(container, where, pod)
-        yield from _unique_name(container, where, names)
-        yield from _host_ports((container,), f"{path}.initContainers")
-        yield from _restart(container, where, is_init=True)
+        yield from _validate_unique_name(container, where, names)
+        yield from _validate_host_ports((container,), f"{path}.initContainers")
+        yield from _validate_restart(container, where, is_init=True)
         if container.get("restartPolicy") == "Always":
-            yield from _probes_and_hooks(container, where, pod.grace_s)
+            yield from _validate_probes_and_hooks(container, where, pod.grace_s)
             continue
         yield from (
             forbidden(f"{where}.{field}", "may not be set for init containers without restartPolicy=Always")
@@ -154,16 +154,16 @@ def validate_containers(spec: Object, path: str, pod: PodContext) -> Causes:
             and is_enabled("InPlacePodVerticalScalingInitContainers")
         )
     if spec.get("ephemeralContainers"):
-        yield from _ephemeral(spec["ephemeralContainers"], f"{path}.ephemeralContainers", pod, names)
+        yield from _validate_ephemeral(spec["ephemeralContainers"], f"{path}.ephemeralContainers", pod, names)
 
 
-def _ephemeral(given: list[Object], path: str, pod: PodContext, names: dict[str, None]) -> Causes:
+def _validate_ephemeral(given: list[Object], path: str, pod: PodContext, names: dict[str, None]) -> Causes:
     targets = frozenset(names)
     for index, container in enumerate(given):
         where = f"{path}[{index}]"
         yield from _validate_common_fields(container, where, pod)
         yield from validate_image_whitespace(container, where)
-        yield from _unique_name(container, where, names)
+        yield from _validate_unique_name(container, where, names)
         target = container.get("targetContainerName")
         if target and target not in targets:
             yield not_found_value(f"{where}.targetContainerName", target)
@@ -188,7 +188,7 @@ def validate_image_whitespace(container: Object, path: str) -> list[Cause]:
     return [invalid(f"{path}.image", image, "must not have leading or trailing whitespace")]
 
 
-def _unique_name(container: Object, path: str, names: dict[str, None]) -> list[Cause]:
+def _validate_unique_name(container: Object, path: str, names: dict[str, None]) -> list[Cause]:
     name = container.get("name", "")
     if name in names:
         return [duplicate(f"{path}.name", name)]
@@ -207,26 +207,26 @@ def _validate_common_fields(container: Object, path: str, pod: PodContext) -> Ca
     if get("terminationMessagePolicy") not in _MESSAGE_POLICIES:
         yield from choice(get("terminationMessagePolicy"), f"{path}.terminationMessagePolicy", _MESSAGE_POLICIES)
     if get("ports"):
-        yield from _ports(get("ports"), f"{path}.ports")
+        yield from _validate_ports(get("ports"), f"{path}.ports")
     if get("env"):
         yield from validate_environment(get("env"), f"{path}.env", pod.volumes)
     if get("envFrom"):
         yield from validate_environment_from(get("envFrom"), f"{path}.envFrom")
     if get("volumeMounts"):
-        yield from _mounts(container, f"{path}.volumeMounts", pod.volumes)
+        yield from _validate_mounts(container, f"{path}.volumeMounts", pod.volumes)
     if get("volumeDevices"):
-        yield from _devices(container, f"{path}.volumeDevices", pod.volumes)
+        yield from _validate_devices(container, f"{path}.volumeDevices", pod.volumes)
     if get("imagePullPolicy") not in _PULL_POLICIES:
         yield from choice(get("imagePullPolicy"), f"{path}.imagePullPolicy", _PULL_POLICIES)
     if get("resources"):
         yield from validate_resources(get("resources"), f"{path}.resources", pod.claims)
     if get("resizePolicy"):
-        yield from _resize_policy(get("resizePolicy"), f"{path}.resizePolicy", pod.restart_policy)
+        yield from _validate_resize_policy(get("resizePolicy"), f"{path}.resizePolicy", pod.restart_policy)
     if get("securityContext"):
         yield from validate_container_context(get("securityContext"), f"{path}.securityContext", pod.host_users)
 
 
-def _probes_and_hooks(container: Object, path: str, grace_s: int) -> Causes:
+def _validate_probes_and_hooks(container: Object, path: str, grace_s: int) -> Causes:
     lifecycle = container.get("lifecycle") or {}
     for hook in ("postStart", "preStop"):
         if lifecycle.get(hook) is not None:
@@ -236,7 +236,7 @@ def _probes_and_hooks(container: Object, path: str, grace_s: int) -> Causes:
             yield from validate_probe(container[kind], f"{path}.{kind}", kind, grace_s)
 
 
-def _restart(container: Object, path: str, *, is_init: bool) -> Causes:
+def _validate_restart(container: Object, path: str, *, is_init: bool) -> Causes:
     """Validates restartPolicy and restartPolicyRules of a container."""
     policy, rules = container.get("restartPolicy"), container.get("restartPolicyRules") or ()
     if policy is None and not rules:
@@ -266,7 +266,7 @@ def _restart(container: Object, path: str, *, is_init: bool) -> Causes:
                 yield too_many(f"{where}.exitCodes.values", len(values), 255)
 
 
-def _resize_policy(policies: list[Object], path: str, restart_policy: str) -> Causes:
+def _validate_resize_policy(policies: list[Object], path: str, restart_policy: str) -> Causes:
     seen: set[str] = set()
     for index, policy in enumerate(policies):
         name, restart = policy.get("resourceName", ""), policy.get("restartPolicy", "")
@@ -281,7 +281,7 @@ def _resize_policy(policies: list[Object], path: str, restart_policy: str) -> Ca
 # Ports ----------------------------------------------------------------------------------------------------------------
 
 
-def _ports(ports: list[Object], path: str) -> Causes:
+def _validate_ports(ports: list[Object], path: str) -> Causes:
     names: set[str] = set()
     for index, entry in enumerate(ports):
         name, number, host = entry.get("name"), entry.get("containerPort", 0), entry.get("hostPort", 0)
@@ -303,7 +303,7 @@ def _ports(ports: list[Object], path: str) -> Causes:
             yield from choice(entry.get("protocol"), f"{path}[{index}].protocol", PROTOCOLS)
 
 
-def _host_ports(given: Iterable[Object], path: str) -> Causes:
+def _validate_host_ports(given: Iterable[Object], path: str) -> Causes:
     """Validates that each host port is used only once."""
     seen: set[str] = set()
     for index, container in enumerate(given):
@@ -334,7 +334,7 @@ def host_network_ports(spec: Object, path: str) -> list[Cause]:
 # Mounts and devices ---------------------------------------------------------------------------------------------------
 
 
-def _mounts(container: Object, path: str, volumes: Mapping[str, Object]) -> Causes:
+def _validate_mounts(container: Object, path: str, volumes: Mapping[str, Object]) -> Causes:
     target_paths: set[str] = set()
     devices = container.get("volumeDevices") or ()
     device_names = {device.get("name") for device in devices}
@@ -362,12 +362,12 @@ def _mounts(container: Object, path: str, volumes: Mapping[str, Object]) -> Caus
             why = "subPathExpr and subPath are mutually exclusive"
             yield invalid(f"{path}[{index}].subPathExpr", mount["subPathExpr"], why)
         if mount.get("mountPropagation") is not None:
-            yield from _propagation(mount["mountPropagation"], f"{path}.mountPropagation", container)
+            yield from _validate_propagation(mount["mountPropagation"], f"{path}.mountPropagation", container)
         if mount.get("recursiveReadOnly") not in (None, "Disabled"):
-            yield from _recursive_read_only(mount, f"{path}.recursiveReadOnly")
+            yield from _validate_recursive_read_only(mount, f"{path}.recursiveReadOnly")
 
 
-def _propagation(mode: str, path: str, container: Object) -> list[Cause]:
+def _validate_propagation(mode: str, path: str, container: Object) -> list[Cause]:
     if mode not in enum("v1.MountPropagationMode"):
         return [not_supported(path, mode, enum("v1.MountPropagationMode"))]
     if mode == "Bidirectional" and not (container.get("securityContext") or {}).get("privileged"):
@@ -375,7 +375,7 @@ def _propagation(mode: str, path: str, container: Object) -> list[Cause]:
     return []
 
 
-def _recursive_read_only(mount: Object, path: str) -> Causes:
+def _validate_recursive_read_only(mount: Object, path: str) -> Causes:
     mode = mount["recursiveReadOnly"]
     if mode not in ("IfPossible", "Enabled"):
         yield not_supported(path, mode, ("Disabled", "Enabled", "IfPossible"))
@@ -386,7 +386,7 @@ def _recursive_read_only(mount: Object, path: str) -> Causes:
         yield forbidden(path, "may only be specified when mountPropagation is None or not specified")
 
 
-def _devices(container: Object, path: str, volumes: Mapping[str, Object]) -> Causes:
+def _validate_devices(container: Object, path: str, volumes: Mapping[str, Object]) -> Causes:
     names: set[str] = set()
     target_paths: set[str] = set()
     for index, device in enumerate(container["volumeDevices"]):

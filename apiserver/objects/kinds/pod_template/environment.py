@@ -44,10 +44,10 @@ def validate_environment(variables: list[Object], path: str, volumes: Mapping[st
         if not name or check_env_name(name):
             yield from needs(name, f"{path}[{index}].name", check_env_name)
         if source is not None:
-            yield from _source(variable, source, f"{path}[{index}].valueFrom", volumes)
+            yield from _validate_source(variable, source, f"{path}[{index}].valueFrom", volumes)
 
 
-def _file_key_ref(reference: Object, path: str, volumes: Mapping[str, Object]) -> Causes:
+def _validate_file_key_ref(reference: Object, path: str, volumes: Mapping[str, Object]) -> Causes:
     name = reference.get("volumeName", "")
     yield from needs(reference.get("key"), f"{path}.key", check_env_name)
     yield from needs(name, f"{path}.volumeName", check_dns1123_label)
@@ -58,7 +58,7 @@ def _file_key_ref(reference: Object, path: str, volumes: Mapping[str, Object]) -
         yield invalid(f"{path}.volumeName", name, "referenced volume must be of type emptyDir")
 
 
-def _source(variable: Object, source: Object, path: str, volumes: Mapping[str, Object]) -> Causes:
+def _validate_source(variable: Object, source: Object, path: str, volumes: Mapping[str, Object]) -> Causes:
     given = [kind for kind in _SOURCES if source.get(kind) is not None]
     for kind in given:
         where, reference = f"{path}.{kind}", source[kind]
@@ -67,7 +67,7 @@ def _source(variable: Object, source: Object, path: str, volumes: Mapping[str, O
         elif kind == "resourceFieldRef":
             yield from resource_ref(reference, where)
         elif kind == "fileKeyRef":
-            yield from _file_key_ref(reference, where, volumes)
+            yield from _validate_file_key_ref(reference, where, volumes)
         else:
             yield from check_all(reference.get("name", ""), f"{where}.name", check_dns1123_subdomain)
             yield from needs(reference.get("key"), f"{where}.key", check_config_key)

@@ -65,39 +65,39 @@ def validate_affinity(given: Object, path: str) -> Causes:
             yield from node_selector(nodes[REQUIRED], f"{where}.{REQUIRED}")
         for index, weighted in enumerate(nodes.get(PREFERRED) or ()):
             location = f"{where}.{PREFERRED}[{index}]"
-            yield from _weight(weighted, location)
+            yield from _validate_weight(weighted, location)
             yield from node_term(weighted.get("preference") or {}, f"{location}.preference", any_value=True)
     for kind in ("podAffinity", "podAntiAffinity"):
         pods = given.get(kind) or {}
         for index, term in enumerate(pods.get(REQUIRED) or ()):
-            yield from _pod_term(term, f"{path}.{kind}.{REQUIRED}[{index}]")
+            yield from _validate_pod_term(term, f"{path}.{kind}.{REQUIRED}[{index}]")
         for index, weighted in enumerate(pods.get(PREFERRED) or ()):
             location = f"{path}.{kind}.{PREFERRED}[{index}]"
-            yield from _weight(weighted, location)
-            yield from _pod_term(weighted.get("podAffinityTerm") or {}, f"{location}.podAffinityTerm")
+            yield from _validate_weight(weighted, location)
+            yield from _validate_pod_term(weighted.get("podAffinityTerm") or {}, f"{location}.podAffinityTerm")
 
 
-def _weight(weighted: Object, path: str) -> list[Cause]:
+def _validate_weight(weighted: Object, path: str) -> list[Cause]:
     weight = weighted.get("weight", 0)
     return [] if 1 <= weight <= 100 else [invalid(f"{path}.weight", weight, "must be in the range 1-100")]
 
 
-def _pod_term(term: Object, path: str) -> list[Cause]:
+def _validate_pod_term(term: Object, path: str) -> list[Cause]:
     causes = label_selector(term.get("labelSelector"), f"{path}.labelSelector")
     causes += label_selector(term.get("namespaceSelector"), f"{path}.namespaceSelector")
     for name in term.get("namespaces") or ():
         causes += dns_label(name, f"{path}.namespace")
-    causes += _match_keys(term, path, "matchLabelKeys", "mismatchLabelKeys")
-    return causes + _topology_key(term, path)
+    causes += _validate_match_keys(term, path, "matchLabelKeys", "mismatchLabelKeys")
+    return causes + _validate_topology_key(term, path)
 
 
-def _topology_key(holder: Object, path: str) -> list[Cause]:
+def _validate_topology_key(holder: Object, path: str) -> list[Cause]:
     key = holder.get("topologyKey", "")
     causes = [] if key else [missing(f"{path}.topologyKey", "can not be empty")]
     return causes + label_name(key, f"{path}.topologyKey")
 
 
-def _match_keys(term: Object, path: str, *fields: str) -> Causes:
+def _validate_match_keys(term: Object, path: str, *fields: str) -> Causes:
     """Validates matchLabelKeys and mismatchLabelKeys, which add the pod's own labels to the selector.
 
     For a new pod, these keys have already been added to matchExpressions. A key that appears twice was therefore also
@@ -147,7 +147,7 @@ def validate_spread(constraints: list[Object], path: str) -> Causes:
                 yield invalid(f"{where}.minDomains", min_domains, why)
         for field in ("nodeAffinityPolicy", "nodeTaintsPolicy"):
             yield from choice(constraint.get(field), f"{where}.{field}", enum("v1.NodeInclusionPolicy"), nullable=True)
-        yield from _match_keys(constraint, where, "matchLabelKeys")
+        yield from _validate_match_keys(constraint, where, "matchLabelKeys")
         yield from label_selector(constraint.get("labelSelector"), f"{where}.labelSelector")
 
 
@@ -156,7 +156,7 @@ def validate_spread(constraints: list[Object], path: str) -> Causes:
 _NO_POD = "a null labelSelector results in matching no pod"
 
 
-def warnings_for_nodes(spec: Object, path: str) -> list[str]:
+def warnings_for_node_selection(spec: Object, path: str) -> list[str]:
     """Returns warnings for nodeSelector, node affinity and topology spread constraints."""
     if not ("nodeSelector" in spec or "affinity" in spec or "topologySpreadConstraints" in spec):
         return []
@@ -180,7 +180,7 @@ def warnings_for_nodes(spec: Object, path: str) -> list[str]:
     return found
 
 
-def warnings_for_pods(affinity: Object, path: str) -> list[str]:
+def warnings_for_pod_affinity(affinity: Object, path: str) -> list[str]:
     """Returns warnings for affinity and anti-affinity to other pods."""
     found = []
     for kind in ("podAffinity", "podAntiAffinity"):

@@ -86,7 +86,7 @@ def validate_pod_resources(spec: Object, path: str, claims: tuple[str, ...]) -> 
     causes: list[Cause] = []
     if resources.get("claims") is not None:
         causes.append(forbidden(f"{path}.claims", "claims may not be set for Resources at pod-level"))
-    causes += _check_requirements(resources, path, claims, _pod_resource_name)
+    causes += _check_requirements(resources, path, claims, _validate_pod_resource_name)
     for field, is_checked in (("requests", lambda name: True), ("limits", lambda name: name.startswith(HUGE_PAGES))):
         given = resources.get(field) or {}
         for name, amount in sum_container_quantities(spec, field).items():
@@ -102,7 +102,7 @@ def validate_pod_resources(spec: Object, path: str, claims: tuple[str, ...]) -> 
     return causes
 
 
-def _pod_resource_name(name: str, path: str) -> list[Cause]:
+def _validate_pod_resource_name(name: str, path: str) -> list[Cause]:
     causes = resource_name(name, path)
     if causes or _is_pod_level(name):
         return causes
@@ -118,7 +118,7 @@ def validate_resources(resources: Object, path: str, claims: tuple[str, ...] = (
         return []
     causes = _check_requirements(resources, path, claims)
     if not causes:
-        _valid_cache.keep(key, True)
+        _valid_cache.put(key, True)
     return causes
 
 
@@ -147,10 +147,10 @@ def _check_requirements(
     names = limits.keys() | requests.keys()
     if any(name.startswith(HUGE_PAGES) for name in names) and not {"cpu", "memory"} & names:
         causes.append(forbidden(path, "HugePages require cpu or memory"))
-    return causes + _claims(resources.get("claims") or (), f"{path}.claims", claims)
+    return causes + _validate_claims(resources.get("claims") or (), f"{path}.claims", claims)
 
 
-def _claims(used: list[Object] | tuple[()], path: str, claims: tuple[str, ...]) -> list[Cause]:
+def _validate_claims(used: list[Object] | tuple[()], path: str, claims: tuple[str, ...]) -> list[Cause]:
     """Validates a container's claims. Each names a whole ResourceClaim or one of its requests; none may overlap."""
     causes: list[Cause] = []
     seen: set[str] = set()

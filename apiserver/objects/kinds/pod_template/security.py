@@ -25,7 +25,7 @@ _SYSCTL_MESSAGE = (
 )
 
 
-def _ids(context: Object, path: str, *fields: str) -> list[Cause]:
+def _validate_ids(context: Object, path: str, *fields: str) -> list[Cause]:
     return [
         invalid(f"{path}.{field}", context[field], ID_RANGE)
         for field in fields
@@ -33,7 +33,7 @@ def _ids(context: Object, path: str, *fields: str) -> list[Cause]:
     ]
 
 
-def _seccomp(profile: Object, path: str) -> Causes:
+def _validate_seccomp(profile: Object, path: str) -> Causes:
     kind, local, where = profile.get("type", ""), profile.get("localhostProfile"), f"{path}.localhostProfile"
     yield from choice(kind, f"{path}.type", _PROFILES, "type is required when seccompProfile is set")
     if kind == "Localhost":
@@ -46,7 +46,7 @@ def _seccomp(profile: Object, path: str) -> Causes:
         yield invalid(where, value, "can only be set when seccomp type is Localhost")
 
 
-def _app_armor(profile: Object, path: str) -> list[Cause]:
+def _validate_app_armor(profile: Object, path: str) -> list[Cause]:
     kind, local, where = profile.get("type", ""), profile.get("localhostProfile"), f"{path}.localhostProfile"
     causes = choice(kind, f"{path}.type", _PROFILES, "type is required when appArmorProfile is set")
     if kind == "Localhost":
@@ -65,19 +65,19 @@ def _validate_common_fields(context: Object, path: str) -> list[Cause]:
     """Validates the fields that pod and container security contexts share."""
     options, profile = context.get("windowsOptions"), context.get("appArmorProfile")
     causes = [] if options is None else validate_windows_options(options, f"{path}.windowsOptions")
-    return causes if profile is None else causes + _app_armor(profile, f"{path}.appArmorProfile")
+    return causes if profile is None else causes + _validate_app_armor(profile, f"{path}.appArmorProfile")
 
 
 def validate_container_context(context: Object, path: str, host_users: bool) -> Causes:
     if context.get("privileged") and not current_features().allows_privileged:
         yield forbidden(f"{path}.privileged", "disallowed by cluster policy")
-    yield from _ids(context, path, "runAsUser", "runAsGroup")
+    yield from _validate_ids(context, path, "runAsUser", "runAsGroup")
     mount = context.get("procMount")
     yield from choice(mount, f"{path}.procMount", enum("v1.ProcMountType"), nullable=True)
     if host_users and mount == "Unmasked":
         yield invalid(f"{path}.procMount", mount, "`hostUsers` must be false to use `Unmasked`")
     if context.get("seccompProfile") is not None:
-        yield from _seccomp(context["seccompProfile"], f"{path}.seccompProfile")
+        yield from _validate_seccomp(context["seccompProfile"], f"{path}.seccompProfile")
     if context.get("allowPrivilegeEscalation") is False:
         if context.get("privileged"):
             why = "cannot set `allowPrivilegeEscalation` to false and `privileged` to true"
@@ -89,7 +89,7 @@ def validate_container_context(context: Object, path: str, host_users: bool) -> 
 
 
 def validate_pod_context(context: Object, spec: Object, path: str) -> Causes:
-    yield from _ids(context, path, "fsGroup", "runAsUser", "runAsGroup")
+    yield from _validate_ids(context, path, "fsGroup", "runAsUser", "runAsGroup")
     for index, group in enumerate(context.get("supplementalGroups") or ()):
         if not 0 <= group <= MAX_INT32:
             yield invalid(f"{path}.supplementalGroups[{index}]", group, ID_RANGE)
@@ -97,11 +97,11 @@ def validate_pod_context(context: Object, spec: Object, path: str) -> Causes:
         why = "ShareProcessNamespace and HostPID cannot both be enabled"
         yield invalid(f"{path}.shareProcessNamespace", True, why)
     if context.get("sysctls"):
-        yield from _sysctls(context["sysctls"], f"{path}.sysctls", spec)
+        yield from _validate_sysctls(context["sysctls"], f"{path}.sysctls", spec)
     policy = context.get("fsGroupChangePolicy")
     yield from choice(policy, f"{path}.fsGroupChangePolicy", enum("v1.PodFSGroupChangePolicy"), nullable=True)
     if context.get("seccompProfile") is not None:
-        yield from _seccomp(context["seccompProfile"], f"{path}.seccompProfile")
+        yield from _validate_seccomp(context["seccompProfile"], f"{path}.seccompProfile")
     yield from _validate_common_fields(context, path)
     for field, choices in (
         ("supplementalGroupsPolicy", enum("v1.SupplementalGroupsPolicy")),
@@ -110,7 +110,7 @@ def validate_pod_context(context: Object, spec: Object, path: str) -> Causes:
         yield from choice(context.get(field), f"{path}.{field}", choices, nullable=True)
 
 
-def _sysctls(given: list[Object], path: str, spec: Object) -> Causes:
+def _validate_sysctls(given: list[Object], path: str, spec: Object) -> Causes:
     names: set[str] = set()
     for index, sysctl in enumerate(given):
         where, name = f"{path}[{index}].name", sysctl.get("name", "")
@@ -165,7 +165,7 @@ def validate_profile_annotations(annotations: Object, spec: Object, path: str) -
                 yield invalid(f"{path}[{key}]", value, f"invalid AppArmor profile name: {shown(value)}")
 
 
-def set_profiles(spec: Object, annotations: Object) -> None:
+def copy_app_armor_annotations(spec: Object, annotations: Object) -> None:
     """Copies a pod's AppArmor profiles from its annotations to the fields, because the kubelet reads only the fields."""
     if (spec.get("os") or {}).get("name") == "windows":
         return

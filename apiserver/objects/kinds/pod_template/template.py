@@ -39,8 +39,8 @@ from apiserver.objects.kinds.pod_template.placement import (
     validate_affinity,
     validate_spread,
     validate_tolerations,
-    warnings_for_nodes,
-    warnings_for_pods,
+    warnings_for_node_selection,
+    warnings_for_pod_affinity,
 )
 from apiserver.objects.kinds.pod_template.resources import validate_pod_resources, validate_resources
 from apiserver.objects.kinds.pod_template.security import host_namespaces, validate_pod_context, warnings_for_profiles
@@ -123,7 +123,7 @@ def validate_pod_spec(spec: Object, path: str) -> list[Cause]:
         return []
     causes = _check_pod_spec(spec, path)
     if not causes:
-        _valid_cache.keep(key, True)
+        _valid_cache.put(key, True)
     return causes
 
 
@@ -133,7 +133,7 @@ def _check_pod_spec(spec: Object, path: str) -> list[Cause]:
     claims: tuple[str, ...] = ()
     if get("resourceClaims"):
         claims = tuple(claim.get("name", "") for claim in get("resourceClaims"))
-        causes += _resource_claims(get("resourceClaims"), f"{path}.resourceClaims")
+        causes += _validate_resource_claims(get("resourceClaims"), f"{path}.resourceClaims")
     pod = PodContext(
         volumes, claims, get("restartPolicy", ""), get("terminationGracePeriodSeconds", 30), get("hostUsers", True)
     )
@@ -153,11 +153,11 @@ def _check_pod_spec(spec: Object, path: str) -> list[Cause]:
     if get("affinity"):
         causes += validate_affinity(get("affinity"), f"{path}.affinity")
     if get("dnsConfig") or get("dnsPolicy") == "None":
-        causes += _dns_config(spec, f"{path}.dnsConfig")
+        causes += _validate_dns_config(spec, f"{path}.dnsConfig")
     for index, gate in enumerate(get("readinessGates") or ()):
         causes += label_name(gate.get("conditionType", ""), f"{path}.readinessGates[{index}].conditionType")
     if get("schedulingGates"):
-        causes += _gates(get("schedulingGates"), f"{path}.schedulingGates")
+        causes += _validate_gates(get("schedulingGates"), f"{path}.schedulingGates")
     if get("topologySpreadConstraints"):
         causes += validate_spread(get("topologySpreadConstraints"), f"{path}.topologySpreadConstraints")
     containers = (get(field) or () for field in ("initContainers", "containers", "ephemeralContainers"))
@@ -166,7 +166,7 @@ def _check_pod_spec(spec: Object, path: str) -> list[Cause]:
     if get("hostUsers") is False:
         causes += host_namespaces(spec, path)
     if get("hostnameOverride") is not None:
-        causes += _hostname_override(spec, f"{path}.hostnameOverride")
+        causes += _validate_hostname_override(spec, f"{path}.hostnameOverride")
     for field, check in _NAMES:
         value = get(field)
         if value:
@@ -180,7 +180,7 @@ def _check_pod_spec(spec: Object, path: str) -> list[Cause]:
     if get("tolerations"):
         causes += validate_tolerations(get("tolerations"), f"{path}.tolerations")
     if get("hostAliases"):
-        causes += _host_aliases(get("hostAliases"), f"{path}.hostAliases")
+        causes += _validate_host_aliases(get("hostAliases"), f"{path}.hostAliases")
     if get("preemptionPolicy") is not None and get("preemptionPolicy") not in _PREEMPTION_POLICIES:
         causes += choice(get("preemptionPolicy"), f"{path}.preemptionPolicy", _PREEMPTION_POLICIES)
     if get("overhead"):
@@ -190,7 +190,7 @@ def _check_pod_spec(spec: Object, path: str) -> list[Cause]:
     return causes
 
 
-def _hostname_override(spec: Object, path: str) -> list[Cause]:
+def _validate_hostname_override(spec: Object, path: str) -> list[Cause]:
     name = spec["hostnameOverride"]
     causes = [
         forbidden(path, f"may not be specified when {field} is true")
@@ -205,14 +205,14 @@ def _hostname_override(spec: Object, path: str) -> list[Cause]:
 def validate_pod_template(template: Object, path: str) -> Causes:
     """Validates the template from which a workload creates its pods."""
     spec = template.get("spec") or {}
-    yield from _metadata(template, path)
+    yield from _validate_metadata(template, path)
     yield from validate_pod_spec(spec, f"{path}.spec")
     if spec.get("ephemeralContainers"):
         why = "ephemeral containers not allowed in pod template"
         yield forbidden(f"{path}.spec.ephemeralContainers", why)
 
 
-def _metadata(template: Object, path: str) -> list[Cause]:
+def _validate_metadata(template: Object, path: str) -> list[Cause]:
     metadata = template.get("metadata") or {}
     causes = validate_labels(metadata.get("labels") or {}, f"{path}.labels")
     annotations, where = metadata.get("annotations") or {}, f"{path}.annotations"
@@ -235,7 +235,7 @@ def validate_long_running_template(template: Object, kind: str) -> Causes:
         yield forbidden(f"{path}.spec.activeDeadlineSeconds", why)
 
 
-def _dns_config(spec: Object, path: str) -> Causes:
+def _validate_dns_config(spec: Object, path: str) -> Causes:
     config = spec.get("dnsConfig")
     if spec.get("dnsPolicy") == "None":
         if config is None:
@@ -265,7 +265,7 @@ def _dns_config(spec: Object, path: str) -> Causes:
             yield missing(f"{path}.options[{index}]", "must not be empty")
 
 
-def _gates(gates: list[Object], path: str) -> Causes:
+def _validate_gates(gates: list[Object], path: str) -> Causes:
     names: set[str] = set()
     for index, gate in enumerate(gates):
         name = gate.get("name", "")
@@ -273,14 +273,14 @@ def _gates(gates: list[Object], path: str) -> Causes:
         yield from unique(name, f"{path}[{index}]", names)
 
 
-def _host_aliases(aliases: list[Object], path: str) -> Causes:
+def _validate_host_aliases(aliases: list[Object], path: str) -> Causes:
     for index, alias in enumerate(aliases):
         yield from ip(alias.get("ip", ""), f"{path}[{index}].ip")
         for position, name in enumerate(alias.get("hostnames") or ()):
             yield from dns_subdomain(name, f"{path}[{index}].hostnames[{position}]")
 
 
-def _resource_claims(claims: list[Object], path: str) -> Causes:
+def _validate_resource_claims(claims: list[Object], path: str) -> Causes:
     names: set[str] = set()
     for index, claim in enumerate(claims):
         where, name = f"{path}[{index}]", claim.get("name", "")
@@ -310,7 +310,7 @@ _DEPRECATED_ANNOTATIONS = {
 }
 
 
-def is_spec_new(obj: Object, old: Object | None) -> bool:
+def is_spec_new_or_changed(obj: Object, old: Object | None) -> bool:
     """Returns whether a write created the object or changed its spec. Only such writes need warnings."""
     return old is None or obj["metadata"].get("generation") != old["metadata"].get("generation")
 
@@ -334,13 +334,13 @@ def warnings_for_pod_template(template: Object, path: str) -> list[str]:
         return _warnings_for_spec(spec, annotations, path)
     key = _warnings_cache.key_of(path, spec)
     found = _warnings_cache.find(key)
-    return list(_warnings_cache.keep(key, _warnings_for_spec(spec, {}, path)) if found is None else found)
+    return list(_warnings_cache.put(key, _warnings_for_spec(spec, {}, path)) if found is None else found)
 
 
 def _warnings_for_spec(spec: Object, annotations: Object, path: str) -> list[str]:
     inner = f"{path}.spec" if path else "spec"
     where = f"{path}.metadata.annotations" if path else "metadata.annotations"
-    found = warnings_for_nodes(spec, inner)
+    found = warnings_for_node_selection(spec, inner)
     if annotations:
         found += [
             f"{where}[{key}]: {message}" for key, message in _DEPRECATED_ANNOTATIONS.items() if key in annotations
@@ -366,7 +366,7 @@ def _warnings_for_spec(spec: Object, annotations: Object, path: str) -> list[str
         found += warnings_for_ip(server, f"{inner}.dnsConfig.nameservers[{index}]")
     for index, alias in enumerate(spec.get("hostAliases") or ()):
         found += warnings_for_ip(alias.get("ip", ""), f"{inner}.hostAliases[{index}].ip")
-    return found + warnings_for_pods(spec["affinity"], f"{inner}.affinity") if "affinity" in spec else found
+    return found + warnings_for_pod_affinity(spec["affinity"], f"{inner}.affinity") if "affinity" in spec else found
 
 
 def _warnings_for_duplicates(items: list[Object], key: str, path: str) -> list[str]:

@@ -70,11 +70,11 @@ def validate_volume_source(holder: Object, path: str, names: tuple[str, ...] = P
         if kind in _CHECKS:
             causes += _CHECKS[kind](source, where)
         if kind in _SECRETS:
-            causes += _secret(source, where, is_persistent)
+            causes += _validate_secret(source, where, is_persistent)
         if kind == "iscsi":
-            causes += _iscsi(source, where, is_persistent)
+            causes += _validate_iscsi(source, where, is_persistent)
         if kind == "csi":
-            causes += _persistent_csi(source, where) if is_persistent else _csi(source, where)
+            causes += _validate_persistent_csi(source, where) if is_persistent else _validate_csi(source, where)
     return causes if given else [missing(path, "must specify a volume type")]
 
 
@@ -93,7 +93,7 @@ _REQUIRED: Mapping[str, tuple[str, ...]] = {
 # Files from objects ---------------------------------------------------------------------------------------------------
 
 
-def _mode(source: Object, path: str, field: str = "defaultMode") -> list[Cause]:
+def _validate_mode(source: Object, path: str, field: str = "defaultMode") -> list[Cause]:
     mode = source.get(field)
     return [] if mode is None or 0 <= mode <= 0o777 else [invalid(f"{path}.{field}", mode, MODE_RANGE)]
 
@@ -101,16 +101,16 @@ def _mode(source: Object, path: str, field: str = "defaultMode") -> list[Cause]:
 def _validate_key_to_path(item: Object, path: str) -> list[Cause]:
     """Validates a key of a ConfigMap or Secret that becomes a file, and its path."""
     causes = [missing(f"{path}.{field}") for field in ("key", "path") if not item.get(field)]
-    return causes + file_path(item.get("path", ""), f"{path}.path") + _mode(item, path, "mode")
+    return causes + file_path(item.get("path", ""), f"{path}.path") + _validate_mode(item, path, "mode")
 
 
 def _validate_mode_and_items(source: Object, path: str) -> list[Cause]:
-    return _mode(source, path) + each(source.get("items"), f"{path}.items", _validate_key_to_path)
+    return _validate_mode(source, path) + each(source.get("items"), f"{path}.items", _validate_key_to_path)
 
 
-def _downward(source: Object, path: str) -> list[Cause]:
+def _validate_downward_api(source: Object, path: str) -> list[Cause]:
     """Validates a downwardAPI source. The field paths of its errors have no item index."""
-    causes = _mode(source, path)
+    causes = _validate_mode(source, path)
     for item in source.get("items") or ():
         item_path, of_field, of_resource = item.get("path", ""), item.get("fieldRef"), item.get("resourceFieldRef")
         causes += file_path(item_path, f"{path}.path") if item_path else [missing(f"{path}.path")]
@@ -123,26 +123,26 @@ def _downward(source: Object, path: str) -> list[Cause]:
             causes += resource_ref(of_resource, f"{path}.resourceFieldRef", in_volume=True)
         else:
             causes.append(missing(path, "one of fieldRef and resourceFieldRef is required"))
-        causes += _mode(item, path, "mode")
+        causes += _validate_mode(item, path, "mode")
     return causes
 
 
 _valid_cache: ResultCache[bool] = ResultCache()
 
 
-def _projected(source: Object, path: str) -> list[Cause]:
+def _validate_projected(source: Object, path: str) -> list[Cause]:
     """Validates a projected source. Caches valid ones, because nearly every pod has the same service account volume."""
     key = _valid_cache.key_of("projected", source)
     if _valid_cache.find(key):
         return []
     causes = _check_projected(source, path)
     if not causes:
-        _valid_cache.keep(key, True)
+        _valid_cache.put(key, True)
     return causes
 
 
 def _check_projected(source: Object, path: str) -> list[Cause]:
-    causes = _mode(source, path)
+    causes = _validate_mode(source, path)
     paths: set[str] = set()
     for index, entry in enumerate(source.get("sources") or ()):
         where = f"{path}.sources[{index}]"
@@ -152,9 +152,9 @@ def _check_projected(source: Object, path: str) -> list[Cause]:
             if kind in ("secret", "configMap") and not projection.get("name"):
                 causes.append(missing(f"{where}.{kind}.name"))
             if kind == "serviceAccountToken":
-                causes += _token(projection, f"{where}.{kind}", path)
+                causes += _validate_token(projection, f"{where}.{kind}", path)
             elif kind == "downwardAPI":
-                causes += _downward(projection, f"{where}.{kind}")
+                causes += _validate_downward_api(projection, f"{where}.{kind}")
             else:
                 causes += each(projection.get("items"), f"{where}.{kind}.items", _validate_key_to_path)
             for item_path in filter(None, [item.get("path") for item in projection.get("items") or ()]):
@@ -169,7 +169,7 @@ def _check_projected(source: Object, path: str) -> list[Cause]:
 _PROJECTIONS = ("secret", "configMap", "downwardAPI", "serviceAccountToken", "clusterTrustBundle", "podCertificate")
 
 
-def _token(projection: Object, path: str, volume_path: str) -> list[Cause]:
+def _validate_token(projection: Object, path: str, volume_path: str) -> list[Cause]:
     seconds, item_path = projection.get("expirationSeconds", 3600), projection.get("path", "")
     causes: list[Cause] = []
     if seconds < 600:
@@ -199,52 +199,52 @@ _ISCSI_NAMES = (
 )
 
 
-def _empty_dir(source: Object, path: str) -> list[Cause]:
+def _validate_empty_dir(source: Object, path: str) -> list[Cause]:
     limit = source.get("sizeLimit")
     if limit is None or parse_quantity(limit) >= 0:
         return []
     return [forbidden(f"{path}.sizeLimit", "SizeLimit field must be a valid resource quantity")]
 
 
-def _host_path(source: Object, path: str) -> list[Cause]:
+def _validate_host_path(source: Object, path: str) -> list[Cause]:
     if not source.get("path"):
         return []
     causes, kind = no_backsteps(source["path"], f"{path}.path"), source.get("type", "")
     return causes if kind in _HOST_PATH_TYPES else [*causes, not_supported(f"{path}.type", kind, _HOST_PATH_TYPES)]
 
 
-def _nfs(source: Object, path: str) -> list[Cause]:
+def _validate_nfs(source: Object, path: str) -> list[Cause]:
     item_path = source.get("path", "")
     return [] if item_path.startswith("/") else [invalid(f"{path}.path", item_path, "must be an absolute path")]
 
 
-def _partition(source: Object, path: str) -> list[Cause]:
+def _validate_partition(source: Object, path: str) -> list[Cause]:
     number = source.get("partition", 0)
     return [] if 0 <= number <= 255 else [invalid(f"{path}.partition", number, "must be between 0 and 255, inclusive")]
 
 
-def _lun(source: Object, path: str) -> list[Cause]:
+def _validate_lun(source: Object, path: str) -> list[Cause]:
     number = source.get("lun", 0)
     return [] if 0 <= number <= 255 else [invalid(f"{path}.lun", number, "must be between 0 and 255, inclusive")]
 
 
-def _iscsi(source: Object, path: str, is_persistent: bool) -> list[Cause]:
-    causes = _iscsi_name(source["iqn"], f"{path}.iqn", is_persistent) if source.get("iqn") else []
-    causes += _lun(source, path)
+def _validate_iscsi(source: Object, path: str, is_persistent: bool) -> list[Cause]:
+    causes = _validate_iscsi_name(source["iqn"], f"{path}.iqn", is_persistent) if source.get("iqn") else []
+    causes += _validate_lun(source, path)
     if (source.get("chapAuthDiscovery") or source.get("chapAuthSession")) and source.get("secretRef") is None:
         causes.append(missing(f"{path}.secretRef"))
     name = source.get("initiatorName")
-    return causes if name is None else causes + _iscsi_name(name, f"{path}.initiatorname", is_persistent)
+    return causes if name is None else causes + _validate_iscsi_name(name, f"{path}.initiatorname", is_persistent)
 
 
-def _iscsi_name(name: str, path: str, is_persistent: bool) -> list[Cause]:
+def _validate_iscsi_name(name: str, path: str, is_persistent: bool) -> list[Cause]:
     if any(pattern.fullmatch(name) for pattern in _ISCSI_NAMES):
         return []
     is_short = is_persistent or name.startswith(("iqn", "eui", "naa"))
     return [invalid(path, name, "must be valid format" + ("" if is_short else " starting with iqn, eui, or naa"))]
 
 
-def _fc(source: Object, path: str) -> list[Cause]:
+def _validate_fc(source: Object, path: str) -> list[Cause]:
     names, ids = source.get("targetWWNs"), source.get("wwids")
     causes: list[Cause] = []
     if not names and not ids:
@@ -254,10 +254,10 @@ def _fc(source: Object, path: str) -> list[Cause]:
         causes.append(invalid(f"{path}.targetWWNs", names, why))
     if names and source.get("lun") is None:
         return [*causes, missing(f"{path}.lun", "lun is required if targetWWNs is specified")]
-    return causes + _lun(source, path) if names else causes
+    return causes + _validate_lun(source, path) if names else causes
 
 
-def _flocker(source: Object, path: str) -> list[Cause]:
+def _validate_flocker(source: Object, path: str) -> list[Cause]:
     name, uid = source.get("datasetName", ""), source.get("datasetUUID")
     causes: list[Cause] = []
     if not name and not uid:
@@ -267,7 +267,7 @@ def _flocker(source: Object, path: str) -> list[Cause]:
     return [*causes, invalid(f"{path}.datasetName", name, "must not contain '/'")] if "/" in name else causes
 
 
-def _quobyte(source: Object, path: str) -> list[Cause]:
+def _validate_quobyte(source: Object, path: str) -> list[Cause]:
     registry, pairs = source.get("registry", ""), "must be a host:port pair or multiple pairs separated by commas"
     causes: list[Cause] = []
     if not registry:
@@ -280,7 +280,7 @@ def _quobyte(source: Object, path: str) -> list[Cause]:
     return causes if source.get("volume") else [*causes, missing(f"{path}.volume")]
 
 
-def _flex(source: Object, path: str) -> list[Cause]:
+def _validate_flex(source: Object, path: str) -> list[Cause]:
     why = "kubernetes.io and k8s.io namespaces are reserved"
     return [
         invalid(f"{path}.options[{key}]", key, why)
@@ -289,7 +289,7 @@ def _flex(source: Object, path: str) -> list[Cause]:
     ]
 
 
-def _azure_disk(source: Object, path: str) -> list[Cause]:
+def _validate_azure_disk(source: Object, path: str) -> list[Cause]:
     kind, uri = source.get("kind"), source.get("diskURI", "")
     causes = choice(source.get("cachingMode"), f"{path}.cachingMode", _CACHING_MODES, nullable=True)
     causes += choice(kind, f"{path}.kind", _DISK_KINDS, nullable=True)
@@ -299,7 +299,7 @@ def _azure_disk(source: Object, path: str) -> list[Cause]:
     return causes
 
 
-def _storage_os(source: Object, path: str) -> list[Cause]:
+def _validate_storage_os(source: Object, path: str) -> list[Cause]:
     names = [field for field in ("volumeName", "volumeNamespace") if source.get(field)]
     return [cause for field in names for cause in dns_label(source[field], f"{path}.{field}")]
 
@@ -310,7 +310,7 @@ _SECRETS = ("cinder", "storageos")
 """Sources with a `secretRef`."""
 
 
-def _secret(source: Object, path: str, is_persistent: bool) -> list[Cause]:
+def _validate_secret(source: Object, path: str, is_persistent: bool) -> list[Cause]:
     """Validates a secretRef. A PersistentVolume must name the namespace; a pod's volume uses the pod's namespace."""
     secret, fields = source.get("secretRef"), ("name", "namespace") if is_persistent else ("name",)
     if secret is None:
@@ -318,7 +318,7 @@ def _secret(source: Object, path: str, is_persistent: bool) -> list[Cause]:
     return [missing(f"{path}.secretRef.{field}") for field in fields if not secret.get(field)]
 
 
-def _csi(source: Object, path: str) -> list[Cause]:
+def _validate_csi(source: Object, path: str) -> list[Cause]:
     causes, secret = csi_driver(source.get("driver", ""), f"{path}.driver"), source.get("nodePublishSecretRef")
     if secret is None:
         return causes
@@ -327,7 +327,7 @@ def _csi(source: Object, path: str) -> list[Cause]:
     return causes + needs(secret["name"], f"{path}.name", check_dns1123_subdomain)
 
 
-def _persistent_csi(source: Object, path: str) -> list[Cause]:
+def _validate_persistent_csi(source: Object, path: str) -> list[Cause]:
     causes = csi_driver(source.get("driver", ""), f"{path}.driver")
     if not source.get("volumeHandle"):
         causes.append(missing(f"{path}.volumeHandle"))
@@ -339,7 +339,7 @@ def _persistent_csi(source: Object, path: str) -> list[Cause]:
     return causes
 
 
-def _ephemeral(source: Object, path: str) -> list[Cause]:
+def _validate_ephemeral(source: Object, path: str) -> list[Cause]:
     template = source.get("volumeClaimTemplate")
     if template is None:
         return [missing(f"{path}.volumeClaimTemplate")]
@@ -348,28 +348,28 @@ def _ephemeral(source: Object, path: str) -> list[Cause]:
     return causes + validate_claim_spec(template.get("spec") or {}, f"{where}.spec")
 
 
-def _image(source: Object, path: str) -> list[Cause]:
+def _validate_image(source: Object, path: str) -> list[Cause]:
     return choice(source.get("pullPolicy"), f"{path}.pullPolicy", enum("v1.PullPolicy"), nullable=True)
 
 
 _CHECKS: Mapping[str, Callable[[Object, str], list[Cause]]] = {
-    "awsElasticBlockStore": _partition,
-    "azureDisk": _azure_disk,
+    "awsElasticBlockStore": _validate_partition,
+    "azureDisk": _validate_azure_disk,
     "configMap": _validate_mode_and_items,
-    "downwardAPI": _downward,
-    "emptyDir": _empty_dir,
-    "ephemeral": _ephemeral,
-    "fc": _fc,
-    "flexVolume": _flex,
-    "flocker": _flocker,
-    "gcePersistentDisk": _partition,
+    "downwardAPI": _validate_downward_api,
+    "emptyDir": _validate_empty_dir,
+    "ephemeral": _validate_ephemeral,
+    "fc": _validate_fc,
+    "flexVolume": _validate_flex,
+    "flocker": _validate_flocker,
+    "gcePersistentDisk": _validate_partition,
     "gitRepo": lambda source, path: descending_path(source.get("directory", ""), f"{path}.directory"),
-    "hostPath": _host_path,
-    "image": _image,
-    "local": _host_path,
-    "nfs": _nfs,
-    "projected": _projected,
-    "quobyte": _quobyte,
+    "hostPath": _validate_host_path,
+    "image": _validate_image,
+    "local": _validate_host_path,
+    "nfs": _validate_nfs,
+    "projected": _validate_projected,
+    "quobyte": _validate_quobyte,
     "secret": _validate_mode_and_items,
-    "storageos": _storage_os,
+    "storageos": _validate_storage_os,
 }

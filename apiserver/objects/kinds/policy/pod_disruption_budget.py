@@ -12,11 +12,11 @@ from apiserver.objects.kinds.fields import as_go_struct, at_most_100_percent, ch
 from apiserver.objects.kinds.selectors import label_selector
 from apiserver.objects.kinds.strategy import initial_status
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
-from apiserver.objects.kinds.workloads import status_counts
+from apiserver.objects.kinds.workloads import status_counts_validator
 from apiserver.objects.meta import Object, invalid
 
 _COUNTS = ("disruptionsAllowed", "currentHealthy", "desiredHealthy", "expectedPods")
-_validate_counts = status_counts(*_COUNTS)
+_validate_counts = status_counts_validator(*_COUNTS)
 
 
 def _default(pdb: Object) -> None:

@@ -75,7 +75,7 @@ def _warn(storage_class: Object, old: Object | None) -> list[str]:
     ]
 
 
-def name_and_default(*annotations: str) -> Cell:
+def name_column_with_default_marker(*annotations: str) -> Cell:
     """Returns a NAME column that appends "(default)" if one of `annotations` is "true"."""
 
     def value(obj: Object, now: float) -> str:
@@ -89,7 +89,7 @@ def name_and_default(*annotations: str) -> Cell:
 RESOURCE = declare(
     "storage.k8s.io/v1 storageclasses",
     table=table_of(
-        name_and_default(
+        name_column_with_default_marker(
             "storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class"
         ),
         column("Provisioner", "provisioner"),

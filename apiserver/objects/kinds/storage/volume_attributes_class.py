@@ -8,7 +8,7 @@ from __future__ import annotations
 from apiserver.errors import Cause
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import forbid_change, label_name
-from apiserver.objects.kinds.storage.storage_class import name_and_default, validate_parameters
+from apiserver.objects.kinds.storage.storage_class import name_column_with_default_marker, validate_parameters
 from apiserver.objects.kinds.tables import AGE, column, table_of
 from apiserver.objects.meta import Object, missing
 
@@ -34,7 +34,7 @@ def _validate_update(attributes_class: Object, old: Object) -> list[Cause]:
 RESOURCE = declare(
     "storage.k8s.io/v1 volumeattributesclasses",
     table=table_of(
-        name_and_default("volumeattributesclass.alpha.kubernetes.io/is-default-class"),
+        name_column_with_default_marker("volumeattributesclass.alpha.kubernetes.io/is-default-class"),
         column("DriverName", "driverName"),
         AGE,
     ),

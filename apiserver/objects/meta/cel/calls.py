@@ -75,7 +75,7 @@ class Invocation:
     def _find(self, classes: tuple[type, ...], values: Sequence[Any]) -> Overload:
         check_valid(*values)
         for overload in self._overloads:
-            if overload.takes(classes):
+            if overload.accepts(classes):
                 self._cache[classes] = overload
                 if overload.work is None and not overload.needs_evaluation:
                     self._simple[classes] = overload.call, overload.cost

@@ -152,7 +152,7 @@ class Checker:
                 if result is not None:
                     node.overloads.append(overload)
                     results.append(result)
-        return _common(results) or self._no_overload(node, node.name, types, is_method=is_method)
+        return _common_result_type(results) or self._no_overload(node, node.name, types, is_method=is_method)
 
     def _logic(self, node: nodes.Logic) -> CelType:
         for term in node.terms:
@@ -183,7 +183,7 @@ class Checker:
             self._fail(node, f"expected type 'optional_type({describe(found)})' but found '{describe(found)}'")
         return found
 
-    def _join(self, types: list[CelType]) -> CelType:
+    def _common_element_type(self, types: list[CelType]) -> CelType:
         """Returns the common type of the elements of a literal. Mixed types are reported later, by `check_literals`."""
         common = types[0] if types else self._types.new_variable()
         for found in types[1:]:
@@ -191,11 +191,13 @@ class Checker:
         return common
 
     def _items(self, node: nodes.Items) -> CelType:
-        return CelType(LIST, self._join([self._element(*item) for item in node.items]))
+        return CelType(LIST, self._common_element_type([self._element(*item) for item in node.items]))
 
     def _entries(self, node: nodes.Entries) -> CelType:
-        keys = self._join([self._check(key) for key, _, _ in node.entries])
-        return CelType(MAP, keys, self._join([self._element(value, flag) for _, value, flag in node.entries]))
+        keys = self._common_element_type([self._check(key) for key, _, _ in node.entries])
+        return CelType(
+            MAP, keys, self._common_element_type([self._element(value, flag) for _, value, flag in node.entries])
+        )
 
     def _struct(self, node: nodes.Struct) -> CelType:
         struct = self._structs(node.name)
@@ -245,7 +247,7 @@ class Checker:
             self._conditional(node, condition, INT, INT)
             return BOOL
         if node.kind == "sort":
-            return self._sorted(node, CelType(LIST, result))
+            return self._sort_by_type(node, CelType(LIST, result))
         if node.kind == "list":
             step = made = CelType(LIST, result)
         elif node.kind == "map":
@@ -257,11 +259,11 @@ class Checker:
         self._conditional(node, condition, step, made)
         return made
 
-    def _sorted(self, node: nodes.Fold, keys: CelType) -> CelType:
+    def _sort_by_type(self, node: nodes.Fold, keys: CelType) -> CelType:
         """Returns the type of `sortBy`, which needs a list, and keys that can be ordered."""
         types = [node.source.type, keys]
         results = [self._types.apply((_LIST_A, CelType(LIST, key)), _LIST_A, types) for key in _ORDERED]
-        return _common(list(filter(None, results))) or self._no_overload(
+        return _common_result_type(list(filter(None, results))) or self._no_overload(
             node, "@sortByAssociatedKeys", types, is_method=True
         )
 
@@ -278,7 +280,7 @@ class Checker:
         return self._conditional(node, BOOL, result, CelType(OPTIONAL, self._types.new_variable()))
 
 
-def _common(results: list[CelType]) -> CelType | None:
+def _common_result_type(results: list[CelType]) -> CelType | None:
     """Returns the type of a call from the result types of its matching overloads, or None if there are none."""
     if not results:
         return None

@@ -182,7 +182,7 @@ class _Generator:
             return self._typed(self._code.assign(f"equals(run, {', '.join(operands)}, True)"), bool)
         if node.name == "_!=_":
             return self._typed(self._code.assign(f"not equals(run, {', '.join(operands)}, False)"), bool)
-        if node.name in _INLINE and any(each.takes(_INLINE[node.name][0]) for each in node.overloads):
+        if node.name in _INLINE and any(each.accepts(_INLINE[node.name][0]) for each in node.overloads):
             return self._inline(node, operands)
         return self._code.assign(self._invocation(node, operands))
 

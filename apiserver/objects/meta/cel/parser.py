@@ -80,18 +80,18 @@ class Token:
 BIND = "cel.bind"
 
 
-def parse(source: str, *, binds: bool = False) -> Expr:
-    """Parses an expression. `binds` enables the macro `cel.bind`. Raises CompileError."""
+def parse(source: str, *, allow_bind: bool = False) -> Expr:
+    """Parses an expression. `allow_bind` enables the macro `cel.bind`. Raises CompileError."""
     if len(source) > MAX_LENGTH:
         message = f"expression code point size exceeds limit: size: {len(source)}, limit {MAX_LENGTH}"
         raise CompileError(message, "", 0)
     try:
-        return _Parser(source, binds).parse()
+        return _Parser(source, allow_bind).parse()
     except RecursionError:
-        raise too_deep(source) from None
+        raise recursion_limit_error(source) from None
 
 
-def too_deep(source: str) -> CompileError:
+def recursion_limit_error(source: str) -> CompileError:
     """Returns the error for an expression that exceeds the recursion limit."""
     return CompileError(f"expression recursion limit exceeded: {MAX_DEPTH}", source, 0)
 
@@ -109,9 +109,9 @@ def _scan(source: str) -> list[Token]:
 
 
 class _Parser:
-    def __init__(self, source: str, binds: bool) -> None:
+    def __init__(self, source: str, allow_bind: bool) -> None:
         self._source = source
-        self._binds = binds
+        self._allow_bind = allow_bind
         self._tokens = _scan(source)
         self._next = 0
         self._token = self._tokens[0]
@@ -331,7 +331,7 @@ class _Parser:
                 result = nodes.Name(arguments[0].at, names[0])
             return nodes.Fold(at, kind, target, names, given.get("c"), result)
         is_cel = isinstance(target, nodes.Name) and target.name == "cel"
-        if self._binds and is_cel and name == "bind" and len(arguments) == 3:
+        if self._allow_bind and is_cel and name == "bind" and len(arguments) == 3:
             variable = self._variable(arguments[0], "cel.bind() variable names must be simple identifiers")
             return nodes.Bind(at, variable, arguments[1], arguments[2])
         if name in ("optMap", "optFlatMap") and len(arguments) == 2:

@@ -15,7 +15,7 @@ from apiserver.objects.meta.cel.evaluator import Function
 from apiserver.objects.meta.cel.functions import functions
 from apiserver.objects.meta.cel.literals import check_literals
 from apiserver.objects.meta.cel.nodes import Expr
-from apiserver.objects.meta.cel.parser import BIND, parse, too_deep
+from apiserver.objects.meta.cel.parser import BIND, parse, recursion_limit_error
 from apiserver.objects.meta.cel.types import CelType
 from apiserver.objects.meta.cel.values import Evaluation
 from apiserver.objects.meta.structural.patterns import PatternError
@@ -98,11 +98,11 @@ def _no_structs(name: str) -> None:
 
 def check_types(source: str, variables: Mapping[str, CelType], structs: Structs = _no_structs) -> Expr:
     """Parses and type-checks an expression. BIND among the variables enables `cel.bind`. Raises CompileError."""
-    node = parse(source, binds=BIND in variables)
+    node = parse(source, allow_bind=BIND in variables)
     try:
         problems = Checker(functions(), variables, structs).run(node) or check_literals(node)
     except RecursionError:
-        raise too_deep(source) from None
+        raise recursion_limit_error(source) from None
     if problems:
         raise join_errors(problems, source)
     return node
@@ -120,4 +120,4 @@ def build_program(source: str, node: Expr, variables: Mapping[str, CelType]) -> 
     except (EvaluationError, PatternError) as error:
         raise InstantiationError(str(error)) from None
     except RecursionError:
-        raise too_deep(source) from None
+        raise recursion_limit_error(source) from None

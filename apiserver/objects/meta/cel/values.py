@@ -263,7 +263,7 @@ def contains(values: list[Any], wanted: Any, run: Evaluation) -> bool:
         return True
     if type(values) is list:
         return any(is_equal(wanted, value, run) for value in values)
-    return decide(run, (partial(equal_items, value, wanted) for value in values), True)
+    return short_circuit(run, (partial(equal_items, value, wanted) for value in values), True)
 
 
 def has_key(values: dict[Any, Any], key: Any) -> bool:
@@ -285,7 +285,7 @@ def to_key(value: Any) -> Any:
     return _MapKey(value.items()) if isinstance(value, dict) else value
 
 
-def decide(run: Evaluation, steps: Iterable[Callable[[Evaluation], Any]], decisive: bool) -> bool:
+def short_circuit(run: Evaluation, steps: Iterable[Callable[[Evaluation], Any]], decisive: bool) -> bool:
     """Returns `decisive` if any step does, otherwise the opposite. Errors only count if no step returns `decisive`."""
     first_error: EvaluationError | None = None
     for step in steps:

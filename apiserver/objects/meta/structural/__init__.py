@@ -17,7 +17,7 @@ Upstream: apiextensions-apiserver/pkg/apiserver/schema.
 
 from __future__ import annotations
 
-from apiserver.objects.meta.structural.correlation import is_unchanged, old_items, same
+from apiserver.objects.meta.structural.correlation import deep_equal, is_unchanged, old_items
 from apiserver.objects.meta.structural.defaulting import drop_nulls, set_defaults
 from apiserver.objects.meta.structural.field_paths import resolve_field_path
 from apiserver.objects.meta.structural.formats import is_known_format
@@ -26,7 +26,13 @@ from apiserver.objects.meta.structural.lists import find_duplicates
 from apiserver.objects.meta.structural.numbers import to_int64
 from apiserver.objects.meta.structural.patterns import PatternError, compile_pattern
 from apiserver.objects.meta.structural.pruning import WHOLE_OBJECT, prune
-from apiserver.objects.meta.structural.rules import check_keywords, check_structural, describe, find_unsupported, walk
+from apiserver.objects.meta.structural.rules import (
+    check_keywords,
+    check_structural,
+    find_unsupported,
+    format_causes,
+    walk,
+)
 from apiserver.objects.meta.structural.schema import Schema, pattern_size
 from apiserver.objects.meta.structural.screening import Screen
 from apiserver.objects.meta.structural.types import build_type

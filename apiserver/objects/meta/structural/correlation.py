@@ -15,7 +15,7 @@ from apiserver.objects.meta.structural.numbers import MAX_INT64, MIN_INT64
 from apiserver.objects.meta.structural.schema import MAP, Schema
 
 
-def same(left: Any, right: Any) -> bool:
+def deep_equal(left: Any, right: Any) -> bool:
     """Returns whether two values are equal as in Go's reflect.DeepEqual, where 1 is neither true nor 1.0."""
     if left != right:
         return False
@@ -23,7 +23,7 @@ def same(left: Any, right: Any) -> bool:
         return type(left) is type(right) or not MIN_INT64 <= left <= MAX_INT64  # Go decodes larger integers as floats
     if orjson.dumps(left, option=orjson.OPT_SORT_KEYS) == orjson.dumps(right, option=orjson.OPT_SORT_KEYS):
         return True
-    return all(same(left[key], right[key]) for key in (left if isinstance(left, dict) else range(len(left))))
+    return all(deep_equal(left[key], right[key]) for key in (left if isinstance(left, dict) else range(len(left))))
 
 
 def _key_of(item: Any, keys: tuple[str, ...]) -> bytes | None:
@@ -63,4 +63,4 @@ def is_unchanged(value: Any, old: Any, schema: Schema) -> bool:
         return len(value) == len(old) and all(
             former is not None and is_unchanged(item, former, schema.items) for item, former in pairs
         )
-    return same(value, old)
+    return deep_equal(value, old)

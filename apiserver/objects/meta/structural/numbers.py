@@ -55,7 +55,7 @@ def limits_of(schema: Schema) -> dict[str, float]:
 
 
 def check_number(value: int | float, schema: Schema, path: str) -> Causes:
-    def like_value(limit: float) -> int | float:
+    def convert_limit(limit: float) -> int | float:
         return to_int64(float(limit)) if isinstance(value, int) and is_in_range(float(limit), schema) else float(limit)
 
     for name, number in {"Checked": value, **limits_of(schema)}.items():
@@ -64,18 +64,18 @@ def check_number(value: int | float, schema: Schema, path: str) -> Causes:
             format_ = f"with format {schema.format}" if has_format else "(default format)"
             yield invalid("", "", f"{name} value must be of type {schema.type} {format_} in {path}")
     if schema.multiple_of is not None:
-        factor = like_value(schema.multiple_of)
+        factor = convert_limit(schema.multiple_of)
         if factor <= 0:
             yield invalid(path, factor, f"factor MultipleOf declared for {path} must be positive: {go_format(factor)}")
         elif not _is_multiple(value, factor):
             yield invalid(path, value, f"{path} in body should be a multiple of {go_format(factor)}")
     if schema.minimum is not None:
-        limit = like_value(schema.minimum)
+        limit = convert_limit(schema.minimum)
         if value < limit or (schema.exclusive_minimum and value == limit):
             how = "greater than" if schema.exclusive_minimum else "greater than or equal to"
             yield invalid(path, value, f"{path} in body should be {how} {go_format(limit)}")
     if schema.maximum is not None:
-        limit = like_value(schema.maximum)
+        limit = convert_limit(schema.maximum)
         if value > limit or (schema.exclusive_maximum and value == limit):
             how = "less than" if schema.exclusive_maximum else "less than or equal to"
             yield invalid(path, value, f"{path} in body should be {how} {go_format(limit)}")

@@ -64,11 +64,11 @@ _structural: SizedCache[bool] = SizedCache()
 def check_keywords(schema: Object, path: str) -> tuple[list[Cause], set[str]]:
     """Returns the errors of keywords that Kubernetes does not support, and the paths of the schemas that contain them."""
     invalid_paths: set[str] = set()
-    return _check_node(schema, path, _Place(invalid_paths, is_root=True)), invalid_paths
+    return _check_node(schema, path, _Context(invalid_paths, is_root=True)), invalid_paths
 
 
 def find_unsupported(schema: Object) -> str:
-    """Returns why Kubernetes cannot even tell whether the schema is structural (NewStructural), or ""."""
+    """Returns the error that prevents conversion to a structural schema (NewStructural), or ""."""
     for node in walk(schema):
         for name in ("$schema", *_UNSUPPORTED):
             if node.get(name) or (name == "additionalItems" and name in node):
@@ -88,7 +88,7 @@ def check_structural(schema: Object, path: str) -> list[Cause]:
         return []
     # As in validateStructuralCompleteness, only the root's allOf, anyOf, oneOf and not are checked for unspecified
     # fields.
-    causes = (*_invariants(schema, _ROOT, path), *_check_operators_specified(schema, schema, path, path))
+    causes = (*_check_invariants(schema, _ROOT, path), *_check_operators_specified(schema, schema, path, path))
     if not causes:
         _structural.add(key, True, len(text))
     return sorted(causes, key=lambda cause: f"{cause.field}: {cause.message}")
@@ -118,7 +118,7 @@ def _operators(schema: Object) -> Iterable[tuple[str, Object]]:
 # Supported OpenAPI features -------------------------------------------------------------------------------------------
 
 
-class _Place(NamedTuple):
+class _Context(NamedTuple):
     """The context of a schema. `no_default` is the reason why it may not have a default."""
 
     invalid_paths: set[str]
@@ -127,28 +127,33 @@ class _Place(NamedTuple):
     no_default: str = ""
 
 
-def _check_node(schema: Object, path: str, place: _Place) -> list[Cause]:
-    causes = [*_keyword_causes(schema, path, place)]
+def _check_node(schema: Object, path: str, context: _Context) -> list[Cause]:
+    causes = [*_keyword_causes(schema, path, context)]
     if causes:
-        place.invalid_paths.add(path)
+        context.invalid_paths.add(path)
     return causes
 
 
-def _keyword_causes(schema: Object, path: str, place: _Place) -> Causes:
+def _keyword_causes(schema: Object, path: str, context: _Context) -> Causes:
     kind = schema.get("type") or ""
-    yield from _check_supported(schema, kind, path, place)
-    below, additional = place._replace(is_root=False) if place.is_root else place, schema.get("additionalProperties")
+    yield from _check_supported(schema, kind, path, context)
+    below, additional = (
+        context._replace(is_root=False) if context.is_root else context,
+        schema.get("additionalProperties"),
+    )
     if additional is not None and additional is not True and schema.get("properties"):
         yield forbidden(child(path, "additionalProperties"), "additionalProperties and properties are mutual exclusive")
     if isinstance(additional, dict):
-        why = "inside additionalProperties applying to object metadata" if place.is_in_metadata else place.no_default
+        why = (
+            "inside additionalProperties applying to object metadata" if context.is_in_metadata else context.no_default
+        )
         yield from _check_node(additional, child(path, "additionalProperties"), below._replace(no_default=why))
-    is_resource = place.is_root or schema.get("x-kubernetes-embedded-resource")
+    is_resource = context.is_root or schema.get("x-kubernetes-embedded-resource")
     for name, inner in (schema.get("properties") or {}).items():
         inside = below
         if is_resource and name in WHOLE_OBJECT:
-            inside = _Place(
-                place.invalid_paths, False, True, f"in top-level {name}" if place.is_root else place.no_default
+            inside = _Context(
+                context.invalid_paths, False, True, f"in top-level {name}" if context.is_root else context.no_default
             )
         yield from _check_node(inner, at(child(path, "properties"), name), inside)
     for name, inner in _operators(schema):
@@ -163,11 +168,11 @@ def _keyword_causes(schema: Object, path: str, place: _Place) -> Causes:
     yield from _check_extensions(schema, kind, path)
 
 
-def _check_supported(schema: Object, kind: str, path: str, place: _Place) -> Causes:
+def _check_supported(schema: Object, kind: str, path: str, context: _Context) -> Causes:
     if kind and kind not in TYPES:
         yield not_supported(child(path, "type"), kind, TYPES)
-    if place.no_default and schema.get("default") is not None:
-        yield forbidden(child(path, "default"), f"must not be set {place.no_default}")
+    if context.no_default and schema.get("default") is not None:
+        yield forbidden(child(path, "default"), f"must not be set {context.no_default}")
     for name in _UNSUPPORTED:
         if name in schema and (schema[name] or name in ("additionalItems", "dependencies", "$ref")):
             yield forbidden(child(path, name), f"{name} is not supported")
@@ -175,7 +180,7 @@ def _check_supported(schema: Object, kind: str, path: str, place: _Place) -> Cau
         yield forbidden(child(path, "type"), "type cannot be set to null, use nullable as an alternative")
     if isinstance(schema.get("items"), list):
         yield forbidden(child(path, "items"), "items must be a schema object and not an array")
-    if place.is_in_metadata and schema.get("x-kubernetes-embedded-resource"):
+    if context.is_in_metadata and schema.get("x-kubernetes-embedded-resource"):
         yield forbidden(child(path, "x-kubernetes-embedded-resource"), "must not be used inside of resource meta")
     if schema.get("uniqueItems"):
         why = "uniqueItems cannot be set to true since the runtime complexity becomes quadratic"
@@ -306,24 +311,24 @@ def _is_int_or_string(alternatives: Any) -> bool:
     return [{name: each[name] for name in each.keys() - {_DROPPED}} for each in alternatives or ()] == _INT_OR_STRING
 
 
-def _invariants(schema: Object, level: str, path: str) -> Causes:
+def _check_invariants(schema: Object, level: str, path: str) -> Causes:
     kind = schema.get("type") or ""
     items = schema.get("items")
     additional = schema.get("additionalProperties")
     if kind == "array" and items is None:
         yield missing(child(path, "items"), "must be specified")
     if isinstance(items, dict):
-        yield from _invariants(items, _ITEM, child(path, "items"))
+        yield from _check_invariants(items, _ITEM, child(path, "items"))
     for name, inner in (schema.get("properties") or {}).items():
-        yield from _invariants(inner, _FIELD, at(child(path, "properties"), name))
+        yield from _check_invariants(inner, _FIELD, at(child(path, "properties"), name))
     if additional is not None:
         where = child(path, "additionalProperties")
         if level == _ROOT:
             yield forbidden(where, "must not be used at the root")
         if isinstance(additional, dict):
-            yield from _invariants(additional, _FIELD, where)
+            yield from _check_invariants(additional, _FIELD, where)
     yield from _check_type_and_extensions(schema, kind, level, path)
-    yield from _value_rules(schema, path, skip=_is_int_or_string(schema.get("anyOf")), skip_first=True)
+    yield from _check_value_validation(schema, path, skip=_is_int_or_string(schema.get("anyOf")), skip_first=True)
 
 
 def _check_type_and_extensions(schema: Object, kind: str, level: str, path: str) -> Causes:
@@ -369,12 +374,12 @@ def _check_metadata(properties: Object, level: str, path: str) -> Causes:
             yield forbidden(path, why)
 
 
-def _value_rules(schema: Object, path: str, *, skip: bool = False, skip_first: bool = False) -> Causes:
+def _check_value_validation(schema: Object, path: str, *, skip: bool = False, skip_first: bool = False) -> Causes:
     for name, inner in _operators(schema):
         if skip and name.startswith("anyOf"):
             continue
         is_exception = skip_first and name == "allOf[0]" and _is_int_or_string(inner.get("anyOf"))
-        yield from _nested(inner, child(path, name), skip=is_exception)
+        yield from _check_nested(inner, child(path, name), skip=is_exception)
     pattern = schema.get("pattern")
     if pattern:
         try:
@@ -383,16 +388,16 @@ def _value_rules(schema: Object, path: str, *, skip: bool = False, skip_first: b
             yield invalid(child(path, "pattern"), pattern, f"must be a valid regular expression, but isn't: {problem}")
 
 
-def _nested(schema: Object, path: str, *, skip: bool = False) -> Causes:
+def _check_nested(schema: Object, path: str, *, skip: bool = False) -> Causes:
     """Checks a schema in a logical operator, which may only restrict values."""
-    yield from _value_rules(schema, path, skip=skip)
+    yield from _check_value_validation(schema, path, skip=skip)
     if isinstance(schema.get("items"), dict):
-        yield from _nested(schema["items"], child(path, "items"))
+        yield from _check_nested(schema["items"], child(path, "items"))
     for name, inner in (schema.get("properties") or {}).items():
         where = at(child(path, "properties"), name)
         if name == "metadata":
             yield forbidden(where, "must not be specified in a nested context")
-        yield from _nested(inner, where)
+        yield from _check_nested(inner, where)
     for name, why in _EMPTY_TO_BE_STRUCTURAL.items():
         if name in schema and (name not in _ALLOWED_IF_ZERO or schema[name] != _ALLOWED_IF_ZERO[name]):
             yield forbidden(child(path, name), why)
@@ -418,7 +423,7 @@ def _check_specified(nested: Object, outside: Object | None, path: str, nested_p
         yield from _check_specified(inner, (outside.get("properties") or {}).get(name), where, nested_where)
 
 
-def describe(causes: list[Cause]) -> str:
+def format_causes(causes: list[Cause]) -> str:
     """Joins the causes into one string, for the message of a condition."""
     messages = [f"{cause.field}: {cause.message}" for cause in causes]
     return messages[0] if len(messages) == 1 else f"[{', '.join(messages)}]"

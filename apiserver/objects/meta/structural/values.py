@@ -27,7 +27,7 @@ from apiserver.objects.meta.causes import (
     too_long,
 )
 from apiserver.objects.meta.codec import reencode
-from apiserver.objects.meta.structural.correlation import is_unchanged, old_items, same
+from apiserver.objects.meta.structural.correlation import deep_equal, is_unchanged, old_items
 from apiserver.objects.meta.structural.numbers import MAX_INT64, check_number, is_integral, to_int64
 from apiserver.objects.meta.structural.patterns import has_match
 from apiserver.objects.meta.structural.schema import Schema
@@ -147,7 +147,7 @@ def _is_in_enum(value: Any, enum: list[Any]) -> bool:
     if isinstance(value, str):
         return value in enum
     allowed = (float(each) if type(each) is int and each > MAX_INT64 else each for each in enum)
-    return value is not None and any(same(_converted(value, type(each)), each) for each in allowed)
+    return value is not None and any(deep_equal(_converted(value, type(each)), each) for each in allowed)
 
 
 def _converted(value: Any, wanted: type) -> Any:

@@ -16,7 +16,7 @@ import pytest
 
 from apiserver.nodes.runtimes import Mount, Security
 from apiserver.nodes.runtimes.node_network import NamespacesRejectedError, NodeNamespace
-from kvcluster.process.private_dir import keep_private
+from kvcluster.process.private_dir import hide_from_pods
 from tests.apiserver.nodes.runtimes.conftest import Pods, find_python, find_user
 
 MOUNTS = """
@@ -195,7 +195,7 @@ async def test_workloads_read_private_files_only_in_volumes(machine: FakeHost, p
     """Private files include kubeconfigs, with which workloads could create pods that change everything."""
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     for path in ("plain/secret", "plain/secret-later", "plain/directory", "one/secret", "one/directory"):
-        keep_private(f"/opt/{path}")
+        hide_from_pods(f"/opt/{path}")
     write = "cd /opt; for path in %s; do echo important > $path; chmod a+r $path; done"
     machine.run("mkdir /opt/plain/directory /opt/one/directory")
     machine.run(write % "plain/secret plain/directory/secret one/secret one/directory/secret")

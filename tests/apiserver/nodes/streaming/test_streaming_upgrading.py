@@ -7,7 +7,7 @@ import socket
 
 from aiohttp import web
 
-from apiserver.protocols.upgrading import join
+from apiserver.protocols.upgrading import upgrade_and_proxy
 
 
 async def test_the_other_side_can_write_after_it_has_read_what_a_lost_client_has_sent():
@@ -15,7 +15,7 @@ async def test_the_other_side_can_write_after_it_has_read_what_a_lost_client_has
     near, far = socket.socketpair()
 
     async def serve(request: web.BaseRequest) -> web.StreamResponse:
-        return await join(
+        return await upgrade_and_proxy(
             request, {"Connection": "Upgrade", "Upgrade": "tcp"}, *await asyncio.open_connection(sock=near)
         )
 

@@ -53,7 +53,7 @@ def test_true_and_1_are_different_keys():
 def test_size_is_limited():
     cache: ResultCache[int] = ResultCache()
     for number in range(3 * result_cache.MAX_ENTRIES):
-        cache.keep(cache.key_of("x", {"n": number}), number)
+        cache.put(cache.key_of("x", {"n": number}), number)
     assert len(cache) <= result_cache.MAX_ENTRIES
     assert cache.key_of("x", "y" * (result_cache.MAX_BYTES + 1)) is None
     assert cache.key_of("x", {"n": 10**30}) is None

@@ -136,14 +136,16 @@ def conditions(*texts: str) -> Conditions:
 
 async def test_all_conditions_must_be_true():
     variables = {"object": {"spec": {"n": 1}}, "oldObject": None, "request": {"operation": "CREATE"}}
-    assert await conditions().hold(variables)
-    assert await conditions("object.spec.n == 1", "oldObject == null", "request.operation == 'CREATE'").hold(variables)
-    assert not await conditions("object.spec.n == 1", "object.spec.n == 2").hold(variables)
+    assert await conditions().all_match(variables)
+    assert await conditions("object.spec.n == 1", "oldObject == null", "request.operation == 'CREATE'").all_match(
+        variables
+    )
+    assert not await conditions("object.spec.n == 1", "object.spec.n == 2").all_match(variables)
 
 
 async def test_errors_in_conditions_are_ignored_if_another_condition_is_false():
     variables = {"object": {"spec": {}}, "oldObject": None, "request": {}}
-    assert not await conditions("object.spec.n == 1", "false").hold(variables)
+    assert not await conditions("object.spec.n == 1", "false").all_match(variables)
     with pytest.raises(MatchConditionError) as caught:
-        await conditions("true", "object.spec.n == 1").hold(variables)
+        await conditions("true", "object.spec.n == 1").all_match(variables)
     assert str(caught.value) == "expression 'object.spec.n == 1' resulted in error: no such key: n"

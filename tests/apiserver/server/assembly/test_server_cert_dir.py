@@ -8,7 +8,7 @@ import pytest
 
 from apiserver.config import AccessConfig
 from apiserver.server.assembly.tls import ApiServerTls
-from kvcluster.security.pki import PkiError, covers, find_pair, issue_serving, make_ca, write_pair
+from kvcluster.security.pki import PkiError, find_pair, is_valid_for, issue_serving, make_ca, write_pair
 from kvcluster.security.trust import build_client_context, load_certificate
 from tests.apiserver.server.assembly.conftest import call_over_socket
 from tests.kvcluster.test_trust import issue
@@ -69,7 +69,7 @@ def test_an_unusable_pair_is_an_error_and_is_kept(tmp_path, files, message):
 def test_a_generated_certificate_is_renewed_for_a_new_host(tmp_path):
     ApiServerTls(access(tmp_path, {}), "127.0.0.1")
     ApiServerTls(access(tmp_path, {}), "192.0.2.1")
-    assert covers(find_pair(tmp_path, "apiserver"), ["192.0.2.1"])
+    assert is_valid_for(find_pair(tmp_path, "apiserver"), ["192.0.2.1"])
 
 
 def test_a_key_in_the_certificate_file_is_not_published(tmp_path):

@@ -19,13 +19,13 @@ from cryptography.x509.oid import NameOID
 
 from apiserver.config import AccessConfig, ApiServerConfig
 from apiserver.server import ApiServer
-from apiserver.server.assembly.access_control import check_access
+from apiserver.server.assembly.access_control import check_access_config
 from apiserver.server.assembly.tls import ApiServerTls
 from apiserver.server.auth import ADMIN_USER, User
 from kvcluster.security.pki import (
     KeyPair,
-    covers,
     find_pair,
+    is_valid_for,
     issue_client,
     issue_serving,
     load_pair,
@@ -112,7 +112,7 @@ async def test_clients_with_an_old_version_of_tls_are_rejected(start):
 
 async def test_the_serving_certificate_covers_the_names_of_the_service(secure, tmp_path):
     names = ("kubernetes.default.svc", "localhost", "127.0.0.1", "10.96.0.1")
-    assert covers(find_pair(tmp_path / "pki", "apiserver"), names)
+    assert is_valid_for(find_pair(tmp_path / "pki", "apiserver"), names)
 
 
 async def test_generated_certificates_are_reused_and_keys_are_private(start, tmp_path):
@@ -132,11 +132,11 @@ async def test_certificate_files_are_reloaded_when_they_change(tmp_path):
     write_pair(tmp_path, "tls", issue_serving(authority, ["127.0.0.1"]))
     files = {"tls_cert_file": str(tmp_path / "tls.crt"), "tls_private_key_file": str(tmp_path / "tls.key")}
     tls = ApiServerTls(AccessConfig(**files), "127.0.0.1")
-    assert tls.check_files() == ""
+    assert tls.reload_if_changed() == ""
     (tmp_path / "tls.key").write_text("no key")
-    assert "tls.crt" in tls.check_files()
+    assert "tls.crt" in tls.reload_if_changed()
     write_pair(tmp_path, "tls", issue_serving(authority, ["127.0.0.1", "new.example"]))
-    assert tls.check_files() == ""
+    assert tls.reload_if_changed() == ""
 
 
 async def test_a_client_ca_file_without_certificates_is_an_error(start, tmp_path):
@@ -285,11 +285,11 @@ async def test_a_token_can_be_bound_to_an_object_and_its_uid(secure, bot):
 @pytest.mark.parametrize("host", ["0.0.0.0", "::", "192.0.2.1", "example.com"])
 def test_a_server_without_tls_or_authentication_needs_a_loopback_address(host):
     with pytest.raises(ValueError, match="serve TLS"):
-        check_access(AccessConfig(), host)
+        check_access_config(AccessConfig(), host)
     with pytest.raises(ValueError, match="serve TLS"):
-        check_access(AccessConfig(token_auth_file="t"), host)
-    check_access(AccessConfig(is_exposed=True), host)
-    check_access(SECURE, host)
+        check_access_config(AccessConfig(token_auth_file="t"), host)
+    check_access_config(AccessConfig(is_exposed=True), host)
+    check_access_config(SECURE, host)
 
 
 @pytest.mark.parametrize(
@@ -300,7 +300,7 @@ def test_a_server_without_tls_or_authentication_needs_a_loopback_address(host):
 )  # fmt: skip
 def test_contradictory_settings_are_rejected(config):
     with pytest.raises(ValueError):
-        check_access(config, "127.0.0.1")
+        check_access_config(config, "127.0.0.1")
 
 
 async def test_without_authentication_service_account_tokens_are_still_checked(start):

@@ -10,7 +10,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from apiserver.config import ApiServerConfig
 from apiserver.server.auth import LOOPBACK_USER, MASTERS, UNSECURED_USER, User
-from apiserver.server.http import InFlight, Request
+from apiserver.server.http import InFlightLimiter, Request
 from apiserver.server.http.in_flight import FLOW_SEATS, LEVEL_SEATS
 from tests.apiserver.server.http.conftest import CONFIGMAPS, serve
 from tests.apiserver.server.storage.conftest import FaultyKv
@@ -23,11 +23,11 @@ def request(
 
 
 def test_reads_and_writes_have_separate_limits():
-    limits = InFlight(2, 1)
-    assert [limits.try_enter(request()) for _ in range(3)] == ["readOnly", "readOnly", None]
-    assert [limits.try_enter(request("POST")), limits.try_enter(request("PATCH"))] == ["mutating", None]
+    limits = InFlightLimiter(2, 1)
+    assert [limits.try_acquire_seat(request()) for _ in range(3)] == ["readOnly", "readOnly", None]
+    assert [limits.try_acquire_seat(request("POST")), limits.try_acquire_seat(request("PATCH"))] == ["mutating", None]
     limits.release("readOnly")
-    assert limits.try_enter(request("HEAD")) == "readOnly"
+    assert limits.try_acquire_seat(request("HEAD")) == "readOnly"
     assert limits.dropped == {"readOnly": 1, "mutating": 1}
 
 
@@ -36,16 +36,16 @@ def test_reads_and_writes_have_separate_limits():
     [(CONFIGMAPS, {"watch": "1"}), ("/api/v1/watch/pods", {}), ("/api/v1/namespaces/a/pods/b/log", {})],
 )
 def test_long_running_requests_are_not_limited(path: str, query: dict[str, str]):
-    limits = InFlight(0, 0)
-    assert limits.try_enter(request(path=path, query=query)) == ""
-    assert limits.try_enter(request(query={"watch": "false"})) is None
+    limits = InFlightLimiter(0, 0)
+    assert limits.try_acquire_seat(request(path=path, query=query)) == ""
+    assert limits.try_acquire_seat(request(query={"watch": "false"})) is None
 
 
 def test_commands_and_proxied_requests_do_not_prevent_writes():
-    limits = InFlight(0, 0)
+    limits = InFlightLimiter(0, 0)
     for subresource in ("exec", "attach", "portforward", "proxy/upload"):
-        assert limits.try_enter(request("POST", f"/api/v1/namespaces/a/pods/b/{subresource}")) == ""
-    assert limits.try_enter(request("POST", "/api/v1/namespaces/a/pods/b/eviction")) is None
+        assert limits.try_acquire_seat(request("POST", f"/api/v1/namespaces/a/pods/b/{subresource}")) == ""
+    assert limits.try_acquire_seat(request("POST", "/api/v1/namespaces/a/pods/b/eviction")) is None
 
 
 @pytest.mark.parametrize(
@@ -60,17 +60,17 @@ def test_commands_and_proxied_requests_do_not_prevent_writes():
     ],
 )
 def test_names_like_watch_or_log_do_not_make_a_request_long_running(path: str, query: dict[str, str]):
-    assert InFlight(0, 0).try_enter(request(path=path, query=query)) is None
+    assert InFlightLimiter(0, 0).try_acquire_seat(request(path=path, query=query)) is None
 
 
 def test_administrators_are_not_limited():
-    limits = InFlight(0, 0)
-    assert limits.try_enter(request("POST", user=LOOPBACK_USER)) == ""
+    limits = InFlightLimiter(0, 0)
+    assert limits.try_acquire_seat(request("POST", user=LOOPBACK_USER)) == ""
     admin = request("POST", user=User("admin", groups=(MASTERS,)))
     admin.auth = SimpleNamespace(is_open=False)
-    assert limits.try_enter(admin) == ""
+    assert limits.try_acquire_seat(admin) == ""
     admin.auth = SimpleNamespace(is_open=True)
-    assert limits.try_enter(admin) is None, "not limited, although everybody is an administrator on this server"
+    assert limits.try_acquire_seat(admin) is None, "not limited, although everybody is an administrator on this server"
 
 
 NODE_LEASE = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/n"
@@ -84,9 +84,9 @@ def put(path: str, user: User, agent: str = "") -> Request:
     return sent
 
 
-def flood(limits: InFlight, sent: Request) -> list:
+def flood(limits: InFlightLimiter, sent: Request) -> list:
     """Sends a request until it is rejected. Returns the seats that it has taken."""
-    return list(iter(lambda: limits.try_enter(sent), None))
+    return list(iter(lambda: limits.try_acquire_seat(sent), None))
 
 
 @pytest.mark.parametrize(
@@ -102,32 +102,32 @@ def flood(limits: InFlight, sent: Request) -> list:
     ],
 )
 def test_a_flood_leaves_seats_for_leases_components_and_probes(vital: Request):
-    limits = InFlight(0, 1)
+    limits = InFlightLimiter(0, 1)
     for number in range(LEVEL_SEATS):  # the accounts of one namespace are one client
         for path in (f"{CONFIGMAPS}/a", NODE_LEASE, OPERATOR_LEASE):
             flood(limits, put(path, User(f"system:serviceaccount:noisy:a{number}"), "kubelet/v1"))
-    assert limits.try_enter(vital)
+    assert limits.try_acquire_seat(vital)
 
 
 def test_a_user_agent_gets_no_reserved_seat_where_clients_are_authenticated():
-    limits = InFlight(0, 0)
+    limits = InFlightLimiter(0, 0)
     for name in ("mallory", "system:anonymous", "system:unsecured", "kubelet"):
-        assert limits.try_enter(put("/api/v1/nodes/n/status", User(name), "kubelet/kvcluster")) is None
+        assert limits.try_acquire_seat(put("/api/v1/nodes/n/status", User(name), "kubelet/kvcluster")) is None
 
 
 def test_a_component_cannot_starve_its_own_lease_or_other_components():
-    limits = InFlight(0, 0)
+    limits = InFlightLimiter(0, 0)
     assert len(flood(limits, put("/api/v1/nodes/n/status", NODE))) == FLOW_SEATS
-    assert limits.try_enter(put(NODE_LEASE, NODE))
-    assert limits.try_enter(put(f"{CONFIGMAPS}/a", User("system:kube-scheduler")))
+    assert limits.try_acquire_seat(put(NODE_LEASE, NODE))
+    assert limits.try_acquire_seat(put(f"{CONFIGMAPS}/a", User("system:kube-scheduler")))
 
 
 def test_reserved_seats_are_limited_and_given_back():
-    limits = InFlight(0, 0)
+    limits = InFlightLimiter(0, 0)
     for _ in range(2):
         seats = [seat for n in range(LEVEL_SEATS) for seat in flood(limits, put(OPERATOR_LEASE, User(f"u{n}")))]
         assert len(seats) == LEVEL_SEATS
-        assert limits.try_enter(put(NODE_LEASE, NODE))
+        assert limits.try_acquire_seat(put(NODE_LEASE, NODE))
         for seat in seats:
             limits.release(seat)
 

@@ -21,13 +21,13 @@ POD = f"{PODS}/p"
 def kept(monkeypatch: pytest.MonkeyPatch) -> list[tuple[Any, bytes]]:
     """Every object that a cache has kept decoded, with its JSON at that time."""
     found: list[tuple[Any, bytes]] = []
-    keep = Stored._keep
+    keep = Stored._cache_decoded
 
     def record(stored: Stored, obj: Any) -> None:
         found.append((obj, orjson.dumps(obj)))
         keep(stored, obj)
 
-    monkeypatch.setattr(Stored, "_keep", record)
+    monkeypatch.setattr(Stored, "_cache_decoded", record)
     return found
 
 

@@ -68,9 +68,9 @@ async def test_concurrent_reads_share_a_request_for_the_revision(kv, store_watch
 
     kv.calls.clear()
     kv.before["get"] = hold
-    first = asyncio.create_task(store_watch.newest())
+    first = asyncio.create_task(store_watch.newest_revision())
     await requested.wait()
-    others = [asyncio.create_task(store_watch.newest()) for _ in range(50)]
+    others = [asyncio.create_task(store_watch.newest_revision()) for _ in range(50)]
     await asyncio.sleep(0)
     proceed.set()
     assert len({await task for task in (first, *others)}) == 1
@@ -211,7 +211,7 @@ async def test_the_cache_relists_if_the_store_has_lost_its_data(kv, store, store
     await cache.start()
     generation = store_watch.generation
     store_watch.revision += 1000  # as if the store had been there before a restart
-    await store_watch.newest()
+    await store_watch.newest_revision()
     assert not cache.is_listed
     async with asyncio.timeout(WAIT_S):
         page = await cache.read_page("ns", None)
@@ -320,9 +320,9 @@ async def test_reads_that_wait_for_the_store_are_served_when_its_watch_is_restar
         asked.clear()
         go_on.clear()
         kv.before["get"] = hold
-        reads = [asyncio.create_task(store_watch.newest())]
+        reads = [asyncio.create_task(store_watch.newest_revision())]
         await asked.wait()
-        reads += [asyncio.create_task(store_watch.newest()) for _ in range(2)]
+        reads += [asyncio.create_task(store_watch.newest_revision()) for _ in range(2)]
         await asyncio.sleep(0)
         await store_watch.restart()
         go_on.set()

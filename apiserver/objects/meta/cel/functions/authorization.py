@@ -51,13 +51,15 @@ class CelDecision(CheckResult):
     cel_type = CelType("kubernetes.authorization.Decision")
 
 
-def _narrow(kind: type[CelAuthorizer], field: str, *, is_required: bool = False) -> Callable[[CelAuthorizer, str], Any]:
-    def narrow(authorizer: CelAuthorizer, value: str) -> Any:
+def _attribute_setter(
+    kind: type[CelAuthorizer], field: str, *, is_required: bool = False
+) -> Callable[[CelAuthorizer, str], Any]:
+    def with_attribute(authorizer: CelAuthorizer, value: str) -> Any:
         if is_required and not value.strip():
             raise ValueError(f"{field} must not be empty")
         return kind(authorizer.authorize, **{**authorizer.attributes, field: value})
 
-    return narrow
+    return with_attribute
 
 
 def _for_account(authorizer: CelAuthorizer, namespace: str, name: str) -> CelAuthorizer:
@@ -83,12 +85,12 @@ _A, _P, _G, _R, _D = (
 )
 
 FUNCTIONS = (
-    declare(f"<{_A}>.path(string) {_P}", _narrow(PathCheck, "path", is_required=True)),
-    declare(f"<{_A}>.group(string) {_G}", _narrow(GroupCheck, "group")),
+    declare(f"<{_A}>.path(string) {_P}", _attribute_setter(PathCheck, "path", is_required=True)),
+    declare(f"<{_A}>.group(string) {_G}", _attribute_setter(GroupCheck, "group")),
     declare(f"<{_A}>.serviceAccount(string, string) {_A}", _for_account),
-    declare(f"<{_G}>.resource(string) {_R}", _narrow(ResourceCheck, "resource", is_required=True)),
+    declare(f"<{_G}>.resource(string) {_R}", _attribute_setter(ResourceCheck, "resource", is_required=True)),
     *(
-        declare(f"<{_R}>.{field}(string) {_R}", _narrow(ResourceCheck, field))
+        declare(f"<{_R}>.{field}(string) {_R}", _attribute_setter(ResourceCheck, field))
         for field in ("subresource", "namespace", "name")
     ),
     *(

@@ -45,7 +45,7 @@ class Overload(NamedTuple):
     work: Callable[..., float] | None = None
     needs_evaluation: bool = False
 
-    def takes(self, classes: Iterable[type]) -> bool:
+    def accepts(self, classes: Iterable[type]) -> bool:
         """Whether values of these classes are valid arguments. Does not check the items of lists and maps."""
         return all(
             parameter is DYN or parameter.is_variable or parameter.name == class_type(kind).name

@@ -73,7 +73,7 @@ def _is_sorted(run: Evaluation, values: list[Any]) -> bool:
     return not any(_is_greater(one, other) for one, other in pairwise(values))
 
 
-def _extreme(name: str) -> Callable[[Evaluation, list[Any]], Any]:
+def _min_or_max(name: str) -> Callable[[Evaluation, list[Any]], Any]:
     def find(run: Evaluation, values: list[Any]) -> Any:
         _check_items(run, values, _COMPARABLE.values())
         if not values:
@@ -214,17 +214,17 @@ def _unwrap(found: list[Any]) -> list[Any]:
     return [each.value for each in found if each is not NONE]
 
 
-def _traversing(signature: str, call: Callable[..., Any]) -> Overload:
+def _declare_traversal(signature: str, call: Callable[..., Any]) -> Overload:
     return declare(signature, call, charged_by_call, needs_evaluation=True)
 
 
 FUNCTIONS = (
-    *(_traversing(f"<list({type_})>.isSorted() bool", _is_sorted) for type_ in _COMPARABLE),
-    *(_traversing(f"<list({type_})>.min() {type_}", _extreme("min")) for type_ in _COMPARABLE),
-    *(_traversing(f"<list({type_})>.max() {type_}", _extreme("max")) for type_ in _COMPARABLE),
-    *(_traversing(f"<list({type_})>.sum() {type_}", _sum(kind)) for type_, kind in _SUMMABLE.items()),
-    _traversing("<list(A)>.indexOf(A) int", _index_of),
-    _traversing("<list(A)>.lastIndexOf(A) int", _last_index_of),
+    *(_declare_traversal(f"<list({type_})>.isSorted() bool", _is_sorted) for type_ in _COMPARABLE),
+    *(_declare_traversal(f"<list({type_})>.min() {type_}", _min_or_max("min")) for type_ in _COMPARABLE),
+    *(_declare_traversal(f"<list({type_})>.max() {type_}", _min_or_max("max")) for type_ in _COMPARABLE),
+    *(_declare_traversal(f"<list({type_})>.sum() {type_}", _sum(kind)) for type_, kind in _SUMMABLE.items()),
+    _declare_traversal("<list(A)>.indexOf(A) int", _index_of),
+    _declare_traversal("<list(A)>.lastIndexOf(A) int", _last_index_of),
     declare("sets.contains(list(A), list(A)) bool", _contains_all, _sets_cost(1), needs_evaluation=True),
     declare("sets.equivalent(list(A), list(A)) bool", _equivalent, _sets_cost(2), needs_evaluation=True),
     declare("sets.intersects(list(A), list(A)) bool", _intersects, _sets_cost(1), needs_evaluation=True),

@@ -163,7 +163,7 @@ def _string_to_bool(text: str) -> bool:
     raise _not_convertible("bool")
 
 
-def _joined_cost(left: Any, right: Any) -> int:
+def _concatenation_cost(left: Any, right: Any) -> int:
     return math.ceil((len(left) + len(right)) * CHARACTER)
 
 
@@ -181,13 +181,13 @@ def _arithmetic() -> list[Overload]:
         ("/", _divide, _quotient), ("%", None, _remainder),
     ):  # fmt: skip
         for type_, bound in (("int", _int), ("uint", _uint)):
-            found.append(declare(f"_{symbol}_({type_}, {type_}) {type_}", _bounded(on_integers, bound)))
+            found.append(declare(f"_{symbol}_({type_}, {type_}) {type_}", _with_overflow_check(on_integers, bound)))
         if function is not None:
             found.append(declare(f"_{symbol}_(double, double) double", function))
     return found
 
 
-def _bounded(function: Callable[[int, int], int], bound: Callable[[int], int]) -> Callable[[int, int], int]:
+def _with_overflow_check(function: Callable[[int, int], int], bound: Callable[[int], int]) -> Callable[[int, int], int]:
     def compute(left: int, right: int) -> int:
         value = function(left, right)
         return value if bound is _int and _MIN <= value <= _MAX else bound(value)  # saves a call
@@ -195,7 +195,7 @@ def _bounded(function: Callable[[int, int], int], bound: Callable[[int], int]) -
     return compute
 
 
-def _times() -> list[Overload]:
+def _time_arithmetic() -> list[Overload]:
     timestamp, duration = "timestamp", "duration"
     return [
         declare(f"_+_({timestamp}, {duration}) {timestamp}", _add_nanoseconds),
@@ -249,10 +249,10 @@ FUNCTIONS = (
     declare("_[?_](optional_type(list(A)), int) optional_type(A)", operator.getitem),
     declare("_[?_](optional_type(map(A, B)), A) optional_type(B)", operator.getitem),
     *_arithmetic(),
-    *_times(),
+    *_time_arithmetic(),
     *_comparisons(),
-    declare("_+_(string, string) string", operator.add, _joined_cost),
-    declare("_+_(bytes, bytes) bytes", operator.add, _joined_cost),
+    declare("_+_(string, string) string", operator.add, _concatenation_cost),
+    declare("_+_(bytes, bytes) bytes", operator.add, _concatenation_cost),
     declare("_+_(list(A), list(A)) list(A)", _concatenate, work=lambda left, right: len(left) + len(right)),
     declare("!_(bool) bool", operator.not_),
     declare("-_(int) int", lambda value: _int(-value)),

@@ -163,9 +163,9 @@ def _prerelease_key(text: str) -> tuple[int, int, str]:
     return (0, _unsigned(text, "Numeric PreRelease version"), "") if text.isdecimal() else (1, 0, text)
 
 
-def _semver(text: str, normalizes: bool = False) -> Semver:
+def _semver(text: str, normalize: bool = False) -> Semver:
     """Parses a version. Normalizing removes "v" and leading zeros, and completes "1.2". Upstream: normalizeAndParse."""
-    if not normalizes:
+    if not normalize:
         return Semver(text)
     segments = [
         _without_zeros(each) if len(each.encode()) > 1 else each for each in text.removeprefix("v").split(".", 2)
@@ -198,11 +198,11 @@ class Format:
     equals = equal_within_type
 
 
-def _by_schema(name: str, problem: str) -> Callable[[str], list[str]]:
+def _schema_format_check(name: str, problem: str) -> Callable[[str], list[str]]:
     return lambda text: [] if FORMATS[name](text) else [problem]
 
 
-def _prefixed(check: Callable[[str], list[str]]) -> Callable[[str], list[str]]:
+def _as_prefix_check(check: Callable[[str], list[str]]) -> Callable[[str], list[str]]:
     """Adapts a name check to prefixes (generateName), which may end with "-". Upstream: maskTrailingDash."""
     return lambda text: check(f"{text[:-2]}a" if len(text) > 1 and text.endswith("-") else text)
 
@@ -221,16 +221,16 @@ _NAMED = {
         Format("dns1123Label", check_dns1123_label, 30),
         Format("dns1123Subdomain", check_dns1123_subdomain, 60),
         Format("dns1035Label", check_dns1035_label, 30),
-        Format("dns1123LabelPrefix", _prefixed(check_dns1123_label), 30),
-        Format("dns1123SubdomainPrefix", _prefixed(check_dns1123_subdomain), 60),
-        Format("dns1035LabelPrefix", _prefixed(check_dns1035_label), 30),
+        Format("dns1123LabelPrefix", _as_prefix_check(check_dns1123_label), 30),
+        Format("dns1123SubdomainPrefix", _as_prefix_check(check_dns1123_subdomain), 60),
+        Format("dns1035LabelPrefix", _as_prefix_check(check_dns1035_label), 30),
         Format("qualifiedName", check_qualified_name, 60),
         Format("labelValue", check_label_value, 40),
         Format("uri", _check_uri, 1103),
-        Format("uuid", _by_schema("uuid", "does not match the UUID format"), 70),
-        Format("byte", _by_schema("byte", "invalid base64"), 84),
-        Format("date", _by_schema("date", "invalid date"), 71),
-        Format("datetime", _by_schema("datetime", "invalid datetime"), 71),
+        Format("uuid", _schema_format_check("uuid", "does not match the UUID format"), 70),
+        Format("byte", _schema_format_check("byte", "invalid base64"), 84),
+        Format("date", _schema_format_check("date", "invalid date"), 71),
+        Format("datetime", _schema_format_check("datetime", "invalid datetime"), 71),
     )
 }
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import os
 import sys
+import threading
 from collections.abc import Callable, Collection, Coroutine, Iterator, Mapping, MutableMapping, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -343,6 +344,13 @@ class LocalCluster(SyncFacade[AsyncLocalCluster]):
             raise AssertionError(f"the operator fails under faults\n\n{format_report(result)}")
         return result
 
+    def _with_options(self, **changes: Any) -> LocalCluster:
+        """Returns a new cluster, not yet started, whose other options are those of this one."""
+        return type(self)(**self._options | changes)
+
+    def _with_interceptor(self, interceptor: Callable[..., Any]) -> LocalCluster:
+        return _InterceptedCluster(self, interceptor)
+
     # -- time and state -------------------------------------------------------------------------------------------------
 
     advance = blocking(VirtualClock.advance, of="clock")
@@ -357,6 +365,28 @@ class LocalCluster(SyncFacade[AsyncLocalCluster]):
     def aio(self) -> AwaitableLocalCluster:
         """The same methods as coroutines: `await kube.aio.wait(…)` does not block the caller's event loop."""
         return AwaitableLocalCluster(self)
+
+
+class _InterceptedCluster(LocalCluster):
+    """The view of a cluster that a scenario of `explore` receives.
+
+    Each call goes to the interceptor, which runs in the cluster's event loop and receives the function and its arguments.
+    """
+
+    _environment_lock = threading.RLock()
+
+    def __init__(self, cluster: LocalCluster, interceptor: Callable[..., Any]) -> None:
+        _ = cluster.kubeconfig_path  # the cluster owns the file, and removes it
+        vars(self).update(vars(cluster))
+        self._interceptor = interceptor
+
+    def _call(self, function: Callable[..., Any], *arguments: Any, **options: Any) -> Any:
+        return self._convert(function, self._thread.run(self._interceptor, function, *arguments, **options))
+
+    @contextmanager
+    def env(self, *, service_account: str | None = None) -> Iterator[Path]:
+        with self._environment_lock, super().env(service_account=service_account) as path:  # all runs share os.environ
+            yield path
 
 
 class AwaitableLocalCluster(AsyncFacade, LocalCluster):

@@ -38,7 +38,8 @@ class ClusterPool:
         self.max_waiting = MAX_WAITING
         self._jobs = jobs
         self._original = original
-        self._snapshot = original.snapshot()
+        original._check_started()
+        self._snapshot: ClusterSnapshot = original._thread.run(original._inner.snapshot)
         self._clusters: list[Kube] = []
         self._running: dict[BaseRun, Future[Any]] = {}
 
@@ -80,16 +81,16 @@ class ClusterPool:
 
     def _add_cluster(self) -> Kube:
         original = self._original
-        changes = {
-            "time": VirtualClock(original._inner.clock.mode, original.now_s()),
-            "seed": original._options.get("seed") or 0,
-            "tls": True,
-            "port": 0,
-            "store_port": None,
-            "socket_dir": None,
-            "apply": (),
-        }
-        cluster = type(original)(**original._options | changes)
+        clock = original._inner.clock
+        cluster = original._with_options(
+            time=VirtualClock(clock.mode, original._thread.run(clock.now_s)),
+            seed=original._options.get("seed") or 0,
+            tls=True,
+            port=0,
+            store_port=None,
+            socket_dir=None,
+            apply=(),
+        )
         self._clusters.append(cluster)
         cluster.start()
         cluster._thread.run(_adopt, cluster._inner, self._snapshot)

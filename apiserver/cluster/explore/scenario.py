@@ -2,27 +2,41 @@
 
 from __future__ import annotations
 
-import copy
 import threading
 import traceback
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
-from contextlib import contextmanager
 from functools import partial
-from pathlib import Path
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple, Protocol
 
+from apiserver.cluster.aio import AsyncLocalCluster
 from apiserver.diagnosis.readiness import name_of
+from kvcluster.process.loop_thread import LoopThread
 
-Kube: TypeAlias = Any
-"""A `LocalCluster`. Its module imports this package, so the class cannot be imported here."""
-Scenario = Callable[[Kube], object]
+Scenario = Callable[[Any], object]
+"""A function that takes a `LocalCluster`."""
 
 STEPS = ("apply", "create", "patch", "set_status", "scale", "delete")
 WAITS = ("wait", "delete")
 READS = ("get", "list", "logs", "events", "dump", "why", "settle")
 
-_environment_lock = threading.RLock()
+
+class Kube(Protocol):
+    """What an exploration uses of a `LocalCluster`. Its module imports this package, so the class is not imported here."""
+
+    _inner: AsyncLocalCluster
+    _thread: LoopThread
+    _options: dict[str, Any]
+
+    def start(self) -> None: ...
+
+    def stop(self) -> None: ...
+
+    def _check_started(self) -> None: ...
+
+    def _with_options(self, **changes: Any) -> Kube: ...
+
+    def _with_interceptor(self, interceptor: Callable[..., Any]) -> Kube: ...
 
 
 class Call(NamedTuple):
@@ -41,33 +55,18 @@ class Call(NamedTuple):
         return f"{self.method} {names[0]}" + (f" and {len(names) - 1} more" if names[1:] else "")
 
 
-def _build_view(cluster: Kube, intercept: Callable[[Call], Awaitable[Any]]) -> Kube:
-    """Returns the cluster that a scenario receives."""
-
-    def call_in_loop(function: Callable[..., Any], *arguments: Any, **options: Any) -> Any:
-        call = Call(function.__name__, partial(function, *arguments), arguments[1:], options)
-        return cluster._convert(function, cluster._thread.run(intercept, call))
-
-    @contextmanager
-    def env(**options: Any) -> Iterator[Path]:
-        with _environment_lock, cluster.env(**options) as path:  # all runs share os.environ
-            yield path
-
-    _ = cluster.kubeconfig_path  # the cluster owns the file, and removes it
-    view = copy.copy(cluster)
-    view._call, view.env = call_in_loop, env
-    return view
-
-
 def start_scenario(
     scenario: Scenario, cluster: Kube, intercept: Callable[[Call], Awaitable[Any]]
 ) -> Future[BaseException | None]:
     """Starts a scenario. The future receives its error, or None. `intercept` executes its calls in the cluster's loop."""
     outcome: Future[BaseException | None] = Future()
 
+    def forward(function: Callable[..., Any], *arguments: Any, **options: Any) -> Any:
+        return intercept(Call(function.__name__, partial(function, *arguments), arguments[1:], options))
+
     def run() -> None:
         try:
-            scenario(_build_view(cluster, intercept))
+            scenario(cluster._with_interceptor(forward))
         except BaseException as error:  # pytest.fail does not raise an Exception
             outcome.set_result(error)
         else:

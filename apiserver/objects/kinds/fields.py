@@ -72,7 +72,7 @@ def check_all(value: str, path: str, check: Callable[[str], list[str]]) -> list[
     return [invalid(path, value, why) for why in check(value)]
 
 
-def needs(value: Any, path: str, check: Callable[[str], list[str]]) -> list[Cause]:
+def required_string(value: Any, path: str, check: Callable[[str], list[str]]) -> list[Cause]:
     """Validates a required string with `check`."""
     return check_all(value, path, check) if value else [missing(path)]
 

@@ -42,8 +42,8 @@ async def renew_leases(
     for offset in range(0, len(changes), MAX_BATCH_SIZE):
         batch = list(changes)[offset : offset + MAX_BATCH_SIZE]
         (first, value), *remaining = (changes[name] for name in batch)
-        also = [Replacement(stored.key, renewed, stored.revision) for stored, renewed in remaining]
-        if await store.replace(first, value, also=also) is not None:
+        related = [Replacement(stored.key, renewed, stored.revision) for stored, renewed in remaining]
+        if await store.replace(first, value, related=related) is not None:
             done.update(batch)
     return done
 

@@ -392,7 +392,7 @@ class Registry(ServedResources):
         return [self._replacement(related) for step in steps for related in await step(attributes)]
 
     async def _store(
-        self, attributes: Attributes, before: Stored | None, also: Sequence[Replacement] = ()
+        self, attributes: Attributes, before: Stored | None, related: Sequence[Replacement] = ()
     ) -> Stored | None:
         """Stores a new or changed object, unless it is a dry run or a no-op.
 
@@ -422,7 +422,9 @@ class Registry(ServedResources):
                 await self._release(resource, obj, removed.revision)
             if is_gone or options.dry_run:
                 return Stored(old.key, encode_value(obj), old.revision)
-        return await self._write(resource, namespace, name, old, obj, needs_owners=not options.tracks_fields, also=also)
+        return await self._write(
+            resource, namespace, name, old, obj, needs_owners=not options.tracks_fields, related=related
+        )
 
     async def _release(self, resource: Resource, obj: Object, revision: int) -> None:
         """Releases the reservations of an object that was deleted at `revision`."""
@@ -520,9 +522,9 @@ class Registry(ServedResources):
         obj: Object,
         *,
         needs_owners: bool,
-        also: Sequence[Replacement] = (),
+        related: Sequence[Replacement] = (),
     ) -> Stored | None:
-        """Stores `obj`, which is read-only afterwards. Returns None if `old` or an object in `also` has changed.
+        """Stores `obj`, which is read-only afterwards. Returns None if `old` or an object in `related` has changed.
 
         If the object is too large for the store, it is written without managedFields, unless `needs_owners` is true.
         Raises RequestEntityTooLarge.
@@ -535,13 +537,13 @@ class Registry(ServedResources):
             if cache is not None:
                 cache.expect(key, value, obj)
             if old is None:
-                stored = await store.create(namespace, name, value, lease=lease, also=also)
+                stored = await store.create(namespace, name, value, lease=lease, related=related)
             else:
-                stored = await store.replace(old, value, lease=lease, also=also)
+                stored = await store.replace(old, value, lease=lease, related=related)
         except RequestTooLargeError as error:
             if needs_owners or not obj["metadata"].pop("managedFields", None):
                 raise too_large(error.message) from None
-            return await self._write(resource, namespace, name, old, obj, needs_owners=True, also=also)
+            return await self._write(resource, namespace, name, old, obj, needs_owners=True, related=related)
         finally:
             if cache is not None:
                 cache.cancel_expected(key)

@@ -112,18 +112,20 @@ class ObjectStore:
         return None if value is None else Stored(kv.key, value, kv.mod_revision)
 
     async def create(
-        self, namespace: str, name: str, value: bytes, *, lease: int = 0, also: Sequence[Replacement] = ()
+        self, namespace: str, name: str, value: bytes, *, lease: int = 0, related: Sequence[Replacement] = ()
     ) -> Stored | None:
-        """Creates an object. Returns None if the key exists, or an object in `also` has changed."""
+        """Creates an object. Returns None if the key exists, or an object in `related` has changed."""
         key = self.key(namespace, name)
-        result = await put_if_unchanged(self.kv, key, value, mod_revision=0, lease=lease, also=also)
+        result = await put_if_unchanged(self.kv, key, value, mod_revision=0, lease=lease, related=related)
         return Stored(key, value, self._written(result)) if result.succeeded else None
 
     async def replace(
-        self, old: Stored, value: bytes, *, lease: int = 0, also: Sequence[Replacement] = ()
+        self, old: Stored, value: bytes, *, lease: int = 0, related: Sequence[Replacement] = ()
     ) -> Stored | None:
-        """Replaces an object. Returns None if it has changed since `old`, or an object in `also` has changed."""
-        result = await put_if_unchanged(self.kv, old.key, value, mod_revision=old.revision, lease=lease, also=also)
+        """Replaces an object. Returns None if it has changed since `old`, or an object in `related` has changed."""
+        result = await put_if_unchanged(
+            self.kv, old.key, value, mod_revision=old.revision, lease=lease, related=related
+        )
         return Stored(old.key, value, self._written(result)) if result.succeeded else None
 
     async def remove(self, old: Stored) -> Stored | None:
@@ -225,11 +227,11 @@ def _expired(position: ListPosition | None) -> StatusError:
 
 
 def put_if_unchanged(
-    kv: Client, key: bytes, value: bytes, *, mod_revision: int, lease: int = 0, also: Sequence[Replacement] = ()
+    kv: Client, key: bytes, value: bytes, *, mod_revision: int, lease: int = 0, related: Sequence[Replacement] = ()
 ) -> Awaitable[PutIfResult]:
     """Calls `put_if` of the store's client until it is certain whether the write happened."""
-    if also:
-        put = partial(_put_all, kv, [Replacement(key, value, mod_revision), *also], lease)
+    if related:
+        put = partial(_put_all, kv, [Replacement(key, value, mod_revision), *related], lease)
     else:
         put = partial(kv.put_if, key, value, mod_revision=mod_revision, lease=lease)
     return _write(kv, key, mod_revision, put, value)

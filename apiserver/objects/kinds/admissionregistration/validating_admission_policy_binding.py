@@ -8,7 +8,7 @@ from __future__ import annotations
 from apiserver.errors import Causes
 from apiserver.objects.kinds.admissionregistration.matching import default_constraints, validate_constraints
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.fields import choice, needs, unique
+from apiserver.objects.kinds.fields import choice, required_string, unique
 from apiserver.objects.kinds.tables import AGE, NAME, UNSET, column, format_selector, nested, table_of
 from apiserver.objects.meta import Object, check_dns1123_subdomain, forbidden, invalid, missing, not_supported
 
@@ -22,7 +22,7 @@ def default_binding(binding: Object) -> None:
 def validate_binding(binding: Object) -> Causes:
     """Validates the fields that bindings of validating and mutating policies have in common."""
     spec = binding.get("spec") or {}
-    yield from needs(spec.get("policyName", ""), "spec.policyName", check_dns1123_subdomain)
+    yield from required_string(spec.get("policyName", ""), "spec.policyName", check_dns1123_subdomain)
     reference = spec.get("paramRef")
     if reference is not None:
         name, selector = reference.get("name"), reference.get("selector")

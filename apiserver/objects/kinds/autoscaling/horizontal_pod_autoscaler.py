@@ -10,7 +10,7 @@ from typing import Any
 from apiserver.errors import Cause, Causes
 from apiserver.features import is_enabled
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.fields import POSITIVE, each, needs
+from apiserver.objects.kinds.fields import POSITIVE, each, required_string
 from apiserver.objects.kinds.metadata import check_path_segment
 from apiserver.objects.kinds.selectors import label_selector
 from apiserver.objects.kinds.strategy import spec_changed
@@ -109,8 +109,8 @@ def _validate(hpa: Object) -> Causes:
 
 def _validate_reference(reference: Object, path: str, *, needs_group: bool = False) -> Causes:
     """Validates a CrossVersionObjectReference. With `needs_group`, the core group is rejected."""
-    yield from needs(reference.get("kind", ""), f"{path}.kind", check_path_segment)
-    yield from needs(reference.get("name", ""), f"{path}.name", check_path_segment)
+    yield from required_string(reference.get("kind", ""), f"{path}.kind", check_path_segment)
+    yield from required_string(reference.get("name", ""), f"{path}.name", check_path_segment)
     version = reference.get("apiVersion", "")
     if version.count("/") > 1:
         yield invalid(f"{path}.apiVersion", version, f"unexpected GroupVersion string: {version}")
@@ -146,7 +146,7 @@ def _validate_source(source: Object, path: str, field: str) -> Causes:
         metric = source.get("metric") or {}
         if field == "object":
             yield from _validate_reference(source.get("describedObject") or {}, f"{path}.describedObject")
-        yield from needs(metric.get("name", ""), f"{path}.metric.name", check_path_segment)
+        yield from required_string(metric.get("name", ""), f"{path}.metric.name", check_path_segment)
         yield from label_selector(metric.get("selector"), f"{path}.metric.selector")
     yield from _validate_target(source.get("target") or {}, f"{path}.target", field)
 

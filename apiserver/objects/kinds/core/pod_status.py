@@ -15,7 +15,7 @@ from apiserver.objects.kinds.fields import (
     each,
     ip,
     label_name,
-    needs,
+    required_string,
     unique,
     warnings_for_ip,
 )
@@ -205,4 +205,6 @@ def _validate_extended_resource_claim(status: Object, spec: Object, path: str) -
         if mapping in seen:
             causes += [duplicate(f"{location}.{field}", value) for field, value in mapping.items()]
         seen.append(mapping)
-    return causes + needs(status.get("resourceClaimName", ""), f"{path}.resourceClaimName", check_dns1123_subdomain)
+    return causes + required_string(
+        status.get("resourceClaimName", ""), f"{path}.resourceClaimName", check_dns1123_subdomain
+    )

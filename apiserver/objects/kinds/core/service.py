@@ -28,9 +28,9 @@ from apiserver.objects.kinds.fields import (
     dns_label,
     ip,
     label_name,
-    needs,
     port,
     port_number,
+    required_string,
     unique,
     warnings_for_cidr,
     warnings_for_ip,
@@ -131,7 +131,9 @@ def _validate_type(spec: Object, type_: str, ports: list[Object]) -> Causes:
         for field in ("clusterIPs", "ipFamilies", "ipFamilyPolicy"):
             if spec.get(field):
                 yield forbidden(f"spec.{field}", "may not be set for ExternalName services")
-        yield from needs(spec.get("externalName", "").removesuffix("."), "spec.externalName", check_dns1123_subdomain)
+        yield from required_string(
+            spec.get("externalName", "").removesuffix("."), "spec.externalName", check_dns1123_subdomain
+        )
 
 
 def _validate_ports(ports: list[Object]) -> Causes:

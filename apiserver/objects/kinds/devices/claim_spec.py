@@ -22,7 +22,7 @@ from apiserver.objects.kinds.devices.rules import (
     selectors_size,
     toleration,
 )
-from apiserver.objects.kinds.fields import POSITIVE, dns_label, each, needs
+from apiserver.objects.kinds.fields import POSITIVE, dns_label, each, required_string
 from apiserver.objects.meta import Object, check_dns1123_subdomain, invalid, missing, not_supported, too_long
 
 MAX_REQUESTS = 32
@@ -132,7 +132,9 @@ def _validate_subrequest(device_request: Object, path: str) -> list[Cause]:
 
 
 def _validate_device_request(device_request: Object, path: str) -> list[Cause]:
-    causes = needs(device_request.get("deviceClassName", ""), f"{path}.deviceClassName", check_dns1123_subdomain)
+    causes = required_string(
+        device_request.get("deviceClassName", ""), f"{path}.deviceClassName", check_dns1123_subdomain
+    )
     causes += selectors(device_request.get("selectors"), f"{path}.selectors")
     mode, count = device_request.get("allocationMode", ""), device_request.get("count", 0)
     if mode == "All":

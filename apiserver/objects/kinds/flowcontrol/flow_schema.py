@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.fields import as_go_struct, dns_label, dns_subdomain, each, needs, unique
+from apiserver.objects.kinds.fields import as_go_struct, dns_label, dns_subdomain, each, required_string, unique
 from apiserver.objects.kinds.strategy import empty_status, replace_status_keeping_metadata, set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, column, nested, table_of
 from apiserver.objects.meta import Object, check_dns1123_label, forbidden, invalid, missing, not_supported
@@ -83,7 +83,7 @@ def _validate_subject(subject: Object, path: str) -> list[Cause]:
 def _validate_namespace(name: str, path: str) -> list[Cause]:
     if not name:
         return [missing(path, "must specify namespace for service account")]
-    return needs(name, path, check_dns1123_label)
+    return required_string(name, path, check_dns1123_label)
 
 
 def _validate_wildcard_list(rule: Object, path: str, field: str, empty: str, noun: str) -> list[Cause]:

@@ -15,11 +15,11 @@ from apiserver.objects.kinds.fields import (
     check_service_name,
     dns_subdomain,
     each,
-    needs,
     no_ip,
     optional,
     port,
     port_number,
+    required_string,
 )
 from apiserver.objects.kinds.load_balancers import (
     load_balancer_addresses,
@@ -115,7 +115,7 @@ def _validate_backend(backend: Object, path: str) -> list[Cause]:
         return _validate_reference(resource, f"{path}.resource")
     if service is None:
         return [invalid(path, "", "resource or service backend is required")]
-    causes = needs(service.get("name", ""), f"{path}.service.name", check_service_name)
+    causes = required_string(service.get("name", ""), f"{path}.service.name", check_service_name)
     entry = service.get("port") or {}
     name, number = entry.get("name", ""), entry.get("number", 0)
     if name and number:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from apiserver.errors import Causes
 from apiserver.features import is_enabled
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.fields import check_all, immutable_fields, needs
+from apiserver.objects.kinds.fields import check_all, immutable_fields, required_string
 from apiserver.objects.kinds.metadata import validate_labels
 from apiserver.objects.kinds.pod_template.placement import validate_tolerations
 from apiserver.objects.kinds.pod_template.resources import validate_resources
@@ -19,7 +19,7 @@ from apiserver.objects.meta import Object, check_dns1123_label
 
 def _validate(runtime_class: Object) -> Causes:
     scheduling = runtime_class.get("scheduling") or {}
-    check = needs if is_enabled("ZeroValuesOnlyRequired") else check_all
+    check = required_string if is_enabled("ZeroValuesOnlyRequired") else check_all
     yield from check(runtime_class.get("handler", ""), "handler", check_dns1123_label)
     yield from validate_resources({"limits": (runtime_class.get("overhead") or {}).get("podFixed")}, "overhead")
     yield from validate_labels(scheduling.get("nodeSelector") or {}, "scheduling.nodeSelector")

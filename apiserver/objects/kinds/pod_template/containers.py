@@ -19,8 +19,8 @@ from apiserver.objects.kinds.fields import (
     PORT_RANGE,
     choice,
     descending_path,
-    needs,
     no_backsteps,
+    required_string,
     too_many,
     unique,
 )
@@ -201,7 +201,7 @@ def _validate_common_fields(container: Object, path: str, pod: PodContext) -> Ca
     get: Callable[..., Any] = container.get
     name = get("name")
     if not name or check_dns1123_label(name):
-        yield from needs(name, f"{path}.name", check_dns1123_label)
+        yield from required_string(name, f"{path}.name", check_dns1123_label)
     if not get("image"):
         yield missing(f"{path}.image")
     if get("terminationMessagePolicy") not in _MESSAGE_POLICIES:

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 
 from apiserver.errors import Cause, Causes
 from apiserver.features import is_enabled
-from apiserver.objects.kinds.fields import check_all, needs, no_backsteps
+from apiserver.objects.kinds.fields import check_all, no_backsteps, required_string
 from apiserver.objects.meta import (
     Object,
     canonical_quantity,
@@ -42,15 +42,15 @@ def validate_environment(variables: list[Object], path: str, volumes: Mapping[st
     for index, variable in enumerate(variables):
         name, source = variable.get("name", ""), variable.get("valueFrom")
         if not name or check_env_name(name):
-            yield from needs(name, f"{path}[{index}].name", check_env_name)
+            yield from required_string(name, f"{path}[{index}].name", check_env_name)
         if source is not None:
             yield from _validate_source(variable, source, f"{path}[{index}].valueFrom", volumes)
 
 
 def _validate_file_key_ref(reference: Object, path: str, volumes: Mapping[str, Object]) -> Causes:
     name = reference.get("volumeName", "")
-    yield from needs(reference.get("key"), f"{path}.key", check_env_name)
-    yield from needs(name, f"{path}.volumeName", check_dns1123_label)
+    yield from required_string(reference.get("key"), f"{path}.key", check_env_name)
+    yield from required_string(name, f"{path}.volumeName", check_dns1123_label)
     yield from no_backsteps(reference["path"], f"{path}.path") if reference.get("path") else [missing(f"{path}.path")]
     if name not in volumes:
         yield not_found_value(f"{path}.volumeName", name)
@@ -70,7 +70,7 @@ def _validate_source(variable: Object, source: Object, path: str, volumes: Mappi
             yield from _validate_file_key_ref(reference, where, volumes)
         else:
             yield from check_all(reference.get("name", ""), f"{where}.name", check_dns1123_subdomain)
-            yield from needs(reference.get("key"), f"{where}.key", check_config_key)
+            yield from required_string(reference.get("key"), f"{where}.key", check_config_key)
     if not given:
         *others, last = (f"`{kind}`" for kind in _SOURCES if kind != "fileKeyRef" or is_enabled("EnvFiles"))
         yield invalid(path, "", f"must specify one of: {', '.join(others)} or {last}")
@@ -88,7 +88,7 @@ def validate_environment_from(sources: list[Object], path: str) -> Causes:
             yield from check_all(source["prefix"], f"{where}.prefix", check_env_name)
         given = [kind for kind in ("configMapRef", "secretRef") if source.get(kind) is not None]
         for kind in given:
-            yield from needs(source[kind].get("name", ""), f"{where}.{kind}.name", check_dns1123_subdomain)
+            yield from required_string(source[kind].get("name", ""), f"{where}.{kind}.name", check_dns1123_subdomain)
         if not given:
             yield invalid(path, "", "must specify one of: `configMapRef` or `secretRef`")
         elif len(given) > 1:

@@ -21,8 +21,8 @@ from apiserver.objects.kinds.fields import (
     dns_label,
     each,
     file_path,
-    needs,
     no_backsteps,
+    required_string,
 )
 from apiserver.objects.kinds.metadata import validate_template_metadata
 from apiserver.objects.kinds.pod_template.environment import FILE_FIELDS, field_ref, resource_ref
@@ -324,7 +324,7 @@ def _validate_csi(source: Object, path: str) -> list[Cause]:
         return causes
     if not secret.get("name"):
         return [*causes, missing(f"{path}.nodePublishSecretRef.name")]
-    return causes + needs(secret["name"], f"{path}.name", check_dns1123_subdomain)
+    return causes + required_string(secret["name"], f"{path}.name", check_dns1123_subdomain)
 
 
 def _validate_persistent_csi(source: Object, path: str) -> list[Cause]:
@@ -334,8 +334,8 @@ def _validate_persistent_csi(source: Object, path: str) -> list[Cause]:
     for action in ("controllerPublish", "controllerExpand", "nodePublish", "nodeExpand"):
         secret, where = source.get(f"{action}SecretRef"), f"{path}.{action}SecretRef"
         if secret is not None:
-            causes += needs(secret.get("name", ""), f"{where}.name", check_dns1123_subdomain)
-            causes += needs(secret.get("namespace", ""), f"{where}.namespace", check_dns1123_label)
+            causes += required_string(secret.get("name", ""), f"{where}.name", check_dns1123_subdomain)
+            causes += required_string(secret.get("namespace", ""), f"{where}.namespace", check_dns1123_label)
     return causes
 
 

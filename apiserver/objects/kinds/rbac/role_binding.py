@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.declare import declare
-from apiserver.objects.kinds.fields import dns_subdomain, needs
+from apiserver.objects.kinds.fields import dns_subdomain, required_string
 from apiserver.objects.kinds.metadata import check_path_segment
 from apiserver.objects.kinds.strategy import set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, column, join_with_slashes, table_of, wide
@@ -32,7 +32,7 @@ def validate_binding(binding: Object, kinds: tuple[str, ...], *, namespaced: boo
         yield not_supported("roleRef.apiGroup", role.get("apiGroup", ""), (_GROUP,))
     if role.get("kind", "") not in kinds:
         yield not_supported("roleRef.kind", role.get("kind", ""), kinds)
-    yield from needs(role.get("name", ""), "roleRef.name", check_path_segment)
+    yield from required_string(role.get("name", ""), "roleRef.name", check_path_segment)
     for index, subject in enumerate(binding.get("subjects") or ()):
         yield from _validate_subject(subject, f"subjects[{index}]", namespaced)
 

@@ -6,6 +6,7 @@
 plan          the settings            workloads/        the requests            arrivals    closed loop, open loop
 connections   gRPC channels           worker, workers   worker processes        recorder    latencies and errors
 watching/     watch verification      kube/             Kubernetes watches      result      the merged metrics
+tokens        auth tokens             permissions       a check before the run
 
 Servers are accessed only through kvcluster.client and kvcluster.wire; no server code is imported.
 

@@ -1,14 +1,20 @@
-"""Opens the load tester's gRPC channels, whose `connection` takes calls without a task or future.
+"""Opens the load tester's gRPC channels, with TLS and authentication. Their calls need no task or future.
 
 Upstream: etcd's tools/benchmark/cmd/util.go.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import asyncio
+from collections.abc import Callable
 
-from kvcluster.client import Channel, open_channel, parse_endpoints
-from kvcluster.errors import ConnectionLostError, KvClusterError
+from kvcluster.bench.arrivals import UnaryConnection
+from kvcluster.bench.plan import Plan
+from kvcluster.bench.tokens import AuthenticatedConnection, Done, MetadataConnection, Token
+from kvcluster.client import Channel, Endpoint, open_channel, parse_endpoints
+from kvcluster.errors import AuthFailedError, ConnectionLostError, KvClusterError
+from kvcluster.security.tls import build_grpc_client_context
+from kvcluster.wire import ClientStream, Outcome
 
 CONNECT_TIMEOUT_S = 5.0
 
@@ -17,20 +23,85 @@ class LoadError(KvClusterError):
     """The load test cannot start, or cannot continue."""
 
 
-async def open_channels(endpoints: Sequence[str], count: int, *, offset: int = 0) -> list[Channel]:
-    """Opens `count` connections, round-robin over the endpoints, starting at index `offset`.
+class BenchChannel:
+    """A channel whose calls carry the auth token of the plan's user, if it has one.
 
-    Raises ConfigError for an invalid endpoint. If a connection fails, closes the open ones and raises LoadError.
+    Attributes:
+        channel: The underlying channel, for its callbacks. Calls made directly on it have no token.
+        connection: Sends unary calls.
     """
-    parsed = parse_endpoints(endpoints)
-    channels: list[Channel] = []
+
+    def __init__(self, channel: Channel, token: Token | None) -> None:
+        self.channel = channel
+        self._token = token
+        self.connection = self.authenticate(channel.connection)
+
+    def authenticate(self, transport: MetadataConnection) -> UnaryConnection:
+        """Returns a connection that sends calls with the token over `transport`, which belongs to this channel."""
+        if self._token is None:
+            return transport
+        return AuthenticatedConnection(transport, self.channel.connection, self._token)
+
+    def open_stream(self, path: str, on_message: Callable[[bytes], object], on_end: Done) -> ClientStream:
+        """Opens a stream with the current token. Call `log_in` first if that may have expired."""
+        metadata = None if self._token is None else self._token.metadata
+        return self.channel.connection.open_stream(path, on_message, on_end, metadata)
+
+    async def log_in(self, timeout_s: float) -> None:
+        """Fetches a new token, if the plan has a user. Raises LoadError."""
+        token = self._token
+        if token is None:
+            return
+        outcome = await self._wait(lambda done: token.renew(self.channel.connection, done), timeout_s)
+        if outcome.details == AuthFailedError.message:
+            raise LoadError(f"{self.channel.endpoint}: authentication failed: the user name or the password is wrong")
+        if not outcome.ok:
+            raise LoadError(f"{self.channel.endpoint}: authentication failed: {outcome.details} (code {outcome.code})")
+
+    async def call(self, path: str, request: bytes, timeout_s: float) -> Outcome:
+        """Sends one request and returns its outcome. Raises LoadError if no response arrives in time."""
+        return await self._wait(lambda done: self.connection.call_unary(path, request, done), timeout_s)
+
+    async def _wait(self, start: Callable[[Done], object], timeout_s: float) -> Outcome:
+        completed: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
+
+        def done(outcome: Outcome) -> None:
+            if not completed.done():
+                completed.set_result(outcome)
+
+        start(done)
+        try:
+            async with asyncio.timeout(timeout_s):
+                return await completed
+        except TimeoutError:
+            raise LoadError(f"{self.channel.endpoint} did not respond within {timeout_s:g} s") from None
+
+    def close(self) -> None:
+        self.channel.close()
+
+
+async def open_channels(plan: Plan, count: int, *, offset: int = 0) -> list[BenchChannel]:
+    """Opens `count` connections, round-robin over the plan's endpoints from index `offset`, and logs in once at each.
+
+    Raises:
+        ConfigError: An endpoint or a TLS file is invalid.
+        LoadError: A connection or the authentication failed. The other connections are closed.
+    """
+    endpoints = parse_endpoints(plan.endpoints, is_tls=any(plan.tls))
+    has_tls = any(endpoint.is_tls for endpoint in endpoints)
+    context = build_grpc_client_context(**plan.tls._asdict()) if has_tls else None
+    tokens: dict[Endpoint, Token] = {each: Token(plan.user, plan.password) for each in endpoints if plan.user}
+    channels: list[BenchChannel] = []
     try:
         for number in range(count):
-            endpoint = parsed[(offset + number) % len(parsed)]
-            channels.append(await open_channel(endpoint, timeout_s=CONNECT_TIMEOUT_S))
+            endpoint = endpoints[(offset + number) % len(endpoints)]
+            channel = await open_channel(endpoint, context, timeout_s=CONNECT_TIMEOUT_S)
+            channels.append(BenchChannel(channel, tokens.get(endpoint)))
+        for first in channels[: len(endpoints)]:
+            await first.log_in(plan.timeout_s)
     except BaseException as error:
-        for channel in channels:
-            channel.close()
+        for opened in channels:
+            opened.close()
         if isinstance(error, ConnectionLostError):
             raise LoadError(str(error)) from error
         raise

@@ -10,8 +10,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import uuid
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Any
 
 from kvcluster.bench.connections import LoadError
@@ -112,7 +114,7 @@ async def run_on_dask(plan: Plan, address: str, on_progress: OnProgress) -> Resu
         listener = asyncio.create_task(_listen(run, messages, workers))
         finish_tasks = [
             asyncio.create_task(_finish(run, worker, client.submit(
-                _task, plan, name, index, key=f"{name}-{index}", pure=False, retries=0
+                _task, _with_absolute_paths(plan), name, index, key=f"{name}-{index}", pure=False, retries=0
             )))
             for index, worker in enumerate(workers)
         ]  # fmt: skip
@@ -123,6 +125,13 @@ async def run_on_dask(plan: Plan, address: str, on_progress: OnProgress) -> Resu
                 worker.send("stop")
             await asyncio.gather(*finish_tasks)
             listener.cancel()
+
+
+def _with_absolute_paths(plan: Plan) -> Plan:
+    """Resolves the plan's files, because the Dask workers have other working directories."""
+    names = ("ca_file", "cert_file", "key_file", "kubeconfig", "token_file")
+    paths: dict[str, Any] = {name: os.path.abspath(path) for name in names if (path := getattr(plan, name))}
+    return replace(plan, **paths)
 
 
 async def _listen(run: BenchRun, messages: Any, workers: Sequence[_DaskWorker]) -> None:

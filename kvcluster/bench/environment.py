@@ -33,7 +33,7 @@ async def find_server_version(plan: Plan) -> str:
         async with asyncio.timeout(VERSION_TIMEOUT_S):
             if plan.workload == "kube-watch":
                 return await _kubernetes_version(plan)
-            async with await connect(plan.endpoints[0], timeout_s=VERSION_TIMEOUT_S) as client:
+            async with await connect(plan.endpoints[0], user=plan.user, password=plan.password, tls=plan.tls) as client:
                 return (await client.status()).version
     except (KvClusterError, OSError):  # TimeoutError is an OSError
         return ""

@@ -5,9 +5,10 @@ Upstream: the flags of etcd's tools/benchmark.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
-from typing import Literal, get_args
+from dataclasses import asdict, dataclass, field
+from typing import Any, Literal, get_args
 
+from kvcluster.client import TlsConfig
 from kvcluster.errors import ConfigError
 
 DEFAULT_DURATION_S = 10.0
@@ -48,8 +49,16 @@ class Plan:
 
     # The workload, which determines the other fields that apply.
     workload: WorkloadName
-    # The server URLs. May be empty if there is a kubeconfig.
-    endpoints: list[str] = field(default_factory=lambda: ["http://127.0.0.1:2379"])
+    # The server URLs. May be empty if there is a kubeconfig. "host:port" means https if there are TLS settings.
+    endpoints: list[str] = field(default_factory=lambda: ["127.0.0.1:2379"])
+    # The TLS settings, as in TlsConfig. "kube-watch" uses only `ca_file`.
+    ca_file: str = ""
+    cert_file: str = ""
+    key_file: str = ""
+    insecure_skip_verify: bool = False
+    # The credentials of an etcd user. They are in neither the result's JSON nor the `repr`.
+    user: str = field(default="", repr=False)
+    password: str = field(default="", repr=False)
     conns: int = 1
     # Number of concurrent callers of the closed loop. Ignored if there is a `rate`.
     clients: int = 1
@@ -109,7 +118,6 @@ class Plan:
     # Files with the API server's address and credentials.
     kubeconfig: str = ""
     token_file: str = ""
-    ca_file: str = ""
 
     # PIDs of local servers whose CPU time and memory are reported.
     server_pids: list[int] = field(default_factory=list)
@@ -143,6 +151,15 @@ class Plan:
     def limit_s(self) -> float:
         """The duration of the measurement in seconds, or 0 if `total` limits it."""
         return self.duration_s or (0.0 if self.total else DEFAULT_DURATION_S)
+
+    @property
+    def tls(self) -> TlsConfig:
+        """The TLS settings of connections to etcd."""
+        return TlsConfig(self.ca_file, self.cert_file, self.key_file, self.insecure_skip_verify)
+
+    def to_json(self) -> dict[str, Any]:
+        """Returns the settings as plain JSON values, without the user and the password."""
+        return {name: value for name, value in asdict(self).items() if name not in ("user", "password")}
 
     def worker_share(self, amount: int, index: int) -> int:
         """Returns worker `index`'s share of `amount`. The shares add up, and differ by at most one."""

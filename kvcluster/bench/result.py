@@ -12,7 +12,7 @@ interrupted  why the run stopped early; the other fields contain what was measur
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from typing import Any
 
 from kvcluster.bench.plan import Plan
@@ -59,7 +59,7 @@ class Result:
 
     def to_json(self) -> dict[str, Any]:
         """Returns the result as plain JSON values, as `--json` writes it."""
-        return {"version": VERSION, "workload": self.plan.workload, **vars(self), "plan": asdict(self.plan)}
+        return {"version": VERSION, "workload": self.plan.workload, **vars(self), "plan": self.plan.to_json()}
 
 
 def build_result(

@@ -14,6 +14,7 @@ import time
 from pathlib import Path
 from typing import Any, Protocol
 
+from kvcluster.bench.permissions import check_permissions
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.workloads import BenchWorkload, WorkerContext, count_processes, import_workload
@@ -35,6 +36,7 @@ class WorkerChannel(Protocol):
 
 async def run_worker(plan: Plan, index: int, channel: WorkerChannel) -> dict[str, Any]:
     """Runs worker `index` and returns its result as plain JSON. Raises LoadError or ConfigError if it cannot start."""
+    await check_permissions(plan)
     recorder = Recorder()
     context = WorkerContext(plan, index, count_processes(plan), recorder, lambda data: channel.send("broadcast", data))
     workload: BenchWorkload = import_workload(plan.workload).make(context)

@@ -19,8 +19,9 @@ from typing import Annotated, Any
 
 import typer
 
+from kvcluster.cli.connection import ConnectionFlags, remove_password_from_argv
 from kvcluster.cli.running import fail, run_command
-from kvcluster.cli.typer_flags import with_parameters
+from kvcluster.cli.typer_flags import with_flags, with_parameters
 from kvcluster.errors import ConfigError, KvClusterError
 from kvcluster.terminal import echo
 
@@ -39,11 +40,6 @@ FLAG_NAMES = {
 }
 
 COMMON: dict[str, Flag] = {
-    "endpoints": (
-        str,
-        "http://127.0.0.1:2379",
-        "URLs of the servers, separated by commas. Connections are spread over them.",
-    ),
     "workers": (int, 1, "Number of processes that send requests."),
     "seed": (int, 1, "Seed for choosing keys. The same seed gives the same keys."),
     "timeout_s": (float, 30.0, "Seconds without a response after which the run is aborted."),
@@ -133,6 +129,8 @@ OUTPUT: dict[str, Flag] = {
     "dask": (str, "", "Address of a Dask scheduler to run the workers on (needs the package distributed)."),
     "no_progress": (bool, False, "Do not print progress."),
 }
+CONNECTION = inspect.Parameter("connection", inspect.Parameter.KEYWORD_ONLY, annotation=ConnectionFlags)
+"""The parameter that `with_flags` expands to etcdctl's connection flags."""
 
 
 def _parameter(name: str, flag_type: Any, default: Any, help_text: str) -> inspect.Parameter:
@@ -145,9 +143,10 @@ def _make_command(workload: str, help_text: str, fields: dict[str, Flag]) -> Cal
     def command(**values: Any) -> None:
         raise typer.Exit(run_bench(workload, values))
 
-    return with_parameters(
-        command, [_parameter(name, *flag) for name, flag in (fields | OUTPUT).items()], workload, help_text
-    )
+    parameters = [_parameter(name, *flag) for name, flag in (fields | OUTPUT).items()]
+    if "endpoints" not in fields:  # kube-watch has the connection flags of an API server
+        parameters.insert(0, CONNECTION)
+    return with_flags(with_parameters(command, parameters, workload, help_text))
 
 
 for _name, (_help, _fields) in WORKLOADS.items():
@@ -179,6 +178,8 @@ def run_bench(workload: str, values: dict[str, Any]) -> int:
     output = {name: values.pop(name) for name in OUTPUT}
     try:
         conditions = [parse_condition(expression) for expression in output["fail_if"]]
+        if "connection" in values:
+            values.update(read_connection(values.pop("connection")))
         endpoints = [url.strip() for url in values.pop("endpoints").split(",") if url.strip()]
         values.update(workload=workload, clock="time" if output["dask"] else "perf_counter")  # Plan validates them
         plan = Plan(endpoints=endpoints, server_pids=list(output["server_pid"] or ()), **values)
@@ -194,6 +195,13 @@ def run_bench(workload: str, values: dict[str, Any]) -> int:
         return 1 if result.interrupted or (result.errors and not result.operations) else code
 
     return _run(plan, output, on_result)
+
+
+def read_connection(flags: ConnectionFlags) -> dict[str, Any]:
+    """Returns the fields of Plan that the connection flags set, with `endpoints` as one string. Raises ConfigError."""
+    tls, (user, password) = flags.tls(), flags.read_credentials()
+    remove_password_from_argv(password)
+    return {"endpoints": flags.endpoints, **tls._asdict(), "user": user, "password": password}
 
 
 def _check_files(output: Mapping[str, Any]) -> None:

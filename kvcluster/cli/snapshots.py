@@ -17,10 +17,12 @@ from typing import Annotated, Never
 
 import typer
 
-from kvcluster.cli.running import run_command
-from kvcluster.client import TlsConfig, connect
+from kvcluster.cli.connection import ConnectionFlags
+from kvcluster.cli.running import fail, run_command
+from kvcluster.cli.typer_flags import with_flags
+from kvcluster.client import connect
 from kvcluster.configuration.config import ServerConfig
-from kvcluster.errors import KvClusterError
+from kvcluster.errors import ConfigError, KvClusterError
 from kvcluster.process.private_dir import open_private_file
 from kvcluster.process.user_files import read_file
 from kvcluster.terminal import echo
@@ -42,23 +44,18 @@ def _run(command: Callable[[], Awaitable[None]]) -> Never:
 
 
 @snapshots.command()
-def save(
-    file: File,
-    endpoints: Annotated[
-        str, typer.Option(envvar="ETCDCTL_ENDPOINTS", help="Comma-separated client URLs of any etcd cluster.")
-    ] = "http://127.0.0.1:2379",
-    user: Annotated[str, typer.Option(envvar="ETCDCTL_USER", help="NAME:PASSWORD of a user with the root role.")] = "",
-    cacert: Annotated[str, typer.Option(envvar="ETCDCTL_CACERT", help="CA file for verifying the server.")] = "",
-    cert: Annotated[str, typer.Option(envvar="ETCDCTL_CERT", help="Certificate file of this client.")] = "",
-    key: Annotated[str, typer.Option(envvar="ETCDCTL_KEY", help="Private key file for --cert.")] = "",
-) -> None:
-    """Save a snapshot of a running cluster."""
-    name, _, password = user.partition(":")
+@with_flags
+def save(file: File, connection: ConnectionFlags) -> None:
+    """Save a snapshot of any running etcd cluster. With authentication, the user needs the root role."""
+    try:
+        tls, (user, password) = connection.tls(), connection.read_credentials()
+    except ConfigError as error:
+        raise typer.Exit(fail(str(error), 2)) from None
 
     async def command() -> None:
         from kvcluster.server import extract_database
 
-        async with await connect(endpoints, user=name, password=password, tls=TlsConfig(cacert, cert, key)) as client:
+        async with await connect(connection.endpoints, user=user, password=password, tls=tls) as client:
             with open_private_file(file) as output:
                 async for chunk in client.snapshot():
                     output.write(chunk)

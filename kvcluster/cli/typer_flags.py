@@ -33,7 +33,7 @@ def reject_blank(argument: str) -> str:
 
 def _parameter(setting: Setting) -> inspect.Parameter:
     """Builds the parameter that typer turns into the setting's flag."""
-    help_text, codec, name, minimum, maximum, metavar, alias = setting.flag
+    help_text, codec, name, minimum, maximum, metavar, alias, envvar = setting.flag
     kind = str if codec else setting.kind
     default = setting.default_argument
     parser = None
@@ -47,8 +47,9 @@ def _parameter(setting: Setting) -> inspect.Parameter:
     both = f"--{name}/--no-{name}" if kind in (bool, bool | None) and not is_switch else f"--{name}"
     spellings = [both, f"--{alias}"] if alias else [both]
     option = typer.Option(
-        *spellings, help=help_text, metavar=metavar, min=None if codec else minimum, max=maximum, parser=parser
-    )
+        *spellings, help=help_text, metavar=metavar, min=None if codec else minimum, max=maximum, parser=parser,
+        envvar=envvar or None, show_envvar=True,
+    )  # fmt: skip
     return inspect.Parameter(
         _name_of(name), inspect.Parameter.KEYWORD_ONLY, default=default, annotation=Annotated[kind, option]
     )

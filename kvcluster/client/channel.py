@@ -15,12 +15,14 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
+import ssl
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, Protocol, cast
 
 from kvcluster.client.endpoints import Endpoint
 from kvcluster.client.errors import INTERNAL, RpcError, error_of
+from kvcluster.client.tls_errors import explain_handshake_error, explain_rejection
 from kvcluster.errors import ConnectionLostError
 from kvcluster.wire import CLIENT_LIMITS, ClientConnection, ClientStream, Outcome, WireLimits
 
@@ -70,8 +72,8 @@ async def open_channel(
             if endpoint.path:
                 await loop.create_unix_connection(lambda: channel, endpoint.path)
             else:
-                ssl = context if endpoint.is_tls else None
-                await loop.create_connection(lambda: channel, endpoint.host, endpoint.port, ssl=ssl)
+                tls = context if endpoint.is_tls else None
+                await loop.create_connection(lambda: channel, endpoint.host, endpoint.port, ssl=tls)
             await channel.handshake_done
     except BaseException as error:
         channel.handshake_done.cancel()  # nothing awaits it any more
@@ -80,6 +82,10 @@ async def open_channel(
             raise ConnectionLostError(f"{endpoint} did not respond within {timeout_s:g} s") from None
         if isinstance(error, UnicodeError):  # the host is not a valid domain name
             raise ConnectionLostError(f"{endpoint}: {error}") from error
+        if endpoint.is_tls and isinstance(error, ssl.SSLError | ConnectionResetError):
+            raise ConnectionLostError(explain_handshake_error(endpoint, context, error)) from error
+        if endpoint.is_tls and isinstance(error, ConnectionLostError) and channel.connection.http2.error is None:
+            raise ConnectionLostError(explain_rejection(endpoint, context)) from error
         if isinstance(error, OSError) and not isinstance(error, ConnectionLostError):
             # asyncio's own message repeats the address, but omits the cause.
             reason = os.strerror(error.errno) if error.errno and error.errno > 0 else error.strerror or str(error)

@@ -51,26 +51,31 @@ class Endpoint(NamedTuple):
         return f"{'https' if self.is_tls else 'http'}://{self.authority}"
 
 
-def parse_endpoints(endpoints: str | Sequence[str]) -> list[Endpoint]:
-    """Parses endpoints, keeping their order and dropping duplicates. Raises ConfigError, which names the invalid one."""
+def parse_endpoints(endpoints: str | Sequence[str], *, is_tls: bool = False) -> list[Endpoint]:
+    """Parses endpoints, keeping their order and dropping duplicates. Raises ConfigError, which names the invalid one.
+
+    `is_tls` applies to endpoints without a scheme. As in etcd's client, they use TLS if there are TLS settings.
+    """
     entries = [endpoints] if isinstance(endpoints, str) else list(endpoints)
     addresses = [item.strip() for entry in entries for item in entry.split(",")]
-    found = list(dict.fromkeys(_parse_endpoint(item) for item in addresses if item))
+    found = list(dict.fromkeys(_parse_endpoint(item, "https" if is_tls else "http") for item in addresses if item))
     if not found:
         raise ConfigError("no endpoint given; expected http://host:port")
     return found
 
 
-def _parse_endpoint(address: str) -> Endpoint:
+def _parse_endpoint(address: str, default_scheme: str) -> Endpoint:
     if address.startswith("unix://") and address != "unix://":
         return Endpoint("", 0, path=address.removeprefix("unix://"))
+    if "@" in address:
+        raise ConfigError(f"endpoint ***@{address.rpartition('@')[2]}: expected http://host:port, without credentials")
     if "://" in address and not address.startswith(("http://", "https://")):
         raise ConfigError(f"endpoint {address}: expected http://host:port, https://host:port or unix:///path")
     try:
-        url = urlsplit(address if "://" in address else f"http://{address}")
+        url = urlsplit(address if "://" in address else f"{default_scheme}://{address}")
         host, port = url.hostname, url.port
     except ValueError as cause:
         raise ConfigError(f"endpoint {address}: {cause}") from cause
-    if not host or url.path not in ("", "/") or url.query or url.fragment or url.username is not None or port == 0:
+    if not host or url.path not in ("", "/") or url.query or url.fragment or port == 0:
         raise ConfigError(f"endpoint {address}: expected http://host:port")
     return Endpoint(host, DEFAULT_PORT if port is None else port, url.scheme == "https")

@@ -54,7 +54,7 @@ async def connect(
         timeout_s: The timeout in seconds for connecting, and for each call.
         user: The user name, if the cluster has authentication enabled.
         password: That user's password.
-        tls: The certificate files for https endpoints.
+        tls: The certificate files for https endpoints. With them, "host:port" means https.
 
     Returns:
         The client. Close it, or use it as a context manager.
@@ -64,7 +64,7 @@ async def connect(
         ConnectionLostError: No endpoint accepted a connection in time.
         AuthFailedError: The user name or password is incorrect.
     """
-    parsed = parse_endpoints(endpoints)
+    parsed = parse_endpoints(endpoints, is_tls=any(tls or ()))
     context = None
     if any(endpoint.is_tls for endpoint in parsed):
         context = build_grpc_client_context(**(tls or TlsConfig())._asdict())

@@ -52,6 +52,8 @@ class Flag(NamedTuple):
     """The placeholder of the value in --help. The default is its type."""
     alias: str = ""
     """An alias of the name, for a flag with a value."""
+    envvar: str = ""
+    """The environment variable that is used if the flag is not given, in commands built with typer."""
 
 
 class Setting(NamedTuple):

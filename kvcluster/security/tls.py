@@ -88,7 +88,7 @@ def build_server_context(files: TlsFiles) -> Any:
     _set_versions(context, files)
     _load_chain(context, files.cert_file, files.key_file, files.prefix)
     if files.trusted_ca_file:
-        load_ca_bundle(context, _read_ca(files.trusted_ca_file, files.prefix))
+        load_ca_bundle(context, _read_ca(files.trusted_ca_file, f"--{files.prefix}trusted-ca-file"))
         context.verify_mode = ssl.CERT_REQUIRED if files.client_cert_auth else ssl.CERT_OPTIONAL
     if files.crl_file:
         _load_revocations(context, files)
@@ -99,7 +99,8 @@ def build_server_context(files: TlsFiles) -> Any:
 
 def build_peer_client_context(files: TlsFiles) -> Any:
     """Builds the TLS context for dialing peers. Self-signed certificates (--peer-auto-tls) cannot be verified."""
-    context = _build_client_context(files.trusted_ca_file, files.prefix, verifies=bool(files.trusted_ca_file))
+    flag = f"--{files.prefix}trusted-ca-file"
+    context = _build_client_context(files.trusted_ca_file, flag, verifies=bool(files.trusted_ca_file))
     _set_versions(context, files)
     _load_client_chain(context, files)
     return context
@@ -118,17 +119,17 @@ def build_grpc_client_context(
     """Builds the TLS context of a client. Without ca_file it uses the system's CAs. Raises ConfigError."""
     if bool(cert_file) != bool(key_file):
         raise ConfigError("cert_file and key_file must be given together")
-    context = _build_client_context(ca_file, "", verifies=not insecure_skip_verify)
+    context = _build_client_context(ca_file, "CA file", verifies=not insecure_skip_verify)
     context.set_alpn_protocols(["h2"])
     if cert_file:
-        _load_chain(context, cert_file, key_file, "")
+        _load_named_chain(context, cert_file, key_file, "client certificate", "client key")
     return context
 
 
-def _build_client_context(ca_file: str, prefix: str, *, verifies: bool) -> Any:
+def _build_client_context(ca_file: str, name: str, *, verifies: bool) -> Any:
     from kvcluster.security.trust import build_client_context
 
-    return build_client_context(_read_ca(ca_file, prefix) if ca_file else b"", verifies=verifies)
+    return build_client_context(_read_ca(ca_file, name) if ca_file else b"", verifies=verifies)
 
 
 def extract_common_name(certificate: dict[str, Any] | None) -> str:
@@ -158,24 +159,29 @@ def _openssl_name(suite: str) -> str:
 
 
 def _load_chain(context: Any, cert_file: str, key_file: str, prefix: str) -> None:
-    for name, path in (("cert-file", cert_file), ("key-file", key_file)):
-        _check_readable(f"--{prefix}{name}", path)
+    _load_named_chain(context, cert_file, key_file, f"--{prefix}cert-file", f"--{prefix}key-file")
+
+
+def _load_named_chain(context: Any, cert_file: str, key_file: str, cert_name: str, key_name: str) -> None:
+    """Loads a certificate and its key. The names are those of the two settings, for errors."""
+    _check_readable(cert_name, cert_file)
+    _check_readable(key_name, key_file)
     try:
         context.load_cert_chain(cert_file, key_file)
     except (OSError, ValueError) as error:  # ssl.SSLError is an OSError
-        raise ConfigError(f"--{prefix}cert-file: {cert_file} and {key_file} do not match: {error}") from error
+        raise ConfigError(f"{cert_name}: {cert_file} and {key_file} do not match: {error}") from error
 
 
-def _read_ca(path: str, prefix: str) -> bytes:
-    """Reads a CA bundle. Raises ConfigError unless it contains a certificate."""
+def _read_ca(path: str, name: str) -> bytes:
+    """Reads a CA bundle. Raises ConfigError, which begins with `name`, unless it contains a certificate."""
     from kvcluster.security.trust import load_ca_bundle
 
-    _check_readable(f"--{prefix}trusted-ca-file", path)
+    _check_readable(name, path)
     bundle = read_file(path)
     try:
         load_ca_bundle(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), bundle)
     except ValueError as error:
-        raise ConfigError(f"--{prefix}trusted-ca-file: {path} has no certificates: {error}") from error
+        raise ConfigError(f"{name}: {path} has no certificates: {error}") from error
     return bundle
 
 

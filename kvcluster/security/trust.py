@@ -28,6 +28,12 @@ class _ClientContext(ssl.SSLContext):
     """A context that can verify a name other than the host in the URL, like `ServerName` of Go's tls.Config."""
 
     server_name = ""
+    has_certificate = False
+    """Whether the client has a certificate to present."""
+
+    def load_cert_chain(self, *arguments: Any, **options: Any) -> None:
+        super().load_cert_chain(*arguments, **options)
+        self.has_certificate = True
 
     def wrap_bio(  # type: ignore[override]
         self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO, *, server_hostname: str | None = None, **options: Any

@@ -11,7 +11,7 @@ from abc import abstractmethod
 from typing import Any
 
 from kvcluster import pb
-from kvcluster.bench.connections import LoadError, open_channels
+from kvcluster.bench.connections import BenchChannel, LoadError, open_channels
 from kvcluster.bench.watching.batch import BatchCache
 from kvcluster.bench.watching.deliveries import Deliveries, Watchers
 from kvcluster.bench.watching.metrics import reader_partial_result
@@ -19,7 +19,6 @@ from kvcluster.bench.watching.payload import batch_from_response, make_receiver,
 from kvcluster.bench.watching.phases import WriteReport, run_reader_phases
 from kvcluster.bench.watching.selection import KeySelection
 from kvcluster.bench.workloads import BenchWorkload, WorkerContext
-from kvcluster.client import Channel
 from kvcluster.wire import Outcome
 
 WATCH = "/etcdserverpb.Watch/Watch"
@@ -84,7 +83,7 @@ class Reader(EventReader):
         self._per_stream = per_stream
         self._conns = conns
         self._offset = offset
-        self._channels: list[Channel] = []
+        self._channels: list[BenchChannel] = []
         self._watchers: list[Watchers] = []
         self._created = 0
         self._ready: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -92,10 +91,10 @@ class Reader(EventReader):
     async def prepare(self) -> None:
         """Creates the watchers and returns when the server has confirmed all of them. Raises LoadError."""
         plan = self._context.plan
-        self._channels = await open_channels(plan.endpoints, self._conns, offset=self._offset)
+        self._channels = await open_channels(plan, self._conns, offset=self._offset)
         for channel in self._channels:
-            channel.after_read = self.deliveries.end_turn
-            channel.on_lost = self._stop
+            channel.channel.after_read = self.deliveries.end_turn
+            channel.channel.on_lost = self._stop
         for index, stream in enumerate(self._streams):
             self._open_stream(self._channels[index % self._conns], stream)
         try:
@@ -105,7 +104,7 @@ class Reader(EventReader):
             wanted = len(self._streams) * self._per_stream
             raise LoadError(f"{self._created} of {wanted} watchers were confirmed in time") from None
 
-    def _open_stream(self, channel: Channel, stream: int) -> None:
+    def _open_stream(self, channel: BenchChannel, stream: int) -> None:
         plan, first = self._context.plan, stream * self._per_stream
         watchers = Watchers(self._per_stream, lambda number: self._selection.selects(first + number - 1))
         self._watchers.append(watchers)
@@ -114,7 +113,7 @@ class Reader(EventReader):
             self._on_slow_path(watchers, payload)
 
         on_message = make_receiver(self._cache, self.deliveries, watchers, fallback)
-        call = channel.connection.open_stream(WATCH, on_message, self._on_stream_closed)
+        call = channel.open_stream(WATCH, on_message, self._on_stream_closed)
         for number in range(1, self._per_stream + 1):
             key, range_end = self._selection.watch(first + number - 1)
             create = pb.WatchCreateRequest(

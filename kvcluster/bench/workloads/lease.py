@@ -17,9 +17,11 @@ from typing import Any
 from kvcluster import pb
 from kvcluster.bench.arrivals import UnaryConnection
 from kvcluster.bench.connections import LoadError
+from kvcluster.bench.tokens import TOKEN_MESSAGES
 from kvcluster.bench.workloads import BenchWorkload, WorkerContext
-from kvcluster.bench.workloads.unary import Unary, call_and_wait, fill
-from kvcluster.wire import ClientConnection, Outcome
+from kvcluster.bench.workloads.unary import Unary, fill
+from kvcluster.client.errors import UNAVAILABLE
+from kvcluster.wire import ClientConnection, ClientStream, Outcome
 
 GRANT, REVOKE, KEEP_ALIVE = (
     "/etcdserverpb.Lease/LeaseGrant",
@@ -31,18 +33,29 @@ OK = Outcome(0, "")
 
 
 class KeepAliveConnection:
-    """An arrivals.UnaryConnection over one stream: `call_unary` sends a message, and the next one received is its response."""
+    """An arrivals.UnaryConnection over one stream: `call_unary` sends a message, and the next one received is its response.
+
+    The stream has the metadata of its first call. If the server rejects that token, the next call opens a new stream.
+    """
 
     def __init__(self, connection: ClientConnection) -> None:
         self._waiting: deque[Any] = deque()
         self._error: Outcome | None = None
-        self._stream = connection.open_stream(KEEP_ALIVE, self._on_message, self._on_stream_closed)
+        self._connection = connection
+        self._stream: ClientStream | None = None
 
     @property
     def is_closed(self) -> bool:
         return self._error is not None
 
-    def call_unary(self, path: str, payload: bytes, done: Any) -> None:
+    def call_unary(self, path: str, payload: bytes, done: Any, metadata: Any = None) -> None:
+        if self._stream is None:
+            try:
+                self._stream = self._connection.open_stream(path, self._on_message, self._on_stream_closed, metadata)
+            except ConnectionError as error:
+                self._error = Outcome(UNAVAILABLE, str(error), was_sent=False)
+                done(self._error)
+                return
         if self._error is not None:
             done(self._error)
             return
@@ -54,12 +67,15 @@ class KeepAliveConnection:
             self._waiting.popleft()(OK._replace(payload=payload))
 
     def _on_stream_closed(self, outcome: Outcome) -> None:
-        self._error = outcome._replace(
-            code=outcome.code or 14, details=outcome.details or "the stream ended", was_sent=False
-        )
+        if outcome.details in TOKEN_MESSAGES:
+            self._stream = None
+        else:
+            self._error = outcome = outcome._replace(
+                code=outcome.code or UNAVAILABLE, details=outcome.details or "the stream ended", was_sent=False
+            )
         waiting, self._waiting = self._waiting, deque()
         for done in waiting:
-            done(self._error)
+            done(outcome)
 
 
 class KeepAlives(Unary):
@@ -76,18 +92,18 @@ class KeepAlives(Unary):
         plan, index = self._context.plan, self._context.index
         grant = pb.LeaseGrantRequest(TTL=TTL_S).SerializeToString()
         for _ in range(max(plan.worker_share(plan.leases, index), 1)):
-            outcome = await call_and_wait(self._channels[0], GRANT, grant, plan.timeout_s)
+            outcome = await self._channels[0].call(GRANT, grant, plan.timeout_s)
             if outcome.code:
                 raise LoadError(f"granting leases: {outcome.details} (code {outcome.code})")
             self._ids.append(pb.LeaseGrantResponse.FromString(outcome.payload).ID)
         self._requests = cycle([pb.LeaseKeepAliveRequest(ID=id).SerializeToString() for id in self._ids])
 
     def connections(self) -> Sequence[UnaryConnection]:
-        return [KeepAliveConnection(channel.connection) for channel in self._channels]
+        return [channel.authenticate(KeepAliveConnection(channel.channel.connection)) for channel in self._channels]
 
     async def close(self) -> None:
         """Revokes the leases, if the server can still be reached."""
-        alive = [channel.connection for channel in self._channels if not channel.is_closed]
+        alive = [channel.connection for channel in self._channels if not channel.connection.is_closed]
         if alive and self._ids:
             revokes = [pb.LeaseRevokeRequest(ID=id).SerializeToString() for id in self._ids]
             try:

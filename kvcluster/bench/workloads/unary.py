@@ -15,10 +15,9 @@ from typing import Any
 
 from kvcluster import pb
 from kvcluster.bench.arrivals import Arrivals, Check, ClosedLoop, OpenLoop, Source, UnaryConnection
-from kvcluster.bench.connections import LoadError, open_channels
+from kvcluster.bench.connections import BenchChannel, LoadError, open_channels
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.workloads import BenchWorkload, WorkerContext
-from kvcluster.client import Channel
 from kvcluster.wire import Outcome
 
 PUT = "/etcdserverpb.KV/Put"
@@ -48,7 +47,7 @@ class Unary(BenchWorkload):
         self._source = source
         self._check = check
         self._fill = fill
-        self._channels: list[Channel] = []
+        self._channels: list[BenchChannel] = []
         self._arrivals: Arrivals | None = None
         self._limit = 0
         """Number of operations to count; set when the warm-up is over."""
@@ -57,7 +56,7 @@ class Unary(BenchWorkload):
         plan, index = self._context.plan, self._context.index
         # Each worker opens its share of the connections, at least one; together they are spread over all endpoints.
         first = sum(plan.worker_share(plan.conns, earlier) for earlier in range(index))
-        self._channels = await open_channels(plan.endpoints, max(plan.worker_share(plan.conns, index), 1), offset=first)
+        self._channels = await open_channels(plan, max(plan.worker_share(plan.conns, index), 1), offset=first)
         if index == 0:
             await fill(self._channels[0].connection, self._fill)
 
@@ -81,7 +80,7 @@ class Unary(BenchWorkload):
             )  # fmt: skip
         self._arrivals = arrivals
         for channel, connection in zip(self._channels, connections, strict=True):
-            channel.on_lost = partial(arrivals.on_connection_lost, connection)
+            channel.channel.on_lost = partial(arrivals.on_connection_lost, connection)
         arrivals.on_dead = context.interrupt
         arrivals.begin(self._limit)
         arrivals.start()  # type: ignore[attr-defined]
@@ -136,22 +135,6 @@ async def fill(connection: UnaryConnection, requests: Iterable[bytes], path: str
     for _ in range(FILL_AHEAD):
         send()
     await finished
-
-
-async def call_and_wait(channel: Channel, path: str, request: bytes, timeout_s: float) -> Outcome:
-    """Sends one request and returns its outcome. Raises LoadError if no response arrives in time."""
-    completed: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
-
-    def done(outcome: Outcome) -> None:
-        if not completed.done():
-            completed.set_result(outcome)
-
-    channel.connection.call_unary(path, request, done)
-    try:
-        async with asyncio.timeout(timeout_s):
-            return await completed
-    except TimeoutError:
-        raise LoadError(f"{channel.endpoint} did not respond within {timeout_s:g} s") from None
 
 
 def make_key(plan: Plan, number: int) -> bytes:

@@ -11,12 +11,11 @@ from __future__ import annotations
 from typing import Any
 
 from kvcluster import pb
-from kvcluster.bench.connections import open_channels
+from kvcluster.bench.connections import BenchChannel, open_channels
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.watching import Done, KeySelection, Reader, TimestampWriter, encode_value, merge
 from kvcluster.bench.workloads import BenchWorkload, WorkerContext
 from kvcluster.bench.workloads.unary import PUT
-from kvcluster.client import Channel
 from kvcluster.wire import Outcome
 
 __all__ = ["make", "make_reader_or_writer", "merge", "processes"]
@@ -57,12 +56,12 @@ class WriterWorkload(BenchWorkload):
         self._selection = selection
         self._readers = readers
         self._writer = TimestampWriter(context, self._put)
-        self._channels: list[Channel] = []
+        self._channels: list[BenchChannel] = []
 
     async def prepare(self) -> None:
-        self._channels = await open_channels(self._context.plan.endpoints, 1)
+        self._channels = await open_channels(self._context.plan, 1)
         for channel in self._channels:
-            channel.on_lost = self._context.interrupt
+            channel.channel.on_lost = self._context.interrupt
 
     async def run(self) -> None:
         await self._writer.run(self._readers)

@@ -182,7 +182,7 @@ async def test_connecting_to_a_silent_server_times_out(monkeypatch: pytest.Monke
         silent.bind(("127.0.0.1", 0))
         silent.listen()
         with pytest.raises(LoadError, match="did not respond within"):
-            await open_channels([f"127.0.0.1:{silent.getsockname()[1]}"], 1)
+            await open_channels(replace(SMALL, endpoints=[f"127.0.0.1:{silent.getsockname()[1]}"]), 1)
 
 
 async def test_result_of_a_worker_may_be_larger_than_the_buffer_of_a_pipe():

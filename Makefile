@@ -14,7 +14,7 @@ TEST_STAMP := $(VENV)/.installed-test
 # Python keeps its bytecode, whatever the shell says: tests start hundreds of Python processes.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help up demo test fast test-fast slow repeat lint proto kinds bench bench-crds bench-envtest bench-explore bench-growth bench-resets bench-scale bench-tests sim torture conformance compatibility pictures docs fuzz differential decisions dist clean
+.PHONY: help up demo test fast test-fast slow repeat lint proto kinds bench bench-crds bench-envtest bench-explore bench-growth bench-resets bench-scale bench-store bench-tests sim torture conformance compatibility pictures docs fuzz differential decisions dist clean
 
 help:  ## Show the targets
 	@awk -F':.*## ' '/^[a-z-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -88,8 +88,14 @@ kinds: | $(BIN)/pip  ## Rebuild the tables about Kubernetes from the packages in
 	  $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps --target build/kinds/$$models $$models || exit; done
 	$(BIN)/python tools/build_kinds.py build/kinds
 
-bench: $(TEST_STAMP)  ## Measure ours against etcd 3.5.1 in paired runs
+# An etcd on the user's PATH comes before the old one in $(BIN).
+bench bench-crds bench-envtest bench-growth bench-scale bench-tests: export ETCD ?= $(shell command -v etcd)
+
+bench: $(TEST_STAMP)  ## Measure ours against etcd in paired runs (ETCD=path of the binary)
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks.run
+
+bench-store: $(TEST_STAMP)  ## Measure restart, memory, watched puts, three members and the knee against etcd (PAIRS=5 ROWS='restart knee')
+	$(BIN)/python -m benchmarks.store --pairs $(or $(PAIRS),5) $(ROWS)
 
 bench-crds: $(TEST_STAMP)  ## Measure custom resources against kube-apiserver in paired runs (PAIRS=5)
 	@$(BIN)/python tools/binaries kube-apiserver kubectl

@@ -2,7 +2,7 @@
 
     python tools/binaries kube-apiserver kube-controller-manager kube-scheduler     # needs micromamba, conda or pixi
 
-installs the upstream binaries. Their store is the in-memory etcd 3.5.1 of the other benchmarks.
+installs the upstream binaries. Their store is the in-memory etcd of the other benchmarks.
 """
 
 from __future__ import annotations

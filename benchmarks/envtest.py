@@ -23,7 +23,7 @@ from typing import NamedTuple
 from benchmarks.control_planes import find_binary
 from benchmarks.envtest_binaries import Environment
 from benchmarks.pairs import write, write_table
-from benchmarks.servers import cpu_s, etcd_binary, free_port, memory_dir
+from benchmarks.servers import cpu_s, etcd_binary, etcd_name, free_port, memory_dir
 
 
 class Costs(NamedTuple):
@@ -80,7 +80,8 @@ def main(pairs: str = "5") -> None:
         ours = {name: str(assets / name) for name in real}
         measure(ours)  # caches the bytecode, as an installation does
         rows = [(measure(ours), measure(real)) for _ in range(int(pairs))]
-    lines = [f"| {pairs} pairs | kvcluster | kube-apiserver {version} and etcd | median ratio |", "|---|---|---|---|"]
+    theirs = f"kube-apiserver {version} and {etcd_name()}"
+    lines = [f"| {pairs} pairs | kvcluster | {theirs} | median ratio |", "|---|---|---|---|"]
     results = {}
     for field, title in ROWS.items():
         values = [(getattr(one, field), getattr(other, field)) for one, other in rows]

@@ -1,4 +1,4 @@
-"""Measures how server CPU time grows with the number of keys and watchers, for kvcluster and etcd 3.5.1.
+"""Measures how server CPU time grows with the number of keys and watchers, for kvcluster and etcd.
 
     python -m benchmarks.growth          # about four minutes; writes results/growth.json and docs/growth.png
     python -m benchmarks.growth draw     # only draws the plot again

@@ -1,4 +1,4 @@
-"""Measures lists of 500 pods by 8 clients, with the API server on kvcluster and on etcd 3.5.1.
+"""Measures lists of 500 pods by 8 clients, with the API server on kvcluster and on etcd.
 
     python -m benchmarks.list_pods [PAIRS]
 

@@ -1,4 +1,4 @@
-"""Measures the resident memory of kvcluster and of etcd 3.5.1: `python -m benchmarks.memory`
+"""Measures the resident memory of kvcluster and of etcd: `python -m benchmarks.memory`
 
     memory_churn    after 200,000 puts on 1,000 keys, compacted after every 50,000: the residue of old revisions
     memory_keys     with 1,000,000 keys, each put once with a value of 256 bytes
@@ -8,13 +8,12 @@ One run each is enough, because memory hardly varies. It includes the resident p
 
 from __future__ import annotations
 
-import asyncio
 import platform
 from dataclasses import replace
 from typing import Any
 
-from benchmarks.pairs import write
-from benchmarks.servers import Server, etcd_server, kvcluster_server
+from benchmarks.pairs import measure_on, write
+from benchmarks.servers import Server, etcd_name, etcd_server, kvcluster_server
 from benchmarks.workloads import UNARY
 from kvcluster import connect
 from kvcluster.bench import Plan, run_plan
@@ -36,30 +35,27 @@ async def _churn(server: Server) -> float:
     return server.rss_mb()
 
 
-async def _keys(server: Server) -> float:
+async def measure_keys(server: Server) -> float:
+    """Writes 1,000,000 keys, and returns the server's resident memory in megabytes."""
     await _put_all(server, KEYS)
     return server.rss_mb()
 
 
 def _measure(name: str, title: str, measure: Any) -> dict[str, Any]:
-    megabytes = []
-    for opener in (kvcluster_server, etcd_server):
-        with opener() as server:
-            megabytes.append(asyncio.run(measure(server)))
-    ours, etcd = megabytes
+    ours, etcd = measure_on(kvcluster_server, measure), measure_on(etcd_server, measure)
     summary = {
         "work": name, "title": title, "unit": "MB resident", "python": platform.python_version(),
-        "ours": round(ours), "etcd": round(etcd), "ratio": ours / etcd,
+        "compared_with": etcd_name(), "ours": round(ours), "etcd": round(etcd), "ratio": ours / etcd,
     }  # fmt: skip
     write(name, summary)
-    print(f"{title}: ours {ours:,.0f} MB, etcd {etcd:,.0f} MB, ratio {ours / etcd:.2f}", flush=True)
+    print(f"{title}: ours {ours:,.0f} MB, {etcd_name()} {etcd:,.0f} MB, ratio {ours / etcd:.2f}", flush=True)
     return summary
 
 
 def main() -> list[dict[str, Any]]:
     return [
         _measure("memory_churn", "memory after 200,000 puts on 1,000 keys, compacted", _churn),
-        _measure("memory_keys", "memory with 1,000,000 keys of 256 bytes", _keys),
+        _measure("memory_keys", "memory with 1,000,000 keys of 256 bytes", measure_keys),
     ]
 
 

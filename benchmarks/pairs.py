@@ -7,16 +7,19 @@ changes those of the next run in the same way. Each run starts a new server.
 from __future__ import annotations
 
 import asyncio
+import datetime
 import json
 import platform
 import statistics
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
-from benchmarks.servers import Server
+from benchmarks.servers import Server, etcd_name
 from kvcluster.bench import Plan, run_plan
+
+T = TypeVar("T")
 
 README = Path(__file__).parent / "README.md"
 RESULTS = README.with_name("results")
@@ -58,6 +61,12 @@ async def measure_plan(plan: Plan, *, by_puts: bool = False) -> Figures:
     )
 
 
+def measure_on(opener: Opener, measure: Callable[[Server], Awaitable[T]]) -> T:
+    """Starts a server, measures it, and stops it."""
+    with opener() as server:
+        return asyncio.run(measure(server))  # type: ignore[arg-type]
+
+
 def run_pairs(
     name: str,
     title: str,
@@ -67,15 +76,10 @@ def run_pairs(
     theirs: Opener,
 ) -> dict[str, Any]:
     """Measures the pairs, prints a line for each, and writes results/<name>.json."""
-
-    def one(opener: Opener) -> Figures:
-        with opener() as server:
-            return asyncio.run(measure(server))  # type: ignore[arg-type]
-
     rows: list[tuple[Figures, Figures]] = []
-    print(f"{title}: {pairs} pairs", flush=True)
+    print(f"{title}: {pairs} pairs with {etcd_name()}", flush=True)
     for number in range(1, pairs + 1):
-        pair = one(ours), one(theirs)
+        pair = measure_on(ours, measure), measure_on(theirs, measure)
         rows.append(pair)
         print(
             f"  pair {number}: ours {pair[0].throughput:10,.0f}/s   etcd {pair[1].throughput:10,.0f}/s   "
@@ -86,6 +90,12 @@ def run_pairs(
     write(name, summary)
     print(f"  median ratio {summary['ratio']:.2f}; server CPU/op ratio {summary['cpu_ratio']:.2f}", flush=True)
     return summary
+
+
+def read(name: str) -> dict[str, Any] | None:
+    """Reads results/<name>.json. Returns None if it does not exist."""
+    path = RESULTS / f"{name}.json"
+    return json.loads(path.read_text()) if path.exists() else None
 
 
 def write(name: str, summary: dict[str, Any]) -> None:
@@ -101,6 +111,23 @@ def write_table(name: str, table: str) -> None:
     README.write_text(f"{readme.split(begin)[0]}{begin}\n{table}\n{end}{readme.split(end)[1]}")
 
 
+def describe_run() -> str:
+    """Returns today's date, the CPUs, and the versions of Python and the operating system."""
+    return (
+        f"{datetime.date.today().isoformat()}, {_cpu_model()}, CPython {platform.python_version()}, "
+        f"{platform.system()} {platform.release().split('-')[0]}"
+    )
+
+
+def _cpu_model() -> str:
+    try:
+        lines = Path("/proc/cpuinfo").read_text().splitlines()
+    except OSError:
+        return platform.machine()
+    names = [line.split(":", 1)[1].strip() for line in lines if line.startswith("model name")]
+    return f"{len(names)} × {names[0]}" if names else platform.machine()
+
+
 def summarize(name: str, title: str, rows: list[tuple[Figures, Figures]]) -> dict[str, Any]:
     def median(index: int, field: str) -> float:
         return statistics.median(getattr(row[index], field) for row in rows)
@@ -111,6 +138,7 @@ def summarize(name: str, title: str, rows: list[tuple[Figures, Figures]]) -> dic
         "title": title,
         "pairs": len(rows),
         "python": platform.python_version(),
+        "compared_with": etcd_name(),
         "ratio": statistics.median(a.throughput / b.throughput for a, b in rows),
         "ratios": [round(a.throughput / b.throughput, 3) for a, b in rows],
         "cpu_ratio": statistics.median(cpu_ratios) if cpu_ratios else 0.0,

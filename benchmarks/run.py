@@ -6,14 +6,9 @@ the end.
 
 from __future__ import annotations
 
-import datetime
-import json
-import platform
 import sys
 import traceback
 from collections.abc import Callable
-from pathlib import Path
-from typing import Any
 
 from benchmarks import (
     apiserver,
@@ -27,34 +22,23 @@ from benchmarks import (
     testing,
     workloads,
 )
-from benchmarks.pairs import RESULTS, write_table
-
-
-def _cpu_model() -> str:
-    try:
-        lines = Path("/proc/cpuinfo").read_text().splitlines()
-    except OSError:
-        return platform.machine()
-    names = [line.split(":", 1)[1].strip() for line in lines if line.startswith("model name")]
-    return f"{len(names)} × {names[0]}" if names else platform.machine()
-
-
-def _load(name: str) -> dict[str, Any] | None:
-    path = RESULTS / f"{name}.json"
-    return json.loads(path.read_text()) if path.exists() else None
+from benchmarks.pairs import describe_run, read, write_table
 
 
 def build_table() -> str:
     """Builds the tables of benchmarks/README.md from results/*.json."""
+    paired = [*(work.name for work in workloads.WORKLOADS), *go_client.NAMES, "list_pods"]
+    others = {"memory_churn": "MB", "memory_keys": "MB", **dict.fromkeys((*startup.NAMES, restart.NAME), "ms")}
+    # There are several versions if a benchmark has failed, and keeps the results of a run with another etcd.
+    versions = sorted({result["compared_with"] for name in (*paired, *others) if (result := read(name))})
     lines = [
-        f"{datetime.date.today().isoformat()}, {_cpu_model()}, CPython {platform.python_version()}, "
-        f"{platform.system()} {platform.release().split('-')[0]}; etcd 3.5.1.",
+        f"{describe_run()}; {' and '.join(versions)}.",
         "",
         "| workload | kvcluster ops/s | etcd ops/s | median ratio | pair ratios | CPU/op ratio | p99 ms, kvcluster / etcd |",
         "|---|---|---|---|---|---|---|",
     ]
-    for name in [*(work.name for work in workloads.WORKLOADS), *go_client.NAMES, "list_pods"]:
-        if result := _load(name):
+    for name in paired:
+        if result := read(name):
             ours, etcd = result["ours"], result["etcd"]
             lines.append(
                 f"| {result['title']} | {ours['throughput']:,.0f} | {etcd['throughput']:,.0f} "
@@ -64,22 +48,18 @@ def build_table() -> str:
                 f"| {ours['p99_ms']:.1f} / {etcd['p99_ms']:.1f} |"
             )
     lines += ["", "| other measurements | kvcluster | etcd | ratio |", "|---|---|---|---|"]
-    for name, unit in (
-        ("memory_churn", "MB"),
-        ("memory_keys", "MB"),
-        *((each, "ms") for each in (*startup.NAMES, restart.NAME)),
-    ):
-        if result := _load(name):
+    for name, unit in others.items():
+        if result := read(name):
             lines.append(
                 f"| {result['title']} | {result['ours']:,} {unit} | {result['etcd']:,} {unit} "
                 f"| **{result['ratio']:.2f}** |"
             )
-    if result := _load("isolation"):
+    if result := read("isolation"):
         stalled, alone = result["p99_ms"]
         lines.append(f"| {result['title']} | {stalled} ms | baseline: {alone} ms | **{result['ratio']:.2f}** |")
-    lines += embedded.table_rows(_load("embedded"))
-    lines += ["", *apiserver.table_rows(_load("apiserver"))]
-    lines += ["", *testing.table_rows(_load("testing"))]
+    lines += embedded.table_rows(read("embedded"))
+    lines += ["", *apiserver.table_rows(read("apiserver"))]
+    lines += ["", *testing.table_rows(read("testing"))]
     return "\n".join(lines)
 
 

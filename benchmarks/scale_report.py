@@ -36,7 +36,7 @@ from benchmarks.builds import COMPILED, PLANS
 from benchmarks.control_planes import ControlPlane, kubernetes, up
 from benchmarks.pairs import measure_plan, write, write_table
 from benchmarks.scale import SCALED, STEP, Report, following
-from benchmarks.servers import Server, etcd_server, kvcluster_server
+from benchmarks.servers import Server, etcd_name, etcd_server, kvcluster_server
 
 T = TypeVar("T")
 Pythons = Mapping[str, str]
@@ -213,7 +213,7 @@ def table_rows(reports: Reports) -> Iterator[str]:
         yield row(f"{work} pod, throughput relative to kube-apiserver", work, "{:.2f} ×")
     yield row("first test with `kube`, CPU time relative to a script", "first test", "{:.2f} ×")
     yield row("each subsequent test, CPU time", "further test", "{:.0f} ms")
-    yield row("txn, throughput relative to etcd 3.5.1", "txn", "{:.2f} ×")
+    yield row(f"txn, throughput relative to {etcd_name()}", "txn", "{:.2f} ×")
 
 
 def measure_all(pythons: Pythons, directory: Path) -> Reports:

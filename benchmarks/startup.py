@@ -1,4 +1,4 @@
-"""Measures the startup time of a new cluster, for kvcluster and etcd 3.5.1, with one and with three members.
+"""Measures the startup time of a new cluster, for kvcluster and etcd, with one and with three members.
 
     python -m benchmarks.startup [PAIRS]
 
@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Any
 
 from benchmarks.pairs import write
-from benchmarks.servers import etcd_binary, member_flags, memory_dir, stop
+from benchmarks.servers import etcd_binary, etcd_name, member_flags, memory_dir, stop
 from kvcluster import pb
 from kvcluster.wire import ClientConnection, Outcome
 
@@ -99,10 +99,11 @@ def _measure(name: str, members: int, pairs: int) -> dict[str, Any]:
     title = f"startup time, {members} member{'s' if members > 1 else ''}"
     summary = {
         "work": name, "title": title, "unit": "ms", "python": platform.python_version(), "pairs": pairs,
-        "ours": ours, "etcd": etcd, "ratio": ratio, "ratios": [round(a / b, 3) for a, b in rows],
+        "compared_with": etcd_name(), "ours": ours, "etcd": etcd, "ratio": ratio,
+        "ratios": [round(a / b, 3) for a, b in rows],
     }  # fmt: skip
     write(name, summary)
-    print(f"{title}: ours {ours} ms, etcd {etcd} ms, ratio {ratio:.2f}", flush=True)
+    print(f"{title}: ours {ours} ms, {etcd_name()} {etcd} ms, ratio {ratio:.2f}", flush=True)
     return summary
 
 

@@ -23,6 +23,7 @@ from typing import Any, NamedTuple
 import apiserver
 from apiserver import LocalCluster
 from benchmarks.pairs import write
+from benchmarks.servers import etcd_name
 from benchmarks.startup import start_etcd
 from kvcluster import Cluster
 
@@ -57,7 +58,7 @@ ROWS = {
     "reset": "reset to 20 objects",
     "reset_1000": "reset to 1,000 objects",
     "pod": "reset, and a pod until it is Running",
-    "etcd": "etcd 3.5.1 startup, until its first response",
+    "etcd": "{etcd} startup, until its first response",
 }
 Timings = dict[str, list[Timing]]
 
@@ -115,7 +116,7 @@ def main(runs: int = 7) -> dict[str, Any]:
         timings.setdefault("import", []).append(Timing(*map(float, run.stdout.split())))
         measure(timings)
         timings.setdefault("etcd", []).append(Timing(0.0, start_etcd(1)))
-    summary = {"work": "testing", "python": platform.python_version(), "runs": runs} | {
+    summary = {"work": "testing", "python": platform.python_version(), "compared_with": etcd_name(), "runs": runs} | {
         name: {
             field: round(statistics.median(getattr(timing, field) for timing in timings[name]), 1)
             for field in Timing._fields
@@ -132,8 +133,8 @@ def table_rows(summary: dict[str, Any] | None) -> list[str]:
     if summary is None:
         return []
     lines = ["| test setup | CPU time | wall time |", "|---|---|---|"]
-    for name, title in ROWS.items():
-        timing = Timing(**summary[name])
+    for name, template in ROWS.items():
+        title, timing = template.format(etcd=summary["compared_with"]), Timing(**summary[name])
         lines.append(f"| {title} | {f'{timing.cpu_ms:.1f} ms' if timing.cpu_ms else ''} | {timing.ms:.1f} ms |")
     return lines
 

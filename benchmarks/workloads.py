@@ -1,4 +1,4 @@
-"""Benchmarks KV and watch workloads on kvcluster and etcd 3.5.1: `python -m benchmarks.workloads [NAME [PAIRS]]`
+"""Benchmarks KV and watch workloads on kvcluster and etcd: `python -m benchmarks.workloads [NAME [PAIRS]]`
 
 WORKLOADS lists the workloads. Most have 32 clients on 4 connections and values of 256 bytes; reads are
 linearizable. The load comes from kvcluster.bench, like that of `kvcluster bench`, which can measure any server.
@@ -61,7 +61,7 @@ WORKLOADS = [
 ]
 
 
-async def _measure(work: Workload, server: Server) -> Figures:
+async def measure(work: Workload, server: Server) -> Figures:
     plan = replace(work.plan, endpoints=list(server.endpoints), server_pids=list(server.pids))
     return await measure_plan(plan, by_puts=work.name == "watch_keys")
 
@@ -70,7 +70,7 @@ def run(work: Workload, pairs: int = 5) -> dict[str, Any]:
     return run_pairs(
         work.name,
         work.title,
-        partial(_measure, work),
+        partial(measure, work),
         pairs,
         partial(kvcluster_server, work.members, on_disk=work.on_disk),
         partial(etcd_server, work.members, on_disk=work.on_disk),

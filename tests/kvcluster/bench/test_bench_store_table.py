@@ -1,0 +1,46 @@
+"""`make bench-store` names the etcd that it has measured, and keeps the rows that it has not."""
+
+from __future__ import annotations
+
+import sys
+
+import pytest
+
+from benchmarks import pairs, servers, store
+
+
+@pytest.fixture
+def run(tmp_path, monkeypatch):
+    """Returns a function that runs the command with an etcd of the given version, and returns the page."""
+    readme, etcd = tmp_path / "README.md", tmp_path / "etcd"
+    readme.write_text("<!-- store: begin -->\n<!-- store: end -->\n")
+    monkeypatch.setattr(pairs, "README", readme)
+    monkeypatch.setattr(pairs, "RESULTS", tmp_path)
+    monkeypatch.setenv("ETCD", str(etcd))
+    for name, row in store.ROWS.items():
+        monkeypatch.setitem(store.ROWS, name, row._replace(measure=lambda count: [(1, 4), (9, 1), (2, 4)][:count]))
+
+    def run(version: str, *arguments: str) -> str:
+        etcd.write_text(f"#!/bin/sh\necho 'etcd Version: {version}'\n")
+        etcd.chmod(0o755)
+        servers.etcd_name.cache_clear()
+        monkeypatch.setattr(sys, "argv", ["store", *arguments])
+        assert store.main() == 0
+        return readme.read_text()
+
+    yield run
+    servers.etcd_name.cache_clear()
+
+
+def test_every_row_has_the_median_of_its_pairs(run):
+    page = run("3.6.6")
+    assert page.count("etcd 3.6.6.") == 1
+    assert page.count("| **0.50** | 0.25, 9.00, 0.50 |") == len(store.ROWS)
+
+
+def test_rows_that_are_not_selected_keep_their_figures_and_their_etcd(run):
+    run("3.5.1")
+    new, old = run("3.6.6", "--pairs", "1", "restart").split("etcd 3.5.1.")
+    assert "etcd 3.6.6." in new
+    assert "| **0.25** | 0.25 |" in new
+    assert old.count("**0.50**") == len(store.ROWS) - 1

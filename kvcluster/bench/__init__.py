@@ -7,6 +7,7 @@ plan          the settings            workloads/        the requests            
 connections   gRPC channels           worker, workers   worker processes        recorder    latencies and errors
 watching/     watch verification      kube/             Kubernetes watches      result      the merged metrics
 tokens        auth tokens             permissions       a check before the run
+sweep/        the search for the knee
 
 Servers are accessed only through kvcluster.client and kvcluster.wire; no server code is imported.
 
@@ -18,14 +19,19 @@ from kvcluster.bench.dask import run_on_dask
 from kvcluster.bench.plan import Plan, PlanError
 from kvcluster.bench.progress import progress_display
 from kvcluster.bench.result import Result, build_result
+from kvcluster.bench.sweep import Curve, Step, Sweep, run_sweep
 from kvcluster.bench.workers import BenchProgress, run_plan
 
 __all__ = [
     "BenchProgress",
+    "Curve",
     "LoadError",
     "Plan",
     "PlanError",
     "Result",
+    "Step",
+    "Sweep",
     "run_on_dask",
     "run_plan",
+    "run_sweep",
 ]

@@ -2,8 +2,8 @@
 
 throughput   operations per second over `duration_s` (for watches: delivered events per second)
 generator    CPU use of the workers, their wait for a CPU, and their longest delay, included in latencies.
-             `saturated`: a worker was busy for more than SATURATED of the time, or waited for more than BUSY, because the host
-             had other work. The server may then be faster.
+             `saturated`: a worker was running or waiting for a CPU for more than SATURATED of the time. The server may then
+             be faster.
 host         the generator's host, with its load average before and after the run. server_version: as the server reports it
 servers      CPU seconds and resident memory of the processes in plan.server_pids, while the run was measured
 interrupted  why the run stopped early; the other fields contain what was measured until then
@@ -21,7 +21,6 @@ from kvcluster.bench.workloads import import_workload
 
 VERSION = 1
 SATURATED = 0.9
-BUSY = 0.1
 _IDLE = {"cpu_share": 0.0, "waited_share": 0.0}
 
 
@@ -114,7 +113,7 @@ def build_result(
             "longest_delay_ms": round(
                 max((partial_result["longest_delay_s"] for partial_result in partial_results), default=0.0) * 1e3, 1
             ),
-            "saturated": busiest["cpu_share"] > SATURATED or busiest["waited_share"] > BUSY,
+            "saturated": busiest["cpu_share"] + busiest["waited_share"] > SATURATED,
         },
         servers=[{**server, "cpu_us_per_op": round(server["cpu_s"] / per_operation * 1e6, 3)} for server in servers],
         watch=watch,

@@ -42,6 +42,7 @@ LEAD_S = 0.05
 """Delay between "go" and the start, so that all worker processes start together."""
 STOP_S = 10.0
 """The timeout for workers to return their results after "stop"."""
+STOPPED_BY_USER = "stopped by the user"
 START_METHOD = "forkserver" if "forkserver" in multiprocessing.get_all_start_methods() else "spawn"
 """The multiprocessing start method. The imports cost 0.5 s of CPU: once with a fork server, otherwise per worker."""
 
@@ -189,7 +190,7 @@ class BenchRun:
             if self._failure is not None:  # the last worker to finish was the one that failed
                 raise LoadError(self._failure)
         except asyncio.CancelledError:
-            self._interrupted = "stopped by the user"
+            self._interrupted = STOPPED_BY_USER
             task = asyncio.current_task()
             if task is not None:
                 task.uncancel()

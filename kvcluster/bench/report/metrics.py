@@ -144,13 +144,16 @@ class FailCondition(NamedTuple):
     comparison: str
     number: float
 
+    def is_true(self, value: float) -> bool:
+        return _OPERATORS[self.comparison](value, self.number)
+
     def failure(self, result: Mapping[str, Any]) -> str | None:
         """Returns why the run fails: the condition is true, or the result does not have the metric. Otherwise None."""
         metrics = metrics_of(result)
         if self.metric not in metrics:
             return f"{self}: this run has no {self.metric}"
         value = metrics[self.metric]
-        return f"{self}: it is {format_number(value)}" if _OPERATORS[self.comparison](value, self.number) else None
+        return f"{self}: it is {format_number(value)}" if self.is_true(value) else None
 
     def __str__(self) -> str:
         return f"{self.metric} {self.comparison} {self.number:g}"

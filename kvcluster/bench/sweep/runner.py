@@ -1,0 +1,112 @@
+"""Runs the steps of a sweep against one server or cluster, and returns its curve."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from dataclasses import asdict, dataclass
+from typing import Any
+
+from kvcluster.bench.connections import LoadError
+from kvcluster.bench.plan import Plan
+from kvcluster.bench.result import Result
+from kvcluster.bench.sweep.search import History, find_bracket
+from kvcluster.bench.sweep.settings import Sweep, build_search, build_step_plan, parse_slo
+from kvcluster.bench.sweep.steps import Step, evaluate_step
+from kvcluster.bench.workers import STOPPED_BY_USER, run_plan
+
+
+@dataclass(frozen=True, kw_only=True)
+class Curve:
+    """The result of a sweep, as `run_sweep` returns it.
+
+    Attributes:
+        sweep: The settings.
+        steps: The steps, in the order in which they ran.
+        interrupted: Why the sweep stopped before the search was finished, or None.
+    """
+
+    sweep: Sweep
+    steps: list[Step]
+    interrupted: str | None = None
+
+    @property
+    def knee(self) -> int | None:
+        """The highest sustained load, or None if no step was sustained."""
+        return find_bracket(_history(self.steps)).sustained
+
+    @property
+    def limit(self) -> Step | None:
+        """The step with the lowest load that was not sustained, or None if all were."""
+        load = find_bracket(_history(self.steps)).not_sustained
+        return next((step for step in reversed(self.steps) if step.load == load), None)
+
+    @property
+    def is_lower_bound(self) -> bool:
+        """Whether the server may sustain much more than `knee`, because the search did not end at a failed step."""
+        return self.interrupted is not None or self.limit is None or self.limit.verdict != "failed"
+
+    def to_json(self) -> dict[str, Any]:
+        """Returns the curve as plain JSON values."""
+        limit = self.limit
+        return {
+            "knee": self.knee,
+            "is_lower_bound": self.is_lower_bound,
+            "limit": limit and {"load": limit.load, "verdict": limit.verdict, "reasons": limit.reasons},
+            "interrupted": self.interrupted,
+            "sweep": asdict(self.sweep),
+            "steps": [step.to_json() for step in self.steps],
+        }
+
+
+async def run_sweep(
+    plan: Plan,
+    sweep: Sweep,
+    on_step: Callable[[Step], object] | None = None,
+    *,
+    run: Callable[[Plan], Awaitable[Result]] = run_plan,
+) -> Curve:
+    """Finds the highest load that a server sustains: doubles the load until a step is not sustained, then bisects.
+
+    If it is cancelled (Ctrl-C), it still returns the finished steps.
+
+    Args:
+        plan: The load test of each step. Its `duration_s` is the length of a step (default: 3 s). Each step is an open
+            loop; if the sweep does not vary the rate, it has the plan's rate (default: 100 per second).
+        sweep: The SLO, and the load to vary.
+        on_step: Called after each step.
+        run: Runs the plan of one step.
+
+    Returns:
+        The steps and the knee. Problems after the first step are reported in its `interrupted`.
+
+    Raises:
+        PlanError: The sweep does not fit the workload.
+        LoadError: The first step cannot start.
+    """
+    search = build_search(plan, sweep)
+    slo = [parse_slo(expression) for expression in sweep.slo]
+    steps: list[Step] = []
+    while (load := search.next_load(_history(steps))) is not None:
+        if len(steps) == sweep.max_steps:
+            return Curve(sweep=sweep, steps=steps, interrupted=f"reached the limit of {sweep.max_steps} steps")
+        try:
+            result = await run(build_step_plan(plan, sweep, load))
+        except asyncio.CancelledError:  # between two measurements; `run_plan` handles it during one
+            if task := asyncio.current_task():
+                task.uncancel()
+            return Curve(sweep=sweep, steps=steps, interrupted=STOPPED_BY_USER)
+        except LoadError as error:
+            if not steps:
+                raise
+            return Curve(sweep=sweep, steps=steps, interrupted=str(error))
+        if result.interrupted == STOPPED_BY_USER:
+            return Curve(sweep=sweep, steps=steps, interrupted=STOPPED_BY_USER)
+        steps.append(evaluate_step(load, result, slo))
+        if on_step is not None:
+            on_step(steps[-1])
+    return Curve(sweep=sweep, steps=steps)
+
+
+def _history(steps: list[Step]) -> History:
+    return [(step.load, step.verdict) for step in steps]

@@ -1,0 +1,62 @@
+"""The search for the knee. It is pure: it chooses the next load from the verdicts so far.
+
+    double the load until a step is not sustained ─▶ bisect between the highest sustained load and the lowest other one
+
+If the first step is not sustained, the load is halved until one is. An inconclusive step is repeated once, because the host
+may have been busy for a moment. If it stays inconclusive, the search continues below it, and the knee is only a lower bound.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Literal, NamedTuple
+
+Verdict = Literal["sustained", "failed", "inconclusive"]
+History = Sequence[tuple[int, Verdict]]
+"""The load and the verdict of each step, in the order in which they ran."""
+
+
+class Bracket(NamedTuple):
+    """The highest sustained load, and the lowest load that was not sustained. None: there is no such step."""
+
+    sustained: int | None
+    not_sustained: int | None
+
+
+def find_bracket(history: History) -> Bracket:
+    """Returns the loads between which the knee lies. The last verdict on a load counts."""
+    verdicts = dict(history)
+    return Bracket(
+        max((load for load, verdict in verdicts.items() if verdict == "sustained"), default=None),
+        min((load for load, verdict in verdicts.items() if verdict != "sustained"), default=None),
+    )
+
+
+class Search(NamedTuple):
+    """The limits of a search.
+
+    Attributes:
+        start: The first load.
+        maximum: The highest load to try.
+        precision: The search stops when the bracket is at most this fraction of its lower end wide.
+        granularity: All loads are multiples of it, including `start` and `maximum`.
+    """
+
+    start: int
+    maximum: int
+    precision: float
+    granularity: int = 1
+
+    def next_load(self, history: History) -> int | None:
+        """Returns the load of the next step, or None if the search is finished."""
+        if not history:
+            return self.start
+        last_load, last_verdict = history[-1]
+        if last_verdict == "inconclusive" and history.count(history[-1]) == 1:
+            return last_load
+        low, high = find_bracket(history)
+        if high is None:
+            return min(2 * last_load, self.maximum) if last_load < self.maximum else None
+        low = low or 0
+        middle = (low + high) // 2 // self.granularity * self.granularity
+        return middle if middle > low and high - low > self.precision * low else None

@@ -1,0 +1,119 @@
+"""The settings of a sweep, and the plan of each of its steps."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from typing import Literal, get_args
+
+from kvcluster.bench.plan import Plan, PlanError
+from kvcluster.bench.report.metrics import METRICS, FailCondition, FailConditionError, parse_condition
+from kvcluster.bench.sweep.search import Search
+
+Varied = Literal["rate", "watchers", "val-size"]
+
+DEFAULT_RATE = 100
+"""Operations per second if the plan has no rate. Every step is an open loop."""
+DEFAULT_STEP_S = 3.0
+DEFAULT_MAXIMUM = {"rate": 1_000_000, "watchers": 100_000, "val-size": 256 * 1024}
+"""Larger values would fill etcd's default quota of 2 GiB within one sweep."""
+WATCH_WORKLOADS = ("watch", "watch-latency", "kube-watch")
+
+
+@dataclass(frozen=True, kw_only=True)
+class Sweep:
+    """The settings of a sweep, for `run_sweep`.
+
+    Attributes:
+        slo: The conditions that a step must meet, such as "p99_ms < 100". Each is an upper limit of a metric.
+        vary: The load that is raised: "rate" (operations per second; for watches, writes per second), "watchers" or
+            "val-size" (bytes).
+        start: The first load. 0: the value in the plan, or a rate of 100.
+        maximum: The highest load to try. 0: a rate of 1,000,000, 100,000 watchers, or 256 KiB.
+        precision: The search stops when it knows the knee to within this fraction.
+        max_steps: The search stops after this number of steps.
+
+    Raises:
+        PlanError: A setting is invalid.
+    """
+
+    slo: Sequence[str] = ("p99_ms < 100",)
+    vary: Varied = "rate"
+    start: int = 0
+    maximum: int = 0
+    precision: float = 0.1
+    max_steps: int = 20
+
+    def __post_init__(self) -> None:
+        if self.vary not in get_args(Varied):
+            raise PlanError(f"vary must be one of {', '.join(get_args(Varied))}, not {self.vary!r}")
+        if isinstance(self.slo, str) or not self.slo:
+            raise PlanError("slo must be a list of at least one condition, such as ['p99_ms < 100']")
+        for expression in self.slo:
+            parse_slo(expression)
+        for name in ("start", "maximum"):
+            if getattr(self, name) < 0:
+                raise PlanError(f"{name} must not be negative: {getattr(self, name)}")
+        if not 0 < self.precision <= 1:
+            raise PlanError(f"precision must be above 0 and at most 1, not {self.precision}")
+        if self.max_steps < 1:
+            raise PlanError(f"max_steps must be at least 1, not {self.max_steps}")
+
+
+def parse_slo(expression: str) -> FailCondition:
+    """Parses an upper limit such as "p99_ms < 100". Raises PlanError."""
+    try:
+        condition = parse_condition(expression)
+    except FailConditionError as error:
+        raise PlanError(str(error).replace("--fail-if", "--slo").replace("p99_ms > 20", "p99_ms < 100")) from None
+    is_upper_limit = condition.comparison in ("<", "<=") or (condition.comparison, condition.number) == ("==", 0)
+    if METRICS[condition.metric].better != "less" or not is_upper_limit:
+        raise PlanError(f"--slo {expression!r}: expected an upper limit of a latency or a cost, as in 'p99_ms < 100'")
+    return condition
+
+
+def build_search(plan: Plan, sweep: Sweep) -> Search:
+    """Returns the limits of the search. Raises PlanError if the sweep does not fit the plan."""
+    granularity = 1
+    if sweep.vary == "rate":
+        planned = round(offered_rate(plan))
+    elif sweep.vary == "val-size" and plan.workload != "lease":
+        planned = plan.val_size
+    elif sweep.vary == "watchers" and plan.workload in WATCH_WORKLOADS:
+        planned, granularity = count_watchers(plan), _watchers_per_stream(plan)
+    else:
+        raise PlanError(f"the workload {plan.workload} has no {sweep.vary} to vary")
+    maximum = sweep.maximum or max(DEFAULT_MAXIMUM[sweep.vary], sweep.start, planned)
+    start = max(sweep.start or min(planned, maximum), granularity)
+    if start > maximum:
+        raise PlanError(f"maximum must be at least the first load ({start}), not {maximum}")
+    search = Search(start - start % granularity, maximum - maximum % granularity, sweep.precision, granularity)
+    build_step_plan(plan, sweep, search.maximum)  # Plan rejects a load that is too high
+    return search
+
+
+def build_step_plan(plan: Plan, sweep: Sweep, load: int) -> Plan:
+    """Returns the plan of the step with this load: an open loop of a fixed duration."""
+    rate = float(load) if sweep.vary == "rate" else offered_rate(plan)
+    plan = replace(plan, total=0, duration_s=plan.duration_s or DEFAULT_STEP_S)
+    plan = replace(plan, put_rate=rate) if plan.workload in WATCH_WORKLOADS else replace(plan, rate=rate)
+    if sweep.vary == "val-size":
+        return replace(plan, val_size=load)
+    if sweep.vary == "watchers" and plan.workload == "kube-watch":
+        return replace(plan, informers=load)
+    if sweep.vary == "watchers":
+        return replace(plan, streams=load // _watchers_per_stream(plan))
+    return plan
+
+
+def offered_rate(plan: Plan) -> float:
+    """Returns the operations per second that a step of this plan sends; for watches, the writes per second."""
+    return (plan.put_rate if plan.workload in WATCH_WORKLOADS else plan.rate) or DEFAULT_RATE
+
+
+def count_watchers(plan: Plan) -> int:
+    return plan.informers if plan.workload == "kube-watch" else plan.streams * _watchers_per_stream(plan)
+
+
+def _watchers_per_stream(plan: Plan) -> int:
+    return plan.watch_per_stream if plan.workload == "watch" else 1

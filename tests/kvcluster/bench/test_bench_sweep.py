@@ -1,0 +1,160 @@
+"""Sweeps against a model of a server, without load: the search, and the verdict on a step."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from kvcluster.bench import Curve, LoadError, Plan, PlanError, Result, Sweep, build_result, run_sweep
+
+WATCH = Plan(workload="watch")
+EMPTY = build_result(WATCH, [])
+Model = Callable[[Plan], Result]
+
+
+def make_result(plan: Plan, *, p99_ms: float = 5.0, achieved: float = 1.0, **changes: Any) -> Result:
+    """The result of a step. `changes` replaces fields of the result, of its `watch` or of its `generator`."""
+    rate = (plan.put_rate or plan.rate) * achieved
+    operations = round(rate * plan.duration_s)
+    watch = {"puts": operations, "puts_per_s": rate, "lost": 0, "duplicates": 0, "out_of_order": 0}
+    generator = dict(EMPTY.generator)
+    for block in (watch, generator):
+        block.update({name: changes.pop(name) for name in list(changes) if name in block})
+    fields = {
+        "operations": operations,
+        "throughput": rate,
+        "duration_s": plan.duration_s,
+        "latency_ms": {**EMPTY.latency_ms, "p50": p99_ms / 2, "p99": p99_ms, "max": p99_ms},
+        "watch": watch if plan.put_rate else None,
+    }
+    return replace(EMPTY, plan=plan, generator=generator, **(fields | changes))
+
+
+def server_with_capacity(capacity: int, load_of: Callable[[Plan], float] = lambda plan: plan.put_rate) -> Model:
+    return lambda plan: make_result(plan, p99_ms=5 if load_of(plan) <= capacity else 500)
+
+
+async def sweep_model(model: Model, plan: Plan = WATCH, **settings: Any) -> Curve:
+    async def run(step_plan: Plan) -> Result:
+        return model(step_plan)
+
+    return await run_sweep(plan, Sweep(**settings), run=run)
+
+
+async def test_the_load_is_doubled_and_then_bisected():
+    curve = await sweep_model(server_with_capacity(1050))
+    assert [step.load for step in curve.steps] == [100, 200, 400, 800, 1600, 1200, 1000, 1100]
+    assert (curve.knee, curve.is_lower_bound, curve.interrupted) == (1000, False, None)
+    assert curve.limit is not None and (curve.limit.load, curve.limit.reasons) == (1100, ["p99_ms is 500"])
+
+
+@pytest.mark.parametrize("capacity", [1, 2, 7, 99, 100, 101, 3333, 250_000])
+@pytest.mark.parametrize("precision", [0.02, 0.1, 1])
+async def test_the_knee_is_within_the_precision_and_never_above_the_capacity(capacity: int, precision: float):
+    curve = await sweep_model(server_with_capacity(capacity), precision=precision)
+    assert curve.knee is not None and curve.knee <= capacity <= curve.knee * (1 + precision)
+    assert not curve.is_lower_bound
+
+
+async def test_a_server_that_sustains_nothing_has_no_knee():
+    assert (await sweep_model(server_with_capacity(0))).knee is None
+
+
+@pytest.mark.parametrize(
+    ("settings", "knee"), [({"maximum": 300}, 300), ({"maximum": 30}, 30), ({"max_steps": 2}, 200)]
+)
+async def test_a_search_that_reaches_its_limits_gives_a_lower_bound(settings: dict[str, int], knee: int):
+    curve = await sweep_model(server_with_capacity(10_000), **settings)
+    assert (curve.knee, curve.is_lower_bound) == (knee, True)
+
+
+@pytest.mark.parametrize(
+    ("plan", "vary", "load_of"),
+    [
+        (Plan(workload="put", total=5), "rate", lambda plan: plan.rate),
+        (Plan(workload="put"), "val-size", lambda plan: plan.val_size),
+        (Plan(workload="watch", watch_per_stream=7), "watchers", lambda plan: plan.streams * 7),
+        (Plan(workload="watch-latency"), "watchers", lambda plan: plan.streams),
+        (Plan(workload="kube-watch"), "watchers", lambda plan: plan.informers),
+    ],
+)
+async def test_each_step_runs_the_load_that_it_reports(plan: Plan, vary: str, load_of: Callable[[Plan], float]):
+    curve = await sweep_model(server_with_capacity(1000, load_of), plan, vary=vary)
+    assert curve.knee is not None and 900 < curve.knee <= 1000
+    assert all(step.load == load_of(step.result.plan) and not step.result.plan.total for step in curve.steps)
+
+
+@pytest.mark.parametrize(
+    ("changes", "verdict", "reason"),
+    [
+        ({"achieved": 0.9}, "failed", "achieved 90% of the rate"),
+        ({"duration_s": 6.0}, "failed", "achieved 50% of the rate"),  # the puts were fast, but their events were not
+        ({"errors": 1, "error_messages": {"no space": 1}}, "failed", "1 errors: no space"),
+        ({"lost": 2}, "failed", "2 lost events"),
+        ({"duplicates": 2}, "failed", "2 duplicate events"),
+        ({"out_of_order": 2}, "failed", "2 events out of order"),
+        ({"interrupted": "connection lost"}, "failed", "connection lost"),
+        ({"p99_ms": 100}, "failed", "p99_ms is 100"),
+        ({"p99_ms": 900, "longest_delay_ms": 150}, "failed", "p99_ms is 900"),
+        ({"p99_ms": 140, "longest_delay_ms": 150}, "inconclusive", "generator stalled for 150 ms"),
+        ({"saturated": True}, "inconclusive", "generator saturated"),
+        ({"operations": 0}, "inconclusive", "no watched key was written"),
+    ],
+)
+async def test_a_step_that_is_not_sustained_says_why(changes: dict[str, Any], verdict: str, reason: str):
+    curve = await sweep_model(lambda plan: make_result(plan, **changes), max_steps=1)
+    assert (curve.steps[0].verdict, curve.steps[0].reasons[0], curve.knee) == (verdict, reason, None)
+
+
+async def test_a_saturated_generator_gives_only_a_lower_bound():
+    curve = await sweep_model(lambda plan: make_result(plan, saturated=plan.put_rate > 300))
+    assert (curve.knee, curve.is_lower_bound) == (300, True)
+
+
+async def test_an_inconclusive_step_is_repeated():
+    is_saturated = iter([False, True])
+    server = server_with_capacity(1050)
+    curve = await sweep_model(lambda plan: make_result(plan, saturated=True) if next(is_saturated, 0) else server(plan))
+    assert [step.load for step in curve.steps[:4]] == [100, 200, 200, 400]
+    assert (curve.knee, curve.is_lower_bound) == (1000, False)
+
+
+@pytest.mark.parametrize(
+    ("error", "reason"),
+    [
+        (LoadError("refused"), "refused"),
+        (asyncio.CancelledError(), "stopped by the user"),
+        (None, "stopped by the user"),
+    ],
+)
+async def test_an_interrupted_sweep_keeps_its_finished_steps(error: BaseException | None, reason: str):
+    def model(plan: Plan) -> Result:
+        if plan.put_rate > 200 and error is not None:
+            raise error
+        return make_result(plan, interrupted=reason if plan.put_rate > 200 else None)
+
+    curve = await sweep_model(model)
+    assert (len(curve.steps), curve.knee, curve.is_lower_bound, curve.interrupted) == (2, 200, True, reason)
+
+
+@pytest.mark.parametrize(
+    ("settings", "message"),
+    [
+        ({"slo": ["p99_ms > 100"]}, "expected an upper limit"),
+        ({"slo": ["throughput < 100"]}, "expected an upper limit"),
+        ({"slo": ["p98_ms < 100"]}, "--slo 'p98_ms < 100': unknown metric"),
+        ({"slo": ["rss_mb < 100"]}, "this run has no rss_mb"),
+        ({"slo": "p99_ms < 100"}, "slo must be a list"),
+        ({"vary": "watchers"}, "the workload put has no watchers"),
+        ({"vary": "val-size", "maximum": 2**30}, "val_size must be at most"),
+        ({"start": 10, "maximum": 5}, "maximum must be at least"),
+        ({"precision": 0}, "precision must be above 0"),
+    ],
+)
+async def test_invalid_settings_are_rejected(settings: dict[str, Any], message: str):
+    with pytest.raises(PlanError, match=message):
+        await sweep_model(make_result, Plan(workload="put"), **settings)

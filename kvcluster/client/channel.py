@@ -232,7 +232,9 @@ class Channel(asyncio.Protocol):
             else f"{self.endpoint}: {message}"
         )
         if not self.handshake_done.done():
-            self.handshake_done.set_exception(ConnectionLostError(reason))
+            may_need_tls = protocol_error is None and not (self.endpoint.is_tls or self.endpoint.path)
+            hint = "; if the server uses TLS, use https://" if may_need_tls else ""
+            self.handshake_done.set_exception(ConnectionLostError(reason + hint))
         self.connection.connection_lost(message)
         if self.on_lost is not None:
             self.on_lost(reason)

@@ -38,8 +38,8 @@ def explain_rejection(endpoint: Endpoint, context: Any) -> str:
     """Returns the message for a server that closes the connection instead of sending its HTTP/2 settings.
 
     In TLS 1.3 the client completes the handshake before the server checks its certificate, and the server's alert may be
-    lost when the connection is reset.
+    lost when the connection is reset. A server that is stopping looks the same.
     """
     if getattr(context, "has_certificate", False):
-        return f"{endpoint} closed the connection: it does not accept the client certificate"
-    return f"{endpoint} closed the connection: it requires a client certificate (mTLS), and none was given"
+        return f"{endpoint} closed the connection; most likely it does not accept the client certificate"
+    return f"{endpoint} closed the connection; most likely it requires a client certificate (mTLS), and none was given"

@@ -1,41 +1,61 @@
-"""A/B comparison of load test results, by the median and spread of each metric over one or more runs.
+"""A/B comparison of load test results, by the median and spread of each metric over several runs.
 
 A difference counts only if it exceeds the spread, that is, if the worst run of one side is better than the other side's
-best run.
+best run. There is no verdict without a spread, for different workloads, or for incomplete runs.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from statistics import median
+import math
+import statistics
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from kvcluster.bench.report.metrics import METRICS, format_number, metrics_of
 
 SAME = 0.02
 """The tolerance within which a ratio counts as 1: runs of the same server differ by more than that."""
+MIN_RUNS = 2
+MAY_DIFFER = frozenset({
+    "endpoints", "ca_file", "cert_file", "key_file", "insecure_skip_verify", "kubeconfig", "token_file", "server_pids",
+    "prefix", "namespace", "seed", "workers", "clock", "timeout_s",
+})  # fmt: skip
+"""The fields of Plan that do not change the load. All others must be equal for a verdict."""
 
 Runs = Sequence[Mapping[str, Any]]
+
+
+class Side(NamedTuple):
+    """The results of at least one run, and their name in reports."""
+
+    name: str
+    runs: Runs
 
 
 class Spread(NamedTuple):
     """One metric over all runs of a side."""
 
-    lowest: float
-    median: float
-    highest: float
+    values: tuple[float, ...]
+
+    @property
+    def median(self) -> float:
+        return statistics.median(self.values)
+
+    def overlaps(self, other: Spread) -> bool:
+        return min(self.values) <= max(other.values) and min(other.values) <= max(self.values)
 
     def __str__(self) -> str:
-        if self.lowest == self.highest:
+        lowest, highest = min(self.values), max(self.values)
+        if lowest == highest:
             return format_number(self.median)
-        return f"{format_number(self.median)} ({format_number(self.lowest)} – {format_number(self.highest)})"
+        return f"{format_number(self.median)} ({format_number(lowest)} – {format_number(highest)})"
 
 
 class Row(NamedTuple):
     """One compared metric.
 
     Attributes:
-        ratio: Median b / median a, or None if a is 0.
+        ratio: Median b / median a, or None if only a is 0.
         verdict: "better", "worse", "same" or empty.
     """
 
@@ -45,41 +65,90 @@ class Row(NamedTuple):
     ratio: float | None
     verdict: str
 
+    @property
+    def change_percent(self) -> float:
+        """The change of the median from a to b. It is infinite if only a is 0."""
+        return math.inf if self.ratio is None else round((self.ratio - 1) * 100, 9)
 
-def compare(a: Runs, b: Runs) -> list[Row]:
-    """Compares the runs of two sides, each with at least one run."""
-    spreads_a, spreads_b = _spreads(a), _spreads(b)
-    return [
-        Row(name, spreads_a[name], spreads_b[name], *_compare_spreads(name, spreads_a[name], spreads_b[name]))
-        for name in spreads_a
-        if name in spreads_b
-    ]
+    def cells(self) -> tuple[str, ...]:
+        """Returns the title, the two spreads, the ratio and the verdict, as tables show them."""
+        ratio = "–" if self.ratio is None else f"{self.ratio:.2f}"
+        return _title(self.name), str(self.a), str(self.b), ratio, self.verdict
+
+
+class Comparison(NamedTuple):
+    """Two compared sides. `objections` are the reasons why the rows have no verdict."""
+
+    a: Side
+    b: Side
+    rows: list[Row]
+    objections: list[str]
+
+    def notes(self) -> list[str]:
+        """Returns the sentences that explain the table."""
+        notes = []
+        if len(self.a.runs) + len(self.b.runs) > 2:
+            legend = "" if self.objections else f"; same: the spreads overlap, or the medians are within {SAME:.0%}"
+            notes.append(f"Median (lowest – highest) of {len(self.a.runs)} and {len(self.b.runs)} runs{legend}.")
+        for side in (self.a, self.b):
+            if any(run.get("generator", {}).get("saturated") for run in side.runs):
+                notes.append(f"{side.name}: the generator was saturated.")
+        return notes
+
+
+def compare(a: Side, b: Side) -> Comparison:
+    """Compares the metrics that all runs of both sides have."""
+    objections = [*_find_different_settings([*a.runs, *b.runs]), *_find_unusable_runs(a), *_find_unusable_runs(b)]
+    if few := [side.name for side in (a, b) if len(side.runs) < MIN_RUNS]:
+        objections.append(f"there is only one run in {' and in '.join(few)}; measure with --runs 5")
+    spreads_a, spreads_b = _spreads(a.runs), _spreads(b.runs)
+    rows = [_compare_spreads(name, spreads_a[name], spreads_b[name]) for name in spreads_a if name in spreads_b]
+    return Comparison(a, b, [row._replace(verdict="") for row in rows] if objections else rows, objections)
+
+
+def _find_different_settings(runs: Runs) -> Iterator[str]:
+    workloads = dict.fromkeys(run["workload"] for run in runs)
+    if len(workloads) > 1:
+        yield f"the workloads differ: {' and '.join(workloads)}"
+        return
+    plans = [run.get("plan", {}) for run in runs]
+    for name in dict.fromkeys(name for plan in plans for name in plan if name not in MAY_DIFFER):
+        values = [plan[name] for plan in plans if name in plan]
+        if other := [value for value in values if value != values[0]]:
+            yield f"the workloads differ: {name} is {values[0]} and {other[0]}"
+
+
+def _find_unusable_runs(side: Side) -> Iterator[str]:
+    if reasons := [run["interrupted"] for run in side.runs if run.get("interrupted")]:
+        yield f"a run of {side.name} was interrupted: {reasons[0]}"
+    elif not all(run["throughput"] for run in side.runs):
+        yield f"a run of {side.name} completed no operation"
 
 
 def _spreads(runs: Runs) -> dict[str, Spread]:
     metrics = [metrics_of(run) for run in runs]
-    values = {name: [each[name] for each in metrics if name in each] for name in metrics[0]}
-    return {name: Spread(min(found), median(found), max(found)) for name, found in values.items()}
+    names = [name for name in metrics[0] if all(name in each for each in metrics)]
+    return {name: Spread(tuple(each[name] for each in metrics)) for name in names}
 
 
-def _compare_spreads(name: str, a: Spread, b: Spread) -> tuple[float | None, str]:
+def _compare_spreads(name: str, a: Spread, b: Spread) -> Row:
     better = METRICS[name].better
     ratio = b.median / a.median if a.median else (1.0 if not b.median else None)
     if not better:
-        return ratio, ""
-    is_disjoint = b.lowest > a.highest or b.highest < a.lowest
-    if not is_disjoint or (ratio is not None and abs(ratio - 1) <= SAME):
-        return ratio, "same"
-    return ratio, "better" if (b.median > a.median) == (better == "more") else "worse"
+        return Row(name, a, b, ratio, "")
+    if a.overlaps(b) or (ratio is not None and abs(ratio - 1) <= SAME):
+        return Row(name, a, b, ratio, "same")
+    return Row(name, a, b, ratio, "better" if (b.median > a.median) == (better == "more") else "worse")
 
 
-def compare_text(a: Runs, b: Runs, name_a: str, name_b: str) -> str:
+def _title(name: str) -> str:
+    metric = METRICS[name]
+    return f"{metric.title} ({metric.unit})" if metric.unit else metric.title
+
+
+def compare_text(comparison: Comparison) -> str:
     """Formats the comparison as a table, with a trailing newline."""
-    cells = [("metric", name_a, name_b, "ratio", "")]
-    for row in compare(a, b):
-        metric = METRICS[row.name]
-        title = f"{metric.title} ({metric.unit})" if metric.unit else metric.title
-        cells.append((title, str(row.a), str(row.b), "–" if row.ratio is None else f"{row.ratio:.2f}", row.verdict))
+    cells = [("metric", comparison.a.name, comparison.b.name, "ratio", ""), *(row.cells() for row in comparison.rows)]
     widths = [max(len(cell[column]) for cell in cells) for column in range(5)]
     lines = [
         "  ".join(
@@ -87,15 +156,19 @@ def compare_text(a: Runs, b: Runs, name_a: str, name_b: str) -> str:
         ).rstrip()
         for cell in cells
     ]
-    workloads = dict.fromkeys(run["workload"] for run in (*a, *b))
-    if len(workloads) > 1:
-        lines.insert(0, f"Different workloads: {' and '.join(workloads)}.")
-    if len(a) + len(b) > 2:
-        lines.append(f"Median (lowest – highest) of {len(a)} and {len(b)} runs; same: the two spreads overlap.")
-    for name, runs in ((name_a, a), (name_b, b)):
-        for run in runs:
-            if run.get("interrupted"):
-                lines.insert(0, f"{name} was interrupted: {run['interrupted']}")
-        if any(run.get("generator", {}).get("saturated") for run in runs):
-            lines.append(f"{name}: the generator was saturated.")
+    lines += [*comparison.notes(), *(f"No verdict: {objection}." for objection in comparison.objections)]
     return "\n".join(lines) + "\n"
+
+
+def median_run(runs: Runs) -> Mapping[str, Any]:
+    """Returns the run that represents a side in reports: an interrupted one, or the one with the median throughput."""
+    median = sorted(runs, key=lambda run: run["throughput"])[(len(runs) - 1) // 2]
+    return next((run for run in runs if run.get("interrupted")), median)
+
+
+def spread_text(runs: Runs) -> str:
+    """Formats the median and the spread of each metric of one side, with a trailing newline."""
+    spreads = {_title(name): spread for name, spread in _spreads(runs).items()}
+    width = max(map(len, spreads))
+    lines = [f"  {title:<{width}}  {spread}" for title, spread in spreads.items()]
+    return "\n".join([f"Median (lowest – highest) of {len(runs)} runs:", *lines]) + "\n"

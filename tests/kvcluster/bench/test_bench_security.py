@@ -141,7 +141,7 @@ async def test_a_revoked_token_is_renewed(plan: Plan, workload: Any):
 
 async def test_keep_alives_continue_on_a_new_stream_with_a_new_token():
     """Unlike etcd 3.5, our server checks the stream's token at each keep-alive."""
-    async with AsyncCluster(members=1, bcrypt_cost=4) as cluster:
+    async with AsyncCluster(members=1) as cluster:
         url = await cluster.listen()
         await asyncio.to_thread(add_users, url)
         await run_and_revoke_tokens(replace(SMALL, workload="lease", endpoints=[url]))

@@ -1,4 +1,4 @@
-"""`kvcluster bench WORKLOAD` and `kvcluster bench compare`: the flags of the load tester.
+"""`kvcluster bench WORKLOAD`: the flags of the load tester.
 
 Each workload shows only the flags that affect it; names are those of etcd's `benchmark` where the meaning is the same. The load
 tester is imported only when a run begins, so that `kvcluster serve` starts fast.
@@ -12,6 +12,7 @@ Upstream: etcd's tools/benchmark/cmd.
 
 from __future__ import annotations
 
+import asyncio
 import inspect
 from collections.abc import Callable, Mapping
 from pathlib import Path
@@ -19,6 +20,7 @@ from typing import Annotated, Any
 
 import typer
 
+from kvcluster.cli.bench_compare import compare_command
 from kvcluster.cli.connection import ConnectionFlags, remove_password_from_argv
 from kvcluster.cli.running import fail, run_command
 from kvcluster.cli.typer_flags import with_flags, with_parameters
@@ -116,6 +118,7 @@ WORKLOADS: dict[str, tuple[str, dict[str, Flag]]] = {
 
 OutputFile = Path | None
 OUTPUT: dict[str, Flag] = {
+    "runs": (int, 1, "Number of times to run the test. --json then has all results, for `compare`."),
     "server_pid": (
         list[int],
         [],
@@ -153,21 +156,7 @@ for _name, (_help, _fields) in WORKLOADS.items():
     bench.command(_name)(_make_command(_name, _help, _fields))
 
 
-@bench.command("compare")
-def compare_command(
-    a: Annotated[
-        Path, typer.Argument(help="Result file (--json) to compare with, or a directory with those of several runs.")
-    ],
-    b: Annotated[Path, typer.Argument(help="Result file or directory to compare.")],
-) -> None:
-    """Compare the benchmark results of two servers: print the medians, their ratio and the spread of each metric."""
-    from kvcluster.bench.report import compare_text, read_runs
-
-    try:
-        first, second = read_runs(a), read_runs(b)
-    except ConfigError as error:
-        raise typer.Exit(fail(str(error), 2)) from None
-    echo(compare_text(first, second, a.name, b.name), end="")
+bench.command("compare")(compare_command)
 
 
 def run_bench(workload: str, values: dict[str, Any]) -> int:
@@ -183,18 +172,23 @@ def run_bench(workload: str, values: dict[str, Any]) -> int:
         endpoints = [url.strip() for url in values.pop("endpoints").split(",") if url.strip()]
         values.update(workload=workload, clock="time" if output["dask"] else "perf_counter")  # Plan validates them
         plan = Plan(endpoints=endpoints, server_pids=list(output["server_pid"] or ()), **values)
+        if output["runs"] < 1:
+            raise ConfigError(f"--runs must be at least 1, not {output['runs']}")
         _check_files(output)
     except ConfigError as error:
         return fail(str(error), 2)
 
-    def on_result(result: Any) -> int:
-        code = _write(result.to_json(), output)
-        failures = [failure for condition in conditions if (failure := condition.failure(result.to_json()))]
-        for failure in failures:
-            code = fail(failure, 1)
-        return 1 if result.interrupted or (result.errors and not result.operations) else code
+    async def run() -> int:
+        runs, code = await _run_repeatedly(plan, output)
+        if not runs:
+            return code
+        code = max(code, _write(runs, output))
+        for condition in conditions:
+            if failure := next(filter(None, map(condition.failure, runs)), None):
+                code = fail(failure, 1)
+        return code
 
-    return _run(plan, output, on_result)
+    return run_command(run, KvClusterError, OSError)
 
 
 def read_connection(flags: ConnectionFlags) -> dict[str, Any]:
@@ -210,35 +204,53 @@ def _check_files(output: Mapping[str, Any]) -> None:
         path = output[name]
         if path is not None and not path.absolute().parent.is_dir():
             raise ConfigError(f"{path}: the directory {path.absolute().parent} does not exist")
+        if path is not None and path.is_dir():
+            raise ConfigError(f"{path} is a directory; give the name of a file")
     if output["html_file"] or output["png_file"]:
         from kvcluster.bench.report import require_matplotlib
 
         require_matplotlib()
 
 
-def _run(plan: Any, output: Mapping[str, Any], on_result: Callable[[Any], int]) -> int:
-    """Runs a bench.Plan. `on_result` reports its Result and returns the exit code."""
+async def _run_repeatedly(plan: Any, output: Mapping[str, Any]) -> tuple[list[dict[str, Any]], int]:
+    """Runs a bench.Plan --runs times, or until a run fails. Returns the results so far as JSON, and the exit code."""
     from kvcluster.bench import progress_display, run_on_dask, run_plan
 
-    async def run() -> int:
-        with progress_display(plan, quiet=output["no_progress"]) as on_progress:
-            if output["dask"]:
-                result = await run_on_dask(plan, output["dask"], on_progress)
-            else:
-                result = await run_plan(plan, on_progress)
-        return on_result(result)
+    runs: list[dict[str, Any]] = []
+    for number in range(1, output["runs"] + 1):
+        try:
+            with progress_display(plan, quiet=output["no_progress"]) as on_progress:
+                if output["dask"]:
+                    result = await run_on_dask(plan, output["dask"], on_progress)
+                else:
+                    result = await run_plan(plan, on_progress)
+        except asyncio.CancelledError:
+            return runs, fail("stopped by the user before the measurement", 1)
+        except (KvClusterError, OSError) as error:
+            return runs, fail(str(error) or type(error).__name__, 1)
+        runs.append(result.to_json())
+        if result.interrupted or (result.errors and not result.operations):
+            return runs, 1
+        if output["runs"] > 1:
+            echo(
+                f"Run {number} of {output['runs']}: {result.throughput:,.0f} {result.unit}/s, {result.errors:,} errors"
+            )
+    return runs, 0
 
-    return run_command(run, KvClusterError, OSError)
 
+def _write(runs: list[dict[str, Any]], output: Mapping[str, Any]) -> int:
+    """Writes the report to stdout, and the requested files. Of several runs, only the JSON file has all."""
+    from kvcluster.bench.report import build_csv, build_html, build_text, draw_png, encode_json, median_run, spread_text
 
-def _write(result: dict[str, Any], output: Mapping[str, Any]) -> int:
-    """Writes the report to stdout, and the requested files."""
-    from kvcluster.bench.report import build_csv, build_html, build_text, draw_png, encode_json
-
+    result = median_run(runs)
+    if len(runs) > 1 and not result["interrupted"]:
+        echo("\nThe run with the median throughput:\n")
     echo(build_text(result), end="")
+    if len(runs) > 1:
+        echo(f"\n{spread_text(runs)}", end="")
     try:
         if output["json_file"]:
-            output["json_file"].write_text(encode_json(result))
+            output["json_file"].write_text(encode_json(runs if output["runs"] > 1 else result))
         if output["csv_file"]:
             output["csv_file"].write_text(build_csv(result))
         if output["html_file"]:

@@ -6,7 +6,9 @@ matplotlib.
 Upstream: etcd's pkg/report.
 """
 
-from kvcluster.bench.report.compare import compare, compare_text
+from kvcluster.bench.report.compare import Side, compare, compare_text, median_run, spread_text
+from kvcluster.bench.report.compare_page import compare_html
+from kvcluster.bench.report.gate import parse_gate_condition
 from kvcluster.bench.report.html import build_html
 from kvcluster.bench.report.metrics import (
     FailCondition,
@@ -14,7 +16,6 @@ from kvcluster.bench.report.metrics import (
     build_csv,
     encode_json,
     parse_condition,
-    read_result,
     read_runs,
 )
 from kvcluster.bench.report.plots import draw_png, require_matplotlib

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from html import escape
 from typing import Any
 
@@ -33,15 +33,9 @@ td.n { text-align: right; font-variant-numeric: tabular-nums; }
 
 def build_html(result: Mapping[str, Any]) -> str:
     """Renders the HTML report. Raises PlotsMissingError."""
-    title = f"kvcluster bench {result['workload']}"
     plan = result.get("plan", {})
     servers = ", ".join(plan.get("endpoints", [])) or str(plan.get("kubeconfig", ""))
     fragments = [
-        "<!doctype html>",
-        '<html lang="en"><head><meta charset="utf-8">',
-        '<meta name="viewport" content="width=device-width, initial-scale=1">',
-        f"<title>{escape(title)}</title><style>{_STYLE}</style></head><body>",
-        f"<h1>{escape(title)}</h1>",
         f'<p class="when">{escape(servers)} · {escape(str(result.get("started_at", "")))} '
         f"· {escape(str(result.get('tool', '')))}</p>",
     ]
@@ -67,8 +61,19 @@ def build_html(result: Mapping[str, Any]) -> str:
         fragments += ["<h2>Errors</h2>", _table([(escape(text), f"{count:,}") for text, count in rows])]
     if plan:
         fragments += ["<h2>Plan</h2>", _table([(escape(name), escape(_value(value))) for name, value in plan.items()])]
-    fragments.append("</body></html>")
-    return "\n".join(fragments) + "\n"
+    return build_page(f"kvcluster bench {result['workload']}", fragments)
+
+
+def build_page(title: str, fragments: Sequence[str]) -> str:
+    """Wraps HTML fragments in a page with the style of all reports."""
+    head = [
+        "<!doctype html>",
+        '<html lang="en"><head><meta charset="utf-8">',
+        '<meta name="viewport" content="width=device-width, initial-scale=1">',
+        f"<title>{escape(title)}</title><style>{_STYLE}</style></head><body>",
+        f"<h1>{escape(title)}</h1>",
+    ]
+    return "\n".join([*head, *fragments, "</body></html>"]) + "\n"
 
 
 def _cards(result: Mapping[str, Any]) -> list[tuple[str, str]]:

@@ -11,7 +11,7 @@ import io
 import json
 import operator
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -93,34 +93,33 @@ def describe_environment(result: Mapping[str, Any]) -> list[str]:
     return lines
 
 
-def read_result(path: Path) -> dict[str, Any]:
-    """Reads a file written by --json. Raises ConfigError, which names the file and the problem."""
+def _read_results(path: Path) -> list[dict[str, Any]]:
+    """Reads a file written by --json: one result or, after --runs, a list of them."""
     try:
-        result = json.loads(read_file(path))
+        content = json.loads(read_file(path))
     except OSError as error:
         raise ConfigError(f"{path}: {error.strerror or error}") from error
     except ValueError as error:
         raise ConfigError(f"{path}: not JSON: {error}") from error
-    missing = (
-        [name for name in REQUIRED_FIELDS if name not in result] if isinstance(result, dict) else list(REQUIRED_FIELDS)
-    )
-    if missing:
-        raise ConfigError(f"{path}: not a result of `kvcluster bench`: {', '.join(missing)} missing")
-    return result
+    results = content if isinstance(content, list) and content else [content]
+    for result in results:
+        if missing := [name for name in REQUIRED_FIELDS if not isinstance(result, dict) or name not in result]:
+            raise ConfigError(f"{path}: not a result of `kvcluster bench`: {', '.join(missing)} missing")
+    return results
 
 
 def read_runs(path: Path) -> list[dict[str, Any]]:
-    """Reads the result at `path`, or all results in that directory (*.json). Raises ConfigError."""
+    """Reads the results in a file, or in a directory (*.json). Raises ConfigError, which names the file and the problem."""
     if not path.is_dir():
-        return [read_result(path)]
-    runs = [read_result(file) for file in sorted(path.glob("*.json"))]
+        return _read_results(path)
+    runs = [run for file in sorted(path.glob("*.json")) for run in _read_results(file)]
     if not runs:
         raise ConfigError(f"{path}: no results (*.json) in this directory")
     return runs
 
 
-def encode_json(result: Mapping[str, Any]) -> str:
-    """Encodes a result for `read_result`."""
+def encode_json(result: Mapping[str, Any] | Sequence[Mapping[str, Any]]) -> str:
+    """Encodes a result, or those of several runs, for `read_runs`."""
     return json.dumps(result, indent=1) + "\n"
 
 

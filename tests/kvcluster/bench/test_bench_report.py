@@ -1,4 +1,4 @@
-"""Reports of load tests as text, JSON, CSV, HTML and PNG; comparisons; conditions for --fail-if."""
+"""Reports of load tests as text, JSON, CSV, HTML and PNG; conditions for --fail-if."""
 
 from __future__ import annotations
 
@@ -15,12 +15,9 @@ from kvcluster.bench.report import (
     build_csv,
     build_html,
     build_text,
-    compare,
-    compare_text,
     draw_png,
     encode_json,
     parse_condition,
-    read_result,
     read_runs,
 )
 from kvcluster.errors import ConfigError
@@ -113,31 +110,6 @@ def test_plots_are_a_png_file(tmp_path: Path):
     assert (tmp_path / "plots.png").read_bytes().startswith(b"\x89PNG\r\n")
 
 
-def test_comparison_of_two_results():
-    slow, fast = make_result(slowness=2), make_result()
-    rows = {row.name: row for row in compare([slow], [fast])}
-    assert rows["p99_ms"].ratio == pytest.approx(0.5, rel=0.01) and rows["p99_ms"].verdict == "better"
-    assert rows["throughput"].verdict == "same"
-    assert rows["errors"].ratio == 1.0
-    table = compare_text([slow], [fast], "a.json", "b.json")
-    assert table.splitlines()[0].split() == ["metric", "a.json", "b.json", "ratio"]
-    assert "a.json: the generator was saturated." in table
-
-
-def test_comparison_of_several_runs_shows_their_spread(tmp_path: Path):
-    """A difference that is smaller than the spread is not significant."""
-    before, after = tmp_path / "before", tmp_path / "after"
-    for directory, throughputs in ((before, (900, 1000, 1300)), (after, (1100, 1200, 1250))):
-        directory.mkdir()
-        for throughput in throughputs:
-            (directory / f"{throughput}.json").write_text(encode_json({**make_result(), "throughput": throughput}))
-    rows = {row.name: row for row in compare(read_runs(before), read_runs(after))}
-    assert (rows["throughput"].ratio, rows["throughput"].verdict) == (1.2, "same")
-    table = compare_text(read_runs(before), read_runs(after), "before", "after")
-    assert "1,000 (900 – 1,300)  1,200 (1,100 – 1,250)   1.20  same" in table
-    assert "Median (lowest – highest) of 3 and 3 runs" in table
-
-
 def test_generator_that_waits_for_the_cpu_is_saturated():
     """On a busy host it uses little CPU, and yet the server is not the bottleneck."""
     partial_result = {
@@ -179,4 +151,4 @@ def test_invalid_result_files_are_rejected(tmp_path: Path, content: str | None, 
     if content is not None:
         path.write_text(content)
     with pytest.raises(ConfigError, match=message):
-        read_result(path)
+        read_runs(path)

@@ -17,6 +17,7 @@ import pytest
 from kvcluster import AsyncCluster
 from kvcluster.bench import Plan
 from kvcluster.bench.plan import CHOICES
+from kvcluster.bench.report import read_runs
 from kvcluster.cli.bench import WORKLOADS
 from tests.kvcluster.cli.conftest import Output, RunInvalid
 from tests.waiting import WAIT_S
@@ -57,7 +58,14 @@ async def test_a_run_prints_its_results_and_writes_files(url: str, tmp_path: Pat
     assert files["csv"].read_text().startswith("workload,s,span_s,ops")
     assert "<svg" in files["html"].read_text() and files["png"].read_bytes().startswith(b"\x89PNG")
     again = await run_bench("compare", str(files["json"]), str(files["json"]))
-    assert again.code == 0 and again.out.splitlines()[1].split()[-2:] == ["1.00", "same"]
+    assert again.code == 0 and again.out.splitlines()[1].split()[-1] == "1.00" and "No verdict" in again.out
+
+
+async def test_runs_produce_one_side_of_a_comparison(url: str, tmp_path: Path):
+    side = tmp_path / "side.json"
+    output = await run_bench("put", "--endpoints", url, *SMALL, "--runs", "2", "--json", str(side))
+    assert output.code == 0 and "Run 2 of 2:" in output.out and "Median (lowest – highest) of 2 runs" in output.out
+    assert [run["operations"] for run in read_runs(side)] == [300, 300]
 
 
 async def test_progress_is_printed_as_lines_without_a_terminal(url: str):
@@ -87,6 +95,11 @@ async def test_fail_if_gives_exit_code_1(url: str):
         (("put", "--fail-if", "speed > 3"), "unknown metric 'speed'"),
         (("put", "--json", "/no/such/directory/r.json"), "the directory /no/such/directory does not exist"),
         (("mixed", "--read-ratio", "7"), "read_ratio must be from 0 to 1"),
+        (("put", "--runs", "0"), "--runs must be at least 1"),
+        (("put", "--json", "."), ". is a directory"),
+        (("put", "--cert", "client.crt"), "--cert and --key must be given together"),
+        (("put", "--user", "alice"), "--user alice requires a password"),
+        (("put", "--password", "secret"), "--password requires --user"),
         (("put", "--endpoints", ","), "endpoints must name at least one server"),
         (("compare", "no.json", "no.json"), "no.json: No such file or directory"),
     ],

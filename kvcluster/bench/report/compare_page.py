@@ -1,0 +1,66 @@
+"""The HTML page of a comparison: the gate's outcome, the table with a dot for each run, and the settings."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from html import escape
+
+from kvcluster.bench.report.compare import MAY_DIFFER, Comparison, Row, Side
+from kvcluster.bench.report.html import build_page
+from kvcluster.bench.report.metrics import describe_environment
+from kvcluster.bench.report.plots import BLUE, GREY, ORANGE
+
+STRIP_WIDTH = 160
+"""The width of a row's strip plot in pixels, from 0 to the highest value."""
+
+
+def compare_html(comparison: Comparison, gate: Mapping[str, str | None]) -> str:
+    """Renders the page. `gate` maps each --fail-if condition to its failure, or to None if it passed."""
+    a, b = comparison.a, comparison.b
+    fragments = [f'<p class="bad">No verdict: {escape(objection)}.</p>' for objection in comparison.objections]
+    fragments += [
+        f'<p class="bad">Failed: {escape(failure)}.</p>' if failure else f"<p>Passed: {escape(condition)} is false.</p>"
+        for condition, failure in gate.items()
+    ]
+    fragments += [
+        f'<table><tr><th>metric</th><th style="color: {BLUE}; text-align: right">{escape(a.name)}</th>',
+        f'<th style="color: {ORANGE}; text-align: right">{escape(b.name)}</th>',
+        "<th>ratio</th><th></th><th>each run, from 0</th></tr>",
+        *map(_table_row, comparison.rows),
+        "</table>",
+        *(f'<p class="note">{escape(note)}</p>' for note in comparison.notes()),
+        *_describe_side(a),
+        *_describe_side(b),
+    ]
+    return build_page(f"kvcluster bench {a.runs[0]['workload']}: {a.name} and {b.name}", fragments)
+
+
+def _table_row(row: Row) -> str:
+    title, *numbers, verdict = map(escape, row.cells())
+    cells = "".join(f'<td class="n">{number}</td>' for number in numbers)
+    verdict = verdict if verdict == "same" else f"<b>{verdict}</b>"
+    return f"<tr><td>{title}</td>{cells}<td>{verdict}</td><td>{_strip_plot(row)}</td></tr>"
+
+
+def _strip_plot(row: Row) -> str:
+    highest = max(*row.a.values, *row.b.values) or 1
+    dots = "".join(
+        f'<circle cx="{value / highest * STRIP_WIDTH:.1f}" cy="{y}" r="3" fill="{color}" fill-opacity=".7"/>'
+        for spread, y, color in ((row.a, 5, BLUE), (row.b, 13, ORANGE))
+        for value in spread.values
+    )
+    axis = f'<path d="M0 0V18" stroke="{GREY}"/>'
+    return f'<svg width="{STRIP_WIDTH + 8}" height="18" viewBox="-4 0 {STRIP_WIDTH + 8} 18">{axis}{dots}</svg>'
+
+
+def _describe_side(side: Side) -> list[str]:
+    """Returns the section with the server, the host and the settings of a side's first run."""
+    run = side.runs[0]
+    plan = run.get("plan", {})
+    origin = " · ".join(filter(None, (", ".join(plan.get("endpoints", [])), run.get("started_at"), run.get("tool"))))
+    settings = ", ".join(f"{name}={value}" for name, value in plan.items() if name not in MAY_DIFFER)
+    return [
+        f"<h2>{escape(side.name)}</h2>",
+        *(f'<p class="note">{escape(line)}</p>' for line in (origin, *describe_environment(run))),
+        f'<details class="note"><summary>Plan</summary>{escape(settings)}</details>',
+    ]

@@ -1,0 +1,49 @@
+"""The conditions of `kvcluster bench compare --fail-if`, which make a comparison a gate for CI.
+
+throughput < -10%   the change of the median from the first side to the second
+p99_ms > 20         the value in any run of the second side
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from kvcluster.bench.report.compare import Comparison, Row
+from kvcluster.bench.report.metrics import FailCondition, FailConditionError, format_number, parse_condition
+
+
+class GateCondition(NamedTuple):
+    """A condition on a comparison. Create it with `parse_gate_condition`."""
+
+    condition: FailCondition
+    is_relative: bool
+
+    def failure(self, comparison: Comparison) -> str | None:
+        """Returns why the gate fails: the condition is true, or a run does not have the metric. Otherwise None."""
+        row = next((row for row in comparison.rows if row.name == self.condition.metric), None)
+        if row is None:
+            return f"{self}: not all runs have {self.condition.metric}"
+        if self.is_relative:
+            return self._describe_change(row) if self.condition.is_true(row.change_percent) else None
+        for value in row.b.values:
+            if self.condition.is_true(value):
+                return f"{self}: it is {format_number(value)} in a run of {comparison.b.name}"
+        return None
+
+    def _describe_change(self, row: Row) -> str:
+        medians = f"from {format_number(row.a.median)} to {format_number(row.b.median)}"
+        change = "" if row.ratio is None else f" by {row.change_percent:+.1f}%,"
+        noise = "; the spreads overlap, so this may be noise" if row.a.overlaps(row.b) else ""
+        return f"{self}: the median changed{change} {medians}{noise}"
+
+    def __str__(self) -> str:
+        return f"{self.condition}%" if self.is_relative else str(self.condition)
+
+
+def parse_gate_condition(expression: str) -> GateCondition:
+    """Parses a condition such as "throughput < -10%" or "p99_ms > 20". Raises FailConditionError."""
+    absolute = expression.strip().removesuffix("%")
+    gate = GateCondition(parse_condition(absolute), is_relative=absolute != expression.strip())
+    if not gate.is_relative and gate.condition.number < 0:  # the gate would always pass
+        raise FailConditionError(f"--fail-if {expression!r}: no metric is negative; for a change, write '{gate}%'")
+    return gate

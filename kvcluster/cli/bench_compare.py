@@ -1,0 +1,59 @@
+"""`kvcluster bench compare`: compares the results of two sets of runs, as a table, a page and a gate for CI.
+
+Exit codes: 0 on success; 1 if --fail-if is true; 2 for invalid flags or files, and for --fail-if without a verdict.
+"""
+
+# ruff: noqa: PLC0415 - --help and the other commands start faster without the load tester
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from kvcluster.cli.running import fail
+from kvcluster.errors import ConfigError
+from kvcluster.terminal import echo
+
+FAIL_IF_HELP = (
+    "Exit with code 1 if this is true: 'throughput < -10%' for the change of the median from A to B, or 'errors > 0' "
+    "for any run of B. Can be repeated."
+)
+
+
+def compare_command(
+    a: Annotated[Path, typer.Argument(help="The baseline: a result file (--runs 5 --json), or a directory of them.")],
+    b: Annotated[Path, typer.Argument(help="Result file or directory to compare with the baseline.")],
+    fail_if: Annotated[list[str] | None, typer.Option(help=FAIL_IF_HELP)] = None,
+    html: Annotated[Path | None, typer.Option(help="Write the comparison as an HTML page.")] = None,
+) -> None:
+    """Compare two sets of runs: print the medians, their ratio and the spread of each metric."""
+    try:
+        code = _compare(a, b, fail_if or (), html)
+    except ConfigError as error:
+        code = fail(str(error), 2)
+    except OSError as error:
+        code = fail(f"{error.filename}: {error.strerror}", 2)
+    raise typer.Exit(code)
+
+
+def _compare(a: Path, b: Path, expressions: Sequence[str], html: Path | None) -> int:
+    from kvcluster.bench.report import Side, compare, compare_html, compare_text, parse_gate_condition, read_runs
+
+    conditions = [parse_gate_condition(expression) for expression in expressions]
+    name_a, name_b = (a.name, b.name) if a.name != b.name else (str(a), str(b))
+    comparison = compare(Side(name_a, read_runs(a)), Side(name_b, read_runs(b)))
+    echo(compare_text(comparison), end="")
+    gate = {} if comparison.objections else {str(each): each.failure(comparison) for each in conditions}
+    if html is not None:
+        html.write_text(compare_html(comparison, gate), encoding="utf-8")
+    if conditions and comparison.objections:
+        return fail(f"--fail-if has no verdict: {comparison.objections[0]}", 2)
+    for condition, failure in gate.items():
+        if failure is None:
+            echo(f"Passed: {condition} is false.")
+        else:
+            fail(failure, 1)
+    return 1 if any(gate.values()) else 0

@@ -7,13 +7,14 @@ plan          the settings            workloads/        the requests            
 connections   gRPC channels           worker, workers   worker processes        recorder    latencies and errors
 watching/     watch verification      kube/             Kubernetes watches      result      the merged metrics
 tokens        auth tokens             permissions       a check before the run
-sweep/        the search for the knee
+sweep/        the search for the knee                                          cleanup     deletes the keys
 
 Servers are accessed only through kvcluster.client and kvcluster.wire; no server code is imported.
 
 Upstream: etcd's tools/benchmark.
 """
 
+from kvcluster.bench.cleanup import delete_keys
 from kvcluster.bench.connections import LoadError
 from kvcluster.bench.dask import run_on_dask
 from kvcluster.bench.plan import Plan, PlanError
@@ -31,6 +32,7 @@ __all__ = [
     "Result",
     "Step",
     "Sweep",
+    "delete_keys",
     "run_on_dask",
     "run_plan",
     "run_sweep",

@@ -17,16 +17,17 @@ from dataclasses import replace
 from typing import Any
 
 from kvcluster.bench.connections import LoadError
-from kvcluster.bench.plan import Plan
+from kvcluster.bench.plan import WATCH_WORKLOADS, Plan
 from kvcluster.bench.result import Result
 from kvcluster.bench.worker import run_worker
-from kvcluster.bench.workers import BenchRun, OnProgress, Worker
+from kvcluster.bench.workers import STOP_S, BenchRun, OnProgress, Worker
 from kvcluster.bench.workloads import count_processes
 from kvcluster.errors import ConfigError
 from kvcluster.process.tasks import Tasks
 
 CONNECT_TIMEOUT_S = 10
 LEAD_S = 1.0
+POLL_S = 0.2
 
 
 class _DaskChannel:
@@ -94,7 +95,7 @@ async def run_on_dask(plan: Plan, address: str, on_progress: OnProgress) -> Resu
 
     Raises:
         ConfigError: The `distributed` package is not installed.
-        LoadError: The scheduler is unreachable, or a worker cannot start.
+        LoadError: The scheduler is unreachable, the cluster has too few free threads, or a worker cannot start.
     """
     try:
         from distributed import Client, Queue  # noqa: PLC0415 - Dask is optional
@@ -105,6 +106,7 @@ async def run_on_dask(plan: Plan, address: str, on_progress: OnProgress) -> Resu
     except (OSError, TimeoutError, ValueError) as error:
         raise LoadError(f"no Dask scheduler at {address}: {error}") from error
     async with client:
+        await _wait_for_threads(client, plan)
         name = f"kvcluster-bench-{uuid.uuid4().hex}"
         messages = await Queue(f"{name}-out", client=client)
         workers = [
@@ -123,8 +125,28 @@ async def run_on_dask(plan: Plan, address: str, on_progress: OnProgress) -> Resu
         finally:
             for worker in workers:
                 worker.send("stop")
-            await asyncio.gather(*finish_tasks)
-            listener.cancel()
+            await asyncio.wait(finish_tasks, timeout=STOP_S)  # a task that never got a thread does not finish
+            for task in (listener, *finish_tasks):
+                task.cancel()
+
+
+async def _wait_for_threads(client: Any, plan: Plan) -> None:
+    """Waits briefly for a free thread for each worker, because all must run at the same time. Raises LoadError."""
+    needed = count_processes(plan)
+    loop = asyncio.get_running_loop()
+    deadline_s = loop.time() + min(plan.timeout_s, CONNECT_TIMEOUT_S)
+    while True:
+        threads, tasks = await client.nthreads(), await client.processing()
+        free = sum(max(count - len(tasks.get(address, ())), 0) for address, count in threads.items())
+        if free >= needed:
+            return
+        if loop.time() >= deadline_s:
+            purpose = "one for each worker" + (" and one for the writer" if plan.workload in WATCH_WORKLOADS else "")
+            raise LoadError(
+                f"too few free threads in the Dask cluster: it has {free}, and this test needs {needed} ({purpose}); "
+                "add Dask workers, or use fewer --workers"
+            )
+        await asyncio.sleep(POLL_S)
 
 
 def _with_absolute_paths(plan: Plan) -> Plan:

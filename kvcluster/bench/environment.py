@@ -10,10 +10,15 @@ import os
 import platform
 from typing import Any
 
-from kvcluster.bench.plan import Plan
-from kvcluster.client import connect
-from kvcluster.errors import KvClusterError
+from google.protobuf.unknown_fields import UnknownFieldSet
 
+from kvcluster import pb
+from kvcluster.bench.connections import open_channels
+from kvcluster.bench.plan import Plan
+from kvcluster.errors import KvClusterError
+from kvcluster.version import STATUS_FIELD
+
+STATUS = "/etcdserverpb.Maintenance/Status"
 VERSION_TIMEOUT_S = 5.0
 
 
@@ -28,15 +33,29 @@ def describe_host() -> dict[str, Any]:
 
 
 async def find_server_version(plan: Plan) -> str:
-    """Returns the version that the first endpoint reports, or "" if it does not respond."""
+    """Returns the name and version of the first endpoint's server, such as "etcd 3.5.1", or "" if it does not respond."""
     try:
         async with asyncio.timeout(VERSION_TIMEOUT_S):
             if plan.workload == "kube-watch":
                 return await _kubernetes_version(plan)
-            async with await connect(plan.endpoints[0], user=plan.user, password=plan.password, tls=plan.tls) as client:
-                return (await client.status()).version
+            return await _store_version(plan)
     except (KvClusterError, OSError):  # TimeoutError is an OSError
         return ""
+
+
+async def _store_version(plan: Plan) -> str:
+    (channel,) = await open_channels(plan, 1)
+    try:
+        outcome = await channel.call(STATUS, b"", VERSION_TIMEOUT_S)
+    finally:
+        channel.close()
+    if not outcome.ok:
+        return ""
+    status = pb.StatusResponse.FromString(outcome.payload)
+    for field in UnknownFieldSet(status):
+        if field.field_number == STATUS_FIELD and isinstance(field.data, bytes):
+            return field.data.decode(errors="replace")
+    return f"etcd {status.version}"
 
 
 async def _kubernetes_version(plan: Plan) -> str:

@@ -15,6 +15,7 @@ DEFAULT_DURATION_S = 10.0
 MAX_VALUE_BYTES = 64 * 1024 * 1024
 
 WorkloadName = Literal["put", "range", "txn", "mixed", "watch", "watch-latency", "lease", "kube-watch"]
+WATCH_WORKLOADS = ("watch", "watch-latency", "kube-watch")
 Consistency = Literal["l", "s"]
 TxnMode = Literal["create", "cas"]
 Watched = Literal["prefix", "key", "overlapping"]
@@ -136,6 +137,8 @@ class Plan:
                 raise PlanError(f"{name} must not be negative: {getattr(self, name)}")
         if 0 < self.total < self.workers:  # a worker without a share would never finish
             raise PlanError(f"total must be at least the number of workers ({self.workers}), not {self.total}")
+        if self.workload == "txn" and self.mode == "cas" and self.rate:
+            raise PlanError("mode cas cannot run at a fixed rate: each transaction needs the previous one's response")
         if not self.timeout_s > 0:
             raise PlanError(f"timeout_s must be above 0, not {self.timeout_s}")
         if not 0 <= self.read_ratio <= 1:

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import TextIO
 
-from kvcluster.bench.plan import Plan
+from kvcluster.bench.plan import WATCH_WORKLOADS, Plan
 from kvcluster.bench.workers import BenchProgress
 
 
@@ -50,7 +50,7 @@ def _bar(plan: Plan, stream: TextIO) -> Iterator[Callable[[BenchProgress], objec
     from rich.console import Console  # noqa: PLC0415 - rich is slow to load
     from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn  # noqa: PLC0415 - rich is slow to load
 
-    total = plan.put_total if plan.workload.endswith(("watch", "watch-latency")) else plan.total
+    total = plan.put_total if plan.workload in WATCH_WORKLOADS else plan.total
     columns = (
         TextColumn("{task.description}"),
         BarColumn(),

@@ -25,6 +25,8 @@ DIGITS = 3
 MAX_ERROR_MESSAGES = 100
 EARLY_S = 0.02
 """The tolerance for a tick that fires just before a whole second: timers have a resolution of a millisecond."""
+MIN_ROW_S = 0.5
+"""The shortest last row of a timeline. The rate of a shorter one would be noise."""
 OTHER_ERRORS = "(other errors)"
 PERCENTILES = (("p50", 50.0), ("p90", 90.0), ("p99", 99.0), ("p99.9", 99.9), ("p99.99", 99.99))
 
@@ -137,11 +139,14 @@ def _merge_timelines(timelines: Sequence[Sequence[Mapping[str, Any]]]) -> list[d
     """Adds up the rows of all workers, in rows that begin at whole seconds.
 
     The operations of a worker's row are spread evenly over its time. If no worker ticked in a second, that second has no row of
-    its own: the one before it is longer (span_s). Percentiles are averaged, weighted by operations; the histogram has exact ones.
+    its own: the one before it is longer (span_s). So is the last row, if only a remainder of less than MIN_ROW_S follows it.
+    Percentiles are averaged, weighted by operations; the histogram has exact ones.
     """
     rows = [row for timeline in timelines for row in timeline]
     starts = sorted({int(row["s"] + EARLY_S) for row in rows})
     end_s = max((row["s"] + row["span_s"] for row in rows), default=0.0)
+    if len(starts) > 1 and end_s - starts[-1] < MIN_ROW_S:
+        starts.pop()
     ends = [*starts[1:], max(end_s, starts[-1])] if starts else []
     merged = [
         {

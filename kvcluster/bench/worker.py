@@ -124,6 +124,15 @@ async def _measure(
     if not warm_up_s:
         workload.begin()
     timer_task = asyncio.ensure_future(_run_timer(workload, context, channel, meter, warm_up_s))
+
+    def begin_measurement() -> None:
+        """Also restarts the timer, so that the rows of the timeline are whole seconds of the measurement."""
+        nonlocal timer_task
+        timer_task.cancel()
+        meter.begin()
+        timer_task = asyncio.ensure_future(_run_timer(workload, context, channel, meter, 0.0))
+
+    context.begin_measurement = begin_measurement
     sampler_task = asyncio.ensure_future(meter.sample_lag())
     try:
         await workload.run()

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from html import escape
 from typing import Any
 
-from kvcluster.bench.report.metrics import METRICS, describe_environment, format_number, metrics_of
+from kvcluster.bench.report.metrics import METRICS, advise_on_generator, describe_environment, format_number, metrics_of
 from kvcluster.bench.report.plots import draw_svgs
 
 _STYLE = """
@@ -49,8 +49,8 @@ def build_html(result: Mapping[str, Any]) -> str:
     if "longest_delay_ms" in generator:
         delay = f"{format_number(generator['longest_delay_ms'])} ms"
         notes.append(f"Longest delay of the load generator itself: {delay}. The latencies include it.")
-    if generator.get("saturated"):
-        notes.append("The generator was saturated: the server may be faster than this.")
+    if advice := advise_on_generator(generator):
+        notes.append(advice)
     fragments += [f'<p class="note">{escape(note)}</p>' for note in notes]
     fragments += ['<h2>Over time</h2><div class="plots">', *draw_svgs(result), "</div>"]
     fragments += ["<h2>Metrics</h2>", _metrics(result)]

@@ -31,6 +31,8 @@ _OPERATORS: dict[str, Callable[[float, float], bool]] = {
 _PATTERN = re.compile(r"\s*([A-Za-z][\w.]*)\s*(>=|<=|==|!=|>|<)\s*([-+]?\d+(?:\.\d*)?(?:[eE][-+]?\d+)?)\s*")
 
 LATENCIES = ("mean", "p50", "p90", "p99", "p99.9", "p99.99", "max")
+BUSY_HOST = 0.1
+"""The host counts as busy if the generator waited for a CPU for more than this fraction of the time."""
 REQUIRED_FIELDS = ("workload", "throughput", "unit", "latency_ms", "errors", "duration_s")
 
 
@@ -91,6 +93,18 @@ def describe_environment(result: Mapping[str, Any]) -> list[str]:
         load = f", load average {' before and '.join(loads)} after the run" if len(loads) == 2 else ""
         lines.append(f"Machine: {host['cpus']} CPUs{load}, {host['system']}, Python {host['python']}")
     return lines
+
+
+def advise_on_generator(generator: Mapping[str, Any]) -> str | None:
+    """Returns how the load generator limited a result and what helps, or None if it did not."""
+    waited_share = generator.get("waited_share", 0.0)
+    if generator.get("saturated"):
+        # More workers need free cores, and a worker that waits for a CPU shows that there are none.
+        remedy = "an idle host, or one with more cores" if waited_share > BUSY_HOST else "more --workers"
+        return f"The generator is saturated: the server may be faster than this. Use {remedy}."
+    if waited_share > BUSY_HOST:
+        return "The host is busy: the generator often waited for a CPU. Use an idle host for exact latencies."
+    return None
 
 
 def _read_results(path: Path) -> list[dict[str, Any]]:

@@ -8,6 +8,7 @@ throughput over time | latency over time | latency by percentile, with HdrHistog
 from __future__ import annotations
 
 import io
+import math
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
@@ -28,7 +29,8 @@ class PlotsMissingError(ConfigError):
     """matplotlib is not installed."""
 
 
-def _pyplot() -> Any:
+def load_pyplot() -> Any:
+    """Imports and returns matplotlib.pyplot. Raises PlotsMissingError."""
     try:
         import matplotlib
     except ImportError as error:
@@ -44,7 +46,7 @@ def _pyplot() -> Any:
 
 def require_matplotlib() -> None:
     """Raises PlotsMissingError if matplotlib is not installed."""
-    _pyplot()
+    load_pyplot()
 
 
 def _format_thousands(axes: Any) -> None:
@@ -54,9 +56,8 @@ def _format_thousands(axes: Any) -> None:
 
 
 def _timeline(result: Mapping[str, Any]) -> list[Mapping[str, Any]]:
-    """Returns the timeline, dropping the last row if it covers less than a second. Old result files have no span_s."""
-    timeline: list[Mapping[str, Any]] = [{"span_s": 1.0, **row} for row in result["timeline"]]
-    return timeline[:-1] if len(timeline) > 2 and timeline[-1]["span_s"] < 0.99 else timeline
+    """Returns the timeline. Old result files have no span_s."""
+    return [{"span_s": 1.0, **row} for row in result["timeline"]]
 
 
 def _midpoints(timeline: list[Mapping[str, Any]]) -> list[float]:
@@ -87,13 +88,13 @@ def plot_latency(axes: Any, result: Mapping[str, Any]) -> None:
     timeline = _timeline(result)
     seconds = _midpoints(timeline)
     for name, color in (("p50_ms", BLUE), ("p99_ms", ORANGE), ("max_ms", RED)):
-        values = [max(row[name], 1e-3) for row in timeline]
+        values = [max(row[name], 1e-3) if row["ops"] else math.nan for row in timeline]  # no operation, no latency
         axes.plot(seconds, values, color=color, marker="o", markersize=3, label=name.removesuffix("_ms"))
     axes.set_title("latency per second, ms", loc="left")
     axes.set_xlabel("seconds")
     axes.set_xlim(left=0)
     axes.set_yscale("log")
-    _format_log_axis(axes)
+    format_log_axis(axes.yaxis)
     axes.legend(frameon=False, ncols=3, loc="lower right", bbox_to_anchor=(1.0, 0.99), borderaxespad=0)
 
 
@@ -110,18 +111,19 @@ def plot_percentiles(axes: Any, result: Mapping[str, Any]) -> None:
     axes.set_xticks([100 / (100 - percent) for percent in ticks], [f"{percent:g} %" for percent in ticks])
     axes.minorticks_off()
     axes.set_yscale("log")
-    _format_log_axis(axes)
+    format_log_axis(axes.yaxis)
     axes.set_title("latency by percentile, ms", loc="left")
     axes.set_xlabel("percentile")
 
 
-def _format_log_axis(axes: Any) -> None:
+def format_log_axis(axis: Any) -> None:
+    """Gives a logarithmic axis plain numbers at 1, 2 and 5, and grid lines."""
     from matplotlib.ticker import FuncFormatter, LogLocator, NullFormatter
 
-    axes.yaxis.set_major_locator(LogLocator(base=10, subs=(1.0, 2.0, 5.0), numticks=12))
-    axes.yaxis.set_major_formatter(FuncFormatter(lambda value, _: f"{value:,g}"))
-    axes.yaxis.set_minor_formatter(NullFormatter())
-    axes.grid(axis="y", alpha=0.25)
+    axis.set_major_locator(LogLocator(base=10, subs=(1.0, 2.0, 5.0), numticks=12))
+    axis.set_major_formatter(FuncFormatter(lambda value, _: f"{value:,.10g}"))
+    axis.set_minor_formatter(NullFormatter())
+    axis.grid(alpha=0.25)
 
 
 PLOTS: tuple[Callable[[Any, Mapping[str, Any]], None], ...] = (plot_throughput, plot_latency, plot_percentiles)
@@ -136,7 +138,7 @@ def _available_plots(result: Mapping[str, Any]) -> list[Callable[[Any, Mapping[s
 
 def draw_png(result: Mapping[str, Any], path: Path) -> None:
     """Draws all plots into one PNG file. Raises PlotsMissingError, OSError."""
-    pyplot = _pyplot()
+    pyplot = load_pyplot()
     plots = _available_plots(result)
     figure, all_axes = pyplot.subplots(1, max(len(plots), 1), figsize=(5 * max(len(plots), 1), 3.6), squeeze=False)
     figure.suptitle(_headline(result), x=0.01, ha="left", fontsize=11)
@@ -147,25 +149,35 @@ def draw_png(result: Mapping[str, Any], path: Path) -> None:
         all_axes[0][0].axis("off")
     figure.text(0.01, 0.01, "; ".join(describe_environment(result)), fontsize=7, color=GREY)
     figure.tight_layout(rect=(0, 0.03, 1, 1))
+    save_png(figure, path)
+
+
+def save_png(figure: Any, path: Path) -> None:
+    """Writes a figure to a PNG file, and closes it."""
     try:
         figure.savefig(path, dpi=110, format="png")
     finally:
-        pyplot.close(figure)
+        load_pyplot().close(figure)
+
+
+def to_svg(figure: Any) -> str:
+    """Returns a figure as an <svg> element, and closes it."""
+    out = io.StringIO()
+    figure.savefig(out, format="svg", transparent=True)
+    load_pyplot().close(figure)
+    text = out.getvalue()
+    return text[text.index("<svg") :]
 
 
 def draw_svgs(result: Mapping[str, Any]) -> list[str]:
     """Returns each plot as an <svg> element. Raises PlotsMissingError."""
-    pyplot = _pyplot()
+    pyplot = load_pyplot()
     svgs = []
     for plot in _available_plots(result):
         figure, axes = pyplot.subplots(figsize=(6.4, 3.4))
         plot(axes, result)
         figure.tight_layout()
-        out = io.StringIO()
-        figure.savefig(out, format="svg", transparent=True)
-        pyplot.close(figure)
-        text = out.getvalue()
-        svgs.append(text[text.index("<svg") :])
+        svgs.append(to_svg(figure))
     return svgs
 
 

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from kvcluster.bench.recorder import buckets_of, decode_histogram
-from kvcluster.bench.report.metrics import METRICS, describe_environment, format_number, metrics_of
+from kvcluster.bench.report.metrics import METRICS, advise_on_generator, describe_environment, format_number, metrics_of
 
 BAR_WIDTH = 40
 ROWS = 10
@@ -100,10 +100,8 @@ def _resource_usage(result: Mapping[str, Any]) -> list[str]:
             lines.append(
                 f"  Its own longest delay was {_ms(generator['longest_delay_ms'])}, {waited}. The latencies include it."
             )
-        if generator["saturated"]:
-            lines.append(
-                "  The generator is saturated: the server may be faster than this. Use more --workers, or an idle machine."
-            )
+        if advice := advise_on_generator(generator):
+            lines.append(f"  {advice}")
     lines += [
         f"Server {server['pid']}: {server['cpu_s']:.2f} s of CPU, {server['cpu_us_per_op']:.1f} µs per operation, "
         f"{server['rss_mb']:,.0f} MB resident"

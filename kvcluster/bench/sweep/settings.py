@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Literal, get_args
 
-from kvcluster.bench.plan import Plan, PlanError
+from kvcluster.bench.plan import WATCH_WORKLOADS, Plan, PlanError
 from kvcluster.bench.report.metrics import METRICS, FailCondition, FailConditionError, parse_condition
 from kvcluster.bench.sweep.search import Search
 
@@ -17,7 +17,6 @@ DEFAULT_RATE = 100
 DEFAULT_STEP_S = 3.0
 DEFAULT_MAXIMUM = {"rate": 1_000_000, "watchers": 100_000, "val-size": 256 * 1024}
 """Larger values would fill etcd's default quota of 2 GiB within one sweep."""
-WATCH_WORKLOADS = ("watch", "watch-latency", "kube-watch")
 
 
 @dataclass(frozen=True, kw_only=True)

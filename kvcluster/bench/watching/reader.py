@@ -48,7 +48,7 @@ class EventReader(BenchWorkload):
 
     def _reset(self, written: WriteReport) -> None:
         self._before = written
-        self._context.recorder.begin()
+        self._context.begin_measurement()
         self.deliveries.begin()
 
     def extra(self) -> dict[str, Any]:

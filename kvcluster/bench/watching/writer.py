@@ -52,6 +52,8 @@ class TimestampWriter:
             await self._write_phase(0, plan.warm_up_s)
             report_written(context, WriteReport(self.puts, self.failed, False))
             await wait_for_readers(context, readers)
+            if not context.stop.is_set():  # otherwise the errors of the warm-up say why the run stopped
+                context.begin_measurement()
         await self._write_phase(0 if plan.duration_s else plan.put_total, plan.duration_s)
         report_written(context, WriteReport(self.puts, self.failed, True))
 

@@ -42,6 +42,8 @@ class WorkerContext:
         self.inbox: asyncio.Queue[Any] = asyncio.Queue()
         self.stop = asyncio.Event()
         self.interrupted: str | None = None
+        self.begin_measurement: Callable[[], object] = recorder.begin
+        """Discards what was measured so far. A workload that times its own warm-up calls it at the end of that."""
         self.now: Callable[[], float] = time.perf_counter if plan.clock == "perf_counter" else time.time
         """The clock that all workers of the run share, in seconds."""
         self.now_ns: Callable[[], int] = time.perf_counter_ns if plan.clock == "perf_counter" else time.time_ns

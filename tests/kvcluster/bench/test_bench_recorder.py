@@ -57,6 +57,17 @@ def test_late_tick_leaves_no_empty_seconds():
     assert rows == [(0, 1, 100), (1, 4, 400), (5, 1, 100)]
 
 
+def test_remainder_of_a_second_is_part_of_the_last_row():
+    """As a row of its own, it would be drawn as a collapse."""
+    worker = record([[1] * 100, [1] * 100, []], [1, 2, 2.004]).partial_result()
+    assert [(row["span_s"], row["ops"]) for row in merge([worker])["timeline"]] == [(1, 100), (1.004, 100)]
+
+
+def test_whole_second_without_operations_stays_in_the_timeline():
+    worker = record([[1] * 100, [1] * 100, []]).partial_result()
+    assert [row["ops"] for row in merge([worker])["timeline"]] == [100, 100, 0]
+
+
 def test_tick_just_before_a_whole_second_belongs_to_it():
     early = record([[1] * 100] * 3, [1.001, 1.999, 3.001]).partial_result()
     assert [(row["s"], row["ops"]) for row in merge([early])["timeline"]][:3] == [(0, 100), (1, 100), (2, 100)]

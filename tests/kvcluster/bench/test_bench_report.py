@@ -79,6 +79,19 @@ def test_text_report_warns_of_a_saturated_load_generator():
     assert "saturated" not in build_text(make_result())
 
 
+@pytest.mark.parametrize(
+    ("cpu_share", "waited_share", "advice"),
+    [(0.95, 0.02, "Use more --workers"), (0.3, 0.65, "saturated"), (0.03, 0.2, "The host is busy")],
+)
+def test_more_workers_are_advised_only_if_they_would_help(cpu_share: float, waited_share: float, advice: str):
+    partial_result = {
+        **Recorder().partial_result(), "unit": "puts", "begun_s": 0.0, "finished_s": 1.0, "cpu_s": cpu_share,
+        "cpu_share": cpu_share, "waited_share": waited_share, "longest_delay_s": 0.0, "interrupted": None, "extra": {},
+    }  # fmt: skip
+    text = build_text(build_result(Plan(workload="put"), [partial_result]).to_json())
+    assert advice in text and ("--workers" in text) == (cpu_share > 0.9)
+
+
 def test_text_report_of_an_interrupted_run_begins_with_the_reason():
     text = build_text(make_result(interrupted="http://127.0.0.1:1: connection lost"))
     assert text.startswith("INTERRUPTED: http://127.0.0.1:1: connection lost\n")

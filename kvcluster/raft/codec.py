@@ -93,10 +93,7 @@ def decode_message(data: bytes | memoryview) -> Message:
     context, offset = _take(data, _HEADER.size, context_size)
     if count * _ENTRY.size > len(data) - offset:
         raise ValueError(f"{count} entries do not fit into {len(data) - offset} bytes")
-    entries = []
-    for _ in range(count):
-        entry, offset = _decode_entry(data, offset)
-        entries.append(entry)
+    entries, offset = _decode_entries(data, offset, count)
     snapshot = None
     if flags & _HAS_SNAPSHOT:
         snapshot, offset = _decode_snapshot_at(data, offset)
@@ -114,15 +111,21 @@ def _take(data: bytes, offset: int, size: int) -> tuple[bytes, int]:
     return data[offset:end], end
 
 
-def _decode_entry(data: bytes, offset: int) -> tuple[Entry, int]:
-    try:
-        type, term, index, size = _ENTRY.unpack_from(data, offset)
-    except StructError:
-        raise ValueError("a raft message ends within an entry") from None
-    if type not in _ENTRY_TYPES:
-        raise ValueError(f"entry type {type} is not known")
-    payload, offset = _take(data, offset + _ENTRY.size, size)
-    return new_tuple(Entry, (term, index, type, payload)), offset
+def _decode_entries(data: bytes, offset: int, count: int) -> tuple[list[Entry], int]:
+    entries = []
+    for _ in range(count):
+        try:
+            type, term, index, size = _ENTRY.unpack_from(data, offset)
+        except StructError:
+            raise ValueError("a raft message ends within an entry") from None
+        if type not in _ENTRY_TYPES:
+            raise ValueError(f"entry type {type} is not known")
+        start = offset + _ENTRY.size
+        offset = start + size
+        entries.append(new_tuple(Entry, (term, index, type, data[start:offset])))
+    if offset > len(data):
+        raise ValueError(f"a raft message ends {offset - len(data)} bytes early")
+    return entries, offset
 
 
 def decode_snapshot(data: bytes, offset: int = 0) -> Snapshot:

@@ -12,6 +12,7 @@ from kvcluster.raft.raft import Raft
 from kvcluster.raft.types import (
     APP,
     APP_RESP,
+    COMMIT_ONLY,
     FOLLOWER,
     HEARTBEAT,
     HEARTBEAT_RESP,
@@ -70,7 +71,8 @@ def handle_append(raft: Raft, m: Message) -> None:
         last_new = m.index + len(m.entries)
         become_follower(raft, m.sender)
         log.commit_to(min(m.commit, last_new))
-        raft.send(APP_RESP, m.sender, index=last_new)
+        if m.context != COMMIT_ONLY:
+            raft.send(APP_RESP, m.sender, index=last_new)
         return
     become_follower(raft, m.sender)
     hint, hint_term = log.find_conflict_by_term(min(m.index, log.last_index()), m.log_term)

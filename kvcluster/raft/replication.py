@@ -4,6 +4,10 @@ Appends are batched: each event that calls for an append (a proposal, an acknowl
 taking a Ready calls `flush`. So a hundred proposals and four acknowledgements result in one message per member, with
 entries and commit index.
 
+Unlike upstream, a member does not acknowledge an append that only announces a commit, because it has acknowledged the same index
+before. That saves a quarter of the messages of a single write. If the earlier acknowledgement was lost, the next
+heartbeat leads to a probe, which is always acknowledged.
+
 Upstream: sendAppend and maybeCommit in raft.go.
 """
 
@@ -14,7 +18,7 @@ from collections.abc import Sequence
 from kvcluster.raft.errors import LogCompacted, ProposalDropped, SnapshotUnavailable, StepRejected
 from kvcluster.raft.progress import PROBE, REPLICATE, SNAPSHOT, Progress
 from kvcluster.raft.raft import Raft
-from kvcluster.raft.types import APP, HEARTBEAT, SNAP, TIMEOUT_NOW, EntryType, Message, build_entries
+from kvcluster.raft.types import APP, COMMIT_ONLY, HEARTBEAT, SNAP, TIMEOUT_NOW, EntryType, Message, build_entries
 
 
 def append_data(raft: Raft, datas: Sequence[bytes], type: int = EntryType.NORMAL) -> None:
@@ -82,9 +86,11 @@ def try_send_append(raft: Raft, id: int, progress: Progress, *, probe: bool = Fa
     except LogCompacted:
         return _try_send_snapshot(raft, id, progress)
     commit = log.committed
-    if not entries and is_replicating and not probe and progress.sent_commit >= commit:
+    is_commit_only = not entries and is_replicating and not probe
+    if is_commit_only and progress.sent_commit >= commit:
         return False
-    raft.send(APP, id, index=previous, log_term=previous_term, entries=entries, commit=commit)
+    context = COMMIT_ONLY if is_commit_only else b""
+    raft.send(APP, id, index=previous, log_term=previous_term, entries=entries, commit=commit, context=context)
     progress.sent_commit = commit
     if entries:
         progress.sent_entries(entries[-1].index)

@@ -6,7 +6,8 @@ Which message uses which field (to, sender and term are always filled; term is 0
 
     type               from → to               fields
     PROP               follower → leader       entries (their term and index are not yet known: 0)
-    APP                leader → others         index, log_term of the entry before `entries`; entries; commit
+    APP                leader → others         index, log_term of the entry before `entries`; entries; commit;
+                                               context COMMIT_ONLY: respond only to reject it
     APP_RESP           others → leader         index: matches up to here; or reject: index rejected, reject_hint and
                                                log_term: the newest index that may match and the term it has there
     PRE_VOTE, VOTE     candidate → others      index, log_term of the last entry; context TRANSFER: the leader requested it
@@ -33,6 +34,9 @@ NO_MEMBER: Final = 0
 
 TRANSFER: Final = b"transfer"
 """Context of a VOTE that the leader requested (TIMEOUT_NOW): voters must not reject it for having a live leader."""
+
+COMMIT_ONLY: Final = b"commit"
+"""Context of an APP that only announces a new commit index. A member that accepts it need not respond."""
 
 
 class EntryType(IntEnum):

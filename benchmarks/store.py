@@ -13,18 +13,32 @@ import statistics
 import sys
 import time
 import traceback
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import Any, NamedTuple
 
 from benchmarks import memory, restart, workloads
 from benchmarks.pairs import describe_run, measure_on, read, write, write_table
 from benchmarks.servers import Server, etcd_name, etcd_server, kvcluster_server
+from kvcluster.bench import Sweep, run_sweep
 
 NAME = "store"
 WORKLOADS = {work.name: work for work in workloads.WORKLOADS}
+KNEE = replace(workloads.WATCH, streams=100, watch_per_stream=10, workers=1, duration_s=1.5)
+KNEE_SWEEP = Sweep(slo=["p99_ms < 100"], start=500)
+RATIO_SIGNS = {(False, False): "", (True, False): "≥ ", (False, True): "≤ ", (True, True): "inconclusive: "}
+"""The prefix of a ratio, by whether the figures of kvcluster and of etcd are lower bounds."""
 
-Pairs = Iterator[tuple[float, float]]
+
+class Figure(NamedTuple):
+    """The result of one server in one pair. It is a lower bound if the load tester could not find the server's limit."""
+
+    value: float
+    is_lower_bound: bool = False
+
+
+Pairs = Iterator[tuple[Figure, Figure]]
 """The figures of kvcluster and etcd in each pair."""
 
 
@@ -36,7 +50,7 @@ class Row(NamedTuple):
     measure: Callable[[int], Pairs]
 
 
-def _on_new_servers(measure: Callable[[Server], Awaitable[float]], pairs: int, members: int = 1) -> Pairs:
+def _on_new_servers(measure: Callable[[Server], Awaitable[Figure]], pairs: int, members: int = 1) -> Pairs:
     ours, etcd = partial(kvcluster_server, members), partial(etcd_server, members)
     for _ in range(pairs):
         yield measure_on(ours, measure), measure_on(etcd, measure)
@@ -44,24 +58,37 @@ def _on_new_servers(measure: Callable[[Server], Awaitable[float]], pairs: int, m
 
 def _restart_ms(pairs: int) -> Pairs:
     for ours, etcd in restart.measure_pairs(pairs):
-        yield ours.ms, etcd.ms
+        yield Figure(ours.ms), Figure(etcd.ms)
 
 
-async def _watched_puts_per_s(server: Server) -> float:
-    return (await workloads.measure(WORKLOADS["watch_keys"], server)).throughput
+async def _memory_mb(server: Server) -> Figure:
+    return Figure(await memory.measure_keys(server))
 
 
-async def _put_cpu_us(server: Server) -> float:
-    return (await workloads.measure(WORKLOADS["put_3"], server)).server_cpu_us
+async def _watched_puts_per_s(server: Server) -> Figure:
+    return Figure((await workloads.measure(WORKLOADS["watch_keys"], server)).throughput)
+
+
+async def _put_cpu_us(server: Server) -> Figure:
+    return Figure((await workloads.measure(WORKLOADS["put_3"], server)).server_cpu_us)
+
+
+async def _knee_puts_per_s(server: Server) -> Figure:
+    curve = await run_sweep(replace(KNEE, endpoints=list(server.endpoints)), KNEE_SWEEP)
+    print(f"    {server.name}: {', '.join(f'{step.load} {step.verdict}' for step in curve.steps)}", flush=True)
+    if curve.interrupted or curve.knee is None:
+        raise RuntimeError(f"{server.name} has no knee: {curve.interrupted or 'no step was sustained'}")
+    return Figure(curve.knee, curve.is_lower_bound)
 
 
 ROWS = {
     "restart": Row("restart with 1,000,000 keys, to the first response", "ms", _restart_ms),
-    "memory": Row("memory with 1,000,000 keys of 256 bytes", "MB", partial(_on_new_servers, memory.measure_keys)),
+    "memory": Row("memory with 1,000,000 keys of 256 bytes", "MB", partial(_on_new_servers, _memory_mb)),
     "watched_puts": Row(
         "puts under 10,000 watchers of distinct keys", "puts/s", partial(_on_new_servers, _watched_puts_per_s)
     ),
     "three_members": Row("server CPU for a put, three members", "µs", partial(_on_new_servers, _put_cpu_us, members=3)),
+    "knee": Row("knee of 1,000 watchers at p99 < 100 ms", "puts/s", partial(_on_new_servers, _knee_puts_per_s)),
 }
 
 
@@ -71,10 +98,11 @@ def measure_row(row: Row, pairs: int) -> dict[str, Any]:
     started_s = time.monotonic()
     figures = []
     for ours, etcd in row.measure(pairs):
-        figures.append([round(ours, 1), round(etcd, 1)])
-        elapsed_s = time.monotonic() - started_s
+        figures.append((ours, etcd))
         print(
-            f"  {elapsed_s:3.0f} s: ours {ours:,.0f}, etcd {etcd:,.0f} {row.unit}, ratio {ours / etcd:.2f}", flush=True
+            f"  after {time.monotonic() - started_s:.0f} s: ours {_format_median([ours])}, etcd {_format_median([etcd])} "
+            f"{row.unit}, ratio {_format_ratio([(ours, etcd)])}",
+            flush=True,
         )
     return {"run": f"{describe_run()}; {etcd_name()}", "pairs": figures}
 
@@ -89,13 +117,24 @@ def build_table(results: dict[str, Any]) -> str:
     return "\n\n".join("\n".join([f"{run}.", "", *header, *lines]) for run, lines in tables.items())
 
 
-def _format_row(name: str, row: Row, pairs: list[list[float]]) -> str:
-    ours, etcd = map(statistics.median, zip(*pairs, strict=True))
-    ratios = [pair[0] / pair[1] for pair in pairs]
+def _format_row(name: str, row: Row, stored: list[list[Any]]) -> str:
+    pairs = [(Figure(*ours), Figure(*etcd)) for ours, etcd in stored]
+    ours, etcd = map(_format_median, zip(*pairs, strict=True))
     return (
-        f"| `{name}` | {row.title} | {ours:,.0f} {row.unit} | {etcd:,.0f} {row.unit} "
-        f"| **{statistics.median(ratios):.2f}** | {', '.join(f'{ratio:.2f}' for ratio in ratios)} |"
+        f"| `{name}` | {row.title} | {ours} {row.unit} | {etcd} {row.unit} "
+        f"| **{_format_ratio(pairs)}** | {', '.join(_format_ratio([pair]) for pair in pairs)} |"
     )
+
+
+def _format_median(figures: Sequence[Figure]) -> str:
+    sign = "≥ " if any(figure.is_lower_bound for figure in figures) else ""
+    return f"{sign}{statistics.median(figure.value for figure in figures):,.0f}"
+
+
+def _format_ratio(pairs: Sequence[tuple[Figure, Figure]]) -> str:
+    """Formats the median of the pairs' ratios."""
+    sign = RATIO_SIGNS[any(ours.is_lower_bound for ours, _ in pairs), any(etcd.is_lower_bound for _, etcd in pairs)]
+    return f"{sign}{statistics.median(ours.value / etcd.value for ours, etcd in pairs):.2f}"
 
 
 def main() -> int:

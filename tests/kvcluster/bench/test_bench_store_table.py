@@ -7,6 +7,9 @@ import sys
 import pytest
 
 from benchmarks import pairs, servers, store
+from benchmarks.store import Figure
+
+PAIRS = [(Figure(1), Figure(4)), (Figure(9), Figure(1)), (Figure(2), Figure(4))]
 
 
 @pytest.fixture
@@ -18,7 +21,7 @@ def run(tmp_path, monkeypatch):
     monkeypatch.setattr(pairs, "RESULTS", tmp_path)
     monkeypatch.setenv("ETCD", str(etcd))
     for name, row in store.ROWS.items():
-        monkeypatch.setitem(store.ROWS, name, row._replace(measure=lambda count: [(1, 4), (9, 1), (2, 4)][:count]))
+        monkeypatch.setitem(store.ROWS, name, row._replace(measure=lambda count: PAIRS[:count]))
 
     def run(version: str, *arguments: str) -> str:
         etcd.write_text(f"#!/bin/sh\necho 'etcd Version: {version}'\n")
@@ -44,3 +47,15 @@ def test_rows_that_are_not_selected_keep_their_figures_and_their_etcd(run):
     assert "etcd 3.6.6." in new
     assert "| **0.25** | 0.25 |" in new
     assert old.count("**0.50**") == len(store.ROWS) - 1
+
+
+@pytest.mark.parametrize(
+    ("ours", "etcd", "cells"),
+    [
+        (True, False, "| ≥ 6 puts/s | 2 puts/s | **≥ 3.00** |"),
+        (False, True, "| 6 puts/s | ≥ 2 puts/s | **≤ 3.00** |"),
+        (True, True, "| ≥ 6 puts/s | ≥ 2 puts/s | **inconclusive: 3.00** |"),
+    ],
+)
+def test_a_knee_that_is_a_lower_bound_is_marked(ours, etcd, cells):
+    assert cells in store.build_table({"knee": {"run": "today", "pairs": [[[6, ours], [2, etcd]]]}})

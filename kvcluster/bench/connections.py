@@ -14,7 +14,7 @@ from kvcluster.bench.tokens import AuthenticatedConnection, Done, MetadataConnec
 from kvcluster.client import Channel, Endpoint, open_channel, parse_endpoints
 from kvcluster.errors import AuthFailedError, ConnectionLostError, KvClusterError
 from kvcluster.security.tls import build_grpc_client_context
-from kvcluster.wire import ClientStream, Outcome
+from kvcluster.wire import CLIENT_LIMITS, ClientStream, Outcome, WireLimits
 
 CONNECT_TIMEOUT_S = 5.0
 
@@ -80,7 +80,9 @@ class BenchChannel:
         self.channel.close()
 
 
-async def open_channels(plan: Plan, count: int, *, offset: int = 0) -> list[BenchChannel]:
+async def open_channels(
+    plan: Plan, count: int, *, offset: int = 0, limits: WireLimits = CLIENT_LIMITS
+) -> list[BenchChannel]:
     """Opens `count` connections, round-robin over the plan's endpoints from index `offset`, and logs in once at each.
 
     Raises:
@@ -95,7 +97,7 @@ async def open_channels(plan: Plan, count: int, *, offset: int = 0) -> list[Benc
     try:
         for number in range(count):
             endpoint = endpoints[(offset + number) % len(endpoints)]
-            channel = await open_channel(endpoint, context, timeout_s=CONNECT_TIMEOUT_S)
+            channel = await open_channel(endpoint, context, timeout_s=CONNECT_TIMEOUT_S, limits=limits)
             channels.append(BenchChannel(channel, tokens.get(endpoint)))
         for first in channels[: len(endpoints)]:
             await first.log_in(plan.timeout_s)

@@ -13,12 +13,16 @@ from kvcluster.errors import ConfigError
 
 DEFAULT_DURATION_S = 10.0
 MAX_VALUE_BYTES = 64 * 1024 * 1024
+MAX_OUTAGE = 0.5
+"""Outages end in the middle of a run."""
 
 WorkloadName = Literal["put", "range", "txn", "mixed", "watch", "watch-latency", "lease", "kube-watch"]
 WATCH_WORKLOADS = ("watch", "watch-latency", "kube-watch")
 Consistency = Literal["l", "s"]
 TxnMode = Literal["create", "cas"]
 Watched = Literal["prefix", "key", "overlapping"]
+Scenario = Literal["old-revision", "reconnect", "slow", "compaction", "leader-change"]
+WATCHER_SCENARIOS = ("old-revision", "reconnect", "slow")
 ClockName = Literal["perf_counter", "time"]
 CHOICES = {
     "workload": WorkloadName,
@@ -111,6 +115,15 @@ class Plan:
     progress_notify: bool = False
     leases: int = 100
 
+    # For the workload "watch": what happens during the run. At most one of "old-revision", "reconnect" and "slow".
+    scenarios: list[Scenario] = field(default_factory=list)
+    # Number of streams that "old-revision", "reconnect" or "slow" affects. 0: all.
+    affected_streams: int = 0
+    # The fraction of the run for which "reconnect" or "slow" lasts. It ends in the middle of the run.
+    outage: float = 0.25
+    # Events per second that each watcher reads during "slow". 0: none.
+    read_rate: float = 10.0
+
     # For the workload "kube-watch": the objects to write, and the number of informers.
     resource: str = "configmaps"
     namespace: str = "bench"
@@ -149,6 +162,29 @@ class Plan:
             raise PlanError("endpoints must name at least one server; kube-watch also takes it from a kubeconfig")
         if not self.prefix:
             raise PlanError("prefix must not be empty: a run only writes keys under it")
+        self._check_scenarios()
+
+    def _check_scenarios(self) -> None:
+        for scenario in self.scenarios:
+            if scenario not in get_args(Scenario):
+                raise PlanError(f"scenario must be one of {', '.join(get_args(Scenario))}, not {scenario!r}")
+        if self.scenarios and self.workload != "watch":
+            raise PlanError(f"scenarios need the workload watch, not {self.workload}")
+        if len(set(self.scenarios).intersection(WATCHER_SCENARIOS)) > 1:
+            raise PlanError(f"scenarios may include only one of {', '.join(WATCHER_SCENARIOS)}")
+        if self.affected_streams and not self.watcher_scenario:
+            raise PlanError(f"affected_streams needs one of the scenarios {', '.join(WATCHER_SCENARIOS)}")
+        if not 0 <= self.affected_streams <= self.streams:
+            raise PlanError(f"affected_streams must be from 0 to streams ({self.streams}), not {self.affected_streams}")
+        if not 0 <= self.outage <= MAX_OUTAGE:
+            raise PlanError(f"outage is a fraction of the run and must be from 0 to {MAX_OUTAGE}, not {self.outage}")
+        if not self.read_rate >= 0:
+            raise PlanError(f"read_rate must not be negative: {self.read_rate}")
+
+    @property
+    def watcher_scenario(self) -> str:
+        """The scenario that makes watchers fall behind, or "" if there is none."""
+        return next((scenario for scenario in self.scenarios if scenario in WATCHER_SCENARIOS), "")
 
     @property
     def limit_s(self) -> float:

@@ -38,6 +38,7 @@ FLAG_NAMES = {
     "duration_s": "--duration",
     "warm_up_s": "--warm-up",
     "timeout_s": "--timeout",
+    "scenarios": "--scenario",
     **{f"{name}_file": f"--{name}" for name in ("json", "csv", "html", "png")},
 }
 
@@ -87,6 +88,17 @@ WATCHES: dict[str, Flag] = {
     "prev_kv": (bool, False, "Request the previous value with each event."),
     "progress_notify": (bool, False, "Request progress notifications."),
 }
+SCENARIOS: dict[str, Flag] = {
+    "scenarios": (
+        list[str],
+        [],
+        "What happens during the run: old-revision, reconnect, slow, compaction (discards the history of ALL keys) or "
+        "leader-change. Can be repeated.",
+    ),
+    "affected_streams": (int, 0, "Number of streams that old-revision, reconnect or slow affects. 0: all."),
+    "outage": (float, 0.25, "Fraction of the run for which watchers are disconnected or slow, from 0 to 0.5."),
+    "read_rate": (float, 10.0, "Events per second that a slow watcher reads. 0: none."),
+}
 KUBE: dict[str, Flag] = {
     "resource": (str, "configmaps", "Kind of object to list, watch and write."),
     "namespace": (str, "bench", "Namespace of the objects. It is created if it does not exist."),
@@ -110,7 +122,10 @@ WORKLOADS: dict[str, tuple[str, dict[str, Flag]]] = {
         "Measure reads and writes together.",
         {**_UNARY, **KEYS, **RANGES, "read_ratio": (float, 0.5, "Fraction of reads, from 0 to 1.")},
     ),
-    "watch": ("Measure how many events per second reach watchers.", {**COMMON, **ETCD, **WRITER, **STREAMS, **WATCHES}),
+    "watch": (
+        "Measure how many events per second reach watchers.",
+        {**COMMON, **ETCD, **WRITER, **STREAMS, **WATCHES, **SCENARIOS},
+    ),
     "watch-latency": ("Measure the time from a write to its event.", {**COMMON, **ETCD, **WRITER, **STREAMS}),
     "lease": ("Measure keep-alives of leases.", {**_UNARY, "leases": (int, 100, "Number of leases.")}),
     "kube-watch": ("Measure watches of a Kubernetes API server.", {**COMMON, **WRITER, **KUBE}),

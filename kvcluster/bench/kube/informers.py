@@ -3,7 +3,7 @@
     list ─▶ watch ─▶ lines … ─▶ the server closes it (timeout, after minutes) ─▶ watch from the last version seen
                         └─ the connection breaks: the run is interrupted
 
-If that version has been compacted (410), the informer does not relist: the missed events are counted as lost.
+If that version has been compacted (410), the informer stops. It is reported as compacted, with all events that it lacks.
 
 Upstream: the Reflector in client-go's tools/cache/reflector.go.
 """
@@ -11,11 +11,12 @@ Upstream: the Reflector in client-go's tools/cache/reflector.go.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable
 from typing import Any
 
 from kvcluster.bench.connections import LoadError
 from kvcluster.bench.kube.api import TRANSPORT_ERRORS, Api, describe_transport_error
-from kvcluster.bench.kube.lines import make_receiver, parse_bookmark, parse_line
+from kvcluster.bench.kube.lines import is_expired, make_receiver, parse_bookmark, parse_line
 from kvcluster.bench.kube.objects import collection_path
 from kvcluster.bench.watching import BatchCache, EventReader, Watchers, WriteReport
 from kvcluster.bench.workloads import WorkerContext
@@ -35,6 +36,7 @@ class Informers(EventReader):
         self._watchers = Watchers(len(numbers), lambda number: lambda key: True)
         self._versions = [""] * (len(numbers) + 1)
         """The resourceVersion of each informer's list or last bookmark; later events are in _watchers."""
+        self._compacted: set[int] = set()
         self._tasks: list[asyncio.Task[None]] = []
         self._api: Api | None = None
 
@@ -64,6 +66,8 @@ class Informers(EventReader):
                 async for data in response.content.iter_any():
                     receive(data)
                     is_empty = False
+                if number in self._compacted:
+                    return
                 if is_empty:
                     raise LoadError(f"the server closed the watch immediately: GET {self._watch_path(number)}")
                 receive = self._receiver(number)
@@ -79,6 +83,9 @@ class Informers(EventReader):
 
     def _receiver(self, number: int) -> Any:
         def on_non_event(line: bytes) -> None:
+            if is_expired(line):
+                self._compacted.add(number)
+                return
             try:
                 self._versions[number] = parse_bookmark(line)
             except ValueError as error:
@@ -90,8 +97,19 @@ class Informers(EventReader):
         return len(self._numbers) * (written.puts - len(written.failed))
 
     def _missing(self, written: WriteReport) -> int:
+        return self._count_undelivered(written, range(1, len(self._numbers) + 1)) - self._count_compacted_events(
+            written
+        )
+
+    def _count_compacted_watchers(self) -> int:
+        return len(self._compacted)
+
+    def _count_compacted_events(self, written: WriteReport) -> int:
+        return self._count_undelivered(written, self._compacted)
+
+    def _count_undelivered(self, written: WriteReport, numbers: Iterable[int]) -> int:
         expected = written.puts - len(written.failed)
-        return sum(max(expected - count, 0) for count in self._watchers.counts[1:])
+        return sum(max(expected - self._watchers.counts[number], 0) for number in numbers)
 
     async def close(self) -> None:
         await cancel_tasks(self._tasks)

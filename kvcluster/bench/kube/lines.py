@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
+from http import HTTPStatus
 
 from kvcluster.bench.kube.objects import WRITE_TIME_ANNOTATION
 from kvcluster.bench.watching import Batch, BatchCache, Deliveries, Watchers, parse_header
@@ -62,6 +63,15 @@ def parse_line(line: bytes, since_ns: int) -> Batch | None:
     if header is None or header[0] < since_ns or is_terminating:
         return Batch((), (), ())
     return Batch((revision,), (b"",), () if event["type"] == "DELETED" else (header[0],), len(line))
+
+
+def is_expired(line: bytes) -> bool:
+    """Returns whether a line is the error 410 Gone, which closes a watch whose resourceVersion has been compacted."""
+    try:
+        event = json.loads(line)
+        return bool(event["type"] == "ERROR" and event["object"]["code"] == HTTPStatus.GONE)
+    except (ValueError, KeyError, TypeError):
+        return False
 
 
 def parse_bookmark(line: bytes) -> str:

@@ -8,6 +8,7 @@ from typing import Any
 
 from kvcluster.bench.report.metrics import METRICS, advise_on_generator, describe_environment, format_number, metrics_of
 from kvcluster.bench.report.plots import draw_svgs
+from kvcluster.bench.report.scenario import describe_scenario, watch_warnings
 
 _STYLE = """
 :root { color-scheme: light dark; --ink: #1c2026; --soft: #5d6570; --line: #d9dde3; --page: #fff; --card: #f6f7f9; }
@@ -45,7 +46,7 @@ def build_html(result: Mapping[str, Any]) -> str:
         )
     fragments += ['<div class="cards">', *(_card(*card) for card in _cards(result)), "</div>"]
     generator = result.get("generator", {})
-    notes = describe_environment(result)
+    notes = [*_watch_notes(result.get("watch") or {}), *describe_environment(result)]
     if "longest_delay_ms" in generator:
         delay = f"{format_number(generator['longest_delay_ms'])} ms"
         notes.append(f"Longest delay of the load generator itself: {delay}. The latencies include it.")
@@ -76,6 +77,10 @@ def build_page(title: str, fragments: Sequence[str]) -> str:
     return "\n".join([*head, *fragments, "</body></html>"]) + "\n"
 
 
+def _watch_notes(watch: Mapping[str, Any]) -> list[str]:
+    return ([describe_scenario(watch["scenario"])] if watch.get("scenario") else []) + watch_warnings(watch)
+
+
 def _cards(result: Mapping[str, Any]) -> list[tuple[str, str]]:
     latency = result["latency_ms"]
     cards = [
@@ -89,6 +94,10 @@ def _cards(result: Mapping[str, Any]) -> list[tuple[str, str]]:
         cards.append(
             (f"{watch['lost'] + watch['duplicates'] + watch['out_of_order']:,}", "lost, duplicate or out of order")
         )
+        if watch.get("compacted"):
+            cards.append((f"{watch['compacted']:,}", METRICS["compacted"].title))
+        if "catch_up_ms" in (watch.get("scenario") or {}):
+            cards.append((f"{format_number(watch['scenario']['catch_up_ms'])} ms", "time to catch up"))
     return cards
 
 

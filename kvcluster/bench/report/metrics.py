@@ -2,6 +2,8 @@
 
 throughput  mb_per_s  errors  mean_ms … max_ms  cpu_us_per_op  rss_mb  generator_share
 watch only  lost  duplicates  out_of_order  fan_out  events_per_response  skew_p99_ms  lag_p99  puts_per_s
+            compacted  compacted_events
+scenarios   backlog  catch_up_p50_ms  catch_up_ms  not_caught_up  unaffected_p99_ms  compaction_ms  leader_change_ms
 """
 
 from __future__ import annotations
@@ -44,6 +46,15 @@ class Metric(NamedTuple):
     better: str
 
 
+SCENARIO_METRICS: dict[str, Metric] = {
+    "backlog": Metric("backlog before the catch-up", "events", ""),
+    "catch_up_p50_ms": Metric("time to catch up, p50", "ms", "less"),
+    "catch_up_ms": Metric("time to catch up, slowest watcher", "ms", "less"),
+    "not_caught_up": Metric("watchers that did not catch up", "", "less"),
+    "unaffected_p99_ms": Metric("latency of unaffected watchers, p99", "ms", "less"),
+    "compaction_ms": Metric("duration of the compaction", "ms", "less"),
+    "leader_change_ms": Metric("duration of the leader change", "ms", "less"),
+}
 METRICS: dict[str, Metric] = {
     "throughput": Metric("throughput", "/s", "more"),
     "mb_per_s": Metric("bytes moved", "MB/s", "more"),
@@ -60,6 +71,9 @@ METRICS: dict[str, Metric] = {
     "lost": Metric("events lost", "", "less"),
     "duplicates": Metric("events delivered twice", "", "less"),
     "out_of_order": Metric("events out of order", "", "less"),
+    "compacted": Metric("watchers cancelled by compaction", "", "less"),
+    "compacted_events": Metric("events missed by compaction", "", "less"),
+    **SCENARIO_METRICS,
 }
 
 
@@ -77,9 +91,8 @@ def metrics_of(result: Mapping[str, Any]) -> dict[str, float]:
     if generator := result.get("generator"):
         found["generator_share"] = generator["cpu_share"]
     if watch := result.get("watch"):
-        for name in ("puts_per_s", "fan_out", "events_per_response", "lost", "duplicates", "out_of_order"):
-            if name in watch:
-                found[name] = watch[name]
+        for block in (watch, watch.get("scenario") or {}):
+            found.update((name, value) for name, value in block.items() if name in METRICS)
         found["skew_p99_ms"] = watch.get("skew_ms", {}).get("p99", 0.0)
         found["lag_p99"] = watch.get("lag_revisions", {}).get("p99", 0.0)
     return {name: found[name] for name in METRICS if name in found}

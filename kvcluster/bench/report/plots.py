@@ -69,6 +69,15 @@ def _rates(timeline: list[Mapping[str, Any]], name: str) -> list[float]:
     return [row[name] / max(row["span_s"], 0.001) for row in timeline]
 
 
+def _mark_scenario_steps(axes: Any, result: Mapping[str, Any]) -> None:
+    """Draws a labelled vertical line at each step of a watch scenario. Labels are staggered, because steps are close."""
+    scenario = (result.get("watch") or {}).get("scenario") or {}
+    for number, step in enumerate(scenario.get("steps", ())):
+        axes.axvline(step["s"], color=GREY, linewidth=1, linestyle=":")
+        position = (step["s"], 0.98 - 0.06 * number)
+        axes.annotate(f" {step['name']}", position, xycoords=("data", "axes fraction"), va="top", fontsize=8)
+
+
 def plot_throughput(axes: Any, result: Mapping[str, Any]) -> None:
     timeline = _timeline(result)
     seconds, rates = _midpoints(timeline), _rates(timeline, "ops")
@@ -76,6 +85,7 @@ def plot_throughput(axes: Any, result: Mapping[str, Any]) -> None:
     if any(row["errors"] for row in timeline):
         axes.plot(seconds, _rates(timeline, "errors"), color=RED, marker="x", markersize=4, label="errors")
         axes.legend(frameon=False)
+    _mark_scenario_steps(axes, result)
     axes.axhline(result["throughput"], color=GREY, linewidth=1, linestyle="--")
     axes.set_title(f"{result['unit']} per second; dashed: {result['throughput']:,.0f}/s over all", loc="left")
     axes.set_xlabel("seconds")
@@ -90,6 +100,7 @@ def plot_latency(axes: Any, result: Mapping[str, Any]) -> None:
     for name, color in (("p50_ms", BLUE), ("p99_ms", ORANGE), ("max_ms", RED)):
         values = [max(row[name], 1e-3) if row["ops"] else math.nan for row in timeline]  # no operation, no latency
         axes.plot(seconds, values, color=color, marker="o", markersize=3, label=name.removesuffix("_ms"))
+    _mark_scenario_steps(axes, result)
     axes.set_title("latency per second, ms", loc="left")
     axes.set_xlabel("seconds")
     axes.set_xlim(left=0)

@@ -5,17 +5,25 @@ Upstream: etcd's pkg/report.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 from kvcluster.bench.recorder import buckets_of, decode_histogram
-from kvcluster.bench.report.metrics import METRICS, advise_on_generator, describe_environment, format_number, metrics_of
+from kvcluster.bench.report.metrics import (
+    METRICS,
+    SCENARIO_METRICS,
+    advise_on_generator,
+    describe_environment,
+    format_number,
+    metrics_of,
+)
+from kvcluster.bench.report.scenario import describe_scenario, watch_warnings
 
 BAR_WIDTH = 40
 ROWS = 10
 DISTRIBUTION = (10, 25, 50, 75, 90, 95, 99, 99.9, 99.99)
 WATCH_METRICS = ("puts_per_s", "fan_out", "events_per_response", "skew_p99_ms", "lag_p99", "lost", "duplicates",
-                 "out_of_order")  # fmt: skip
+                 "out_of_order", "compacted", "compacted_events")  # fmt: skip
 
 
 def build_text(result: Mapping[str, Any]) -> str:
@@ -39,27 +47,40 @@ def build_text(result: Mapping[str, Any]) -> str:
     ]
     if result.get("histogram"):
         lines += _histogram(decode_histogram(result["histogram"]))
-    if watch := result.get("watch"):
-        metrics = metrics_of(result)
-        lines += [
-            "",
-            f"Watch: {format_number(watch['watchers'])} watchers on {format_number(watch['streams'])} streams, "
-            f"{format_number(watch['puts'])} puts, "
-            f"{format_number(watch['delivered'])} of {format_number(watch['expected'])} events delivered",
-            *_rows(
-                *(
-                    (METRICS[name].title, f"{format_number(metrics[name])} {METRICS[name].unit}".rstrip())
-                    for name in WATCH_METRICS
-                    if name in metrics
-                )
-            ),
-        ]
+    if result.get("watch"):
+        lines += _watch(result)
     lines += _resource_usage(result)
     if result["errors"]:
         lines += ["", "Error distribution:"]
         errors = sorted(result.get("error_messages", {}).items(), key=lambda item: -item[1])
         lines += [f"  [{count}]\t{message}" for message, count in errors]
     return "\n".join(lines) + "\n"
+
+
+def _watch(result: Mapping[str, Any]) -> list[str]:
+    watch, metrics = result["watch"], metrics_of(result)
+    lines = [
+        "",
+        f"Watch: {format_number(watch['watchers'])} watchers on {format_number(watch['streams'])} streams, "
+        f"{format_number(watch['puts'])} puts, "
+        f"{format_number(watch['delivered'])} of {format_number(watch['expected'])} events delivered",
+        *_metric_rows(metrics, WATCH_METRICS),
+    ]
+    if scenario := watch.get("scenario"):
+        lines += ["", describe_scenario(scenario), *_metric_rows(metrics, SCENARIO_METRICS)]
+    if warnings := watch_warnings(watch):
+        lines += ["", *warnings]
+    return lines
+
+
+def _metric_rows(metrics: Mapping[str, float], names: Iterable[str]) -> list[str]:
+    return _rows(
+        *(
+            (METRICS[name].title, f"{format_number(metrics[name])} {METRICS[name].unit}".rstrip())
+            for name in names
+            if name in metrics
+        )
+    )
 
 
 def _rows(*rows: tuple[str, str]) -> list[str]:

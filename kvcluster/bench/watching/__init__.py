@@ -7,7 +7,10 @@ payload       decodes WatchResponses without protobuf, for speed
 deliveries    measures latency, lag and skew; counts lost, duplicate and reordered events
 phases        synchronizes the warm-up and the measurement between writer and readers
 writer        sends the puts
+history       the revisions of the puts, to tell compacted events from lost ones
+stream        creates and resumes the watchers of one stream
 reader        runs the watchers
+scenario      schedules outages of watchers, compactions and leader changes; scenario_reader measures the catch-up
 metrics       merges the partial results into the "watch" block of a result
 
 Upstream: etcd's tools/benchmark/cmd/watch.go.
@@ -18,6 +21,8 @@ from kvcluster.bench.watching.deliveries import Deliveries, Watchers
 from kvcluster.bench.watching.metrics import merge, reader_partial_result
 from kvcluster.bench.watching.phases import WriteReport, run_reader_phases, wait_for_readers
 from kvcluster.bench.watching.reader import EventReader, Reader
+from kvcluster.bench.watching.scenario import ScenarioRunner
+from kvcluster.bench.watching.scenario_reader import AFFECTED_READERS, UnaffectedReader
 from kvcluster.bench.watching.selection import KeySelection
 from kvcluster.bench.watching.value_header import encode_value, format_header, parse_header
 from kvcluster.bench.watching.writer import Done, TimestampWriter

@@ -15,8 +15,8 @@ revision; otherwise it fills a gap and counts as out of order. Both take a slow 
 from __future__ import annotations
 
 from array import array
-from bisect import bisect_left, bisect_right, insort
-from collections.abc import Callable, Iterable
+from bisect import bisect_left, insort
+from collections.abc import Callable, Iterable, Sequence
 
 from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.watching.batch import Batch
@@ -27,13 +27,15 @@ MAX_SAMPLED_REVISIONS = 2000
 class Watchers:
     """The watchers of one stream, numbered from 1. `selects(number)` returns a predicate on keys."""
 
-    __slots__ = ("lasts", "counts", "selects")
+    __slots__ = ("lasts", "counts", "selects", "compacted")
 
     def __init__(self, size: int, selects: Callable[[int], Callable[[bytes], bool]]) -> None:
         self.lasts = [0] * (size + 1)
         self.counts = [0] * (size + 1)
         """Number of events delivered to each watcher, without duplicates."""
         self.selects = selects
+        self.compacted: dict[int, list[range]] = {}
+        """The watchers that compaction has cancelled → the revisions that they have skipped."""
 
 
 class Deliveries:
@@ -87,10 +89,9 @@ class Deliveries:
         Returns whether it counts as a delivery.
         """
         for revision in batch.revisions:
-            last = watchers.lasts[number]
-            if revision > last:
+            if revision > watchers.lasts[number]:
                 watchers.lasts[number] = revision
-            elif watchers.counts[number] >= self._count_seen(watchers.selects(number), last):
+            elif watchers.counts[number] >= self._count_due(watchers, number):
                 self.duplicates += 1
                 continue
             else:
@@ -98,9 +99,19 @@ class Deliveries:
             watchers.counts[number] += 1
         return batch.count > 0
 
-    def _count_seen(self, selects: Callable[[bytes], bool], last: int) -> int:
-        """Counts the events up to revision `last` that this process has seen and that match the predicate."""
-        return sum(bisect_right(seen, last) for key, seen in self._revisions_of.items() if selects(key))
+    def _count_due(self, watchers: Watchers, number: int) -> int:
+        """Counts the events that this process has seen and that a watcher should have, given its last revision."""
+        selects, end, due = watchers.selects(number), watchers.lasts[number] + 1, 0
+        for key, seen in self._revisions_of.items():
+            if selects(key):
+                due += bisect_left(seen, end)
+                for skipped in watchers.compacted.get(number, ()):
+                    due -= bisect_left(seen, min(skipped.stop, end)) - bisect_left(seen, min(skipped.start, end))
+        return due
+
+    def seen_revisions(self, key: bytes) -> Sequence[int]:
+        """Returns the revisions of a key that any watcher of this process has received."""
+        return self._revisions_of.get(key, ())
 
     def record_first_delivery(self, batch: Batch) -> None:
         """Registers the first delivery of a batch in this turn."""

@@ -11,15 +11,20 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from kvcluster.bench import recorder
 from kvcluster.bench.recorder import percentiles_of
+from kvcluster.bench.result import SATURATED
 from kvcluster.bench.watching.deliveries import Deliveries
 
 PartialResult = Mapping[str, Any]
-COUNTERS = ("watchers", "streams", "delivered", "responses", "expected", "lost", "duplicates", "out_of_order", "puts")
+MIN_SATURATED_S = 0.05
+"""A catch-up that is shorter than this says nothing about the generator's CPU use."""
+COUNTERS = ("watchers", "streams", "delivered", "responses", "expected", "lost", "duplicates", "out_of_order", "compacted",
+            "compacted_events", "puts")  # fmt: skip
 
 
 def reader_partial_result(deliveries: Deliveries) -> dict[str, Any]:
-    """Returns the counts of a reader. The caller adds watchers, streams, expected and lost."""
+    """Returns the counts of a reader. The caller adds watchers, streams, and what it derives from the writer's report."""
     return {
         "delivered": deliveries.events,
         "responses": deliveries.responses,
@@ -46,7 +51,41 @@ def merge(partial_results: Sequence[PartialResult]) -> dict[str, Any]:
         "delivering_s": _span_s(partial_results, "first_put_ns", "last_seen_ns"),
         "skew_ms": percentiles_of(_skews_ms(partial_results)),
         "lag_revisions": percentiles_of(_lags(partial_results)),
+        "scenario": _merge_scenario(partial_results),
     }
+
+
+def _merge_scenario(partial_results: Sequence[PartialResult]) -> dict[str, Any] | None:
+    """Builds the "scenario" block, or returns None if the run has no scenario.
+
+    The times to catch up are missing unless every watcher that was not cancelled has caught up, and at least one has. So a
+    condition on them cannot pass by mistake.
+    """
+    affected = [partial_result for partial_result in partial_results if "catch_up" in partial_result]
+    if not affected:
+        return None
+    catch_ups = [partial_result["catch_up"] for partial_result in affected]
+    writer = next((partial_result for partial_result in partial_results if "steps" in partial_result), {})
+    block = {
+        "steps": writer.get("steps", []),
+        **writer.get("durations_ms", {}),
+        "watchers": sum(partial_result["watchers"] for partial_result in affected),
+        "backlog": sum(catch_up["backlog"] for catch_up in catch_ups),
+        "not_caught_up": sum(catch_up["behind"] for catch_up in catch_ups),
+        "generator_saturated": any(
+            each["span_s"] > MIN_SATURATED_S and each["cpu_s"] > SATURATED * each["span_s"] for each in catch_ups
+        ),
+    }
+    times_ms: Counter[float] = Counter()
+    for catch_up in catch_ups:
+        times_ms.update(dict(catch_up["times_ms"]))
+    if times_ms and not block["not_caught_up"]:
+        percentiles = percentiles_of(times_ms)
+        block.update(catch_up_p50_ms=percentiles["p50"], catch_up_ms=percentiles["max"])
+    unaffected = [partial_result["unaffected"] for partial_result in partial_results if "unaffected" in partial_result]
+    if any(recorded["operations"] for recorded in unaffected):
+        block["unaffected_p99_ms"] = recorder.merge(unaffected)["latency_ms"]["p99"]
+    return block
 
 
 def _span_s(partial_results: Sequence[PartialResult], first: str, last: str) -> float:

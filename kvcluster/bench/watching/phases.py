@@ -11,7 +11,7 @@ So no warm-up event is measured, even if it is delivered late. Without a warm-up
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -31,10 +31,12 @@ class WriteReport(NamedTuple):
     puts: int
     failed: Sequence[int]
     is_last: bool
+    revisions: Sequence[int] = ()
+    """The revision of each put, or 0 if it was not acknowledged. Empty for Kubernetes."""
 
 
 def report_written(context: WorkerContext, written: WriteReport) -> None:
-    context.broadcast({"written": [written.puts, list(written.failed), written.is_last]})
+    context.broadcast({"written": [written.puts, list(written.failed), written.is_last, list(written.revisions)]})
 
 
 async def wait_for_readers(context: WorkerContext, readers: int) -> None:
@@ -53,12 +55,14 @@ async def run_reader_phases(
     deliveries: Deliveries,
     missing: Callable[[WriteReport], int],
     reset: Callable[[WriteReport], object],
+    on_message: Callable[[Mapping[str, Any]], object] = lambda message: None,
 ) -> WriteReport | None:
     """Runs a reader through all phases.
 
     Args:
         missing: Returns the number of events still expected.
         reset: Called at the end of the warm-up.
+        on_message: Called with the other messages that arrive while the writer writes.
 
     Returns:
         The writer's final report, or None if the run was stopped before it arrived.
@@ -66,7 +70,7 @@ async def run_reader_phases(
     try:
         while True:
             context.broadcast({"ready": context.index})
-            written = await _receive_written(context)
+            written = await _receive_written(context, on_message)
             if written is None:
                 return None
             await _wait_for_missing_events(context, deliveries, partial(missing, written))
@@ -77,13 +81,17 @@ async def run_reader_phases(
         context.broadcast({"ready": context.index})  # the writer must not wait for this reader any more
 
 
-async def _receive_written(context: WorkerContext) -> WriteReport | None:
+async def _receive_written(
+    context: WorkerContext, on_message: Callable[[Mapping[str, Any]], object]
+) -> WriteReport | None:
     while True:
         message = await _receive(context, STOPPED_QUIET_S)
         if message is None:
             return None
         if "written" in message:
-            return WriteReport(*message["written"])
+            puts, failed, is_last, revisions = message["written"]
+            return WriteReport(puts, failed, is_last, tuple(revisions))
+        on_message(message)
 
 
 async def _receive(context: WorkerContext, grace_s: float | None) -> Any:
@@ -107,10 +115,13 @@ async def _wait_for_missing_events(context: WorkerContext, deliveries: Deliverie
     """Waits until no event is missing, or for the quiet period. The measurement stops at the last delivery."""
     loop = asyncio.get_running_loop()
     seen, since_s = -1, loop.time()
+    plan = context.plan
+    # In a scenario, a long silence may be the server's time to catch up, which is to be measured.
+    running_quiet_s = plan.timeout_s if plan.scenarios else min(QUIET_S, plan.timeout_s)
     while missing():
         if deliveries.events != seen:
             seen, since_s = deliveries.events, loop.time()
-        quiet_s = STOPPED_QUIET_S if context.stop.is_set() else min(QUIET_S, context.plan.timeout_s)
+        quiet_s = STOPPED_QUIET_S if context.stop.is_set() else running_quiet_s
         if loop.time() - since_s > quiet_s:
             return
         await asyncio.sleep(POLL_S)

@@ -1,27 +1,26 @@
-"""The watchers of one worker process: opens their streams, and checks and counts what they receive.
+"""The watchers of one worker process: connects their streams, and compares what they receive with what was written.
 
-The client chooses watch ids (etcd 3.4 and later): the watcher's number within its stream, from 1, so that the id in a response is
-the index in `Watchers`. A watcher's number across all workers decides what it watches (selection.py).
+Each expected event is delivered, skipped because of a compaction (stream.py), or lost.
 """
 
 from __future__ import annotations
 
 import asyncio
 from abc import abstractmethod
+from collections.abc import Iterator, Mapping
 from typing import Any
 
-from kvcluster import pb
 from kvcluster.bench.connections import BenchChannel, LoadError, open_channels
 from kvcluster.bench.watching.batch import BatchCache
-from kvcluster.bench.watching.deliveries import Deliveries, Watchers
+from kvcluster.bench.watching.deliveries import Deliveries
+from kvcluster.bench.watching.history import History
 from kvcluster.bench.watching.metrics import reader_partial_result
-from kvcluster.bench.watching.payload import batch_from_response, make_receiver, parse_body
+from kvcluster.bench.watching.payload import parse_body
 from kvcluster.bench.watching.phases import WriteReport, run_reader_phases
 from kvcluster.bench.watching.selection import KeySelection
+from kvcluster.bench.watching.stream import StreamContext, WatchStream
 from kvcluster.bench.workloads import BenchWorkload, WorkerContext
-from kvcluster.wire import Outcome
-
-WATCH = "/etcdserverpb.Watch/Watch"
+from kvcluster.wire import CLIENT_LIMITS
 
 
 class EventReader(BenchWorkload):
@@ -32,8 +31,7 @@ class EventReader(BenchWorkload):
         self._context = context
         self._sizes = {"watchers": watchers, "streams": streams}
         self._written: WriteReport | None = None
-        self._before = WriteReport(0, (), False)
-        """The writer's report for the warm-up."""
+        self._expected_in_warm_up = 0
 
     @abstractmethod
     def _expected(self, written: WriteReport) -> int:
@@ -41,14 +39,31 @@ class EventReader(BenchWorkload):
 
     @abstractmethod
     def _missing(self, written: WriteReport) -> int:
-        """Returns the number of expected events that have not been received."""
+        """Returns the number of expected events that have been neither received nor compacted."""
+
+    @abstractmethod
+    def _count_compacted_watchers(self) -> int:
+        """Returns the number of watchers that the server has cancelled because of a compaction."""
+
+    @abstractmethod
+    def _count_compacted_events(self, written: WriteReport) -> int:
+        """Returns the number of expected events that these watchers have missed."""
+
+    def _lost(self, written: WriteReport) -> int:
+        """Returns the number of lost events at the end of the run."""
+        return self._missing(written)
+
+    def _on_message(self, message: Mapping[str, Any]) -> None:
+        """Handles a message of another worker that is not part of the phases."""
 
     async def run(self) -> None:
-        self._written = await run_reader_phases(self._context, self.deliveries, self._missing, self._reset)
+        self._written = await run_reader_phases(
+            self._context, self.deliveries, self._missing, self._reset, self._on_message
+        )
 
     def _reset(self, written: WriteReport) -> None:
-        self._before = written
         self._context.begin_measurement()
+        self._expected_in_warm_up = self._expected(written)
         self.deliveries.begin()
 
     def extra(self) -> dict[str, Any]:
@@ -56,15 +71,22 @@ class EventReader(BenchWorkload):
 
         After an aborted run, "expected" is the number of events received.
         """
-        written, expected = self._written, self.deliveries.events
-        if written is not None:
-            expected = self._expected(written) - self._expected(self._before)
-        lost = 0 if written is None else self._missing(written)
-        return {**reader_partial_result(self.deliveries), **self._sizes, "expected": expected, "lost": lost}
+        written = self._written
+        return {
+            **reader_partial_result(self.deliveries),
+            **self._sizes,
+            "expected": self._expected(written) - self._expected_in_warm_up if written else self.deliveries.events,
+            "lost": self._lost(written) if written else 0,
+            "compacted": self._count_compacted_watchers(),
+            "compacted_events": self._count_compacted_events(written) if written else 0,
+        }
 
 
 class Reader(EventReader):
     """Watches etcd on the streams numbered `streams`, each with `per_stream` watchers, over `conns` connections."""
+
+    _stream_class = WatchStream
+    _limits = CLIENT_LIMITS
 
     def __init__(
         self,
@@ -77,68 +99,48 @@ class Reader(EventReader):
         offset: int = 0,
     ) -> None:
         super().__init__(context, watchers=len(streams) * per_stream, streams=len(streams))
-        self._cache = BatchCache(lambda body: self.deliveries.register_batch(parse_body(body)))
+        shared = StreamContext(
+            context.plan, selection, BatchCache(lambda body: self.deliveries.register_batch(parse_body(body))),
+            self.deliveries, on_confirmed=self._check_ready, on_error=self._report_error, on_closed=self._stop,
+        )  # fmt: skip
+        self._streams = [self._stream_class(shared, stream * per_stream, per_stream) for stream in streams]
         self._selection = selection
-        self._streams = streams
-        self._per_stream = per_stream
         self._conns = conns
         self._offset = offset
         self._channels: list[BenchChannel] = []
-        self._watchers: list[Watchers] = []
-        self._created = 0
+        self._history = History(selection, WriteReport(0, (), False))
         self._ready: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     async def prepare(self) -> None:
         """Creates the watchers and returns when the server has confirmed all of them. Raises LoadError."""
-        plan = self._context.plan
-        self._channels = await open_channels(plan, self._conns, offset=self._offset)
-        for channel in self._channels:
-            channel.channel.after_read = self.deliveries.end_turn
-            channel.channel.on_lost = self._stop
-        for index, stream in enumerate(self._streams):
-            self._open_stream(self._channels[index % self._conns], stream)
+        plan, wanted = self._context.plan, self._sizes["watchers"]
+        channels = await open_channels(plan, self._conns, offset=self._offset, limits=self._limits)
+        for index, channel in enumerate(channels):
+            self._open_streams(channel, index)
         try:
-            async with asyncio.timeout(max(plan.timeout_s, len(self._streams) * self._per_stream / 1000)):
+            async with asyncio.timeout(max(plan.timeout_s, wanted / 1000)):
                 await self._ready
         except TimeoutError:
-            wanted = len(self._streams) * self._per_stream
-            raise LoadError(f"{self._created} of {wanted} watchers were confirmed in time") from None
+            confirmed = wanted - sum(len(stream.unconfirmed) for stream in self._streams)
+            raise LoadError(f"{confirmed} of {wanted} watchers were confirmed in time") from None
 
-    def _open_stream(self, channel: BenchChannel, stream: int) -> None:
-        plan, first = self._context.plan, stream * self._per_stream
-        watchers = Watchers(self._per_stream, lambda number: self._selection.selects(first + number - 1))
-        self._watchers.append(watchers)
+    def _open_streams(self, channel: BenchChannel, index: int) -> None:
+        """Opens the streams of connection number `index`."""
+        self._channels.append(channel)
+        channel.channel.after_read = self.deliveries.end_turn
+        channel.channel.on_lost = self._stop
+        for stream in self._streams[index :: self._conns]:
+            stream.open(channel)
 
-        def fallback(payload: bytes) -> None:
-            self._on_slow_path(watchers, payload)
+    def _disconnect(self) -> None:
+        for stream in self._streams:
+            stream.close()
+        while self._channels:
+            self._channels.pop().close()
 
-        on_message = make_receiver(self._cache, self.deliveries, watchers, fallback)
-        call = channel.open_stream(WATCH, on_message, self._on_stream_closed)
-        for number in range(1, self._per_stream + 1):
-            key, range_end = self._selection.watch(first + number - 1)
-            create = pb.WatchCreateRequest(
-                key=key, range_end=range_end, watch_id=number, prev_kv=plan.prev_kv,
-                progress_notify=plan.progress_notify,
-            )  # fmt: skip
-            call.send(pb.WatchRequest(create_request=create).SerializeToString())
-
-    def _on_slow_path(self, watchers: Watchers, payload: bytes) -> None:
-        """Handles messages that the fast path does not: confirmations, cancellations, progress, unusually shaped events."""
-        response = pb.WatchResponse.FromString(payload)
-        if response.canceled:
-            reason = response.cancel_reason or f"compacted at {response.compact_revision}"
-            self._report_error(f"a watcher was cancelled: {reason}")
-        elif response.created:
-            self._created += 1
-            if self._created == len(self._streams) * self._per_stream and not self._ready.done():
-                self._ready.set_result(None)
-        elif response.events:
-            if 0 < response.watch_id < len(watchers.lasts):
-                batch = self.deliveries.register_batch(batch_from_response(response, len(payload)))
-                if batch is not None:
-                    self.deliveries.deliver(watchers, response.watch_id, batch)
-            else:
-                self._context.recorder.fail(f"events for watcher {response.watch_id}, which was never created")
+    def _check_ready(self) -> None:
+        if not self._ready.done() and not any(stream.unconfirmed for stream in reversed(self._streams)):
+            self._ready.set_result(None)
 
     def _report_error(self, message: str) -> None:
         """Reports an error, which aborts the setup, or is counted during the run."""
@@ -147,29 +149,60 @@ class Reader(EventReader):
         else:
             self._ready.set_exception(LoadError(message))
 
-    def _on_stream_closed(self, outcome: Outcome) -> None:
-        self._stop(f"a watch stream ended: {outcome.details} (code {outcome.code})")
-
     def _stop(self, message: str) -> None:
         if self._ready.done():
             self._context.interrupt(message)
         else:
             self._ready.set_exception(LoadError(message))
 
-    def _missing(self, written: WriteReport) -> int:
-        expect = self._selection.expected(written.puts, written.failed)
-        missing = 0
-        for stream, watchers in zip(self._streams, self._watchers, strict=True):
-            first = stream * self._per_stream - 1
-            for number in range(1, self._per_stream + 1):
-                missing += max(expect(first + number) - watchers.counts[number], 0)
-        return missing
+    def _history_of(self, written: WriteReport) -> History:
+        if self._history.written is not written:
+            self._history = History(self._selection, written)
+        self._history.resolve_failed_puts(self.deliveries.seen_revisions)
+        return self._history
+
+    def _watchers(self) -> Iterator[tuple[WatchStream, int]]:
+        """Yields the stream and the watch id of each watcher."""
+        return ((stream, watch_id) for stream in self._streams for watch_id in stream.ids)
 
     def _expected(self, written: WriteReport) -> int:
-        expect = self._selection.expected(written.puts, written.failed)
-        first = self._streams.start * self._per_stream
-        return sum(expect(first + number) for number in range(len(self._streams) * self._per_stream))
+        expect = self._history_of(written).expect
+        return sum(expect(stream.number(watch_id)) for stream, watch_id in self._watchers())
+
+    def _missing(self, written: WriteReport) -> int:
+        history = self._history_of(written)
+        return sum(
+            max(history.expect(stream.number(watch_id)) - _count_settled(history, stream, watch_id), 0)
+            for stream, watch_id in self._watchers()
+        )
+
+    def _lost(self, written: WriteReport) -> int:
+        """After a stop, only gaps count: the watchers had no time to receive the events after their last one."""
+        if not self._context.stop.is_set():
+            return self._missing(written)
+        history, lost = self._history_of(written), 0
+        for stream, watch_id in self._watchers():
+            passed = history.count(stream.number(watch_id), range(stream.next_revision(watch_id)))
+            lost += max(passed - _count_settled(history, stream, watch_id), 0)
+        return lost
+
+    def _count_compacted_watchers(self) -> int:
+        return sum(len(stream.watchers.compacted) for stream in self._streams)
+
+    def _count_compacted_events(self, written: WriteReport) -> int:
+        history = self._history_of(written)
+        return sum(_count_skipped(history, stream, watch_id) for stream, watch_id in self._watchers())
 
     async def close(self) -> None:
-        for channel in self._channels:
-            channel.close()
+        self._disconnect()
+
+
+def _count_skipped(history: History, stream: WatchStream, watch_id: int) -> int:
+    """Counts the events that a watcher has skipped because they were compacted."""
+    skipped = stream.watchers.compacted.get(watch_id)
+    return sum(history.count(stream.number(watch_id), revisions) for revisions in skipped) if skipped else 0
+
+
+def _count_settled(history: History, stream: WatchStream, watch_id: int) -> int:
+    """Counts the events that a watcher has received or skipped."""
+    return stream.watchers.counts[watch_id] + _count_skipped(history, stream, watch_id)

@@ -37,10 +37,10 @@ class KeySelection:
         """Returns the (key, range_end) of a watcher's request."""
         if self._watched == "prefix":
             return self.prefix, prefix_end(self.prefix)
-        start, stop = self._span(watcher)
+        start, stop = self.span(watcher)
         return self._key(start), b"" if self._watched == "key" else self._key(stop - 1) + b"\0"
 
-    def _span(self, watcher: int) -> tuple[int, int]:
+    def span(self, watcher: int) -> tuple[int, int]:
         """Returns the half-open range of key numbers that a watcher watches."""
         start = watcher % self.keys
         if self._watched == "prefix":
@@ -65,7 +65,7 @@ class KeySelection:
         sums = [0, *accumulate(written)]
 
         def expect(watcher: int) -> int:
-            start, stop = self._span(watcher)
+            start, stop = self.span(watcher)
             return sums[stop] - sums[start]
 
         return expect

@@ -10,9 +10,10 @@
 from __future__ import annotations
 
 import asyncio
+from array import array
 from collections.abc import Callable
 from functools import partial
-from typing import Any
+from typing import Any, Protocol
 
 from kvcluster.bench.watching.phases import WriteReport, report_written, wait_for_readers
 from kvcluster.bench.workloads import WorkerContext
@@ -28,6 +29,16 @@ STOP_GRACE_S = 1.0
 """The grace period for responses after the run was stopped."""
 
 
+class ProgressListener(Protocol):
+    """Follows the measured phase (scenario.py)."""
+
+    def advance(self, progress: float) -> None:
+        """Called before each put, with the fraction of the phase that has passed."""
+
+    async def finish(self) -> None:
+        """Called after the last put. The readers learn of the end of the phase when it returns."""
+
+
 class TimestampWriter:
     def __init__(self, context: WorkerContext, write: Write) -> None:
         self.first_put_ns = self.last_put_ns = 0
@@ -35,6 +46,8 @@ class TimestampWriter:
         self.puts = 0
         """Number of puts since the run began."""
         self.failed: list[int] = []
+        self._revisions = array("q")
+        self._listener: ProgressListener | None = None
         self._context = context
         self._write = write
         self._in_flight: set[int] = set()
@@ -44,18 +57,30 @@ class TimestampWriter:
         self._finished = asyncio.Event()
         self._phase_puts = self._phase_failed = 0
 
-    async def run(self, readers: int) -> None:
+    async def run(self, readers: int, listener: ProgressListener | None = None) -> None:
         """Writes the warm-up phase and then the measured phase (phases.py)."""
         context, plan = self._context, self._context.plan
         await wait_for_readers(context, readers)
         if plan.warm_up_s:
             await self._write_phase(0, plan.warm_up_s)
-            report_written(context, WriteReport(self.puts, self.failed, False))
+            report_written(context, WriteReport(self.puts, self.failed, False, self._revisions))
             await wait_for_readers(context, readers)
             if not context.stop.is_set():  # otherwise the errors of the warm-up say why the run stopped
                 context.begin_measurement()
+        self._listener = listener
         await self._write_phase(0 if plan.duration_s else plan.put_total, plan.duration_s)
-        report_written(context, WriteReport(self.puts, self.failed, True))
+        if listener is not None:
+            await listener.finish()
+        report_written(context, WriteReport(self.puts, self.failed, True, self._revisions))
+
+    def record_revision(self, number: int, revision: int) -> None:
+        """Records the revision at which the server has applied a put."""
+        self._revisions.extend([0] * (number + 1 - len(self._revisions)))
+        self._revisions[number] = revision
+
+    def acknowledged_puts(self) -> tuple[int, list[int]]:
+        """Returns the number of puts until now, and those of them that have failed or are in flight."""
+        return self.puts, [*self.failed, *self._in_flight]
 
     def partial_result(self) -> dict[str, Any]:
         """Returns the metrics of the last phase (metrics.py)."""
@@ -86,6 +111,13 @@ class TimestampWriter:
         context = self._context
         return self.puts >= self._limit or context.stop.is_set() or context.now() >= self._deadline
 
+    def _progress(self) -> float:
+        """Returns the fraction of the measured phase that has passed."""
+        plan = self._context.plan
+        if plan.duration_s:
+            return 1 - (self._deadline - self._context.now()) / plan.duration_s
+        return (self.puts - self._phase_puts) / plan.put_total
+
     def _run_caller(self) -> None:
         """Runs one caller of the closed loop: one put after the other."""
         if self._is_over():
@@ -111,9 +143,11 @@ class TimestampWriter:
         self._check_finished()
 
     def _send(self, written_ns: int, callback: Callable[[], None]) -> None:
+        self.first_put_ns = self.first_put_ns or written_ns
+        if self._listener is not None:
+            self._listener.advance(self._progress())
         number = self.puts
         self.puts += 1
-        self.first_put_ns = self.first_put_ns or written_ns
         self._in_flight.add(number)
         self._write(number, written_ns, partial(self._done, number, callback))
 

@@ -1,19 +1,30 @@
 """The `watch` workload: one process writes, plan.workers processes hold streams × watch_per_stream watchers.
 
 Each value begins with its write time (watching/value_header.py). Every delivery is checked and its latency counted; the "watch"
-block of the result is built by watching/metrics.py.
+block of the result is built by watching/metrics.py. The streams that a scenario affects have their own processes and connections,
+so that their catch-up does not delay the other watchers within the load tester.
 
 Upstream: etcd's tools/benchmark/cmd/watch.go.
 """
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, NamedTuple
 
 from kvcluster import pb
 from kvcluster.bench.connections import BenchChannel, open_channels
 from kvcluster.bench.plan import Plan
-from kvcluster.bench.watching import Done, KeySelection, Reader, TimestampWriter, encode_value, merge
+from kvcluster.bench.watching import (
+    AFFECTED_READERS,
+    Done,
+    KeySelection,
+    Reader,
+    ScenarioRunner,
+    TimestampWriter,
+    UnaffectedReader,
+    encode_value,
+    merge,
+)
 from kvcluster.bench.workloads import BenchWorkload, WorkerContext
 from kvcluster.bench.workloads.unary import PUT
 from kvcluster.wire import Outcome
@@ -21,9 +32,39 @@ from kvcluster.wire import Outcome
 __all__ = ["make", "make_reader_or_writer", "merge", "processes"]
 
 
+class ReaderShare(NamedTuple):
+    """The class, the streams and the connections of one reader process."""
+
+    reader_class: type[Reader]
+    streams: range
+    conns: range
+
+
 def processes(plan: Plan) -> int:
-    """Returns the number of processes: the readers (at most one per stream) and, last, the writer."""
-    return min(plan.workers, plan.streams) + 1
+    """Returns the number of processes: the readers and, last, the writer."""
+    return len(_reader_shares(plan)) + 1
+
+
+def _reader_shares(plan: Plan) -> list[ReaderShare]:
+    """Divides the affected streams, and the others, between up to plan.workers readers each."""
+    if not plan.scenarios:
+        return _divide(plan, Reader, range(plan.streams), range(plan.conns))
+    streams = plan.affected_streams or plan.streams
+    conns = max(plan.conns * streams // plan.streams, 1)
+    return [
+        *_divide(plan, AFFECTED_READERS[plan.watcher_scenario], range(streams), range(conns)),
+        *_divide(plan, UnaffectedReader, range(streams, plan.streams), range(conns, plan.conns)),
+    ]
+
+
+def _divide(plan: Plan, reader_class: type[Reader], streams: range, conns: range) -> list[ReaderShare]:
+    readers = min(plan.workers, len(streams))
+
+    def share(numbers: range, index: int) -> range:
+        shard = shard_range(len(numbers), readers, index)
+        return numbers[shard.start : shard.stop]
+
+    return [ReaderShare(reader_class, share(streams, index), share(conns, index)) for index in range(readers)]
 
 
 def shard_range(amount: int, shards: int, index: int) -> range:
@@ -43,11 +84,10 @@ def make_reader_or_writer(context: WorkerContext, selection: KeySelection, per_s
     plan, readers = context.plan, context.processes - 1
     if context.index == readers:
         return WriterWorkload(context, selection, readers)
-    conns = shard_range(plan.conns, readers, context.index)
-    return Reader(
-        context, selection, streams=shard_range(plan.streams, readers, context.index), per_stream=per_stream,
-        conns=max(len(conns), 1), offset=conns.start,
-    )  # fmt: skip
+    reader_class, streams, conns = _reader_shares(plan)[context.index]
+    return reader_class(
+        context, selection, streams=streams, per_stream=per_stream, conns=max(len(conns), 1), offset=conns.start
+    )
 
 
 class WriterWorkload(BenchWorkload):
@@ -56,28 +96,35 @@ class WriterWorkload(BenchWorkload):
         self._selection = selection
         self._readers = readers
         self._writer = TimestampWriter(context, self._put)
+        self._scenario = ScenarioRunner(context, self._writer) if context.plan.scenarios else None
         self._channels: list[BenchChannel] = []
 
     async def prepare(self) -> None:
         self._channels = await open_channels(self._context.plan, 1)
         for channel in self._channels:
             channel.channel.on_lost = self._context.interrupt
+        if self._scenario is not None:
+            await self._scenario.prepare()
 
     async def run(self) -> None:
-        await self._writer.run(self._readers)
+        await self._writer.run(self._readers, self._scenario)
 
     def _put(self, number: int, written_ns: int, done: Done) -> None:
         value = encode_value(written_ns, number, self._context.plan.val_size)
         request = pb.PutRequest(key=self._selection.key(number), value=value).SerializeToString()
 
         def on_response(outcome: Outcome) -> None:
+            if outcome.ok:
+                self._writer.record_revision(number, pb.PutResponse.FromString(outcome.payload).header.revision)
             done(f"{outcome.details or 'no message'} (code {outcome.code})" if outcome.code else None)
 
         self._channels[0].connection.call_unary(PUT, request, on_response)
 
     def extra(self) -> dict[str, Any]:
-        return self._writer.partial_result()
+        return self._writer.partial_result() | (self._scenario.partial_result() if self._scenario else {})
 
     async def close(self) -> None:
+        if self._scenario is not None:
+            await self._scenario.close()
         for channel in self._channels:
             channel.close()

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 from aiohttp import web
+from aiohttp.test_utils import TestServer
 
 from apiserver.cluster import AsyncLocalCluster
 from kvcluster.bench import BenchProgress, LoadError, Plan, run_plan
@@ -193,3 +194,19 @@ async def test_token_of_the_file_is_sent(tmp_path: Path):
     finally:
         await runner.cleanup()
     assert set(tokens) == {"Bearer secret"}
+
+
+async def test_expired_watch_is_reported_as_compacted_and_not_as_lost_events():
+    """The server accepts every write, and closes every watch with 410 Gone."""
+
+    async def respond(request: web.Request) -> web.Response:
+        if "watch" in request.query:
+            return web.Response(text=json.dumps({"type": "ERROR", "object": {"kind": "Status", "code": 410}}) + "\n")
+        return web.json_response({"metadata": {"resourceVersion": "1"}})
+
+    app = web.Application()
+    app.router.add_route("*", "/{path:.*}", respond)
+    async with TestServer(app) as server:
+        result = await run_plan(replace(SMALL, endpoints=[f"http://{server.host}:{server.port}"], workers=1))
+    assert result.watch is not None and result.interrupted is None and result.errors == result.watch["lost"] == 0
+    assert (result.watch["compacted"], result.watch["compacted_events"]) == (5, 5 * 40)

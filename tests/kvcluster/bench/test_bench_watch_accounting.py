@@ -177,6 +177,7 @@ def test_results_of_the_workers_are_merged():
         "watchers": 6, "streams": 2, "delivered": 12, "expected": 12, "lost": 0, "duplicates": 0, "out_of_order": 0,
         "puts": 2, "puts_per_s": 2.0, "fan_out": 6.0, "events_per_response": 2.0, "delivering_s": 2.0,
         "skew_ms": {"p50": 0.0, "p99": 0.0, "max": 0.0}, "lag_revisions": {"p50": 0, "p99": 0, "max": 0},
+        "compacted": 0, "compacted_events": 0, "scenario": None,
     }  # fmt: skip
 
 

@@ -14,7 +14,7 @@ TEST_STAMP := $(VENV)/.installed-test
 # Python keeps its bytecode, whatever the shell says: tests start hundreds of Python processes.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help up demo test fast test-fast slow repeat lint proto kinds bench bench-crds bench-envtest bench-explore bench-growth bench-resets bench-scale bench-store bench-tests sim torture conformance compatibility pictures docs fuzz differential decisions dist clean
+.PHONY: help up demo test fast test-fast slow repeat lint proto kinds bench bench-crds bench-envtest bench-explore bench-growth bench-knee bench-resets bench-scale bench-store bench-tests sim torture conformance compatibility pictures docs fuzz differential decisions dist clean
 
 help:  ## Show the targets
 	@awk -F':.*## ' '/^[a-z-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -96,6 +96,9 @@ bench: $(TEST_STAMP)  ## Measure ours against etcd in paired runs (ETCD=path of 
 
 bench-store: $(TEST_STAMP)  ## Measure restart, memory, watched puts, three members and the knee against etcd (PAIRS=5 ROWS='restart knee')
 	$(BIN)/python -m benchmarks.store --pairs $(or $(PAIRS),5) $(ROWS)
+
+bench-knee: $(TEST_STAMP)  ## Sweep the rate of writes for 1,000 watchers, ours and etcd, and draw docs/knee.png
+	$(BIN)/python -m benchmarks.knee
 
 bench-crds: $(TEST_STAMP)  ## Measure custom resources against kube-apiserver in paired runs (PAIRS=5)
 	@$(BIN)/python tools/binaries kube-apiserver kubectl

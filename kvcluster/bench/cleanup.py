@@ -26,6 +26,8 @@ async def delete_keys(plan: Plan) -> int:
     Raises:
         LoadError: The server is unreachable, or rejects a request.
     """
+    if plan.workload in ("lease", "kube-watch"):  # they always delete what they have created
+        return 0
     is_test_key = _compile_key_pattern(plan).fullmatch
     start, end = plan.prefix.encode(), prefix_end(plan.prefix.encode())
     deleted = 0

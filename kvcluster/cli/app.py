@@ -5,6 +5,7 @@ from __future__ import annotations
 import typer
 
 from kvcluster.cli.bench import bench
+from kvcluster.cli.bench_sweep import sweep
 from kvcluster.cli.clusters import clusters
 from kvcluster.cli.snapshots import snapshots
 from kvcluster.cli.typer_flags import add_version_flag
@@ -37,4 +38,5 @@ def serve(context: typer.Context) -> None:
 
 app.add_typer(clusters)
 app.add_typer(snapshots, name="snapshot")
+bench.add_typer(sweep, name="sweep")
 app.add_typer(bench, name="bench")

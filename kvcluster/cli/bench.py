@@ -39,6 +39,8 @@ FLAG_NAMES = {
     "warm_up_s": "--warm-up",
     "timeout_s": "--timeout",
     "scenarios": "--scenario",
+    "maximum": "--max",
+    "groups": "--endpoints",
     **{f"{name}_file": f"--{name}" for name in ("json", "csv", "html", "png")},
 }
 
@@ -144,6 +146,7 @@ OUTPUT: dict[str, Flag] = {
     "html_file": (OutputFile, None, "Write an HTML page with plots (needs matplotlib)."),
     "png_file": (OutputFile, None, "Write the plots as a PNG file (needs matplotlib)."),
     "fail_if": (list[str], [], "Exit with code 1 if this is true, such as 'p99_ms > 20'. Can be repeated."),
+    "delete": (bool, False, "Delete the keys of the test afterwards."),
     "dask": (str, "", "Address of a Dask scheduler to run the workers on (needs the package distributed)."),
     "no_progress": (bool, False, "Do not print progress."),
 }
@@ -151,9 +154,12 @@ CONNECTION = inspect.Parameter("connection", inspect.Parameter.KEYWORD_ONLY, ann
 """The parameter that `with_flags` expands to etcdctl's connection flags."""
 
 
-def _parameter(name: str, flag_type: Any, default: Any, help_text: str) -> inspect.Parameter:
+def build_parameter(
+    name: str, flag_type: Any, default: Any, help_text: str, *, envvar: str | None = None
+) -> inspect.Parameter:
+    """Builds the parameter that typer turns into a flag."""
     flag = FLAG_NAMES.get(name, f"--{name.replace('_', '-')}")
-    option = Annotated[flag_type, typer.Option(flag, help=help_text)]
+    option = Annotated[flag_type, typer.Option(flag, help=help_text, envvar=envvar)]
     return inspect.Parameter(name, inspect.Parameter.KEYWORD_ONLY, default=default, annotation=option)
 
 
@@ -161,7 +167,7 @@ def _make_command(workload: str, help_text: str, fields: dict[str, Flag]) -> Cal
     def command(**values: Any) -> None:
         raise typer.Exit(run_bench(workload, values))
 
-    parameters = [_parameter(name, *flag) for name, flag in (fields | OUTPUT).items()]
+    parameters = [build_parameter(name, *flag) for name, flag in (fields | OUTPUT).items()]
     if "endpoints" not in fields:  # kube-watch has the connection flags of an API server
         parameters.insert(0, CONNECTION)
     return with_flags(with_parameters(command, parameters, workload, help_text))
@@ -176,20 +182,15 @@ bench.command("compare")(compare_command)
 
 def run_bench(workload: str, values: dict[str, Any]) -> int:
     """Runs a workload and returns the exit code. `values` holds the fields of Plan and the flags in OUTPUT."""
-    from kvcluster.bench import Plan
     from kvcluster.bench.report import parse_condition
 
     output = {name: values.pop(name) for name in OUTPUT}
     try:
         conditions = [parse_condition(expression) for expression in output["fail_if"]]
-        if "connection" in values:
-            values.update(read_connection(values.pop("connection")))
-        endpoints = [url.strip() for url in values.pop("endpoints").split(",") if url.strip()]
-        values.update(workload=workload, clock="time" if output["dask"] else "perf_counter")  # Plan validates them
-        plan = Plan(endpoints=endpoints, server_pids=list(output["server_pid"] or ()), **values)
+        plan = build_plan(workload, values, output)
         if output["runs"] < 1:
             raise ConfigError(f"--runs must be at least 1, not {output['runs']}")
-        _check_files(output)
+        check_files(output)
     except ConfigError as error:
         return fail(str(error), 2)
 
@@ -201,9 +202,35 @@ def run_bench(workload: str, values: dict[str, Any]) -> int:
         for condition in conditions:
             if failure := next(filter(None, map(condition.failure, runs)), None):
                 code = fail(failure, 1)
-        return code
+        return max(code, await delete_test_keys(plan)) if output["delete"] else code
 
     return run_command(run, KvClusterError, OSError)
+
+
+def build_plan(workload: str, values: dict[str, Any], output: Mapping[str, Any]) -> Any:
+    """Returns the bench.Plan for the values of a workload's flags. Raises ConfigError."""
+    from kvcluster.bench import Plan
+
+    if "connection" in values:
+        values.update(read_connection(values.pop("connection")))
+    endpoints = split_endpoints(values.pop("endpoints"))
+    values.update(workload=workload, clock="time" if output["dask"] else "perf_counter")  # Plan validates them
+    return Plan(endpoints=endpoints, server_pids=list(output["server_pid"] or ()), **values)
+
+
+def split_endpoints(urls: str) -> list[str]:
+    return [url.strip() for url in urls.split(",") if url.strip()]
+
+
+async def delete_test_keys(plan: Any) -> int:
+    """Deletes the keys of a bench.Plan, and returns the exit code."""
+    from kvcluster.bench import LoadError, delete_keys
+
+    try:
+        echo(f"Deleted {await delete_keys(plan):,} keys.")
+    except LoadError as error:
+        return fail(str(error), 1)
+    return 0
 
 
 def read_connection(flags: ConnectionFlags) -> dict[str, Any]:
@@ -213,7 +240,7 @@ def read_connection(flags: ConnectionFlags) -> dict[str, Any]:
     return {"endpoints": flags.endpoints, **tls._asdict(), "user": user, "password": password}
 
 
-def _check_files(output: Mapping[str, Any]) -> None:
+def check_files(output: Mapping[str, Any]) -> None:
     """Checks before the run whether the requested files can be written."""
     for name in ("json_file", "csv_file", "html_file", "png_file"):
         path = output[name]

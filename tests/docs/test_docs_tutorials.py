@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import shlex
@@ -13,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from apiserver.nodes.runtimes.node_network import open_node
-from tests.processes import find_binary
+from tests.processes import find_binary, run_etcd
 from tests.waiting import WAIT_S
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -100,6 +101,31 @@ def test_the_tutorial_about_the_store(tmp_path: Path):
     cut_off, healed, rebooted = re.findall(r"^greeting\n(.*)\n", output, re.M)
     assert cut_off == "hello without m0"
     assert healed == rebooted == "hello from the quorum"
+
+
+# Later flags override earlier ones. On a busy host no step may be sustained, which gives exit code 1.
+SHORTEN_LOAD_TESTS = """
+kvcluster() {
+    case "$1 $2" in
+        "bench sweep") command kvcluster "$@" --streams 2 --start 20 --max-steps 1 --duration 0.2 --warm-up 0 || [ $? = 1 ] ;;
+        "bench watch") command kvcluster "$@" --put-total 5 --warm-up 0 ;;
+        *) command kvcluster "$@" ;;
+    esac
+}
+"""
+
+
+def test_the_tutorial_about_load_tests(tmp_path: Path):
+    commands = snippets("bench.md", "sh").replace("kvcluster up", "kvcluster up --base-port 0")
+    with run_etcd(tmp_path / "etcd") as url:
+        commands = commands.replace("http://127.0.0.1:12379", url)
+        output = run(tmp_path, "sh", "-ec", f"{SHORTEN_LOAD_TESTS}trap 'kvcluster down' EXIT\n{commands}trap - EXIT")
+    assert "2,500 of 2,500 events delivered" in output and "Deleted 5 keys." in output
+    assert len(re.findall(r"^Highest sustainable load with p99_ms < 100 \(watch: 20 watchers", output, re.M)) == 2
+    curves = json.loads((tmp_path / "knee.json").read_text())["curves"]
+    assert [curve["name"].split()[0] for curve in curves] == ["kvcluster", "etcd"]
+    assert all(curve["steps"][0]["result"]["watch"]["delivered"] for curve in curves)
+    assert (tmp_path / "knee.png").read_bytes().startswith(b"\x89PNG")
 
 
 def test_the_compatibility_page_has_the_tested_versions_of_third_party_software():

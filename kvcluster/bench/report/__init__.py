@@ -10,6 +10,7 @@ from kvcluster.bench.report.compare import Side, compare, compare_text, median_r
 from kvcluster.bench.report.compare_page import compare_html
 from kvcluster.bench.report.gate import parse_gate_condition
 from kvcluster.bench.report.html import build_html
+from kvcluster.bench.report.knee_plot import draw_knee_png, draw_knee_svg
 from kvcluster.bench.report.metrics import (
     FailCondition,
     FailConditionError,
@@ -19,4 +20,11 @@ from kvcluster.bench.report.metrics import (
     read_runs,
 )
 from kvcluster.bench.report.plots import draw_png, require_matplotlib
+from kvcluster.bench.report.sweep import (
+    build_sweep_csv,
+    build_sweep_html,
+    build_sweep_text,
+    format_step,
+    format_step_header,
+)
 from kvcluster.bench.report.text import build_text

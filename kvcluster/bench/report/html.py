@@ -25,6 +25,7 @@ p.when { color: var(--soft); margin-top: 0; }
 .card { background: var(--card); border-radius: 8px; padding: .6rem 1rem; }
 .card b { display: block; font-size: 1.35rem; font-variant-numeric: tabular-nums; } .card span { color: var(--soft); }
 .plots { display: flex; flex-wrap: wrap; gap: 1rem; } .plots svg { max-width: 100%; height: auto; width: 520px; }
+.plots.wide svg { width: 860px; } pre { white-space: pre-wrap; }
 table { border-collapse: collapse; }
 td, th { border-bottom: 1px solid var(--line); padding: .25rem .9rem .25rem 0; text-align: left; }
 td.n { text-align: right; font-variant-numeric: tabular-nums; }

@@ -7,14 +7,20 @@ from dataclasses import dataclass
 from typing import Any
 
 from kvcluster.bench.plan import PlanError
-from kvcluster.bench.report.metrics import FailCondition, format_number, metrics_of
+from kvcluster.bench.report.metrics import BUSY_HOST, FailCondition, format_number, metrics_of
 from kvcluster.bench.result import Result
 from kvcluster.bench.sweep.search import Verdict
 from kvcluster.bench.sweep.settings import offered_rate
 
 ACHIEVED = 0.95
 """The fraction of the offered rate that a step must achieve. The rest allows for requests in flight at its end."""
-WATCH_ERRORS = {"lost": "lost events", "duplicates": "duplicate events", "out_of_order": "events out of order"}
+WATCH_ERRORS = {
+    "lost": "lost events",
+    "duplicates": "duplicate events",
+    "out_of_order": "events out of order",
+    "compacted_events": "events missed by compaction",
+    "not_caught_up": "watchers that did not catch up",
+}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -70,8 +76,8 @@ def _find_errors(result: Result) -> list[str]:
     if result.errors:
         messages = result.error_messages
         found.append(f"{result.errors:,} errors: {max(messages, key=messages.__getitem__)}")
-    watch = result.watch or {}
-    return found + [f"{watch[name]:,} {title}" for name, title in WATCH_ERRORS.items() if watch.get(name)]
+    metrics = metrics_of(result.to_json())
+    return found + [f"{metrics[name]:,} {title}" for name, title in WATCH_ERRORS.items() if metrics.get(name)]
 
 
 def _find_missed_rate(result: Result) -> list[str]:
@@ -97,9 +103,11 @@ def _find_missed_slo(result: Result, slo: Sequence[FailCondition]) -> list[str]:
 def _find_doubt(result: Result, slo: Sequence[FailCondition], *, has_failed: bool) -> str | None:
     """Returns why the step says nothing about the server, or None."""
     if result.generator["saturated"]:
-        return "generator saturated"
+        waited_share = result.generator["waited_share"]
+        waiting = f" (waited for a CPU {waited_share:.0%} of the time)" if waited_share > BUSY_HOST else ""
+        return f"generator saturated{waiting}"
     if not has_failed:
-        return None if result.operations else "no watched key was written"
+        return None if result.operations else "no watched key was written: lower --watched-keys"
     delay_ms = result.generator["longest_delay_ms"]
     is_delay_above_slo = any(each.metric.endswith("_ms") and not each.is_true(delay_ms) for each in slo)
     # A stall explains a latency of about its own length, but no errors, and no backlog of many times that length.

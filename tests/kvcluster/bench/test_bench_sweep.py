@@ -1,4 +1,4 @@
-"""Sweeps against a model of a server, without load: the search, and the verdict on a step."""
+"""Sweeps against a model of a server, without load: the search, the verdict on a step, and the report."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from kvcluster.bench import Curve, LoadError, Plan, PlanError, Result, Sweep, build_result, run_sweep
+from kvcluster.bench.report import build_sweep_csv, build_sweep_html, build_sweep_text, draw_knee_svg
 
 WATCH = Plan(workload="watch")
 EMPTY = build_result(WATCH, [])
@@ -20,7 +21,7 @@ def make_result(plan: Plan, *, p99_ms: float = 5.0, achieved: float = 1.0, **cha
     """The result of a step. `changes` replaces fields of the result, of its `watch` or of its `generator`."""
     rate = (plan.put_rate or plan.rate) * achieved
     operations = round(rate * plan.duration_s)
-    watch = {"puts": operations, "puts_per_s": rate, "lost": 0, "duplicates": 0, "out_of_order": 0}
+    watch = {"watchers": 100, "puts": operations, "puts_per_s": rate, "lost": 0, "duplicates": 0, "out_of_order": 0}
     generator = dict(EMPTY.generator)
     for block in (watch, generator):
         block.update({name: changes.pop(name) for name in list(changes) if name in block})
@@ -102,7 +103,7 @@ async def test_each_step_runs_the_load_that_it_reports(plan: Plan, vary: str, lo
         ({"p99_ms": 900, "longest_delay_ms": 150}, "failed", "p99_ms is 900"),
         ({"p99_ms": 140, "longest_delay_ms": 150}, "inconclusive", "generator stalled for 150 ms"),
         ({"saturated": True}, "inconclusive", "generator saturated"),
-        ({"operations": 0}, "inconclusive", "no watched key was written"),
+        ({"operations": 0}, "inconclusive", "no watched key was written: lower --watched-keys"),
     ],
 )
 async def test_a_step_that_is_not_sustained_says_why(changes: dict[str, Any], verdict: str, reason: str):
@@ -158,3 +159,21 @@ async def test_an_interrupted_sweep_keeps_its_finished_steps(error: BaseExceptio
 async def test_invalid_settings_are_rejected(settings: dict[str, Any], message: str):
     with pytest.raises(PlanError, match=message):
         await sweep_model(make_result, Plan(workload="put"), **settings)
+
+
+async def test_the_reports_have_the_knee_of_each_curve():
+    curves = {
+        "fast": await sweep_model(lambda plan: make_result(plan, saturated=plan.put_rate > 300)),
+        "<slow>": await sweep_model(server_with_capacity(50)),
+        "down": Curve(sweep=Sweep(), steps=[], interrupted="Connection refused"),
+    }
+    report = {"workload": "watch", "vary": "rate", "slo": ["p99_ms < 100"]} | {
+        "curves": [{"name": name, **curve.to_json()} for name, curve in curves.items()]
+    }
+    text = build_sweep_text(report)
+    assert "fast: at least 300 writes/s" in text and "325 writes/s is no result: generator saturated." in text
+    assert "<slow>: 50 writes/s" in text and "53 writes/s failed: p99_ms is 500." in text
+    assert "down: no step was sustained\n    The sweep was interrupted: Connection refused." in text
+    assert len(build_sweep_csv(report).splitlines()) == 1 + sum(len(curve.steps) for curve in curves.values())
+    page = build_sweep_html(report, draw_knee_svg(report))
+    assert "knee ≥ 300" in page and "knee 50" in page and "no result (load generator)" in page and "<slow>" not in page

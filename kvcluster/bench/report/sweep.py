@@ -1,0 +1,144 @@
+"""The report of a sweep as text, CSV and HTML: a table of the steps of each curve, and its knee.
+
+A sweep's report is plain JSON, as `--json` writes it: "workload", "vary", "slo", and "curves". Each curve is a
+Curve.to_json() with a "name".
+"""
+
+from __future__ import annotations
+
+import csv
+import io
+from collections.abc import Mapping, Sequence
+from html import escape
+from typing import Any
+
+from kvcluster.bench.plan import WATCH_WORKLOADS
+from kvcluster.bench.report.html import build_page
+from kvcluster.bench.report.metrics import advise_on_generator, describe_environment, format_number
+
+Json = Mapping[str, Any]
+COLUMN_WIDTH = 11
+
+
+def load_unit(report: Json) -> str:
+    """Returns the unit of the varied load, such as "writes/s"."""
+    if report["vary"] == "rate":
+        return "writes/s" if report["workload"] in WATCH_WORKLOADS else "requests/s"
+    return "watchers" if report["vary"] == "watchers" else "bytes"
+
+
+def describe_workload(report: Json) -> str:
+    """Describes what all steps have in common, such as "watch: 1,000 watchers, values of 256 bytes"."""
+    results = [step["result"] for curve in report["curves"] for step in curve["steps"]]
+    if not results:
+        return str(report["workload"])
+    plan, watch = results[0]["plan"], results[0]["watch"]
+    fixed = {
+        "watchers": f"{watch['watchers']:,} watchers" if watch else "",
+        "rate": f"{format_number(plan['put_rate'] or plan['rate'])} {load_unit({**report, 'vary': 'rate'})}",
+        "val-size": f"values of {plan['val_size']:,} bytes" if report["workload"] != "lease" else "",
+    }
+    phrases = [phrase for name, phrase in fixed.items() if phrase and name != report["vary"]]
+    phrases.append(f"steps of {plan['duration_s']:g} s")
+    return f"{report['workload']}: {', '.join(phrases)}"
+
+
+def format_knee(report: Json, curve: Json) -> str:
+    """Returns the highest sustained load of a curve, such as "at least 800 writes/s"."""
+    if curve["knee"] is None:
+        return "no step was sustained"
+    return f"{'at least ' if curve['is_lower_bound'] else ''}{curve['knee']:,} {load_unit(report)}"
+
+
+def _explain_knee(report: Json, curve: Json) -> list[str]:
+    """Returns sentences on why the search ended where it did."""
+    results = {step["load"]: step["result"] for step in curve["steps"]}
+    lines = []
+    if curve["knee"] is not None and (result := results[curve["knee"]])["watch"]:
+        duration_s = max(result["duration_s"], result["plan"]["duration_s"])  # the first ends at the last event
+        lines.append(f"That is {result['operations'] / duration_s:,.0f} events/s.")
+    if curve["interrupted"]:
+        return [*lines, f"The sweep was interrupted: {curve['interrupted']}."]
+    limit = curve["limit"]
+    if limit is None:
+        return [*lines, "The sweep reached its highest load. Raise --max."]
+    outcome = "failed" if limit["verdict"] == "failed" else "is no result"
+    lines.append(f"{limit['load']:,} {load_unit(report)} {outcome}: {'; '.join(limit['reasons'])}.")
+    if advice := advise_on_generator(results[limit["load"]]["generator"]):
+        lines.append(advice)
+    return lines
+
+
+def _header(report: Json) -> list[str]:
+    return [load_unit(report), "achieved/s", "p50 ms", "p99 ms", "max ms", "generator", "verdict"]
+
+
+def _cells(step: Json) -> list[str]:
+    result = step["result"]
+    latencies = [
+        f"{result['latency_ms'][name]:,.1f}" if result["operations"] else "–" for name in ("p50", "p99", "max")
+    ]
+    verdict = f"{step['verdict']}: {'; '.join(step['reasons'])}" if step["reasons"] else step["verdict"]
+    generator = f"{result['generator']['cpu_share']:.0%} CPU"
+    return [f"{step['load']:,}", f"{step['achieved_rate']:,.0f}", *latencies, generator, verdict]
+
+
+def _align(cells: Sequence[str]) -> str:
+    return "".join(cell.rjust(COLUMN_WIDTH) for cell in cells[:-1]) + f"  {cells[-1]}"
+
+
+def format_step_header(report: Json) -> str:
+    """Formats the header of the table that `format_step` continues."""
+    return _align(_header(report))
+
+
+def format_step(step: Json) -> str:
+    return _align(_cells(step))
+
+
+def describe_sweep_host(report: Json) -> list[str]:
+    """Returns the report line on the generator's host, if it is known."""
+    hosts = [host for curve in report["curves"] for step in curve["steps"] if (host := step["result"]["host"])]
+    if not hosts:
+        return []
+    return describe_environment({"host": {**hosts[0], "load": [hosts[0]["load"][0], hosts[-1]["load"][-1]]}})
+
+
+def build_sweep_text(report: Json) -> str:
+    """Formats the knee of each curve, with a trailing newline."""
+    lines = [f"Highest sustainable load with {' and '.join(report['slo'])} ({describe_workload(report)}):"]
+    for curve in report["curves"]:
+        lines.append(f"  {curve['name']}: {format_knee(report, curve)}")
+        lines += [f"    {line}" for line in _explain_knee(report, curve)]
+    return "\n".join([*lines, *describe_sweep_host(report)]) + "\n"
+
+
+def build_sweep_csv(report: Json) -> str:
+    """Returns a row for each step."""
+    out = io.StringIO()
+    writer = csv.writer(out, lineterminator="\n")
+    writer.writerow(("name", "load", "achieved_rate", "throughput", "p50_ms", "p99_ms", "max_ms", "verdict", "reasons"))
+    for curve in report["curves"]:
+        for step in curve["steps"]:
+            result = step["result"]
+            rates = (step["achieved_rate"], result["throughput"])
+            latencies = (result["latency_ms"][name] for name in ("p50", "p99", "max"))
+            writer.writerow(
+                (curve["name"], step["load"], *rates, *latencies, step["verdict"], "; ".join(step["reasons"]))
+            )
+    return out.getvalue()
+
+
+def build_sweep_html(report: Json, svg: str) -> str:
+    """Renders the HTML report around the plot `svg`."""
+    fragments = [f"<pre>{escape(build_sweep_text(report))}</pre>", f'<div class="plots wide">{svg}</div>']
+    for curve in report["curves"]:
+        steps = sorted(curve["steps"], key=lambda step: step["load"])
+        rows = [_html_row(cells) for cells in (_header(report), *map(_cells, steps))]
+        fragments += [f"<h2>{escape(curve['name'])}</h2>", "<table>", *rows, "</table>"]
+    return build_page(f"kvcluster bench sweep {report['workload']}", fragments)
+
+
+def _html_row(cells: Sequence[str]) -> str:
+    numbers = "".join(f'<td class="n">{escape(cell)}</td>' for cell in cells[:-1])
+    return f"<tr>{numbers}<td>{escape(cells[-1])}</td></tr>"

@@ -1,0 +1,216 @@
+"""`kvcluster bench sweep WORKLOAD`: finds the highest load that each of several servers sustains.
+
+Exit codes: 0 if every server sustained a step; 1 if one did not, or a sweep was interrupted; 2 for invalid flags.
+"""
+
+# ruff: noqa: PLC0415 - --help and the other commands start faster without the load tester
+
+from __future__ import annotations
+
+import inspect
+from collections import Counter
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+import typer
+
+from kvcluster.cli.bench import (
+    CONNECTION,
+    OUTPUT,
+    WORKLOADS,
+    Flag,
+    OutputFile,
+    build_parameter,
+    build_plan,
+    check_files,
+    delete_test_keys,
+    split_endpoints,
+)
+from kvcluster.cli.running import UsageError, fail, run_command
+from kvcluster.cli.typer_flags import with_flags, with_parameters
+from kvcluster.errors import ConfigError, KvClusterError
+from kvcluster.terminal import echo
+
+sweep = typer.Typer(
+    no_args_is_help=True, rich_markup_mode=None, help="Raise the load in steps, and find the highest that meets an SLO."
+)
+
+SWEEP: dict[str, Flag] = {
+    "slo": (list[str], ["p99_ms < 100"], "Upper limit that each step must meet. Can be repeated."),
+    "vary": (str, "rate", "The load to raise: rate, watchers or val-size."),
+    "start": (int, 0, "First load. 0: the value of the workload's flags."),
+    "maximum": (int, 0, "Highest load. 0: a rate of 1,000,000, 100,000 watchers, or values of 256 KiB."),
+    "precision": (float, 0.1, "Stop when the knee is known to within this fraction."),
+    "max_steps": (int, 20, "Maximum number of steps for each curve."),
+}
+"""The fields of Sweep."""
+STEP: dict[str, Flag] = {
+    "rate": (float, 100.0, "Operations per second; with --vary rate, those of the first step."),
+    "put_rate": (float, 100.0, "Writes per second; with --vary rate, those of the first step."),
+    "duration_s": (float, 3.0, "Seconds to measure in each step."),
+    "warm_up_s": (float, 0.5, "Seconds to run before measuring, in each step."),
+}
+"""The flags of workloads whose meaning or default differs in a sweep."""
+CLOSED_LOOP = ("clients", "total", "put_total")
+"""The flags of workloads that a sweep does not have."""
+SWEEP_OUTPUT: dict[str, Flag] = {
+    **{name: OUTPUT[name] for name in ("server_pid", "json_file", "html_file", "png_file", "delete", "dask")},
+    "csv_file": (OutputFile, None, "Write the steps as CSV."),
+    "no_progress": (bool, False, "Do not print each step."),
+}
+GROUPS_HELP = "URLs of one cluster, separated by commas, optionally after NAME=. Repeat the flag for a curve each."
+
+
+def _make_command(workload: str, help_text: str, fields: dict[str, Flag]) -> Callable[..., None]:
+    def command(**values: Any) -> None:
+        raise typer.Exit(run_sweeps(workload, values))
+
+    own = {name: STEP.get(name, flag) for name, flag in fields.items() if name not in CLOSED_LOOP}
+    parameters = [build_parameter(name, *flag) for name, flag in (SWEEP | own | SWEEP_OUTPUT).items()]
+    if "endpoints" not in fields:  # kube-watch has the connection flags of an API server
+        parameters.append(CONNECTION)
+    return _with_endpoint_groups(with_flags(with_parameters(command, parameters, workload, help_text)))
+
+
+def _with_endpoint_groups(command: Callable[..., None]) -> Callable[..., None]:
+    """Makes the command's --endpoints repeatable. It receives the values as `groups`."""
+    parameters = dict(inspect.signature(command).parameters)
+    single = parameters.pop("endpoints")
+    envvar = single.annotation.__metadata__[0].envvar
+    groups = build_parameter("groups", list[str], [single.default], GROUPS_HELP, envvar=envvar)
+
+    def run(**values: Any) -> None:
+        command(endpoints=single.default, **values)
+
+    return with_parameters(run, [groups, *parameters.values()], command.__name__, command.__doc__)
+
+
+for _name, (_help, _fields) in WORKLOADS.items():
+    sweep.command(_name)(_make_command(_name, _help, _fields))
+
+
+def run_sweeps(workload: str, values: dict[str, Any]) -> int:
+    """Runs a sweep for each group of endpoints, one after the other, and returns the exit code."""
+    from kvcluster.bench import Sweep
+    from kvcluster.bench.sweep.settings import build_search
+
+    output = {name: values.pop(name) for name in SWEEP_OUTPUT}
+    try:
+        settings = Sweep(**{name: values.pop(name) for name in SWEEP})
+        plans = _build_plans(workload, values, output)
+        build_search(plans[0][1], settings)  # checks that the sweep fits the workload
+        check_files(output)
+    except ConfigError as error:
+        return fail(str(error), 2)
+    report = {"workload": workload, "vary": settings.vary, "slo": list(settings.slo), "curves": []}
+    return run_command(partial(_run, plans, settings, report, output), KvClusterError, OSError)
+
+
+def _build_plans(workload: str, values: dict[str, Any], output: Mapping[str, Any]) -> list[tuple[str, Any]]:
+    """Returns the name, if it has one, and the bench.Plan of each group of endpoints. Raises ConfigError."""
+    groups = [_parse_group(group) for group in values.pop("groups")]
+    if output["server_pid"] and len(groups) > 1:
+        raise ConfigError("--server-pid cannot be used with several --endpoints")
+    if "connection" not in values:
+        values["endpoints"] = groups[0][1]
+    plan = build_plan(workload, values, output)  # once, because it may prompt for a password
+    return [(name, replace(plan, endpoints=split_endpoints(urls))) for name, urls in groups]
+
+
+def _parse_group(group: str) -> tuple[str, str]:
+    """Splits "NAME=URLS" or "URLS" into the name and the URLs."""
+    name, _, urls = group.rpartition("=")
+    return name, urls
+
+
+async def _run(plans: list[tuple[str, Any]], settings: Any, report: dict[str, Any], output: Mapping[str, Any]) -> int:
+    from kvcluster.bench.permissions import check_permissions
+    from kvcluster.bench.workers import STOPPED_BY_USER
+
+    if not output["dask"]:  # a wrong address should not be found only after the sweeps before it
+        for _, plan in plans[1:]:
+            await check_permissions(plan)
+    curves = []
+    for _, plan in plans:
+        curves.append(await _run_curve(plan, settings, report, output, is_first=not curves))
+        if curves[-1].interrupted == STOPPED_BY_USER:
+            break
+    names = _name_curves(plans, curves)
+    report["curves"] = [{"name": name, **curve.to_json()} for name, curve in zip(names, curves, strict=True)]
+    codes = [_write(report, output), *(int(curve.knee is None or bool(curve.interrupted)) for curve in curves)]
+    if output["delete"]:
+        codes += [await delete_test_keys(plan) for (_, plan), curve in zip(plans, curves, strict=False) if curve.steps]
+    return max(codes)
+
+
+async def _run_curve(
+    plan: Any, settings: Any, report: Mapping[str, Any], output: Mapping[str, Any], *, is_first: bool
+) -> Any:
+    """Runs the sweep of one bench.Plan, prints its steps, and returns its Curve."""
+    from kvcluster.bench import Curve, LoadError, PlanError, run_on_dask, run_plan, run_sweep
+    from kvcluster.bench.report import format_step, format_step_header
+
+    heading = [f"{_address(plan)}\n{format_step_header(report)}"]
+
+    def print_step(step: Any) -> None:
+        if heading:
+            echo(heading.pop())
+        echo(format_step(step.to_json()), flush=True)
+
+    run = partial(run_on_dask, address=output["dask"], on_progress=lambda _: None) if output["dask"] else run_plan
+    try:
+        return await run_sweep(plan, settings, None if output["no_progress"] else print_step, run=run)
+    except PlanError as error:
+        raise UsageError(str(error)) from error
+    except LoadError as error:
+        if is_first:
+            raise
+        return Curve(sweep=settings, steps=[], interrupted=str(error))  # the other curves are still reported
+    finally:
+        if not heading:
+            echo("")
+
+
+def _address(plan: Any) -> str:
+    return ",".join(plan.endpoints) or str(plan.kubeconfig)
+
+
+def _name_curves(plans: list[tuple[str, Any]], curves: list[Any]) -> list[str]:
+    """Names each curve as the user did, or else after its server. Equal names get the address."""
+    names = [
+        name or (curve.steps[0].result.server_version if curve.steps else "") or _address(plan)
+        for (name, plan), curve in zip(plans, curves, strict=False)
+    ]
+    counts = Counter(names)
+    return [
+        f"{name} at {_address(plan)}" if counts[name] > 1 else name
+        for name, (_, plan) in zip(names, plans, strict=False)
+    ]
+
+
+def _write(report: Mapping[str, Any], output: Mapping[str, Any]) -> int:
+    """Writes the knees to stdout, and the requested files."""
+    from kvcluster.bench.report import (
+        build_sweep_csv,
+        build_sweep_html,
+        build_sweep_text,
+        draw_knee_png,
+        draw_knee_svg,
+        encode_json,
+    )
+
+    echo(build_sweep_text(report), end="")
+    try:
+        if output["json_file"]:
+            output["json_file"].write_text(encode_json(report))
+        if output["csv_file"]:
+            output["csv_file"].write_text(build_sweep_csv(report))
+        if output["html_file"]:
+            output["html_file"].write_text(build_sweep_html(report, draw_knee_svg(report)))
+        if output["png_file"]:
+            draw_knee_png(report, output["png_file"])
+    except OSError as error:
+        return fail(f"{error.filename}: {error.strerror}", 1)
+    return 0

@@ -34,6 +34,7 @@ from kvcluster.bench.result import Result, build_result
 from kvcluster.bench.worker import run_worker
 from kvcluster.bench.workloads import count_processes
 from kvcluster.errors import KvClusterError
+from kvcluster.process.gc_tuning import GcTuner
 from kvcluster.version import build_version
 
 PREPARE_S = 120.0
@@ -330,6 +331,7 @@ def _main(plan: Plan, index: int, pipe: Connection) -> None:
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C also reaches the parent, which sends "stop"
     import uvloop  # noqa: PLC0415 - Unix only
 
+    GcTuner().start()  # collections would cost CPU time, and their pauses would count as latency
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         runner.run(_report(plan, index, pipe))
 

@@ -26,10 +26,10 @@ class Batch:
         """The write time of each event, in nanoseconds of the run's clock."""
         self.size_bytes = size_bytes
         self.count = len(revisions)
-        is_ascending = all(map(int.__lt__, revisions, revisions[1:]))
+        is_ascending = self.count == 1 or all(map(int.__lt__, revisions, revisions[1:]))
         self.first = revisions[0] if revisions and is_ascending else 0
         """The first revision, or 0 (older than any) if the batch must take the slow path."""
-        self.last = max(revisions, default=0)
+        self.last = max(revisions) if revisions else 0
         self.pending = 0
         self.sampled: Sequence[int] = ()
         """The revisions whose skew (the time from the first to the last delivery to any watcher) is measured."""

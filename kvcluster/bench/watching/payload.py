@@ -81,17 +81,18 @@ def parse_body(body: bytes) -> Batch | None:
         response = pb.WatchResponse.FromString(body)
     except Exception:  # google.protobuf's DecodeError
         return None
-    fields = response.ListFields()
-    return batch_from_response(response, len(body)) if [field.name for field, _ in fields] == ["events"] else None
+    has_only_events = len(response.ListFields()) == 1 and response.events
+    return batch_from_response(response, len(body)) if has_only_events else None
 
 
 def batch_from_response(response: pb.WatchResponse, size_bytes: int) -> Batch:
     """Returns the events of this run in a response. Skips deletions and values without a timestamp."""
     revisions, keys, write_times_ns = [], [], []
     for event in response.events:
-        header = decode_header(event.kv.value)
+        kv = event.kv  # each access creates an object
+        header = decode_header(kv.value)
         if header is not None:
-            revisions.append(event.kv.mod_revision)
-            keys.append(event.kv.key)
+            revisions.append(kv.mod_revision)
+            keys.append(kv.key)
             write_times_ns.append(header[0])
     return Batch(revisions, keys, write_times_ns, size_bytes)

@@ -9,6 +9,7 @@ Upstream: etcd's tools/benchmark/cmd/watch.go.
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any, NamedTuple
 
 from kvcluster import pb
@@ -91,6 +92,12 @@ def make_reader_or_writer(context: WorkerContext, selection: KeySelection, per_s
 
 
 class WriterWorkload(BenchWorkload):
+    """Writes to the first endpoint.
+
+    The callers of a closed loop are spread over plan.conns connections. On a single one, the writer and the server would
+    take turns at one batch of puts, and each would be idle for half of the time.
+    """
+
     def __init__(self, context: WorkerContext, selection: KeySelection, readers: int) -> None:
         self._context = context
         self._selection = selection
@@ -98,9 +105,14 @@ class WriterWorkload(BenchWorkload):
         self._writer = TimestampWriter(context, self._put)
         self._scenario = ScenarioRunner(context, self._writer) if context.plan.scenarios else None
         self._channels: list[BenchChannel] = []
+        self._idle: list[BenchChannel] = []
+        """A stack with the channel of each caller that has no put in flight, so that callers stay on their channels."""
 
     async def prepare(self) -> None:
-        self._channels = await open_channels(self._context.plan, 1)
+        plan = self._context.plan
+        conns = 1 if plan.put_rate else min(plan.conns, plan.clients)
+        self._channels = await open_channels(replace(plan, endpoints=plan.endpoints[:1]), conns)
+        self._idle = [self._channels[caller % conns] for caller in range(plan.clients)]
         for channel in self._channels:
             channel.channel.on_lost = self._context.interrupt
         if self._scenario is not None:
@@ -112,13 +124,17 @@ class WriterWorkload(BenchWorkload):
     def _put(self, number: int, written_ns: int, done: Done) -> None:
         value = encode_value(written_ns, number, self._context.plan.val_size)
         request = pb.PutRequest(key=self._selection.key(number), value=value).SerializeToString()
+        channel = self._idle.pop() if self._idle else self._channels[0]  # an open loop has no fixed callers
 
         def on_response(outcome: Outcome) -> None:
-            if outcome.ok:
+            self._idle.append(channel)
+            if outcome.code:
+                done(f"{outcome.details or 'no message'} (code {outcome.code})")
+            else:
                 self._writer.record_revision(number, pb.PutResponse.FromString(outcome.payload).header.revision)
-            done(f"{outcome.details or 'no message'} (code {outcome.code})" if outcome.code else None)
+                done(None)
 
-        self._channels[0].connection.call_unary(PUT, request, on_response)
+        channel.connection.call_unary(PUT, request, on_response)
 
     def extra(self) -> dict[str, Any]:
         return self._writer.partial_result() | (self._scenario.partial_result() if self._scenario else {})

@@ -22,7 +22,7 @@ from kvcluster.cli.running import fail, run_command
 from kvcluster.cli.typer_flags import with_flags
 from kvcluster.client import connect
 from kvcluster.configuration.config import ServerConfig
-from kvcluster.errors import ConfigError, KvClusterError
+from kvcluster.errors import ConfigError, KvClusterError, PermissionDeniedError, UserEmptyError
 from kvcluster.process.private_dir import open_private_file
 from kvcluster.process.user_files import read_file
 from kvcluster.terminal import echo
@@ -52,7 +52,7 @@ def save(file: File, connection: ConnectionFlags) -> None:
     except ConfigError as error:
         raise typer.Exit(fail(str(error), 2)) from None
 
-    async def command() -> None:
+    async def download() -> None:
         from kvcluster.server import extract_database
 
         async with await connect(connection.endpoints, user=user, password=password, tls=tls) as client:
@@ -63,6 +63,12 @@ def save(file: File, connection: ConnectionFlags) -> None:
                 os.fsync(output.fileno())
                 output.seek(0)
                 extract_database(output.read())
+
+    async def command() -> None:
+        try:
+            await download()
+        except (PermissionDeniedError, UserEmptyError) as error:
+            raise PermissionDeniedError("permission denied: a snapshot requires a --user with the root role") from error
         echo(f"saved {file}")
 
     _run(command)

@@ -166,8 +166,12 @@ def _load_named_chain(context: Any, cert_file: str, key_file: str, cert_name: st
     """Loads a certificate and its key. The names are those of the two settings, for errors."""
     _check_readable(cert_name, cert_file)
     _check_readable(key_name, key_file)
+
+    def reject_encrypted_key() -> bytes:  # otherwise OpenSSL prompts, even in a worker process
+        raise ConfigError(f"{key_name}: {key_file} is encrypted; as in etcd, the key must have no passphrase")
+
     try:
-        context.load_cert_chain(cert_file, key_file)
+        context.load_cert_chain(cert_file, key_file, password=reject_encrypted_key)
     except (OSError, ValueError) as error:  # ssl.SSLError is an OSError
         raise ConfigError(f"{cert_name}: {cert_file} and {key_file} do not match: {error}") from error
 

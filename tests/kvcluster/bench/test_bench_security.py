@@ -14,6 +14,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from cryptography.hazmat.primitives.serialization import (
+    BestAvailableEncryption,
+    Encoding,
+    PrivateFormat,
+    load_pem_private_key,
+)
 
 from kvcluster import AsyncCluster, cli
 from kvcluster.bench import BenchProgress, LoadError, Plan, run_on_dask, run_plan
@@ -46,6 +52,9 @@ def pki(tmp_path_factory: pytest.TempPathFactory) -> Path:
     }
     for name, pair in pairs.items():
         write_pair(directory, name, pair)
+    key = load_pem_private_key(pairs["client"].key, None)
+    encrypted = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, BestAvailableEncryption(b"passphrase"))
+    (directory / "encrypted.key").write_bytes(encrypted)
     return directory
 
 
@@ -165,6 +174,7 @@ async def test_the_check_of_permissions_changes_nothing(plan: Plan):
         ({"ca_file": ""}, "the server's certificate is not signed by a trusted CA"),
         ({"ca_file": "none.crt"}, "CA file: cannot read none.crt"),
         ({"key_file": "other.key"}, "client certificate: .* do not match"),
+        ({"key_file": "encrypted.key"}, "client key: encrypted.key is encrypted"),
         ({"cert_file": "", "key_file": ""}, "it requires a client certificate"),
         ({"cert_file": "stranger.crt", "key_file": "stranger.key"}, "it does not accept the client certificate"),
         ({"password": "wrong"}, "the user name or the password is wrong"),
@@ -223,8 +233,12 @@ def test_the_password_is_in_no_output_and_no_command_line_of_a_child(tmp_path: P
 
 
 @pytest.mark.usefixtures("etcdctl_variables")
-def test_snapshot_save_has_the_same_flags(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+def test_snapshot_save_has_the_same_flags(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+):
     monkeypatch.setenv("ETCDCTL_PASSWORD", PASSWORD)
-    with pytest.raises(SystemExit) as exit:
-        cli.run(["snapshot", "save", str(tmp_path / "backup.db"), "--user", "root"])
-    assert exit.value.code == 0 and (tmp_path / "backup.db").stat().st_size
+    for user, code in (("alice", 1), ("root", 0)):
+        with pytest.raises(SystemExit) as exit:
+            cli.run(["snapshot", "save", str(tmp_path / "backup.db"), "--user", user])
+        assert exit.value.code == code and (tmp_path / "backup.db").exists() == (code == 0)
+    assert capsys.readouterr().err == "kvcluster: permission denied: a snapshot requires a --user with the root role\n"

@@ -22,7 +22,7 @@ from kvcluster.cli.running import fail, run_command
 from kvcluster.cli.typer_flags import with_flags
 from kvcluster.client import connect
 from kvcluster.configuration.config import ServerConfig
-from kvcluster.errors import ConfigError, KvClusterError, PermissionDeniedError, UserEmptyError
+from kvcluster.errors import ConfigError, EtcdError, KvClusterError, PermissionDeniedError
 from kvcluster.process.private_dir import open_private_file
 from kvcluster.process.user_files import read_file
 from kvcluster.terminal import echo
@@ -67,7 +67,9 @@ def save(file: File, connection: ConnectionFlags) -> None:
     async def command() -> None:
         try:
             await download()
-        except (PermissionDeniedError, UserEmptyError) as error:
+        except EtcdError as error:  # for snapshots, etcd's prefix of these messages is "auth:", not "etcdserver:"
+            if not str(error).endswith(("permission denied", "user name is empty")):
+                raise
             raise PermissionDeniedError("permission denied: a snapshot requires a --user with the root role") from error
         echo(f"saved {file}")
 

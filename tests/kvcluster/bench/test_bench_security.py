@@ -101,6 +101,7 @@ async def test_workload_runs_with_mtls_and_a_user(plan: Plan, workload: Any):
     assert PASSWORD not in json.dumps(result.to_json()) + repr(result)
 
 
+@pytest.mark.slow
 async def test_workers_on_dask_use_mtls_and_the_user(plan: Plan):
     from distributed import LocalCluster  # noqa: PLC0415 - slow to load
 
@@ -143,7 +144,7 @@ async def run_and_revoke_tokens(plan: Plan) -> None:
     assert result.error_messages == {} and result.interrupted == "stopped by the user"
 
 
-@pytest.mark.parametrize("workload", ["put", "watch"])
+@pytest.mark.parametrize("workload", ["put", pytest.param("watch", marks=pytest.mark.slow)])
 async def test_a_revoked_token_is_renewed(plan: Plan, workload: Any):
     await run_and_revoke_tokens(replace(plan, workload=workload))
 

@@ -2,10 +2,8 @@
 
     /v3/kv/range {"key": "Zm9v"}  ─▶ RangeRequest ─▶ method table ─▶ RangeResponse ─▶ {"header": {…}, "kvs": […], "count": "1"}
 
-The JSON is protobuf's standard mapping with the field names of the .proto files: 64-bit numbers as strings, bytes in base64,
-default values omitted. Unknown fields are ignored, and camelCase names are accepted too. A stream is one JSON document per line,
-{"result": {…}}, each flushed at once; the requests of a stream follow each other in the body. /v3beta and /v3alpha are the same
-as /v3.
+gateway_json.py converts the messages. A stream is one JSON document per line, {"result": {…}} or a final {"error": {…}},
+each flushed at once; the requests of a stream follow each other in the body. /v3beta is the same as /v3.
 
 Upstream: api/etcdserverpb/gw.
 """
@@ -13,31 +11,35 @@ Upstream: api/etcdserverpb/gw.
 from __future__ import annotations
 
 import asyncio
-import codecs
-import json
-import re
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from typing import Any
 
 from aiohttp import WSMsgType, web
-from google.protobuf.json_format import MessageToDict, ParseDict, ParseError
 from google.protobuf.message import Message
 
 from kvcluster import pb
 from kvcluster.process.thread_pool import TransientThreadPool
 from kvcluster.server.driver import Driver
+from kvcluster.server.gateway_json import (
+    MAX_STREAM_DOCUMENT_BYTES,
+    BadRequest,
+    JsonStreamSplitter,
+    decode_utf8,
+    encode_error,
+    encode_response,
+    first_document,
+    parse_request,
+)
 from kvcluster.server.queued_call import QueuedCall
-from kvcluster.wire import Metadata, Methods, RpcMethod, ServerStreamHandler, parse_timeout
+from kvcluster.wire import Metadata, Methods, ServerStreamHandler, parse_timeout
 from kvcluster.wire import codes as grpc_codes
 
-PREFIXES = ("/v3/", "/v3beta/", "/v3alpha/")
+PREFIXES = ("/v3/", "/v3beta/")
 LARGE_BYTES = 64 * 1024
 """Larger responses are converted to JSON on a thread, because that takes milliseconds."""
 _encoder = TransientThreadPool(1, "json")
 """The JSON encoder's pool: one thread, because threads compete for the GIL. A disconnect drops a queued request."""
-TOO_DEEP = "the body is nested too deeply"
-MAX_STREAM_DOCUMENT_BYTES = 4 * 1024 * 1024
-"""Maximum size of one request of a stream, as JSON."""
+DEADLINE_EXCEEDED = (grpc_codes.DEADLINE_EXCEEDED, "context deadline exceeded")
 MAX_UNREAD_BYTES = 16 * 1024 * 1024
 """Limit on a stream's responses that the client has not read. A further request then closes the stream."""
 
@@ -120,110 +122,15 @@ def build_routes() -> dict[str, GatewayRoute]:
     return routes
 
 
-class BadRequest(Exception):
-    """An invalid body: the message and gRPC code of the response."""
-
-    def __init__(self, message: str, code: int = grpc_codes.INVALID_ARGUMENT) -> None:
-        super().__init__(message)
-        self.code = code
-
-
-def parse_request(route: GatewayRoute, document: Any) -> bytes:
-    """Converts a JSON request to protobuf bytes. Raises BadRequest."""
-    if document is None:
-        document = {}
-    if not isinstance(document, dict):
-        raise BadRequest(
-            f"json: cannot unmarshal {_json_type_name(document)} into {route.request_class.DESCRIPTOR.full_name}"
-        )
-    try:
-        fields = _resolve_fields(document, route.request_class.DESCRIPTOR)
-        return ParseDict(fields, route.request_class(), ignore_unknown_fields=True).SerializeToString()
-    except RecursionError as error:
-        raise BadRequest(TOO_DEEP) from error
-    except (ParseError, ValueError, TypeError, OverflowError) as error:
-        raise BadRequest(str(error)) from error
-
-
-_BASE64 = re.compile(r"[A-Za-z0-9+/_-]*={0,2}")
-
-
-def _resolve_fields(document: dict[str, Any], descriptor: Any) -> dict[str, Any]:
-    """Returns the fields of a message by their names in the .proto file. Raises BadRequest.
-
-    As in etcd's gateway, the camelCase name wins if a field is given by both names, and the field declared last wins in
-    a oneof.
-    """
-    chosen: dict[str, Any] = {}
-    oneofs: dict[str, Any] = {}
-    for name, value in document.items():
-        field = descriptor.fields_by_name.get(name)
-        if field is None:
-            field = descriptor.fields_by_camelcase_name.get(name)
-        elif field.camelcase_name != name and field.camelcase_name in document:
-            continue
-        if field is None or value is None:
-            continue
-        if field.containing_oneof is not None:
-            other = oneofs.setdefault(field.containing_oneof.name, field)
-            if other.index > field.index:
-                continue
-            if other is not field:
-                del chosen[other.name]
-                oneofs[field.containing_oneof.name] = field
-        is_list = isinstance(value, list)
-        items = [_validate_value(item, field) for item in (value if is_list else (value,))]
-        chosen[field.name] = items if is_list else items[0]
-    return chosen
-
-
-def _validate_value(value: Any, field: Any) -> Any:
-    """Validates one value of a field. Raises BadRequest for invalid base64, or an unknown or non-integer enum value."""
-    if field.message_type is not None:
-        return _resolve_fields(value, field.message_type) if isinstance(value, dict) else value
-    if field.type == field.TYPE_BYTES and value is not None:
-        if not isinstance(value, str):
-            raise BadRequest(f"json: cannot unmarshal {_json_type_name(value)} into the bytes of {field.full_name}")
-        if not _BASE64.fullmatch(value):
-            raise BadRequest(f"illegal base64 data in {field.full_name}")
-    elif field.enum_type is not None:
-        if isinstance(value, str) and value not in field.enum_type.values_by_name:
-            raise BadRequest(f"unknown value {_dumps(_dumps(value))} for enum {field.enum_type.full_name}")
-        if isinstance(value, float):
-            raise BadRequest(f"json: cannot unmarshal number {value} into {field.enum_type.full_name}")
-    return value
-
-
-def _json_type_name(document: Any) -> str:
-    return {list: "array", dict: "object", str: "string", bool: "bool"}.get(type(document), "number")
-
-
-def encode_response(route: GatewayRoute, chunks: Sequence[bytes]) -> str:
-    """Converts a protobuf response, given as chunks, to JSON."""
-    message = route.response_class.FromString(b"".join(chunks))
-    fields = MessageToDict(message, preserving_proto_field_name=True)
-    return f"{{{','.join(f'{_dumps(name)}:{_encode_field(value)}' for name, value in fields.items())}}}"
-
-
-def _encode_body(route: GatewayRoute, chunks: Sequence[bytes]) -> bytes:
-    return encode_response(route, chunks).encode()
-
-
-_dumps = json.JSONEncoder(separators=(",", ":")).encode
-
-
-def _encode_field(value: Any) -> str:
-    """Encodes the elements of a list one by one, because the encoder holds the GIL for a whole call."""
-    return f"[{','.join(map(_dumps, value))}]" if isinstance(value, list) else _dumps(value)
-
-
-def _error_body(code: int, message: str) -> str:
-    """Encodes an error as JSON: `error` is the field of etcd 3.5 and older, `details` that of newer gateways."""
-    return json.dumps({"error": message, "code": code, "message": message, "details": []}, separators=(",", ":"))
-
-
 def _error(code: int, message: str) -> web.Response:
-    return web.Response(status=_HTTP_STATUS.get(code, 500), body=_error_body(code, message).encode(), headers=JSON_TYPE)
+    """Builds the response to a unary call that has failed, or to a request that starts no call."""
+    headers = JSON_TYPE | ({"WWW-Authenticate": message} if code == grpc_codes.UNAUTHENTICATED else {})
+    return web.Response(status=_HTTP_STATUS.get(code, 500), body=encode_error(code, message).encode(), headers=headers)
+
+
+def _stream_error(code: int, message: str) -> str:
+    """Returns the last line of a stream that has failed."""
+    return f'{{"error":{encode_error(code, message)}}}\n'
 
 
 def text_response(status: int, text: str, headers: dict[str, str] | None = None) -> web.Response:
@@ -242,69 +149,6 @@ def extract_metadata(request: web.BaseRequest) -> Metadata:
         elif lowered == "authorization":
             found[lowered] = value
     return found
-
-
-_DELIMITERS = re.compile(r'["\\{}]')
-
-
-class JsonStreamSplitter:
-    """Splits a stream of JSON objects: `feed` takes data as it arrives and returns the complete objects.
-
-    Finds the end of an object by counting braces outside of strings; the json module validates the content.
-    """
-
-    def __init__(self) -> None:
-        self._utf8 = codecs.getincrementaldecoder("utf-8")()
-        self._buffer = ""
-        self._offset = 0
-        self._depth = 0
-        self._is_in_string = False
-
-    def feed(self, data: bytes) -> list[Any]:
-        """Adds data and returns the objects that are now complete. Raises BadRequest if it is invalid or too large."""
-        try:
-            self._buffer += self._utf8.decode(data)
-        except UnicodeDecodeError as error:
-            raise BadRequest(f"the body is not UTF-8: {error}") from error
-        found = []
-        while (end := self._find_end()) is not None:
-            found.append(_first_document(self._buffer[:end]))
-            self._buffer, self._offset = self._buffer[end:], 0
-        if len(self._buffer) > MAX_STREAM_DOCUMENT_BYTES:
-            raise BadRequest("a request of the stream is too large", grpc_codes.RESOURCE_EXHAUSTED)
-        return found
-
-    def _find_end(self) -> int | None:
-        """Returns the end offset of the first object, or None. Continues where the last search stopped."""
-        if not self._depth:
-            self._buffer = self._buffer.lstrip()
-            self._offset = 0
-            if self._buffer and self._buffer[0] != "{":
-                raise BadRequest(f"invalid character {self._buffer[0]!r} looking for the beginning of an object")
-        offset = self._offset
-        while (delimiter := _DELIMITERS.search(self._buffer, offset)) is not None:
-            offset = delimiter.end()
-            match delimiter[0]:
-                case "\\":
-                    if offset >= len(self._buffer):
-                        self._offset = offset - 1
-                        return None
-                    offset += 1
-                case '"':
-                    self._is_in_string = not self._is_in_string
-                case "{" if not self._is_in_string:
-                    self._depth += 1
-                case "}" if not self._is_in_string:
-                    self._depth -= 1
-                    if not self._depth:
-                        return offset
-        self._offset = len(self._buffer)
-        return None
-
-    def finish(self) -> None:
-        """Handles the end of the body. Raises BadRequest if an object is incomplete."""
-        if self._buffer.strip():
-            raise BadRequest("unexpected EOF")
 
 
 class Gateway:
@@ -329,12 +173,12 @@ class Gateway:
         """Handles a gateway request. `headers` are added to every response."""
         route = self._routes.get(request.path.split("/", 2)[2])
         if route is None:
-            return text_response(404, "Not Found")
-        if request.method == "GET" and request.headers.get("Upgrade", "").lower() == "websocket":
+            return _error(grpc_codes.NOT_FOUND, "Not Found")
+        is_upgrade = request.method == "GET" and request.headers.get("Upgrade", "").lower() == "websocket"
+        if is_upgrade and route.server_streams:
             return await self._websocket(request, route)
         if request.method != "POST":
-            return text_response(405, "Method Not Allowed")
-        method = self._methods[route.path]
+            return _error(grpc_codes.UNIMPLEMENTED, "Method Not Allowed")
         try:
             timeout = request.headers.get("Grpc-Timeout")
             timeout_s = None if timeout is None else parse_timeout(timeout.encode())
@@ -342,25 +186,20 @@ class Gateway:
             return _error(grpc_codes.INVALID_ARGUMENT, f"invalid grpc-timeout: {timeout}")
         call = QueuedCall(extract_metadata(request), request.remote or "")
         try:
+            if route.server_streams:
+                return await self._stream(request, route, call, headers, timeout_s)
             async with asyncio.timeout(timeout_s):
-                if route.server_streams:
-                    return await self._stream(request, route, method, call, headers)
-                return await self._unary(request, route, method, call)
+                return await self._unary(request, route, call)
         except BadRequest as error:
             return _error(error.code, str(error))
         except TimeoutError:
-            return _error(grpc_codes.DEADLINE_EXCEEDED, "context deadline exceeded")
+            return _error(*DEADLINE_EXCEEDED)
 
     # ---- unary ----
 
-    async def _unary(
-        self, request: web.BaseRequest, route: GatewayRoute, method: RpcMethod, call: QueuedCall
-    ) -> web.Response:
-        async with asyncio.timeout(self._body_s):
-            body = await self._read_body(request)
-        payload = parse_request(route, _first_document(body))
-        self._check_size(payload)
-        method.handler(call, payload)
+    async def _unary(self, request: web.BaseRequest, route: GatewayRoute, call: QueuedCall) -> web.Response:
+        payload = await self._read_request(request, route)
+        self._methods[route.path].handler(call, payload)
         self._driver.wake()
         try:
             chunks = await call.responses.get()
@@ -369,10 +208,18 @@ class Gateway:
         if chunks is None:
             return _error(*call.status)
         if sum(map(len, chunks)) > LARGE_BYTES:
-            encoded = await _encoder.run(lambda: _encode_body(route, chunks))
+            encoded = await _encoder.run(lambda: encode_response(route.response_class, chunks).encode())
         else:
-            encoded = _encode_body(route, chunks)
+            encoded = encode_response(route.response_class, chunks).encode()
         return web.Response(body=encoded, headers=RESPONSE_HEADERS)
+
+    async def _read_request(self, request: web.BaseRequest, route: GatewayRoute) -> bytes:
+        """Returns the only request of a call as protobuf bytes. Raises BadRequest or TimeoutError."""
+        async with asyncio.timeout(self._body_s):
+            body = await self._read_body(request)
+        payload = parse_request(route.request_class, first_document(body))
+        self._check_size(payload)
+        return payload
 
     async def _read_body(self, request: web.BaseRequest) -> str:
         body_chunks: list[bytes] = []
@@ -385,7 +232,7 @@ class Gateway:
                     grpc_codes.RESOURCE_EXHAUSTED,
                 )
             body_chunks.append(chunk)
-        return _decode(b"".join(body_chunks))
+        return decode_utf8(b"".join(body_chunks))
 
     def _check_size(self, payload: bytes) -> None:
         if len(payload) > self._max_message_bytes:
@@ -400,13 +247,22 @@ class Gateway:
         self,
         request: web.BaseRequest,
         route: GatewayRoute,
-        method: RpcMethod,
         call: QueuedCall,
         headers: Mapping[str, str],
+        timeout_s: float | None,
     ) -> web.StreamResponse:
-        """Sends the headers with the first message; errors before it are reported like those of a unary call."""
-        handler: ServerStreamHandler = method.handler(call)
-        reading = asyncio.ensure_future(self._feed(request.content.iter_any(), route, handler, call))
+        """Sends the headers with the first message; an error before it determines the HTTP status."""
+        payload = None if route.client_streams else await self._read_request(request, route)
+        handler: ServerStreamHandler = self._methods[route.path].handler(call)
+        pending: list[asyncio.Future[None] | asyncio.TimerHandle] = []
+        if payload is None:
+            pending.append(asyncio.ensure_future(self._feed(request.content.iter_any(), route, handler, call)))
+        elif call.is_active:
+            handler.on_message(payload)
+            self._half_close(call, handler)
+        if timeout_s is not None:
+            loop = asyncio.get_running_loop()
+            pending.append(loop.call_later(timeout_s, self._fail, call, handler, *DEADLINE_EXCEEDED))
         response = web.StreamResponse(headers={**headers, **RESPONSE_HEADERS})
 
         async def write(line: str) -> None:
@@ -418,13 +274,16 @@ class Gateway:
             await self._write(route, handler, call, write)
             if call.status[0] != grpc_codes.OK:
                 if not response.prepared:
-                    return _error(*call.status)
+                    response = web.StreamResponse(
+                        status=_HTTP_STATUS.get(call.status[0], 500), headers={**headers, **JSON_TYPE}
+                    )
                 await write(_stream_error(*call.status))
             if not response.prepared:
                 await response.prepare(request)
             await response.write_eof()
         finally:
-            reading.cancel()
+            for each in pending:
+                each.cancel()
             self._abandon(call, handler)
         return response
 
@@ -437,7 +296,7 @@ class Gateway:
     ) -> None:
         """Writes responses, one per line, until the call completes."""
         while (chunks := await call.responses.get()) is not None:
-            await write(f'{{"result":{encode_response(route, chunks)}}}\n')
+            await write(f'{{"result":{encode_response(route.response_class, chunks)}}}\n')
             if call.record_written(sum(map(len, chunks))) and call.is_active:
                 handler.on_drain()
                 self._driver.wake()
@@ -451,7 +310,7 @@ class Gateway:
         try:
             async for chunk in body_chunks:
                 for document in splitter.feed(chunk):
-                    payload = parse_request(route, document)
+                    payload = parse_request(route.request_class, document)
                     self._check_size(payload)
                     if not call.is_active:
                         return
@@ -463,25 +322,24 @@ class Gateway:
                         self._driver.wake()
             splitter.finish()
         except BadRequest as error:
-            self._reject(call, handler, error)
+            self._fail(call, handler, error.code, str(error))  # etcd ignores the rest of the body silently
             return
         except (ConnectionError, web.RequestPayloadError):
             self._abandon(call, handler)
             return
+        if call.is_active and not count and not route.client_streams:
+            handler.on_message(b"")
+        self._half_close(call, handler)
+
+    def _half_close(self, call: QueuedCall, handler: ServerStreamHandler) -> None:
         if call.is_active:
-            if not count and not route.client_streams:
-                handler.on_message(b"")
             handler.on_half_close()
-            self._driver.wake()
+        self._driver.wake()
 
-    def _reject(self, call: QueuedCall, handler: ServerStreamHandler, error: BadRequest) -> None:
-        """Fails a stream because of an invalid request, and notifies the service.
-
-        As in etcd, INVALID_ARGUMENT is reported as UNKNOWN.
-        """
+    def _fail(self, call: QueuedCall, handler: ServerStreamHandler, code: int, message: str) -> None:
+        """Fails a stream, and notifies the service."""
         if call.is_active:
-            code = grpc_codes.UNKNOWN if error.code == grpc_codes.INVALID_ARGUMENT else error.code
-            call.finish(code, str(error))
+            call.finish(code, message)
             handler.on_cancel()
             self._driver.wake()
 
@@ -493,8 +351,6 @@ class Gateway:
 
     async def _websocket(self, request: web.BaseRequest, route: GatewayRoute) -> web.StreamResponse:
         """Serves a stream over a websocket, for browsers: one document per message, in both directions."""
-        if not route.server_streams:
-            return text_response(405, "Method Not Allowed")
         socket = web.WebSocketResponse(max_msg_size=MAX_STREAM_DOCUMENT_BYTES)
         await socket.prepare(request)
         call = QueuedCall(extract_metadata(request), request.remote or "")
@@ -525,28 +381,3 @@ class Gateway:
             call.finish()
             handler.on_cancel()
             self._driver.wake()
-
-
-def _stream_error(code: int, message: str) -> str:
-    error = {"code": code, "message": message, "details": []}
-    return json.dumps({"error": error}, separators=(",", ":")) + "\n"
-
-
-def _decode(data: bytes) -> str:
-    try:
-        return data.decode()
-    except UnicodeDecodeError as error:
-        raise BadRequest(f"the body is not UTF-8: {error}") from error
-
-
-def _first_document(text: str) -> Any:
-    """Parses the first document; what follows it is ignored, as in etcd. Raises BadRequest."""
-    stripped = text.lstrip()
-    if not stripped:
-        return None
-    try:
-        return json.JSONDecoder().raw_decode(stripped)[0]
-    except RecursionError as error:
-        raise BadRequest(TOO_DEEP) from error
-    except ValueError as error:  # also for a number with more than 4300 digits
-        raise BadRequest(f"invalid JSON: {error}") from error

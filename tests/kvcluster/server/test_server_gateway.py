@@ -1,15 +1,10 @@
-"""The JSON gateway. A real etcd gets the same requests, and must give the same statuses, headers and bodies.
-
-Allowed differences: ids, terms and sizes; the messages about invalid JSON; and what newer versions of etcd added (`details` in
-errors, /v3/maintenance/hashkv, /v3alpha).
-"""
+"""The JSON gateway: its responses are those that gateway_cases.py has recorded from etcd 3.6.6."""
 
 from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import AsyncIterator, Iterator
-from pathlib import Path
+from collections.abc import AsyncIterator
 from types import SimpleNamespace
 from typing import Any
 
@@ -21,194 +16,17 @@ from kvcluster.server.gateway import Gateway, build_routes
 from kvcluster.server.queued_call import QueuedCall
 from kvcluster.watch import WatcherState
 from kvcluster.wire import codes
-from tests.processes import run_etcd
 
 from .conftest import StartServer, address_of, dial
+from .gateway_cases import RECORDING, responses_of
 
 
-def post_request(path: str, body: Any = None) -> tuple[str, str, str]:
-    """Returns (method, path, body). `body` is a JSON string, or a value to encode as JSON."""
-    return "POST", path, body if isinstance(body, str) else json.dumps(body or {})
-
-
-KEY = {"key": "Zm9v"}
-REQUESTS: list[tuple[str, str, str]] = [
-    post_request("/v3/kv/range", KEY),
-    post_request("/v3beta/kv/range", KEY),
-    post_request("/v3/kv/put", KEY | {"value": "YmFy"}),
-    post_request("/v3/kv/put", KEY | {"value": "YmFy", "prev_kv": True}),
-    post_request("/v3/kv/put", KEY | {"value": "YmFy", "prevKv": True}),
-    post_request("/v3/kv/put", KEY | {"value": "YmFy", "lease": "5"}),
-    post_request("/v3/kv/put", {"value": "YmFy"}),
-    post_request("/v3/kv/range", KEY),
-    post_request("/v3/kv/range", ""),
-    post_request("/v3/kv/range", "null"),
-    post_request("/v3/kv/range", "{"),
-    post_request("/v3/kv/range", "[]"),
-    post_request("/v3/kv/range", '"x"'),
-    post_request("/v3/kv/range", '{"key":5}'),
-    post_request("/v3/kv/range", '{"key":"!!"}'),
-    post_request("/v3/kv/range", KEY | {"nothing": 1}),
-    post_request("/v3/kv/range", KEY | {"limit": "1"}),
-    post_request("/v3/kv/range", KEY | {"limit": 1}),
-    post_request("/v3/kv/range", KEY | {"limit": "x"}),
-    post_request("/v3/kv/range", KEY | {"limit": 1.5}),
-    post_request("/v3/kv/range", KEY | {"count_only": "true"}),
-    post_request("/v3/kv/range", KEY | {"count_only": True}),
-    post_request("/v3/kv/range", KEY | {"keys_only": True}),
-    post_request("/v3/kv/range", KEY | {"sort_order": "DESCEND", "sort_target": "MOD"}),
-    post_request("/v3/kv/range", KEY | {"sort_order": 2}),
-    post_request("/v3/kv/range", KEY | {"sort_order": "X"}),
-    post_request("/v3/kv/range", KEY | {"sortOrder": ""}),
-    post_request("/v3/kv/range", KEY | {"sort_order": "X", "sortOrder": "DESCEND"}),
-    post_request("/v3/kv/range", KEY | {"sort_order": "DESCEND", "sortOrder": "X"}),
-    post_request("/v3/kv/range", '{"key":"YQ==","sort_order":1.0}'),
-    post_request("/v3/kv/range", '{"key":"YQ==","key":"Zm9v"}'),
-    post_request("/v3/kv/range", {"key": "YQ==", "rangeEnd": "eg==", "range_end": "!"}),
-    post_request("/v3/kv/range", {"key": "YQ==", "range_end": "eg==", "rangeEnd": None}),
-    post_request("/v3/kv/txn", {"success": [{"request_range": {"key": "YQ=="}, "requestRange": KEY}]}),
-    post_request("/v3/kv/txn", {"success": [{"request_delete_range": KEY, "request_range": KEY}]}),
-    post_request("/v3/kv/txn", {"success": [{"request_range": KEY, "request_delete_range": {"key": "YQ=="}}]}),
-    post_request("/v3/kv/txn", {"compare": [KEY | {"target": "VALUE", "value": "YmFy", "version": "9"}]}),
-    post_request("/v3/kv/range", KEY | {"revision": 100}),
-    post_request("/v3/kv/range", KEY | {"range_end": "AA=="}),
-    post_request("/v3/kv/range", '{"key":"Zm9v"} {"key":"YQ=="}'),
-    post_request("/v3/kv/range", '{"key":"Zm9v"} garbage'),
-    post_request("/v3/kv/range?key=Zm9v"),
-    post_request("/v3/kv/txn", {"compare": [KEY | {"target": "VALUE", "value": "YmFy"}],
-                       "success": [{"requestPut": KEY | {"value": "YmF6"}}], "failure": [{"request_range": KEY}]}),
-    post_request("/v3/kv/txn", {"compare": [KEY | {"target": "VERSION", "version": "99"}],
-                       "success": [{"request_put": KEY}], "failure": [{"request_range": KEY}]}),
-    post_request("/v3/kv/txn", {"success": [{"request_put": KEY}, {"request_delete_range": KEY}]}),
-    post_request("/v3/kv/txn", {"success": [{"request_txn": {"success": [{"request_range": KEY}]}}]}),
-    post_request("/v3/kv/deleterange", {"key": "bm8="}),
-    post_request("/v3/kv/deleterange", KEY | {"prev_kv": True}),
-    post_request("/v3/kv/compaction", {"revision": "2"}),
-    post_request("/v3/kv/compaction", {"revision": "2"}),
-    post_request("/v3/kv/compaction", {"revision": "99"}),
-    post_request("/v3/kv/range", KEY | {"revision": 1}),
-    post_request("/v3/lease/grant", {"TTL": "1000", "ID": "77"}),
-    post_request("/v3/lease/grant", {"TTL": 1000, "ID": 77}),
-    post_request("/v3/lease/grant", {"TTL": "9000000001"}),
-    post_request("/v3/lease/timetolive", {"ID": 77, "keys": True}),
-    post_request("/v3/kv/lease/timetolive", {"ID": 77}),
-    post_request("/v3/lease/timetolive", {"ID": 78}),
-    post_request("/v3/lease/leases"),
-    post_request("/v3/kv/lease/leases"),
-    post_request("/v3/lease/keepalive", {"ID": 77}),
-    post_request("/v3/lease/keepalive", '{"ID":77}{"ID":78}\n{"ID":77}'),
-    post_request("/v3/lease/keepalive", "{"),
-    post_request("/v3/lease/keepalive", '{"ID":"x"}'),
-    post_request("/v3/kv/lease/revoke", {"ID": 77}),
-    post_request("/v3/lease/revoke", {"ID": 77}),
-    post_request("/v3/watch", "{"),
-    post_request("/v3/watch", {"create_request": {"key": "!"}}),
-    post_request("/v3/cluster/member/list"),
-    post_request("/v3/maintenance/alarm"),
-    post_request("/v3/maintenance/alarm", {"action": "ACTIVATE", "alarm": "NOSPACE", "memberID": "5"}),
-    post_request("/v3/maintenance/alarm", {"action": "DEACTIVATE", "alarm": "NOSPACE", "memberID": "5"}),
-    post_request("/v3/maintenance/defragment"),
-    post_request("/v3/maintenance/transfer-leadership", {"targetID": 5}),
-    post_request("/v3/maintenance/downgrade", {"version": "9.9"}),
-    post_request("/v3/maintenance/downgrade", {"action": "CANCEL"}),
-    post_request("/v3/auth/status"),
-    post_request("/v3/auth/authenticate", {"name": "a", "password": "b"}),
-    post_request("/v3/auth/role/add", {"name": "r"}),
-    post_request("/v3/auth/role/grant", {"name": "r", "perm": {"permType": "READWRITE", "key": "YQ==", "range_end": "Yg=="}}),
-    post_request("/v3/auth/role/get", {"role": "r"}),
-    post_request("/v3/auth/role/list"),
-    post_request("/v3/auth/role/revoke", {"role": "r", "key": "YQ=="}),
-    post_request("/v3/auth/role/delete", {"role": "none"}),
-    post_request("/v3/auth/user/add", {"name": "u", "options": {"no_password": True}}),
-    post_request("/v3/auth/user/grant", {"user": "u", "role": "r"}),
-    post_request("/v3/auth/user/get", {"name": "u"}),
-    post_request("/v3/auth/user/list"),
-    post_request("/v3/auth/user/revoke", {"name": "u", "role": "none"}),
-    post_request("/v3/auth/user/delete", {"name": "u"}),
-    post_request("/v3/auth/enable"),
-    post_request("/v3/auth/disable"),
-    post_request("/v3/election/leader", {"name": "eA=="}),
-    post_request("/v3/election/proclaim"),
-    post_request("/v3/lock/unlock", {"key": "eA=="}),
-    ("GET", "/v3/kv/range", ""),
-    ("PUT", "/v3/kv/range", "{}"),
-    ("DELETE", "/v3/kv/range", ""),
-    ("OPTIONS", "/v3/kv/range", ""),
-    post_request("/v3/nothing"),
-    post_request("/v3/kv/range/"),
-    post_request("/nothing"),
-    ("GET", "/", ""),
-    ("POST", "/v3/kv/range", '{"key":"YQ==","limit":1e400}'),
-    ("POST", "/v3/kv/range", '{"key":"YQ==","limit":1.5}'),
-    ("POST", "/v3/kv/range", '{"key":"YQ==","limit":"one"}'),
-    ("POST", "/v3/kv/range", '{"key":"YQ==","limit":""}'),
-    ("POST", "/v3/kv/range", '{"key":"YQ==","limit":NaN}'),
-    ("POST", "/v3/kv/range", '{"key":"YQ==","limit":"Infinity"}'),
-    ("POST", "/v3/kv/range", '{"key":"YQ==","limit":9223372036854775808}'),
-    ("POST", "/v3/kv/range", '{"key":"YQ==","limit":' + "9" * 5000 + "}"),
-    ("POST", "/v3/kv/range", '{"key":"YQ==","sort_order":1e400}'),
-    ("POST", "/v3/kv/range", '{"key":"YQ==","sort_order":99999999999}'),
-    ("GET", "/v2/keys/x", ""),
-    ("GET", "/health", ""),
-    ("POST", "/health", ""),
-    ("GET", "/health?serializable=true&exclude=NOSPACE", ""),
-    ("POST", "/version", ""),
-    ("OPTIONS", "/health", ""),
-]  # fmt: skip
-
-HEADERS = ("Content-Type", "Grpc-Metadata-Content-Type", "Allow", "X-Content-Type-Options", "Access-Control-Allow-Origin",
-           "Access-Control-Allow-Methods", "Access-Control-Allow-Headers")  # fmt: skip
-VARIABLE_FIELDS = ("cluster_id", "member_id", "raft_term", "TTL", "members")
-EQUAL_MESSAGES = ("etcdserver: ", "election: ", '"leader" field', "unknown value ")
-"""Error messages that begin with one of these must be equal."""
-
-
-def normalize(body: str) -> Any:
-    """Returns the decoded JSON lines of a body without the allowed differences, or the body itself if it is not JSON."""
-    try:
-        return [_normalize_value(json.loads(line)) for line in body.splitlines()]
-    except json.JSONDecodeError:
-        return body
-
-
-def _normalize_value(value: Any) -> Any:
-    if isinstance(value, list):
-        return [_normalize_value(item) for item in value]
-    if not isinstance(value, dict):
-        return value
-    fields = {
-        name: "…" if name in VARIABLE_FIELDS else _normalize_value(item)
-        for name, item in value.items()
-        if name != "details"
-    }
-    if not str(fields.get("message", "etcdserver: ")).startswith(EQUAL_MESSAGES):
-        fields["message"] = fields["error"] = "…"
-    return fields
-
-
-async def responses_of(url: str) -> list[Any]:
-    """Returns (request, status, headers, normalized body) for each of REQUESTS."""
-    responses = []
-    async with aiohttp.ClientSession() as session:
-        for method, path, body in REQUESTS:
-            async with session.request(method, url + path, data=body or None, allow_redirects=False) as response:
-                text = normalize(await response.text())
-                headers = {name: response.headers[name] for name in HEADERS if name in response.headers}
-                responses.append((f"{method} {path} {body}", response.status, headers, text))
-    return responses
-
-
-@pytest.fixture
-def etcd(tmp_path: Path) -> Iterator[str]:
-    """The client URL of a real etcd with an empty store."""
-    with run_etcd(tmp_path) as url:
-        yield url
-
-
-async def test_gateway_gives_the_same_responses_as_etcd(start: StartServer, etcd: str):
+async def test_gateway_gives_the_same_responses_as_etcd(start: StartServer):
     """By default, etcd accepts requests from every origin. Ours does that with --cors=*."""
-    server = await start(cors=("*",))
-    assert await responses_of(server.client_url) == await responses_of(etcd)
+    server = await start(cors=("*",), bcrypt_cost=4)
+    recorded = [json.loads(line) for line in RECORDING.read_text().splitlines()]
+    responses = await responses_of(server.client_url)
+    assert [pair for pair in zip(responses, recorded, strict=True) if pair[0] != pair[1]] == []
 
 
 # ---- streams, timeouts and faults, which are not compared with etcd ----
@@ -297,6 +115,22 @@ async def test_grpc_timeout_header_limits_a_request(server: Server, session: aio
         assert (response.status, (await response.json())["message"]) == (504, "context deadline exceeded")
 
 
+async def test_grpc_timeout_header_ends_a_stream_with_an_error(server: Server, session: aiohttp.ClientSession):
+    create = {"create_request": {"key": "Zm9v"}}
+    async with session.post(f"{server.client_url}/v3/watch", json=create, headers={"Grpc-Timeout": "50m"}) as response:
+        *_, last = (await response.text()).splitlines()
+    assert last == '{"error":{"code":4,"message":"context deadline exceeded"}}'
+    await server.driver.until(lambda: not len(server.member.hub))
+
+
+@pytest.mark.parametrize("path", ["watch", "lease/keepalive"])
+@pytest.mark.parametrize("body", ["{", "nope", '{"ID":"x","create_request":{"key":"!"}}'])
+async def test_invalid_request_fails_its_stream(server: Server, session: aiohttp.ClientSession, path: str, body: str):
+    """etcd 3.6.6 reports nothing: its watch never responds, and its keep-alive ends with 200 and an empty body."""
+    async with session.post(f"{server.client_url}/v3/{path}", data=body) as response:
+        assert (response.status, (await response.json())["error"]["code"]) == (400, codes.INVALID_ARGUMENT)
+
+
 async def test_watch_over_a_websocket(server: Server, session: aiohttp.ClientSession):
     async with session.ws_connect(f"{server.client_url}/v3/watch") as socket:
         await socket.send_json({"create_request": {"key": "Zm9v"}})
@@ -304,7 +138,7 @@ async def test_watch_over_a_websocket(server: Server, session: aiohttp.ClientSes
         await post(session, server, "kv/put", key="Zm9v", value="MQ==")
         assert (await socket.receive_json())["result"]["events"][0]["kv"]["value"] == "MQ=="
         await socket.send_str("[")
-        assert (await socket.receive_json())["error"]["code"] == 2
+        assert (await socket.receive_json())["error"]["code"] == codes.INVALID_ARGUMENT
     await server.driver.until(lambda: not len(server.member.hub))
 
 

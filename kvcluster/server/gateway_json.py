@@ -1,0 +1,197 @@
+"""The JSON encoding of the gateway: protobuf's standard mapping, with the field names of the .proto files.
+
+64-bit numbers are strings, bytes are in base64, and default values are omitted. Requests may use camelCase names too.
+As in etcd 3.6, unknown fields and unknown names of enum values are ignored, and duplicate fields are rejected.
+
+Upstream: google.golang.org/protobuf/encoding/protojson, with the options in server/embed/serve.go.
+"""
+
+from __future__ import annotations
+
+import codecs
+import json
+import re
+from collections.abc import Sequence
+from typing import Any
+
+from google.protobuf.json_format import MessageToDict, ParseDict, ParseError
+from google.protobuf.message import Message
+
+from kvcluster.wire import codes as grpc_codes
+
+TOO_DEEP = "the body is nested too deeply"
+MAX_STREAM_DOCUMENT_BYTES = 4 * 1024 * 1024
+"""Maximum size of one request of a stream, as JSON."""
+
+
+class BadRequest(Exception):
+    """An invalid body: the message and gRPC code of the response."""
+
+    def __init__(self, message: str, code: int = grpc_codes.INVALID_ARGUMENT) -> None:
+        super().__init__(message)
+        self.code = code
+
+
+def parse_request(request_class: type[Message], document: Any) -> bytes:
+    """Converts a JSON request to protobuf bytes. Raises BadRequest."""
+    try:
+        fields = _resolve_fields(document, request_class.DESCRIPTOR)
+        return ParseDict(fields, request_class()).SerializeToString()
+    except RecursionError as error:
+        raise BadRequest(TOO_DEEP) from error
+    except (ParseError, ValueError, TypeError, OverflowError) as error:
+        raise BadRequest(str(error)) from error
+
+
+def _resolve_fields(document: Any, descriptor: Any) -> dict[str, Any]:
+    """Returns the known fields of a message by their names in the .proto file. Raises BadRequest."""
+    if not isinstance(document, dict):
+        raise BadRequest(f"expected a JSON object for {descriptor.full_name}")
+    resolved: dict[str, Any] = {}
+    for field in descriptor.fields:
+        names = document.keys() & {field.name, field.json_name}
+        if len(names) > 1:
+            raise BadRequest(f'duplicate field "{field.json_name}"')
+        value = document[names.pop()] if names else None
+        if isinstance(value, list):
+            resolved[field.name] = [_resolve_value(item, field) for item in value if not _is_unknown_enum(item, field)]
+        elif value is not None and not _is_unknown_enum(value, field):
+            resolved[field.name] = _resolve_value(value, field)
+    return resolved
+
+
+def _is_unknown_enum(value: Any, field: Any) -> bool:
+    return field.enum_type is not None and isinstance(value, str) and value not in field.enum_type.values_by_name
+
+
+def _resolve_value(value: Any, field: Any) -> Any:
+    """Returns one value of a field. Raises BadRequest for invalid values that ParseDict would accept."""
+    if field.message_type is not None:
+        return _resolve_fields(value, field.message_type)
+    if field.type == field.TYPE_BYTES and not _is_base64(value):
+        raise BadRequest(f"invalid value for bytes field {field.json_name}: expected a string in base64")
+    is_fraction = isinstance(value, float) and not value.is_integer()
+    if field.enum_type is not None and (is_fraction or isinstance(value, bool)):
+        raise BadRequest(f"invalid value for enum field {field.json_name}: {_dumps(value)}")
+    return value
+
+
+_BASE64 = re.compile(r"[A-Za-z0-9+/_-]*(={0,2})")
+
+
+def _is_base64(value: Any) -> bool:
+    """Returns whether the value is a string in base64. Its padding must be complete or absent."""
+    found = _BASE64.fullmatch(value) if isinstance(value, str) else None
+    return found is not None and not (found[1] and len(value) % 4)
+
+
+def decode_utf8(data: bytes) -> str:
+    try:
+        return data.decode()
+    except UnicodeDecodeError as error:
+        raise BadRequest(f"the body is not UTF-8: {error}") from error
+
+
+def first_document(text: str) -> Any:
+    """Parses the first document; as in etcd, the rest is ignored, and an empty body is {}. Raises BadRequest."""
+    stripped = text.lstrip()
+    if not stripped:
+        return {}
+    try:
+        return json.JSONDecoder(object_pairs_hook=_build_object).raw_decode(stripped)[0]
+    except RecursionError as error:
+        raise BadRequest(TOO_DEEP) from error
+    except ValueError as error:  # also for a number with more than 4300 digits
+        raise BadRequest(f"invalid JSON: {error}") from error
+
+
+def _build_object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    fields: dict[str, Any] = {}
+    for name, value in pairs:
+        if name in fields:
+            raise BadRequest(f'duplicate field "{name}"')
+        fields[name] = value
+    return fields
+
+
+def encode_response(response_class: type[Message], chunks: Sequence[bytes]) -> str:
+    """Converts a protobuf response, given as chunks, to JSON."""
+    message = response_class.FromString(b"".join(chunks))
+    fields = MessageToDict(message, preserving_proto_field_name=True)
+    return f"{{{','.join(f'{_dumps(name)}:{_encode_field(value)}' for name, value in fields.items())}}}"
+
+
+_dumps = json.JSONEncoder(separators=(",", ":")).encode
+
+
+def _encode_field(value: Any) -> str:
+    """Encodes the elements of a list one by one, because the encoder holds the GIL for a whole call."""
+    return f"[{','.join(map(_dumps, value))}]" if isinstance(value, list) else _dumps(value)
+
+
+def encode_error(code: int, message: str) -> str:
+    """Converts a gRPC status to JSON."""
+    return _dumps({"code": code, "message": message})
+
+
+_DELIMITERS = re.compile(r'["\\{}]')
+
+
+class JsonStreamSplitter:
+    """Splits a stream of JSON objects: `feed` takes data as it arrives and returns the complete objects.
+
+    Finds the end of an object by counting braces outside of strings; the json module validates the content.
+    """
+
+    def __init__(self) -> None:
+        self._utf8 = codecs.getincrementaldecoder("utf-8")()
+        self._buffer = ""
+        self._offset = 0
+        self._depth = 0
+        self._is_in_string = False
+
+    def feed(self, data: bytes) -> list[Any]:
+        """Adds data and returns the objects that are now complete. Raises BadRequest if it is invalid or too large."""
+        try:
+            self._buffer += self._utf8.decode(data)
+        except UnicodeDecodeError as error:
+            raise BadRequest(f"the body is not UTF-8: {error}") from error
+        found = []
+        while (end := self._find_end()) is not None:
+            found.append(first_document(self._buffer[:end]))
+            self._buffer, self._offset = self._buffer[end:], 0
+        if len(self._buffer) > MAX_STREAM_DOCUMENT_BYTES:
+            raise BadRequest("a request of the stream is too large", grpc_codes.RESOURCE_EXHAUSTED)
+        return found
+
+    def _find_end(self) -> int | None:
+        """Returns the end offset of the first object, or None. Continues where the last search stopped."""
+        if not self._depth:
+            self._buffer = self._buffer.lstrip()
+            self._offset = 0
+            if self._buffer and self._buffer[0] != "{":
+                raise BadRequest(f"invalid character {self._buffer[0]!r} looking for the beginning of an object")
+        offset = self._offset
+        while (delimiter := _DELIMITERS.search(self._buffer, offset)) is not None:
+            offset = delimiter.end()
+            match delimiter[0]:
+                case "\\":
+                    if offset >= len(self._buffer):
+                        self._offset = offset - 1
+                        return None
+                    offset += 1
+                case '"':
+                    self._is_in_string = not self._is_in_string
+                case "{" if not self._is_in_string:
+                    self._depth += 1
+                case "}" if not self._is_in_string:
+                    self._depth -= 1
+                    if not self._depth:
+                        return offset
+        self._offset = len(self._buffer)
+        return None
+
+    def finish(self) -> None:
+        """Handles the end of the body. Raises BadRequest if an object is incomplete."""
+        if self._buffer.strip():
+            raise BadRequest("unexpected EOF")

@@ -16,7 +16,6 @@ from kvcluster.errors import (
     DowngradeInProcessError,
     EtcdError,
     InvalidDowngradeTargetVersionError,
-    NoInflightDowngradeError,
     UnknownMethodError,
     WrongDowngradeVersionFormatError,
 )
@@ -79,15 +78,13 @@ class DowngradeHandler:
                     raise DowngradeInProcessError
                 return wanted if request.action == pb.DowngradeRequest.ENABLE else None
             case pb.DowngradeRequest.CANCEL:
-                if not target:
-                    raise NoInflightDowngradeError
-                return ""
+                return "" if target else None  # unlike 3.5, etcd 3.6 reports no error if there is nothing to cancel
             case _:
                 raise UnknownMethodError
 
     def _respond(self, call: ServiceCall, applied: Applied) -> None:
         if applied.error is None:
-            body = pb.DowngradeResponse(version=CLUSTER_VERSION).SerializeToString()
+            body = pb.DowngradeResponse(version=CLUSTER_VERSION.rpartition(".")[0]).SerializeToString()
             call.respond(self._member.header(applied.revision), body)
         else:
             call.fail(*status_of(applied.error))

@@ -53,7 +53,7 @@ def _resolve_fields(document: Any, descriptor: Any) -> dict[str, Any]:
         if len(names) > 1:
             raise BadRequest(f'duplicate field "{field.json_name}"')
         value = document[names.pop()] if names else None
-        if isinstance(value, list):
+        if isinstance(value, list) and not field.has_presence:  # a single message has presence
             resolved[field.name] = [_resolve_value(item, field) for item in value if not _is_unknown_enum(item, field)]
         elif value is not None and not _is_unknown_enum(value, field):
             resolved[field.name] = _resolve_value(value, field)

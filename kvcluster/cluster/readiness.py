@@ -56,8 +56,8 @@ async def wait_ready(
         late = [member for task, member in probes.items() if not task.done()]
         names = ", ".join(member.name for member in late)
         details = last_errors.get(late[0].name, "no connection")
-        if late[0].flags.get("client-cert-auth") == "true":
-            details += "; with --client-cert-auth the certificate in --cert-file must be valid for clients, too"
+        if late[0].flags.get("trusted-ca-file"):
+            details += "; with --trusted-ca-file the certificate in --cert-file must be valid for clients, too"
         raise build_process_error(
             late[0], f"not ready within {timeout_s:g} s (waiting for {names}; {details})"
         ) from None

@@ -138,8 +138,7 @@ def client_tls(flags: Mapping[str, str]) -> TlsConfig:
     not verified.
     """
     ca_file = flags.get("trusted-ca-file", "")
-    needs_own = flags.get("client-cert-auth") == "true"
-    own = (flags.get("cert-file", ""), flags.get("key-file", "")) if needs_own else ("", "")
+    own = (flags.get("cert-file", ""), flags.get("key-file", "")) if ca_file else ("", "")
     return TlsConfig(ca_file, *own, insecure_skip_verify=not ca_file)
 
 

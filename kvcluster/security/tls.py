@@ -1,8 +1,8 @@
 """TLS and mTLS from etcd's flags, with certificate reloading. Upstream: client/pkg/transport.
 
 --cert-file --key-file            this server's certificate; loaded again when the files change
---trusted-ca-file                 the CA bundle that verifies other certificates
---client-cert-auth                mTLS: clients need a certificate; its Common Name is their user if authentication is enabled
+--trusted-ca-file                 the CA bundle that verifies other certificates; clients then need one (mTLS)
+--client-cert-auth                the Common Name of a client's certificate is its user if authentication is enabled
 --auto-tls                        creates a self-signed certificate
 """
 
@@ -89,7 +89,7 @@ def build_server_context(files: TlsFiles) -> Any:
     _load_chain(context, files.cert_file, files.key_file, files.prefix)
     if files.trusted_ca_file:
         load_ca_bundle(context, _read_ca(files.trusted_ca_file, f"--{files.prefix}trusted-ca-file"))
-        context.verify_mode = ssl.CERT_REQUIRED if files.client_cert_auth else ssl.CERT_OPTIONAL
+        context.verify_mode = ssl.CERT_REQUIRED  # also without --client-cert-auth, as in etcd
     if files.crl_file:
         _load_revocations(context, files)
         context.options |= ssl.OP_NO_TICKET  # a resumed session would not be checked again

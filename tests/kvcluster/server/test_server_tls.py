@@ -214,8 +214,10 @@ async def test_client_rejects_a_server_of_another_authority(start: StartServer, 
         assert raised.value.code() is grpc.StatusCode.UNAVAILABLE
 
 
-async def test_clients_need_a_valid_certificate(start: StartServer, authority: Authority):
-    files = server_files(authority, trusted_ca_file=authority.ca_file, client_cert_auth=True)
+@pytest.mark.parametrize("client_cert_auth", [True, False])
+async def test_clients_need_a_valid_certificate(start: StartServer, authority: Authority, client_cert_auth: bool):
+    """As in etcd, --trusted-ca-file alone requires one."""
+    files = server_files(authority, trusted_ca_file=authority.ca_file, client_cert_auth=client_cert_auth)
     server = await start(listen_client_urls=URLS, client_tls=files)
     async with channel_to(server, authority, "alice") as channel:
         assert await count(channel, b"k") == 0

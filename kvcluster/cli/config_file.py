@@ -1,4 +1,4 @@
-"""Reads --config-file, in etcd's YAML format. Keys are the names of the flags; TLS settings have two sections.
+"""Reads --config-file, in etcd's YAML format. Keys are the names of the flags; some are in sections.
 
 name: m0
 listen-client-urls: https://127.0.0.1:2379
@@ -6,6 +6,8 @@ client-transport-security:
   cert-file: server.crt
   key-file: server.key
   client-cert-auth: true
+
+An empty value means the default. An unknown key is an error; etcd ignores it silently.
 
 Upstream: server/embed/config.go.
 """
@@ -17,7 +19,15 @@ from typing import Any
 
 import yaml
 
-from kvcluster.cli.flags import FLAGS, IGNORED, OFF, REJECTED, is_experimental, parse_value, strip_experimental_prefix
+from kvcluster.cli.flags import (
+    FLAGS,
+    IGNORED,
+    REJECTED,
+    check_unsupported,
+    is_experimental,
+    parse_value,
+    strip_experimental_prefix,
+)
 from kvcluster.errors import ConfigError
 from kvcluster.process.user_files import read_text_file
 
@@ -29,6 +39,7 @@ _SECTIONS = {
         **{key: key for key in _COMMON_TLS_KEYS},
         "crl-file": "client-crl-file",
         "allowed-cn": "peer-cert-allowed-cn",  # there is no client flag for it; the peer flag is rejected too
+        "skip-client-san-verification": "peer-skip-client-san-verification",  # likewise, and ignored
         "allowed-hostname": "client-cert-allowed-hostname",
     },
     "peer-transport-security": {
@@ -36,8 +47,14 @@ _SECTIONS = {
         "allowed-cn": "peer-cert-allowed-cn",
         "allowed-hostname": "peer-cert-allowed-hostname",
     },
+    "socket-options": {key: f"socket-{key}" for key in ("reuse-address", "reuse-port")},
+    "discovery-config": {"token": "discovery-token", "client": "discovery-endpoints"},
 }
 """Section → key → the name of the equivalent flag."""
+_RENAMED = {"experimental-snapshot-catch-up-entries": "snapshot-catchup-entries"}
+"""Keys that are spelled differently than their flags."""
+_GO_ONLY = ("grpc-additional-server-options",)
+"""Keys without a flag, for Go code that embeds etcd. They are ignored."""
 
 
 def read_config_file(path: str) -> tuple[dict[str, Any], list[str]]:
@@ -58,19 +75,21 @@ def read_config_file(path: str) -> tuple[dict[str, Any], list[str]]:
     found: dict[str, Any] = {name: default for name, (default, _) in FLAGS.items()}
     ignored: list[str] = []
     for location, name, value in _settings(path, document):
-        if name in REJECTED:
-            if _to_flag_value(location, value) not in OFF:
-                raise ConfigError(f"{location}: {REJECTED[name]}")
-        elif name in IGNORED:
-            ignored.append(name)
-        elif name in FLAGS and name != "config-file":
+        if name == "config-file" or name not in (*FLAGS, *IGNORED, *REJECTED, *_GO_ONLY):
+            raise ConfigError(f"{location}: unknown key")
+        if value is None or value == "":
+            continue
+        if name in FLAGS:
             is_nanoseconds = name == "watch-progress-notify-interval" and isinstance(value, int)  # as in etcd's files
             found[name] = parse_value(
                 location, name, f"{value}ns" if is_nanoseconds else _to_flag_value(location, value)
             )
         else:
-            raise ConfigError(f"{location}: unknown key")
-    return found, ignored
+            if name not in _GO_ONLY:
+                check_unsupported(location, name, _to_flag_value(location, value))
+            if name not in REJECTED:
+                ignored.append(name)
+    return found, list(dict.fromkeys(ignored))
 
 
 def _settings(path: str, document: dict[Any, Any]) -> Iterator[tuple[str, str, Any]]:
@@ -78,12 +97,15 @@ def _settings(path: str, document: dict[Any, Any]) -> Iterator[tuple[str, str, A
     for key, value in sorted(document.items(), key=lambda item: is_experimental(str(item[0]))):
         location = f"{path}: {key}"
         if key not in _SECTIONS:
-            yield location, strip_experimental_prefix(str(key)), value
-        elif not isinstance(value, dict):
+            yield location, _RENAMED.get(key) or strip_experimental_prefix(str(key)), value
+        elif not isinstance(value, dict | None):
             raise ConfigError(f"{location}: expected keys and values")
         else:
-            for inner, setting in value.items():
-                yield f"{location}.{inner}", _SECTIONS[key].get(inner, ""), setting
+            for inner, setting in (value or {}).items():
+                name = _SECTIONS[key].get(inner, "")
+                is_discovery_client = name == "discovery-endpoints" and isinstance(setting, dict)
+                # The other settings of that client have no effect without endpoints.
+                yield f"{location}.{inner}", name, setting.get("endpoints") if is_discovery_client else setting
 
 
 def _to_flag_value(location: str, value: Any) -> str:
@@ -92,6 +114,6 @@ def _to_flag_value(location: str, value: Any) -> str:
         return "true" if value else "false"
     if isinstance(value, list) and all(isinstance(item, str | int) for item in value):
         return ",".join(map(str, value))
-    if isinstance(value, str | int | float) or value is None:
-        return "" if value is None else str(value)
+    if isinstance(value, str | int | float):
+        return str(value)
     raise ConfigError(f"{location}: expected a single value, not {type(value).__name__}")

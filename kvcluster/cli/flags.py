@@ -5,8 +5,8 @@
     REJECTED  an error that gives the reason, because users who set such a flag rely on it; accepted if it turns a feature
               off
 
-A flag on the command line overrides its environment variable (ETCD_NAME for --name), which overrides the default. With
---config-file only the file is used, as in etcd.
+A flag on the command line overrides its environment variable (ETCD_NAME for --name), which overrides the default. Empty
+variables count as unset. With --config-file only the file is used, as in etcd.
 
 Upstream: server/etcdmain/config.go.
 """
@@ -18,7 +18,7 @@ from typing import Any
 
 from kvcluster.configuration.config import ServerConfig
 from kvcluster.configuration.go_flags import Value, format_flags, parse_bool, parse_int, read_flags
-from kvcluster.configuration.settings import settings_of
+from kvcluster.configuration.settings import settings_of, split_list
 from kvcluster.errors import ConfigError
 
 FLAGS: dict[str, tuple[Value, str]] = {
@@ -29,19 +29,20 @@ FLAGS: dict[str, tuple[Value, str]] = {
         "0",
         "History to keep: a duration such as 5m, or a number of revisions. 0 keeps all.",
     ),
+    "socket-reuse-address": (False, "Set SO_REUSEADDR on listening sockets. It is also set without this flag."),
     "cert-file": ("", "Certificate file for https:// client URLs."),
     "key-file": ("", "Private key file for --cert-file."),
-    "trusted-ca-file": ("", "CA file for verifying client certificates."),
+    "trusted-ca-file": ("", "CA file for verifying client certificates. Clients then need one (mTLS)."),
     "client-cert-auth": (
         False,
-        "Require client certificates (mTLS). With authentication, the Common Name is the user.",
+        "With authentication, the Common Name of a client certificate is the user. Needs --trusted-ca-file.",
     ),
     "client-crl-file": ("", "Revocation list for client certificates."),
     "auto-tls": (False, "Generate a certificate for https:// client URLs at startup."),
     "peer-cert-file": ("", "Certificate file for connections between members."),
     "peer-key-file": ("", "Private key file for --peer-cert-file."),
-    "peer-trusted-ca-file": ("", "CA file for verifying the certificates of members."),
-    "peer-client-cert-auth": (False, "Require client certificates from peers (mTLS)."),
+    "peer-trusted-ca-file": ("", "CA file for verifying the certificates of members. They then need one (mTLS)."),
+    "peer-client-cert-auth": (False, "Require client certificates from peers. Needs --peer-trusted-ca-file."),
     "peer-crl-file": ("", "Revocation list for certificates of members."),
     "peer-auto-tls": (
         False,
@@ -56,7 +57,10 @@ FLAGS: dict[str, tuple[Value, str]] = {
     "tls-min-version": ("", "Minimum TLS version to accept: TLS1.2 or TLS1.3."),
     "tls-max-version": ("", "Maximum TLS version to accept: TLS1.2 or TLS1.3."),
     "log-format": ("console", "Format of log messages: console or json."),
-    "log-outputs": ("default", "Where to log, separated by commas: stderr, stdout, default (stderr) or file paths."),
+    "log-outputs": (
+        "default",
+        "Where to log, separated by commas: stderr, stdout, file paths, or default and systemd/journal (both stderr).",
+    ),
 }
 
 EXPERIMENTAL = "experimental-"
@@ -65,7 +69,7 @@ EXPERIMENTAL = "experimental-"
 _IGNORED_SWITCHES = """
     compact-hash-check-enabled initial-corrupt-check memory-mlock stop-grpc-service-on-defrag
     txn-mode-write-with-shared-buffer enable-pprof enable-log-rotation pre-vote initial-election-tick-advance
-    socket-reuse-port socket-reuse-address peer-skip-client-san-verification discovery-insecure-skip-tls-verify
+    peer-skip-client-san-verification discovery-insecure-skip-tls-verify
     discovery-insecure-transport enable-lease-checkpoint-persist
 """
 _IGNORED_VALUES = """
@@ -104,6 +108,9 @@ REJECTED: dict[str, str] = {
 
 OFF = ("", "off", "false")
 
+_REJECTED_GATES = {"LeaseCheckpoint": "enable-lease-checkpoint"}
+"""Feature gates that replace a flag in REJECTED. Clients cannot observe the other gates."""
+
 _SWITCHES = {*_IGNORED_SWITCHES.split(), "enable-v2", "enable-lease-checkpoint", "enable-distributed-tracing"}
 
 
@@ -122,6 +129,27 @@ def is_experimental(name: str) -> bool:
     return name.startswith(EXPERIMENTAL)
 
 
+def is_default(name: str, value: Value) -> bool:
+    return value == FLAGS[name][0]
+
+
+def check_unsupported(location: str, name: str, raw: str) -> None:
+    """Raises ConfigError if a flag in IGNORED or REJECTED turns on a feature that users would miss."""
+    if name in REJECTED and raw not in OFF:
+        raise ConfigError(f"{location}: {REJECTED[name]}")
+    if name == "feature-gates":
+        for item in split_list(raw):
+            gate, _, value = (word.strip() for word in item.partition("="))
+            if parse_bool(f"{location}: {gate}", value) and gate in _REJECTED_GATES:
+                raise ConfigError(f"{location}: {gate}: {REJECTED[_REJECTED_GATES[gate]]}")
+
+
+def find_unknown_variables(environment: Mapping[str, str]) -> list[str]:
+    """Returns the names of the ETCD_ variables that belong to no flag, such as misspelled ones."""
+    known = {env_var_name(prefix + name) for name in (*FLAGS, *IGNORED, *REJECTED) for prefix in ("", EXPERIMENTAL)}
+    return sorted(name for name in environment if name.startswith("ETCD_") and name not in known)
+
+
 def parse_value(location: str, name: str, raw: str) -> Value:
     """Parses a flag's value. `location` prefixes the error message. Raises ConfigError."""
     default = FLAGS[name][0]
@@ -138,15 +166,14 @@ def parse_flags(arguments: Sequence[str], environment: Mapping[str, str]) -> tup
     def add(location: str, name: str, raw: str) -> None:
         if name in FLAGS:
             values[name] = parse_value(location, name, raw)
-        elif name in IGNORED or raw in OFF:
-            ignored.append(name)
         else:
-            raise ConfigError(f"{location}: {REJECTED[name]}")
+            check_unsupported(location, name, raw)
+            ignored.append(name)
 
     given: list[tuple[str, str, str]] = []
     for name in (*FLAGS, *IGNORED, *REJECTED):
         for full in (name, EXPERIMENTAL + name):
-            if (raw := environment.get(env_var_name(full))) is not None:
+            if raw := environment.get(env_var_name(full)):
                 given.append((env_var_name(full), full, raw))
     given += (
         (f"--{strip_experimental_prefix(full)}", full, raw) for full, raw in read_flags(arguments, _split, _is_switch)

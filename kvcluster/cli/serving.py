@@ -1,4 +1,4 @@
-"""Implements `kvcluster serve`: runs one member until it gets a signal or its peers reject it.
+"""Implements `kvcluster serve`: runs one member until it gets a signal, is removed, or its peers reject it.
 
 Upstream: server/etcdmain.
 """
@@ -17,14 +17,15 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from kvcluster.cli.flags import help_text, parse_flags
+from kvcluster.cli.flags import find_unknown_variables, help_text, is_default, parse_flags
 from kvcluster.cli.logs import set_up_logs
 from kvcluster.cli.running import UsageError, fail, run_command
 from kvcluster.configuration.config import ServerConfig, TlsFiles
 from kvcluster.configuration.settings import build, split_list
-from kvcluster.errors import ConfigError, KvClusterError
+from kvcluster.errors import ConfigError, KvClusterError, MemberRemovedError
 from kvcluster.peer import PeerRejectedError
 from kvcluster.process.gc_tuning import GcTuner
+from kvcluster.process.systemd import notify_ready
 from kvcluster.process.tasks import cancel_tasks
 from kvcluster.server import SERVER_VERSION, Server
 from kvcluster.terminal import echo
@@ -48,11 +49,13 @@ def main_serve(arguments: Sequence[str]) -> int:
         return 0
     try:
         flags, ignored = parse_flags(arguments, os.environ)
-        overridden: list[str] = []
+        is_overridden = False
         if flags["config-file"]:
             from kvcluster.cli.config_file import read_config_file
 
-            overridden = [argument for argument in arguments if "config-file" not in argument]
+            is_overridden = bool(ignored) or not all(
+                is_default(*flag) for flag in flags.items() if flag[0] != "config-file"
+            )
             flags, ignored = read_config_file(flags["config-file"])
         config = build_config(flags)
         compaction = build_compaction(flags)
@@ -61,12 +64,18 @@ def main_serve(arguments: Sequence[str]) -> int:
         return fail(str(error), 2)
     for flag in ignored:
         log.warning("--%s is accepted and ignored", flag)
-    if overridden:
+    for variable in find_unknown_variables(os.environ):
+        log.warning("unrecognized environment variable %s", variable)
+    if is_overridden:
         log.warning("--config-file is given: all other flags and ETCD_ variables are ignored")
     # Parsers of JSON logs stop at a line that is not JSON.
     announce = log.info if flags["log-format"] == "json" else partial(echo, flush=True)
     return run_command(
-        lambda: _serve(config, compaction, announce), UsageError, KvClusterError, PeerRejectedError, OSError
+        lambda: _serve_until_removed(config, compaction, announce),
+        UsageError,
+        KvClusterError,
+        PeerRejectedError,
+        OSError,
     )
 
 
@@ -114,6 +123,16 @@ def build_compaction(flags: Mapping[str, Any]) -> Compaction | None:
     return lambda server: run_compactor(compactor, server.member, EmbeddedClient(lambda: server.driver))
 
 
+async def _serve_until_removed(
+    config: ServerConfig, compaction: Compaction | None, announce: Callable[[str], object]
+) -> int:
+    """Runs the member. As in etcd, a removed member exits with 0, so that its supervisor does not restart it."""
+    try:
+        return await _serve(config, compaction, announce)
+    except MemberRemovedError as removal:
+        return fail(str(removal), 0)
+
+
 async def _serve(config: ServerConfig, compaction: Compaction | None, announce: Callable[[str], object]) -> int:
     server = Server(config)
     tasks: list[asyncio.Task[None]] = []
@@ -121,7 +140,7 @@ async def _serve(config: ServerConfig, compaction: Compaction | None, announce: 
         sys.setswitchinterval(SWITCH_INTERVAL_S)
     try:
         await server.start()
-        if len(server.member.members()) > 1 and not (config.peer_secret_file or config.peer_tls.client_cert_auth):
+        if len(server.member.members()) > 1 and not (config.peer_secret_file or config.peer_tls.trusted_ca_file):
             log.warning(
                 "anyone who can connect to %s can write as a member; --peer-secret-file prevents it",
                 config.listen_peer_urls[0],
@@ -153,3 +172,4 @@ async def _report_ready(server: Server) -> None:
         member.leader,
         member.term,
     )
+    notify_ready()

@@ -81,9 +81,9 @@ class TlsFiles(NamedTuple):
 
     cert_file: str = ""
     key_file: str = ""
-    # The CA bundle that verifies client certificates.
+    # The CA bundle that verifies client certificates. As in etcd, clients then need one (mTLS).
     trusted_ca_file: str = ""
-    # Whether clients need a certificate (mTLS).
+    # Whether the Common Name of a client's certificate is its user, if authentication is enabled.
     client_cert_auth: bool = False
     # The certificate revocation list.
     crl_file: str = ""
@@ -191,6 +191,9 @@ class ServerConfig:
     listen_client_http_urls: Annotated[
         tuple[str, ...], Flag("Additional client URLs that serve only HTTP/1.1.", LIST)
     ] = ()
+    socket_reuse_port: Annotated[
+        bool, Flag("Set SO_REUSEPORT on listening sockets, so that other processes can bind the same ports.")
+    ] = False
     cors: Annotated[
         tuple[str, ...],
         Flag("Comma-separated origins allowed by CORS. Empty: none (etcd: all, which is * here).", LIST),

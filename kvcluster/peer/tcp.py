@@ -6,8 +6,8 @@ message twice, because Raft cannot recognize a duplicate of a forwarded proposal
 
     link      dialing ──connect, HELLO, WELCOME──▶ up ──lost──▶ down ──backoff, or the peer connects──▶ dialing
                 ├──no connection──▶ down; the backoff doubles up to `max_retry_s`
-                ├──REJECTION──▶ stopped: `failed` is called with PeerRejectedError. If the cluster has a secret and
-                │               the rejection has no proof, see `on_unverified`
+                ├──REJECTION──▶ stopped: `failed` is called with PeerRejectedError or MemberRemovedError. If the
+                │               cluster has a secret and the rejection has no proof, see `on_unverified`
                 └──unknown to the peer──▶ down; the next attempt sends a MEET. The peer was down when this member
                                           was added, and may learn of it only from this member, if it leads
                                           (etcd: rafthttp's remotes)
@@ -115,7 +115,7 @@ class TcpPeerTransport:
         unreachable: Callable[[int], object],
         reachable: Callable[[int], object],
         # Called if another member rejects this one.
-        failed: Callable[[PeerRejectedError], object],
+        failed: Callable[[PeerRejectedError | MemberRemovedError], object],
         # Returns the membership as JSON, for new members.
         describe: Callable[[], bytes] = lambda: b"",
         # The ssl.SSLContext for connecting. None: no TLS.
@@ -358,7 +358,7 @@ class _Link:
                 self._owner.reachable(self._peer)
                 failures = 0
                 await (self._measure_round_trips(reader) if version >= PING_VERSION else reader.read(1))
-            except PeerRejectedError as rejection:
+            except (PeerRejectedError, MemberRemovedError) as rejection:
                 self._owner.failed(rejection)
                 return
             except (PeerAuthenticationError, IncompatibleVersionError) as error:
@@ -412,6 +412,8 @@ class _Link:
         hello = encode_hello(Hello(owner.cluster_id, owner.member_id, self._peer, owner.incarnation, is_meeting))
         response, payload = await send_hello(reader, writer, hello, owner.secret)
         reason = payload.decode("utf-8", "replace")
+        if response.is_final and reason == MemberRemovedError.message:
+            raise MemberRemovedError
         if response.is_challenge or response.is_final:
             raise PeerRejectedError(SECRET_IS_MISSING if response.is_challenge else reason)
         if not response.is_welcome:

@@ -31,12 +31,16 @@ _UNSENT_LIMIT: int | None = getattr(socket, "TCP_NOTSENT_LOWAT", 25 if sys.platf
 """TCP_NOTSENT_LOWAT, which conda-forge's Python does not define."""
 
 
-def listen_tcp(host: str, port: int) -> socket.socket:
+def listen_tcp(host: str, port: int, *, reuse_port: bool = False) -> socket.socket:
     """Returns a non-blocking socket that listens on the address. Raises OSError, and OverflowError for an invalid port."""
     listening = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_STREAM)
     try:
         if sys.platform != "win32":  # on Windows the option would let two servers listen on one port
             listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        if reuse_port:
+            if not hasattr(socket, "SO_REUSEPORT"):
+                raise OSError("this system has no SO_REUSEPORT")
+            listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
         if _UNSENT_LIMIT is not None:
             listening.setsockopt(socket.IPPROTO_TCP, _UNSENT_LIMIT, UNSENT_BYTES)  # connections inherit it
         listening.bind((host, port))

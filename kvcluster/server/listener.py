@@ -41,19 +41,19 @@ SHUTDOWN_GRACE_S = 0.5
 """How long a stopping port waits for clients to read the pending output."""
 
 
-def bind(flag: str, host: str, port: int) -> socket.socket:
+def bind(flag: str, host: str, port: int, *, reuse_port: bool = False) -> socket.socket:
     """Opens a listening socket. Raises ConfigError naming the flag if the address is not available."""
     try:
-        return listen_tcp(host, port)
+        return listen_tcp(host, port, reuse_port=reuse_port)
     except (OSError, OverflowError) as error:
         reason = (error.strerror if isinstance(error, OSError) else None) or error
         raise ConfigError(f"--{flag}: cannot listen on {host}:{port}: {reason}") from error
 
 
-def bind_url(flag: str, url: str) -> socket.socket:
+def bind_url(flag: str, url: str, *, reuse_port: bool = False) -> socket.socket:
     """Opens a listening socket for http(s)://HOST:PORT or unix://PATH. Raises ConfigError naming the flag."""
     path = find_socket_path(url)
-    return bind(flag, *parse_url(flag, url)) if path is None else bind_unix(flag, path)
+    return bind(flag, *parse_url(flag, url), reuse_port=reuse_port) if path is None else bind_unix(flag, path)
 
 
 def bind_unix(flag: str, path: str) -> socket.socket:

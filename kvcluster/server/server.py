@@ -29,7 +29,7 @@ from kvcluster.server.connections import ClientPort
 from kvcluster.server.data_dir import DataDir
 from kvcluster.server.driver import Driver
 from kvcluster.server.joining import build_joining_config, common_fields, describe_membership
-from kvcluster.server.listener import ClientListener, bind, bind_url, max_message_bytes, remove_file, url_of
+from kvcluster.server.listener import ClientListener, bind_url, max_message_bytes, remove_file, url_of
 from kvcluster.server.origin_check import OriginPolicy, host_names
 
 LEADER_TRANSFER_S = 0.5
@@ -83,7 +83,7 @@ class Server:
 
     @property
     def failed(self) -> asyncio.Future[None]:
-        """Future with the error that stopped the server: a PeerRejectedError, or a bug.
+        """Future with the error that stopped the server: a MemberRemovedError, a PeerRejectedError, or a bug.
 
         `stop` cancels it, so await it with asyncio.shield.
         """
@@ -103,16 +103,19 @@ class Server:
             for url in config.listen_client_urls:
                 address = url.partition("://")[2]
                 if address not in by_address or address.endswith(":0"):
-                    by_address[address] = bind_url("listen-client-urls", url)
+                    by_address[address] = self._bind("listen-client-urls", url)
                 sockets.append(by_address[address])
             await self._start(sockets)
         except BaseException:
+            await self.stop()  # first, because the event loop must stop serving a socket before it is closed
             for listening in sockets:
                 if is_unix_socket(listening) and listening.fileno() >= 0:
                     remove_file(listening.getsockname())
                 listening.close()
-            await self.stop()
             raise
+
+    def _bind(self, flag: str, url: str) -> socket.socket:
+        return bind_url(flag, url, reuse_port=self.config.socket_reuse_port)
 
     async def _start(self, sockets: list[socket.socket]) -> None:
         config = self.config
@@ -185,7 +188,7 @@ class Server:
             ("listen-metrics-urls", config.listen_metrics_urls, False),
         ):
             for url in urls:
-                listening = bind(flag, *parse_url(flag, url))
+                listening = self._bind(flag, url)
                 await listener.serve_http(listening, is_tls=is_https(url), has_gateway=has_gateway)
 
     async def _start_peers(self, member_config: MemberConfig, log_id: int) -> None:
@@ -210,8 +213,7 @@ class Server:
             self._peer_tls = ReloadingTls(tls, self._peer_context)
             driver.on_tick.append(self._peer_tls.tick)
         for url in self.config.listen_peer_urls:
-            address = parse_url("listen-peer-urls", url)
-            listening = bind("listen-peer-urls", *address)
+            listening = self._bind("listen-peer-urls", url)
             await self._peers.serve(listening, self._peer_tls.context if self._peer_tls and is_https(url) else None)
         self._peers.start()
         ids = sorted(record.id for record in member_config.members)

@@ -18,6 +18,7 @@ from kvcluster.cli.flags import (
     IGNORED,
     REJECTED,
     env_var_name,
+    find_unknown_variables,
     help_text,
     parse_flags,
     strip_experimental_prefix,
@@ -66,6 +67,8 @@ def test_flags_use_gos_notation(arguments: list[str], name: str, value: object) 
         (["--auto-tls=maybe"], '--auto-tls: expected true or false, not "maybe"'),
         (["--discovery=https://discovery"], "--discovery: discovery services are not supported"),
         (["--discovery-srv", "example.com"], "name the members in --initial-cluster"),
+        (["--feature-gates=CompactHashCheck=true, LeaseCheckpoint=true"], "LeaseCheckpoint: not supported"),
+        (["--feature-gates=CompactHashCheck"], "CompactHashCheck: expected true or false"),
         (["--peer-cert-allowed-cn=x"], "--peer-cert-allowed-cn: not supported"),
         (["--experimental-enable-lease-checkpoint"], "--enable-lease-checkpoint: not supported"),
     ],
@@ -125,6 +128,31 @@ def test_the_older_name_of_a_flag_wins(tmp_path: Path) -> None:
         file.write_text(f"{first}: {values[first]}\n{second}: {values[second]}\n")
         assert read_config_file(str(file))[0][new] == "5s"
     assert parse_flags([f"--{new}=9s"], {"ETCD_EXPERIMENTAL_WATCH_PROGRESS_NOTIFY_INTERVAL": "5s"})[0][new] == "5s"
+
+
+def test_flags_of_kubeadm_are_accepted() -> None:
+    arguments = """
+        --advertise-client-urls=https://10.0.0.1:2379 --cert-file=server.crt --client-cert-auth=true --data-dir=etcd
+        --feature-gates=InitialCorruptCheck=true --initial-advertise-peer-urls=https://10.0.0.1:2380
+        --initial-cluster=node=https://10.0.0.1:2380 --key-file=server.key --listen-metrics-urls=http://127.0.0.1:2381
+        --listen-client-urls=https://127.0.0.1:2379,https://10.0.0.1:2379 --listen-peer-urls=https://10.0.0.1:2380
+        --name=node --peer-cert-file=peer.crt --peer-client-cert-auth=true --peer-key-file=peer.key
+        --peer-trusted-ca-file=ca.crt --snapshot-count=10000 --trusted-ca-file=ca.crt --watch-progress-notify-interval=5s
+        --experimental-initial-corrupt-check=true --experimental-watch-progress-notify-interval=5s
+    """
+    flags, ignored = parse_flags(arguments.split(), {})
+    assert build_config(flags).watch_progress_notify_interval_s == 5
+    assert ignored == ["feature-gates", "initial-corrupt-check"]
+
+
+def test_empty_variables_count_as_unset() -> None:
+    """As in etcd. Templates of systemd's EnvironmentFile often have them."""
+    assert parse_flags([], {"ETCD_NAME": "", "ETCD_SNAPSHOT_COUNT": "", "ETCD_AUTO_TLS": ""}) == parse_flags([], {})
+
+
+def test_unknown_variables_are_found() -> None:
+    names = ["ETCD_DATADIR", "ETCD_DATA_DIR", "ETCD_EXPERIMENTAL_INITIAL_CORRUPT_CHECK", "ETCDCTL_API"]
+    assert find_unknown_variables(dict.fromkeys(names, "x")) == ["ETCD_DATADIR"]
 
 
 def test_ignored_flags_are_returned() -> None:
@@ -200,6 +228,64 @@ peer-transport-security:
     assert config.peer_tls.is_auto and config.cors == ("https://a", "https://b") and not config.enable_grpc_gateway
 
 
+KEYS_OF_ETCD_3_6 = """
+    advertise-client-urls auth-token auth-token-ttl auto-compaction-mode auto-compaction-retention
+    backend-batch-interval backend-batch-limit backend-bbolt-freelist-type bcrypt-cost
+    bootstrap-defrag-threshold-megabytes cipher-suites client-transport-security compact-hash-check-time
+    compaction-batch-limit compaction-sleep-interval corrupt-check-time cors data-dir discovery discovery-config
+    discovery-proxy discovery-srv discovery-srv-name distributed-tracing-address distributed-tracing-instance-id
+    distributed-tracing-sampling-rate distributed-tracing-service-name downgrade-check-time election-timeout
+    enable-distributed-tracing enable-grpc-gateway enable-log-rotation enable-pprof
+    experimental-bootstrap-defrag-threshold-megabytes experimental-compact-hash-check-enabled
+    experimental-compact-hash-check-time experimental-compaction-batch-limit experimental-compaction-sleep-interval
+    experimental-corrupt-check-time experimental-distributed-tracing-address
+    experimental-distributed-tracing-instance-id experimental-distributed-tracing-sampling-rate
+    experimental-distributed-tracing-service-name experimental-downgrade-check-time
+    experimental-enable-distributed-tracing experimental-enable-lease-checkpoint
+    experimental-enable-lease-checkpoint-persist experimental-initial-corrupt-check experimental-memory-mlock
+    experimental-peer-skip-client-san-verification experimental-snapshot-catch-up-entries
+    experimental-stop-grpc-service-on-defrag experimental-txn-mode-write-with-shared-buffer
+    experimental-warning-apply-duration experimental-warning-unary-request-duration
+    experimental-watch-progress-notify-interval feature-gates force-new-cluster grpc-additional-server-options
+    grpc-keepalive-interval grpc-keepalive-min-time grpc-keepalive-timeout heartbeat-interval host-whitelist
+    initial-advertise-peer-urls initial-cluster initial-cluster-state initial-cluster-token
+    initial-election-tick-advance listen-client-http-urls listen-client-urls listen-metrics-urls listen-peer-urls
+    log-format log-level log-outputs log-rotation-config-json logger max-concurrent-streams max-learners
+    max-request-bytes max-snapshots max-txn-ops max-wals memory-mlock metrics name peer-transport-security pre-vote
+    quota-backend-bytes self-signed-cert-validity snapshot-catchup-entries snapshot-count socket-options
+    strict-reconfig-check tls-max-version tls-min-version unsafe-no-fsync v2-deprecation wal-dir
+    warning-apply-duration warning-unary-request-duration watch-progress-notify-interval
+"""
+TLS_KEYS_OF_ETCD_3_6 = """
+    cert-file key-file client-cert-file client-key-file client-cert-auth trusted-ca-file auto-tls allowed-cn
+    allowed-hostname skip-client-san-verification
+"""
+
+
+@pytest.mark.parametrize("empty", [None, ""])
+def test_every_key_of_etcd_is_known_and_may_be_empty(tmp_path: Path, empty: str | None) -> None:
+    document: dict[str, object] = dict.fromkeys(KEYS_OF_ETCD_3_6.split(), empty)
+    document["client-transport-security"] = dict.fromkeys(TLS_KEYS_OF_ETCD_3_6.split(), empty)
+    document["peer-transport-security"] = document["client-transport-security"]
+    document["discovery-config"] = {"token": empty, "client": {"endpoints": [], "dial-timeout": 2_000_000_000}}
+    document["socket-options"] = None
+    (tmp_path / "etcd.yaml").write_text(json.dumps(document))
+    assert read_config_file(str(tmp_path / "etcd.yaml")) == parse_flags([], {})
+
+
+def test_keys_that_differ_from_their_flags(tmp_path: Path) -> None:
+    (tmp_path / "etcd.yaml").write_text(
+        """
+socket-options: {reuse-address: true, reuse-port: true}
+experimental-snapshot-catch-up-entries: 100
+grpc-additional-server-options: []
+"""
+    )
+    flags, ignored = read_config_file(str(tmp_path / "etcd.yaml"))
+    assert build_config(flags).socket_reuse_port
+    assert ignored == ["grpc-additional-server-options", "snapshot-catchup-entries"]
+
+
 def test_etcds_sample_file_is_accepted(tmp_path: Path) -> None:
     """The file has the keys and values of etcd.conf.yml.sample."""
     (tmp_path / "etcd.yaml").write_text(
@@ -235,6 +321,9 @@ def test_etcds_sample_file_is_accepted(tmp_path: Path) -> None:
         ("name: {a: b}", "name: expected a single value"),
         ("auto-tls: maybe", "expected true or false"),
         ("discovery: https://x", "discovery services"),
+        ("discovery-config: {client: {endpoints: [a]}}", "discovery-config.client: discovery services"),
+        ("feature-gates: LeaseCheckpoint=true", "LeaseCheckpoint: not supported"),
+        ("socket-options: {reuse: true}", "socket-options.reuse: unknown key"),
         ("client-transport-security: x", "keys and values"),
         ("peer-transport-security: {allowed-cn: x}", "peer-transport-security.allowed-cn: not supported"),
         ("client-transport-security: {color: red}", "client-transport-security.color: unknown key"),

@@ -8,7 +8,11 @@ from contextlib import closing
 
 import pytest
 
+from kvcluster.errors import ConfigError
 from kvcluster.process.listening import UNSENT_BYTES, listen_tcp
+from tests.ports import free_ports
+
+from .conftest import StartServer
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="other kernels count differently")
@@ -25,3 +29,13 @@ def test_kernel_buffers_little_for_a_client_that_does_not_read():
             while True:
                 taken_bytes += connection.send(bytes(50_000))
         assert taken_bytes < 4 * UNSENT_BYTES
+
+
+@pytest.mark.skipif(not hasattr(socket, "SO_REUSEPORT"), reason="this system has no SO_REUSEPORT")
+@pytest.mark.parametrize("field", ["listen_client_urls", "listen_peer_urls", "listen_metrics_urls"])
+async def test_port_is_shared_only_with_socket_reuse_port(start: StartServer, field: str):
+    urls = {field: (f"http://127.0.0.1:{free_ports(1)[0]}",)}
+    for _ in range(2):
+        await start(socket_reuse_port=True, **urls)
+    with pytest.raises(ConfigError, match="Address already in use"):
+        await start(**urls)

@@ -15,7 +15,6 @@ import pytest
 from kvcluster.client import RemoteClient, connect
 from kvcluster.errors import ConfigError, MemberRemovedError, UnhealthyClusterError
 from kvcluster.member import membership
-from kvcluster.peer import PeerRejectedError
 from kvcluster.server import Server
 from kvcluster.server.joining import describe_membership
 from tests.kvcluster.member.network import Network
@@ -221,7 +220,7 @@ async def test_removed_member_stops(cluster: Cluster, client: RemoteClient):
         await cluster.join(name)
     left = (await cluster.change("MemberRemove", ID=cluster.id_of("m2"))).members
     assert sorted(member.name for member in left) == ["m0", "m1"]
-    with pytest.raises((MemberRemovedError, PeerRejectedError), match="permanently removed"):
+    with pytest.raises(MemberRemovedError, match="permanently removed"):
         await cluster.servers["m2"].failed
     assert await cluster.error_of("MemberRemove", ID=cluster.id_of("m2")) == NOT_FOUND
     await client.put(b"k", b"v")
@@ -233,7 +232,7 @@ async def test_leader_can_be_removed(cluster: Cluster):
     removed = cluster.servers.pop("m0")
     assert removed.member.is_leader
     await cluster.change("MemberRemove", ID=removed.member.id)
-    with pytest.raises((MemberRemovedError, PeerRejectedError)):
+    with pytest.raises(MemberRemovedError):
         await removed.failed
     await removed.stop()
     await cluster.first.driver.until(lambda: cluster.first.member.leader not in (0, removed.member.id))
@@ -428,5 +427,5 @@ async def test_force_new_cluster_continues_with_one_member(durable_cluster: Clus
             assert [member.name for member in await client.members()] == ["m1"]
         if fields:
             await server.stop()
-    with pytest.raises(PeerRejectedError, match="permanently removed"):
+    with pytest.raises(MemberRemovedError, match="permanently removed"):
         await asyncio.shield((await durable_cluster.start("m0")).failed)

@@ -66,6 +66,7 @@ nav:
       - cluster.md
       - watching.md
       - client.md
+      - store-service.md
       - scheduler.md
       - autoscaling.md
       - access.md

@@ -98,7 +98,7 @@ TERMS = (
 )
 EXCEPTIONS = re.compile(
     r"connections? (is |are |was |were )?refused|refus\w+ (\w+ )?connections?|refused stream|definition changed|"
-    r"column definitions|hides previous definition|custom resource definitions?"
+    r"column definitions|systemd.journal|hides previous definition|custom resource definitions?"
     r"|(column|configuration|port|hides previous) definitions?"
 )
 """Phrases in which a replaced word is the standard one."""

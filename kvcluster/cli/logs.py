@@ -49,7 +49,7 @@ def set_up_logs(level: str, format: str, outputs: Sequence[str]) -> None:
         raise ConfigError(f'--log-format: "{format}" is not one of {", ".join(FORMATS)}')
     handlers: list[logging.Handler] = []
     for output in outputs or ("default",):
-        if output in ("default", "stderr", "systemd/journal"):  # systemd connects stderr to the journal
+        if output in ("default", "stderr", "systemd/journal"):  # systemd captures stderr
             handlers.append(logging.StreamHandler(sys.stderr))
         elif output == "stdout":
             handlers.append(logging.StreamHandler(sys.stdout))

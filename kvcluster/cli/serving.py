@@ -20,7 +20,7 @@ from typing import Any
 from kvcluster.cli.flags import find_unknown_variables, help_text, is_default, parse_flags
 from kvcluster.cli.logs import set_up_logs
 from kvcluster.cli.running import UsageError, fail, run_command
-from kvcluster.configuration.config import ServerConfig, TlsFiles
+from kvcluster.configuration.config import ServerConfig, TlsFiles, is_https
 from kvcluster.configuration.settings import build, split_list
 from kvcluster.errors import ConfigError, KvClusterError, MemberRemovedError
 from kvcluster.peer import PeerRejectedError
@@ -140,7 +140,8 @@ async def _serve(config: ServerConfig, compaction: Compaction | None, announce: 
         sys.setswitchinterval(SWITCH_INTERVAL_S)
     try:
         await server.start()
-        if len(server.member.members()) > 1 and not (config.peer_secret_file or config.peer_tls.trusted_ca_file):
+        has_peer_mtls = config.peer_tls.trusted_ca_file and all(map(is_https, config.listen_peer_urls))
+        if len(server.member.members()) > 1 and not (config.peer_secret_file or has_peer_mtls):
             log.warning(
                 "anyone who can connect to %s can write as a member; --peer-secret-file prevents it",
                 config.listen_peer_urls[0],

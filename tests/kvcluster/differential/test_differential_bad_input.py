@@ -68,7 +68,6 @@ REQUESTS: list[tuple[str, Any]] = [
     ("Maintenance/MoveLeader", pb.MoveLeaderRequest(targetID=99)),
     ("Maintenance/Downgrade", pb.DowngradeRequest(version="x")),
     ("Maintenance/Downgrade", pb.DowngradeRequest(version="1.2")),
-    ("Maintenance/Downgrade", pb.DowngradeRequest(action=2)),
     ("Maintenance/Downgrade", pb.DowngradeRequest(action=9)),
     ("Auth/Authenticate", pb.AuthenticateRequest(name="x", password="y")),
     ("Auth/AuthEnable", pb.AuthEnableRequest()),

@@ -10,19 +10,26 @@ Each contender puts a key `name/lease` (the lease ID in hexadecimal) and waits u
 deleted. The lease is kept alive while the session's block runs. When the lease expires or is revoked, its locks and
 leaderships are released.
 
+A write with an unknown outcome is never retried, and could leave a key that blocks all other contenders. So a
+linearizable read precedes each write of a contender's key: reads fail over until they find a member with a quorum.
+
 Upstream: client/v3/concurrency.
 """
 
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import suppress
 from types import TracebackType
 from typing import TypeVar
 
 from kvcluster.client.interface import Client, Compare, DeleteOp, KeyValue, PutOp, RangeOp, RangeResult, prefix_end
 from kvcluster.client.keepalive import KeepAlive, keep_alive
-from kvcluster.errors import KvClusterError
+from kvcluster.errors import CompactedError, KvClusterError
+
+log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
@@ -108,30 +115,49 @@ async def _wait_deleted(client: Client, prefix: bytes, max_create_revision: int)
         )  # fmt: skip
         if not found.kvs:
             return
-        watcher = await client.watch(found.kvs[0].key, start_revision=found.revision + 1)
-        try:
-            async for batch in watcher:
-                if any(event.is_delete for event in batch.events):
-                    break
-        finally:
-            await watcher.close()
+        with suppress(CompactedError):  # the watch has moved to another member after a compaction: read again
+            async with await client.watch(found.kvs[0].key, start_revision=found.revision + 1) as watcher:
+                async for batch in watcher:
+                    if any(event.is_delete for event in batch.events):
+                        break
 
 
 def _own_key(session: Session, prefix: bytes) -> bytes:
     return prefix + b"%x" % session.lease
 
 
-async def _enter_queue(session: Session, prefix: bytes, value: bytes) -> tuple[bytes, KeyValue | None, int]:
-    """Puts the session's key unless it exists. Returns (key, the existing pair or None, create revision)."""
-    key = _own_key(session, prefix)
-    result = await session.client.txn(
-        [Compare(key, "create", "==", 0)], [PutOp(key, value, session.lease)], [RangeOp(key)]
-    )
-    if result.succeeded:
-        return key, None, result.revision
-    found = result.results[0]
+async def _enter_queue(session: Session, key: bytes, value: bytes) -> int:
+    """Puts the session's key, and returns its create revision, which is its place in the queue.
+
+    An existing key keeps its place. It is written too, so that a delayed deletion by `_leave_queue` no longer matches.
+    """
+    await session.client.get(key)  # finds a member with a quorum
+    found = (await session.client.txn([], [PutOp(key, value, session.lease), RangeOp(key)])).results[1]
     assert isinstance(found, RangeResult)
-    return key, found.kvs[0], found.kvs[0].create_revision
+    return found.kvs[0].create_revision
+
+
+async def _wait_first_in_queue(client: Client, prefix: bytes, key: bytes, create_revision: int) -> None:
+    """Waits until all older contenders are gone. Raises SessionExpired if `key` is gone too."""
+    await _wait_deleted(client, prefix, create_revision - 1)
+    if (await client.get(key)).kv is None:
+        raise SessionExpired
+
+
+async def _leave_queue(client: Client, key: bytes) -> None:
+    """Deletes a contender's key. A deletion that a frozen member applies much later cannot remove a newer key."""
+    kv = (await client.get(key)).kv
+    while kv is not None:
+        result = await client.delete_if(key, mod_revision=kv.mod_revision)
+        kv = None if result.succeeded else result.kv
+
+
+async def _abandon_queue(client: Client, key: bytes) -> None:
+    """Leaves the queue while an exception propagates. A failure is only logged, so that it does not replace that one."""
+    try:
+        await asyncio.shield(_leave_queue(client, key))
+    except (KvClusterError, OSError) as error:
+        log.warning("the key %r may remain until its session ends: %r", key, error)
 
 
 class Lock:
@@ -165,12 +191,10 @@ class Lock:
         client = self._session.client
         key = _own_key(self._session, self._prefix)
         try:
-            _, _, revision = await _enter_queue(self._session, self._prefix, b"")
-            await _wait_deleted(client, self._prefix, revision - 1)
-            if (await client.get(key)).kv is None:
-                raise SessionExpired
+            revision = await _enter_queue(self._session, key, b"")
+            await _wait_first_in_queue(client, self._prefix, key, revision)
         except BaseException:
-            await asyncio.shield(client.delete(key))
+            await _abandon_queue(client, key)
             raise
         self.key = key
 
@@ -183,29 +207,36 @@ class Lock:
         client = self._session.client
         key = _own_key(self._session, self._prefix)
         try:
-            _, _, revision = await _enter_queue(self._session, self._prefix, b"")
+            revision = await _enter_queue(self._session, key, b"")
             first = await _read_oldest_contender(client, self._prefix)
         except BaseException:
-            await asyncio.shield(client.delete(key))
+            await _abandon_queue(client, key)
             raise
         if first.kvs and first.kvs[0].create_revision < revision:
-            await client.delete(key)
+            await _leave_queue(client, key)
             return False
         self.key = key
         return True
 
     async def release(self) -> None:
-        """Releases the lock. Does nothing if it is not held."""
-        key, self.key = self.key, b""
-        if key:
-            await self._session.client.delete(key)
+        """Releases the lock. Does nothing if it is not held.
+
+        If it raises an error, the lock may still be held. Call it again, or end the session.
+        """
+        if self.key:
+            await _leave_queue(self._session.client, self.key)
+            self.key = b""
 
     async def __aenter__(self) -> Lock:
         await self.acquire()
         return self
 
-    async def __aexit__(self, *_: object) -> None:
-        await self.release()
+    async def __aexit__(self, exc_type: type[BaseException] | None, *_: object) -> None:
+        if exc_type is asyncio.CancelledError and self.key:  # an error here would hide the session's LeaseLost
+            key, self.key = self.key, b""
+            await _abandon_queue(self._session.client, key)
+        else:
+            await self.release()
 
 
 class Election:
@@ -236,16 +267,19 @@ class Election:
 
         Args:
             value: The value that observers see while this session leads.
+
+        Raises:
+            SessionExpired: The candidacy ended while waiting: the session's lease expired, or `resign` was called.
         """
         client = self._session.client
+        key = _own_key(self._session, self._prefix)
         try:
-            self._key, existing, self._revision = await _enter_queue(self._session, self._prefix, value)
-            if existing is not None and existing.value != value:
-                await self.proclaim(value)
-            await _wait_deleted(client, self._prefix, self._revision - 1)
+            self._revision = await _enter_queue(self._session, key, value)
+            self._key = key
+            await _wait_first_in_queue(client, self._prefix, key, self._revision)
         except BaseException:
             self._key = b""
-            await asyncio.shield(client.delete(_own_key(self._session, self._prefix)))
+            await _abandon_queue(client, key)
             raise
 
     async def proclaim(self, value: bytes) -> None:
@@ -266,10 +300,13 @@ class Election:
             raise NotLeader
 
     async def resign(self) -> None:
-        """Gives up leadership, or withdraws from a campaign that is still waiting."""
-        key, self._key = self._key, b""
-        if key:
-            await self._session.client.txn([Compare(key, "create", "==", self._revision)], [DeleteOp(key)])
+        """Gives up leadership, or withdraws from a campaign that is still waiting.
+
+        If it raises an error, this session may still be the leader. Call it again, or end the session.
+        """
+        if self._key:
+            await _leave_queue(self._session.client, self._key)
+            self._key = b""
 
     async def leader(self) -> KeyValue:
         """Returns the current leader's key and value.
@@ -285,10 +322,12 @@ class Election:
     async def observe(self) -> AsyncIterator[KeyValue]:
         """Yields each leader and each value that it proclaims, from now on."""
         client = self._session.client
+        last: KeyValue | None = None
         while True:
             found = await _read_oldest_contender(client, self._prefix)
             if found.kvs:
-                yield found.kvs[0]
+                if found.kvs[0] != last:
+                    yield (last := found.kvs[0])
                 key, end = found.kvs[0].key, b""
             else:
                 key, end = self._prefix, prefix_end(self._prefix)
@@ -299,9 +338,11 @@ class Election:
                     for event in batch.events:
                         is_stale = is_stale or event.is_delete or bool(end)
                         if not is_stale:
-                            yield event.kv
+                            yield (last := event.kv)
                     if is_stale:
                         break
+            except CompactedError:
+                pass  # the watch has moved to another member after a compaction: read again
             finally:
                 await watcher.close()
 

@@ -1,7 +1,7 @@
 """A gRPC channel: one HTTP/2 connection to one endpoint, with kvcluster.wire on an asyncio transport.
 
-    open_channel --TCP--> --preface, SETTINGS--> USABLE --GOAWAY--> DRAINING (calls in flight can finish) --> CLOSED
-                                                   '--- lost, broken, silent, close() --------------------->'
+    open_channel --TCP--> --preface, SETTINGS--> USABLE --GOAWAY, drain()--> DRAINING (calls can finish) --> CLOSED
+                                                   '--- lost, broken, silent, close() -------------------->'
 
 All output of one event loop iteration is written to the socket at once. Keepalive: if calls are in flight and the
 server has been silent for two intervals of KEEPALIVE_S, it is pinged. After a third silent interval the connection is
@@ -31,6 +31,12 @@ log = logging.getLogger(__name__)
 CONNECT_TIMEOUT_S = 2.0
 KEEPALIVE_S = 5.0
 SILENT_INTERVALS_TO_PING = 2
+PROBE_INTERVAL_S = 1.0
+SILENT_PROBE_INTERVALS = 3
+"""The number of intervals without data after which `wait_unresponsive` returns."""
+HEALTH_CHECK = "/grpc.health.v1.Health/Check"
+REQUIRE_LEADER = {"hasleader": "true"}
+"""The metadata that makes a member without a leader reject a call, or close a stream (clientv3.WithRequireLeader)."""
 FRAME_HEADER_BYTES = 9
 TLS_ALERT = b"\x15\x03"
 """The first bytes of a TLS server's response to plaintext."""
@@ -119,7 +125,9 @@ class Channel(asyncio.Protocol):
         self.on_lost: Callable[[str], object] | None = None
         self._transport: asyncio.Transport | None = None
         self._flush_is_scheduled = False
-        self._has_received = False
+        self._is_draining = False
+        self._read_count = 0
+        self._read_count_at_keepalive = 0
         self._silent_intervals = 0
         self._keepalive_timer: asyncio.TimerHandle | None = None
         self.handshake_done: asyncio.Future[None] = self._loop.create_future()
@@ -128,19 +136,20 @@ class Channel(asyncio.Protocol):
     @property
     def is_usable(self) -> bool:
         """Whether new calls are accepted."""
-        return not (self.connection.is_closed or self.connection.is_draining)
+        return not (self._is_draining or self.connection.is_closed or self.connection.is_draining)
 
     @property
     def is_closed(self) -> bool:
         return self.connection.is_closed
 
-    async def call(self, path: str, payload: bytes) -> bytes:
+    async def call(self, path: str, payload: bytes, *, require_leader: bool = False) -> bytes:
         """Sends one request and returns the response. Cancelling the task cancels the call.
 
         Raises the error for a non-zero gRPC status, or ConnectionLostError.
         """
         future: asyncio.Future[bytes] = self._loop.create_future()
-        stream = self.connection.call_unary(path, payload, partial(self._settle, future), self.metadata or None)
+        metadata = {**REQUIRE_LEADER, **self.metadata} if require_leader else self.metadata
+        stream = self.connection.call_unary(path, payload, partial(self._settle, future), metadata or None)
         try:
             return await future
         except asyncio.CancelledError:
@@ -181,6 +190,25 @@ class Channel(asyncio.Protocol):
             raise ConnectionLostError(f"{self.endpoint}: {cause}") from cause
         return stream
 
+    async def wait_unresponsive(self) -> None:
+        """Probes the server whenever it is silent, and returns once it has not responded to a probe.
+
+        The probe is a gRPC health check, which a client may send more often than a ping. Any response counts.
+        """
+        silent_intervals = 0
+        while silent_intervals < SILENT_PROBE_INTERVALS:
+            if silent_intervals == 1:
+                self.connection.call_unary(HEALTH_CHECK, b"", lambda outcome: None)
+            read_count = self._read_count
+            await asyncio.sleep(PROBE_INTERVAL_S)
+            silent_intervals = silent_intervals + 1 if self._read_count == read_count else 0
+
+    def drain(self) -> None:
+        """Makes the channel unusable for new calls. It closes within KEEPALIVE_S after its last call has finished."""
+        self._is_draining = True
+        if not self.connection.call_count:
+            self.close()
+
     def close(self) -> None:
         """Closes the connection immediately. Calls in flight fail."""
         self.on_lost = None
@@ -198,7 +226,7 @@ class Channel(asyncio.Protocol):
         self._flush()
 
     def data_received(self, data: bytes) -> None:
-        self._has_received = True
+        self._read_count += 1
         self.connection.receive(data)
         self._flush()
         if self.after_read is not None:
@@ -261,11 +289,14 @@ class Channel(asyncio.Protocol):
 
     def _keepalive(self) -> None:
         """Pings a silent server, and closes the connection if it stays silent. Runs every KEEPALIVE_S."""
-        if self._has_received or not self.connection.call_count:
+        if self._is_draining and not self.connection.call_count:
+            self.close()
+            return
+        if self._read_count != self._read_count_at_keepalive or not self.connection.call_count:
             self._silent_intervals = 0
         else:
             self._silent_intervals += 1
-        self._has_received = False
+        self._read_count_at_keepalive = self._read_count
         if self._silent_intervals > SILENT_INTERVALS_TO_PING:
             log.warning("%s did not respond to a ping; closing the connection", self.endpoint)
             self._abort()

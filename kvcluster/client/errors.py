@@ -90,6 +90,13 @@ _UNAVAILABLE = (
 _NEVER_PROPOSED = (errors.NoLeaderError, errors.ProposalDroppedError)
 
 
+def is_endpoint_failure(error: BaseException) -> bool:
+    """Returns whether the error concerns the member and not the request, so that another member may do better."""
+    if isinstance(error, ClientClosedError):
+        return False
+    return isinstance(error, (ConnectionLostError, TimeoutError, *_UNAVAILABLE, *_NEVER_PROPOSED))
+
+
 def is_retryable(error: BaseException, *, is_read: bool) -> bool:
     """Returns whether the request may be retried on another endpoint.
 

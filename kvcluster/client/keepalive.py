@@ -9,8 +9,9 @@ When the lease is lost, the block is cancelled and the `async with` raises `Leas
 With interrupt=False the block continues; check `kept.is_lost` or await `kept.lost()`. Leaving the block stops the renewals; the
 lease itself expires, or its owner revokes it.
 
-A renewal is due after a third of the TTL (as in clientv3). A failed one is retried after a tenth of the TTL. The TTL counts from
-the START of the last successful renewal, because the server may have counted from there.
+A renewal is due after a third of the TTL (as in clientv3). It may take another third, which leaves time for a failover if the
+member does not respond. Failed renewals start at least a tenth of the TTL apart. The TTL counts from the START of the last
+successful renewal, because the server may have counted from there.
 
 Upstream: client/v3/lease.go.
 """
@@ -20,8 +21,9 @@ from __future__ import annotations
 import asyncio
 from types import TracebackType
 
+from kvcluster.client.errors import ClientClosedError
 from kvcluster.client.interface import Lease, LeaseInfo
-from kvcluster.errors import EtcdError, KvClusterError, LeaseNotFoundError, StoppedError
+from kvcluster.errors import EtcdError, KvClusterError, LeaseNotFoundError
 
 
 class LeaseLost(KvClusterError):
@@ -115,12 +117,12 @@ class KeepAlive:
             started_s = loop.time()
             remaining_s = renewed_s + self._ttl_s - started_s
             try:
-                async with asyncio.timeout(max(remaining_s, 0)):
+                async with asyncio.timeout(min(remaining_s, self._ttl_s / 3)):
                     info = await self._client.keep_alive_once(self.id)
             except LeaseNotFoundError:
                 self._set_lost(f"lease {self.id:x} is gone: it expired or was revoked")
                 return
-            except StoppedError as cause:
+            except ClientClosedError as cause:
                 self._set_lost(f"lease {self.id:x} cannot be kept alive: {cause}")
                 return
             except (OSError, EtcdError) as cause:  # TimeoutError and ConnectionLostError are OSErrors
@@ -128,7 +130,7 @@ class KeepAlive:
                     reason = str(cause) or "no response"
                     self._set_lost(f"lease {self.id:x} could not be renewed for {self._ttl_s:g} s: {reason}")
                     return
-                await asyncio.sleep(min(self._ttl_s / 10, max(renewed_s + self._ttl_s - loop.time(), 0)))
+                await asyncio.sleep(min(started_s + self._ttl_s / 10, renewed_s + self._ttl_s) - loop.time())
                 continue
             renewed_s = started_s
             self._ttl_s = float(info.ttl_s)

@@ -1,8 +1,11 @@
 """A client's connection pool, with failover between endpoints.
 
 There is one connection per endpoint, opened on demand. All calls use the current endpoint. After a failure,
-`fail_over(channel)` moves on to the next endpoint, unless another call has already done so. Calls in flight on the old
-connection continue; it is closed with the pool or by the server.
+`fail_over(endpoint)` moves on to the next endpoint, unless another call has already done so. Calls in flight on the old
+connection continue.
+
+A frozen member keeps its connections open, and a write that is sent to it has an unknown outcome. So an endpoint that
+did not respond loses its connection, and failover skips it until it has completed the handshake of a new one.
 
 Upstream: client/v3/internal/resolver, with grpc-go's load balancer.
 """
@@ -16,7 +19,7 @@ from typing import Any
 from kvcluster.client.channel import Channel, open_channel
 from kvcluster.client.endpoints import Endpoint
 from kvcluster.client.errors import ClientClosedError
-from kvcluster.errors import ConnectionLostError, WrongLoopError
+from kvcluster.errors import WrongLoopError
 from kvcluster.process.tasks import cancel_tasks
 
 
@@ -33,6 +36,7 @@ class ChannelPool:
         self._channels: list[Channel | None] = [None] * len(self._endpoints)
         self._draining: list[Channel] = []
         self._connecting: dict[int, asyncio.Task[Channel]] = {}
+        self._unresponsive: set[int] = set()
         self._current = 0
         self._closed = False
 
@@ -60,48 +64,71 @@ class ChannelPool:
         channel = self._channels[index]
         if channel is not None and channel.is_usable:
             return channel
-        connecting = self._connecting.get(index)
-        if connecting is None:
-            # A separate task: the first caller may be cancelled while others wait for the same connection.
-            connecting = self.loop.create_task(open_channel(self._endpoints[index], self._context, self.metadata))
-            self._connecting[index] = connecting
-            connecting.add_done_callback(lambda task: self._connected(index, task))
         try:
-            return await asyncio.shield(connecting)
-        except ConnectionLostError:
-            self._advance(index)
-            raise
+            return await asyncio.shield(self._connect(index))
         except asyncio.CancelledError:
             if self._closed:
                 raise ClientClosedError from None
             raise
 
+    def _connect(self, index: int) -> asyncio.Task[Channel]:
+        """Returns the task that connects to an endpoint. Callers share it, and it continues if they are cancelled."""
+        connecting = self._connecting.get(index)
+        if connecting is None:
+            connecting = self.loop.create_task(open_channel(self._endpoints[index], self._context, self.metadata))
+            self._connecting[index] = connecting
+            connecting.add_done_callback(lambda task: self._connected(index, task))
+        return connecting
+
     def _connected(self, index: int, task: asyncio.Task[Channel]) -> None:
         self._connecting.pop(index, None)
-        if task.cancelled() or task.exception() is not None:
+        if task.cancelled():
+            return
+        if task.exception() is not None:
+            self.fail_over(self._endpoints[index], is_unresponsive=True)
             return
         channel = task.result()
         if self._closed:
             channel.close()
             return
         previous = self._channels[index]
-        if previous is not None:  # the server sent GOAWAY; calls in flight may still complete there
+        if previous is not None:  # calls in flight may still complete there
             self._draining = [draining for draining in (*self._draining, previous) if not draining.is_closed]
         self._channels[index] = channel
+        self._unresponsive.discard(index)
 
-    def fail_over(self, channel: Channel) -> None:
-        """Fails over to the next endpoint, unless `channel` no longer belongs to the current endpoint."""
-        if self._channels[self._current] is channel:
-            self._advance(self._current)
+    def fail_over(self, endpoint: Endpoint, *, is_unresponsive: bool = False) -> None:
+        """Fails over to the next endpoint, if `endpoint` is still the current one.
 
-    def _advance(self, index: int) -> None:
-        if self._current == index:
-            self._current = (index + 1) % len(self._endpoints)
+        Args:
+            endpoint: The endpoint that has failed.
+            is_unresponsive: It sent no response at all, so it gets no more calls on its present connection.
+        """
+        if self._closed or len(self._endpoints) == 1:
+            return
+        index = self._endpoints.index(endpoint)
+        if is_unresponsive:
+            self._unresponsive.add(index)
+            if (channel := self._channels[index]) is not None:
+                channel.drain()
+        if index == self._current:
+            self._advance()
+
+    def _advance(self) -> None:
+        """Moves to the next responsive endpoint, or else to the next one. Reconnects to those that it skips."""
+        count = len(self._endpoints)
+        others = [(self._current + step) % count for step in range(1, count)]
+        for index in others:
+            if index not in self._unresponsive:
+                self._current = index
+                return
+            self._connect(index)
+        self._current = others[0]
 
     async def close(self) -> None:
         """Closes all connections; calls in flight fail. Idempotent."""
         self._closed = True
-        await cancel_tasks(self._connecting.values())
+        await cancel_tasks(list(self._connecting.values()))
         for channel in (*self._channels, *self._draining):
             if channel is not None:
                 channel.close()

@@ -4,8 +4,11 @@
         await client.put(b"k", b"v")
 
 All calls go to the current endpoint. If that endpoint fails, the client fails over to the next. Reads are then retried.
-A write is retried only if it certainly had no effect (retry.py, errors.py); otherwise it raises an error. Watches
-resume automatically (watch.py). A client is bound to one event loop; calls from any other loop raise WrongLoopError.
+A write is retried only if it certainly had no effect (retry.py, errors.py); otherwise it raises an error, and the next
+call goes to another member. With several endpoints, calls require a leader: a member without one rejects them at once,
+so even a write can be retried. Watches resume automatically (watch.py).
+
+A client is bound to one event loop; calls from any other loop raise WrongLoopError.
 
 Upstream: client/v3/client.go.
 """
@@ -22,7 +25,7 @@ from kvcluster.client.endpoints import TlsConfig, parse_endpoints
 from kvcluster.client.errors import TOKEN_ERRORS
 from kvcluster.client.interface import Watch, Watcher
 from kvcluster.client.pool import ChannelPool
-from kvcluster.client.retry import call_with_retry
+from kvcluster.client.retry import call_with_retry, needs_leader
 from kvcluster.client.watch import WatchSession
 from kvcluster.errors import AuthNotEnabledError
 from kvcluster.security.tls import build_grpc_client_context
@@ -70,17 +73,13 @@ async def connect(
         context = build_grpc_client_context(**(tls or TlsConfig())._asdict())
     client = RemoteClient(ChannelPool(parsed, context), timeout_s=timeout_s, user=user, password=password)
     try:
-        await call_with_retry(client._pool, _noop, is_read=True, timeout_s=timeout_s)
+        await client._find_channel()
         if user:
             await client._log_in()
     except BaseException:
         await client.close()
         raise
     return client
-
-
-async def _noop(channel: Channel) -> None:
-    """Does nothing: `connect` only needs the connection."""
 
 
 class RemoteClient(UnaryCalls, Watch):
@@ -125,10 +124,20 @@ class RemoteClient(UnaryCalls, Watch):
         return await self._attempt(path, payload, is_read)
 
     async def _attempt(self, path: str, payload: bytes, is_read: bool) -> bytes:
+        require_leader = len(self._pool) > 1 and needs_leader(path, payload, is_read=is_read)
+
         def attempt(channel: Channel) -> Awaitable[bytes]:
-            return channel.call(path, payload)
+            return channel.call(path, payload, require_leader=require_leader)
 
         return await call_with_retry(self._pool, attempt, is_read=is_read, timeout_s=self.timeout_s)
+
+    async def _find_channel(self) -> Channel:
+        """Returns a channel to the first endpoint that accepts a connection."""
+
+        async def attempt(channel: Channel) -> Channel:
+            return channel
+
+        return await call_with_retry(self._pool, attempt, is_read=True, timeout_s=self.timeout_s)
 
     async def _log_in(self) -> None:
         """Fetches a new auth token, unless authentication is disabled."""
@@ -140,7 +149,7 @@ class RemoteClient(UnaryCalls, Watch):
 
     async def snapshot(self) -> AsyncIterator[bytes]:
         """Streams a snapshot of the store, as a file for `snapshot restore`. Raises EtcdError, ConnectionLostError."""
-        async for chunk in receive_snapshot(await self._pool.acquire()):
+        async for chunk in receive_snapshot(await self._find_channel()):
             yield chunk
 
     async def watch(

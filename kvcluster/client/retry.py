@@ -1,13 +1,14 @@
 """The client's retry policy: failover to the next endpoint, with exponential backoff and jitter.
 
     call to the current endpoint
-      fails, retryable (errors.py) --> next endpoint, after a backoff if all have been tried --> call ...
-      fails otherwise              --> raises that error
-      timeout_s expires            --> raises the last error, or TimeoutError if there was none
+      the member fails, retryable (errors.py) --> next endpoint, after a backoff if all have been tried --> call ...
+      the member fails, outcome unknown       --> raises that error; the next call goes to the next endpoint
+      the request is rejected                 --> raises that error
+      timeout_s expires                       --> raises the last error, or TimeoutError for a write in flight
 
 The backoff doubles from MIN_BACKOFF_S to MAX_BACKOFF_S, with 10 % jitter against a thundering herd (clientv3 waits 25
 ms after it has tried a quorum). Each endpoint gets only a share of a read's timeout, because a frozen member accepts
-connections and never responds.
+connections and never responds. A write gets that share for connecting, and all the remaining time once it is sent.
 
 Upstream: client/v3/retry_interceptor.go.
 """
@@ -19,15 +20,21 @@ from collections.abc import Awaitable, Callable
 from random import SystemRandom
 from typing import TypeVar
 
+from kvcluster import pb
 from kvcluster.client.channel import Channel
-from kvcluster.client.errors import is_retryable
+from kvcluster.client.errors import is_endpoint_failure, is_retryable
 from kvcluster.client.pool import ChannelPool
+from kvcluster.errors import NotSupportedForLearnerError
 from kvcluster.timing.clock import backoff_s
 
 T = TypeVar("T")
 
 MIN_BACKOFF_S = 0.025
 MAX_BACKOFF_S = 0.4
+MIN_CALLER_TIMEOUT_S = 0.05
+"""An attempt that is cancelled after this time counts as timed out, because callers set timeouts of their own."""
+
+_READS_THROUGH_LEADER = ("/LeaseKeepAlive", "/LeaseTimeToLive", "/Authenticate")
 
 
 class Backoff:
@@ -47,30 +54,55 @@ class Backoff:
             await asyncio.sleep(backoff_s(rounds, MIN_BACKOFF_S, MAX_BACKOFF_S) * SystemRandom().uniform(0.9, 1.1))
 
 
+def needs_leader(path: str, payload: bytes, *, is_read: bool) -> bool:
+    """Returns whether a member can serve the request only while it has a leader."""
+    if path.endswith("/Range"):
+        return not pb.RangeRequest.FromString(payload).serializable
+    if path.endswith("/Txn"):
+        txn = pb.TxnRequest.FromString(payload)
+        return not all(op.request_range.serializable for op in (*txn.success, *txn.failure))
+    return path.endswith(_READS_THROUGH_LEADER) if is_read else not path.endswith("/Defragment")
+
+
+def is_rejected_by_learner(error: BaseException | None, pool: ChannelPool) -> bool:
+    """Returns whether a learner has rejected the request, and there is another endpoint to try."""
+    return isinstance(error, NotSupportedForLearnerError) and len(pool) > 1
+
+
 async def call_with_retry(
     pool: ChannelPool, attempt: Callable[[Channel], Awaitable[T]], *, is_read: bool, timeout_s: float
 ) -> T:
     """Runs `attempt` on a connected channel until it succeeds or must not be retried.
 
-    Raises the error of the last attempt, or TimeoutError if `timeout_s` expires before any attempt has failed.
+    When `timeout_s` expires, it raises the error of the last failed attempt. It raises TimeoutError if there is none,
+    or if a write is in flight: an earlier error would wrongly say that the write had no effect.
     """
     last_error: Exception | None = None
     backoff = Backoff(len(pool))
-    attempt_timeout_s = timeout_s / min(len(pool), 3) if is_read and len(pool) > 1 else None
+    share_s = timeout_s / min(len(pool), 3) if len(pool) > 1 else None
     try:
         async with asyncio.timeout(timeout_s):
             while True:
-                channel: Channel | None = None
+                endpoint, started_s, is_writing = pool.endpoint, pool.loop.time(), False
                 try:
-                    channel = await pool.acquire()
-                    async with asyncio.timeout(attempt_timeout_s):
+                    async with asyncio.timeout(share_s) as attempt_timeout:
+                        channel = await pool.acquire()
+                        if not is_read:
+                            attempt_timeout.reschedule(None)
+                            is_writing, last_error = True, None
                         return await attempt(channel)
+                except asyncio.CancelledError:
+                    if pool.loop.time() - started_s >= MIN_CALLER_TIMEOUT_S:
+                        pool.fail_over(endpoint, is_unresponsive=True)
+                    raise
                 except Exception as error:
-                    if not (isinstance(error, TimeoutError) and is_read) and not is_retryable(error, is_read=is_read):
+                    is_learner = is_rejected_by_learner(error, pool)
+                    if not is_learner and not is_endpoint_failure(error):
+                        raise
+                    pool.fail_over(endpoint, is_unresponsive=isinstance(error, TimeoutError))
+                    if is_writing and not is_learner and not is_retryable(error, is_read=False):
                         raise
                     last_error = error
-                    if channel is not None:
-                        pool.fail_over(channel)
                 await backoff.wait()
     except TimeoutError:
         if last_error is not None and not isinstance(last_error, TimeoutError):

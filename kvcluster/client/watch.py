@@ -13,6 +13,10 @@ watcher: `next_revision`, the revision after the last event delivered (or after 
 from "now", the server's confirmation). Every new create request starts there, on any member; a member that is behind makes
 the watch wait. If that revision has been compacted, the watch fails with CompactedError.
 
+The stream requires a leader, so a partitioned member closes it after three election timeouts. A frozen member closes nothing;
+a client with several endpoints detects it with probes (`Channel.wait_unresponsive`). Failures of other calls do not move the
+stream, because the `next_revision` of an idle watcher may have been compacted.
+
 A slow reader does not delay other watchers of the stream. When its queue is full, its watcher is cancelled on the server, and
 created again from `next_revision` when the reader has drained it. The server then reads from its history; if that has been
 compacted meanwhile, the watch fails with CompactedError.
@@ -32,36 +36,26 @@ from collections import deque
 from collections.abc import Awaitable, Callable
 
 from kvcluster import pb
-from kvcluster.client.channel import Channel
+from kvcluster.client.channel import REQUIRE_LEADER, Channel
 from kvcluster.client.codec import decode_events
 from kvcluster.client.errors import (
     INTERNAL,
     TOKEN_ERRORS,
     ClientClosedError,
     RpcError,
-    UnavailableError,
     error_from_cancel_reason,
+    is_endpoint_failure,
 )
 from kvcluster.client.interface import Event, WatchBatch, Watcher
 from kvcluster.client.pool import ChannelPool
 from kvcluster.client.queue import WatchQueue
-from kvcluster.client.retry import Backoff
-from kvcluster.errors import (
-    ConnectionLostError,
-    KvClusterError,
-    LeaderChangedError,
-    NoLeaderError,
-    StoppedError,
-    WatchCanceledError,
-    WrongLoopError,
-)
+from kvcluster.client.retry import Backoff, is_rejected_by_learner
+from kvcluster.errors import KvClusterError, WatchCanceledError, WrongLoopError
 from kvcluster.wire import ClientStream
 
 log = logging.getLogger(__name__)
 
 PATH = "/etcdserverpb.Watch/Watch"
-METADATA = {"hasleader": "true"}
-"""The require-leader metadata: a member without a leader closes the stream, and the watches fail over."""
 
 PROGRESS_RETRY_S = 0.1
 
@@ -142,7 +136,7 @@ class _Stream:
         self.live: dict[int, RemoteWatcher] = {}
         self.pending: deque[RemoteWatcher] = deque()
         self.closed: asyncio.Future[Exception | None] = asyncio.get_running_loop().create_future()
-        self._stream: ClientStream = channel.open_stream(PATH, self, METADATA)
+        self._stream: ClientStream = channel.open_stream(PATH, self, REQUIRE_LEADER)
 
     def create(self, watcher: RemoteWatcher) -> None:
         self.pending.append(watcher)
@@ -164,6 +158,10 @@ class _Stream:
 
     def close(self) -> None:
         self._stream.cancel()
+
+    async def end_when_unresponsive(self) -> None:
+        await self.channel.wait_unresponsive()
+        self.on_end(TimeoutError(f"{self.channel.endpoint} did not respond to a health check"))
 
     # ---- the channel's StreamReceiver ----
 
@@ -211,7 +209,7 @@ class _Stream:
             return
         watcher.watch_id = None
         error = error_from_cancel_reason(response.cancel_reason, response.compact_revision)
-        if isinstance(error, _RESUMABLE):  # this member cannot serve now: all watches move to another one
+        if is_endpoint_failure(error):  # this member cannot serve now: all watches move to another one
             self.close()
             self.on_end(error)
             return
@@ -230,12 +228,9 @@ class _Stream:
                 self.cancel(watcher)  # until the reader drains the queue
 
 
-_RESUMABLE = (ConnectionLostError, UnavailableError, NoLeaderError, LeaderChangedError, StoppedError, TimeoutError)
-
-
 def _is_resumable(error: Exception | None) -> bool:
     """Whether the watches can resume on another stream after this error (clientv3: on Unavailable and Internal)."""
-    if error is None or isinstance(error, (*_RESUMABLE, WatchCanceledError)):
+    if error is None or is_endpoint_failure(error) or isinstance(error, WatchCanceledError):
         return True
     return isinstance(error, RpcError) and error.code == INTERNAL
 
@@ -326,25 +321,33 @@ class WatchSession:
                 error = cause
             if isinstance(error, ClientClosedError):
                 self._fail_all(error)
-            elif _is_resumable(error) or (self.log_in is not None and isinstance(error, TOKEN_ERRORS)):
-                log.info("watch stream to %s ended: %s", self._pool.endpoint, error)
+            elif self._can_resume(error):
                 self._last_error = error
                 if channel is not None:
-                    self._pool.fail_over(channel)
+                    log.info("watch stream to %s ended: %s", channel.endpoint, error)
+                    self._pool.fail_over(channel.endpoint, is_unresponsive=isinstance(error, TimeoutError))
                 await self._backoff.wait()
             else:
                 assert error is not None
                 self._fail_all(error)
 
+    def _can_resume(self, error: Exception | None) -> bool:
+        if isinstance(error, TOKEN_ERRORS):
+            return self.log_in is not None
+        return _is_resumable(error) or is_rejected_by_learner(error, self._pool)
+
     async def _serve(self, stream: _Stream) -> Exception | None:
         """Creates every waiting watcher on the stream. Returns the error that closed the stream, or None."""
         self._stream = stream
+        probing = asyncio.create_task(stream.end_when_unresponsive()) if len(self._pool) > 1 else None
         try:
             for watcher in self._watchers:
                 if not watcher.queue.is_full:
                     stream.create(watcher)
             return await stream.closed
         finally:
+            if probing is not None:
+                probing.cancel()
             self._stream = None
             stream.close()
             for watcher in stream.live.values():

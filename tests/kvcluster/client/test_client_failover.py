@@ -1,0 +1,300 @@
+"""A client with several endpoints fails over when its member suffers one of the faults of `cluster.faults`."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import suppress
+from typing import Any, TypeVar
+
+import pytest
+
+from kvcluster import AsyncCluster, Election, Lock, RangeOp, Session, connect, errors, keep_alive
+from kvcluster.client import LeaseInfo, RemoteClient, SessionExpired, Watcher
+from kvcluster.client.sync import connect as connect_sync
+from tests.waiting import WAIT_S
+
+from .proxy import Proxy
+
+T = TypeVar("T")
+
+SHORT_S = 0.2
+"""The timeout of calls that are allowed to fail."""
+FAILURES = (errors.EtcdError, OSError)
+
+OUTAGES = ["kill", "pause", "partition"]
+FAULTS: dict[str, Callable[[Any, int], Awaitable[None]]] = {
+    "kill": lambda faults, member: faults.kill(member),
+    "pause": lambda faults, member: faults.pause(member),
+    "partition": lambda faults, member: faults.partition(member),
+    "latency": lambda faults, member: faults.delay(member, 2 * SHORT_S),
+    "loss": lambda faults, member: faults.drop(member, 0.7),
+}
+each_role = pytest.mark.parametrize("role", ["leader", "follower"])
+
+
+@pytest.fixture
+async def cluster(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[AsyncCluster]:
+    monkeypatch.setattr("kvcluster.client.channel.PROBE_INTERVAL_S", 0.1)
+    async with AsyncCluster(members=3, port=0) as cluster:
+        yield cluster
+
+
+async def choose(cluster: AsyncCluster, role: str) -> tuple[int, list[str]]:
+    """Returns a member with this role, and all endpoints, beginning with its own."""
+    member = (await cluster.wait_leader() + (role == "follower")) % 3
+    return member, cluster.urls[member:] + cluster.urls[:member]
+
+
+async def inject(cluster: AsyncCluster, fault: str, member: int) -> None:
+    """Injects a fault. After an outage, it waits until the other members have a leader."""
+    await FAULTS[fault](cluster.faults, member)
+    if fault in OUTAGES:
+        await cluster.wait_leader(other_than=member)
+
+
+async def until_success(call: Callable[[], Awaitable[T]]) -> T:
+    """Retries a call with a short timeout of the caller's own."""
+    while True:
+        with suppress(*FAILURES):
+            return await asyncio.wait_for(call(), SHORT_S)
+
+
+async def read_until(watcher: Watcher, last: bytes) -> list[bytes]:
+    values: list[bytes] = []
+    while last not in values:
+        values += [event.kv.value for event in (await anext(watcher)).events]
+    return values
+
+
+async def wait_watchers(cluster: AsyncCluster, count: int) -> None:
+    """Waits until that many contenders watch the key of their predecessor."""
+    while sum(len(cluster.member(member).hub) for member in range(3)) < count:
+        await cluster.client().get(b"k")
+
+
+async def wait_leaderless(client: RemoteClient) -> None:
+    while (await client.status()).leader:
+        pass
+
+
+class ImpatientReader:
+    """A client whose reads time out quickly and are retried, while its writes are sent once and may take long."""
+
+    def __init__(self, client: RemoteClient) -> None:
+        self._client = client
+
+    def __getattr__(self, name: str) -> Any:
+        call = getattr(self._client, name)
+        if name not in ("get", "range"):
+            return call
+        return lambda *arguments, **options: until_success(lambda: call(*arguments, **options))
+
+
+# -- puts and watches -----------------------------------------------------------------------------------------------
+
+
+@each_role
+@pytest.mark.parametrize("fault", OUTAGES)
+async def test_put_after_a_failed_put_succeeds(cluster: AsyncCluster, fault: str, role: str):
+    member, urls = await choose(cluster, role)
+    async with await connect(urls, timeout_s=WAIT_S) as client:
+        await inject(cluster, fault, member)
+        client.timeout_s = SHORT_S
+        with suppress(*FAILURES):
+            await client.put(b"first", b"")
+        client.timeout_s = WAIT_S
+        await client.put(b"second", b"")
+
+
+@each_role
+@pytest.mark.parametrize("fault", FAULTS)
+async def test_puts_resume_and_none_is_applied_twice(cluster: AsyncCluster, fault: str, role: str):
+    """The puts go on during the election. A second client only watches, so it has to detect the fault by itself."""
+    member, urls = await choose(cluster, role)
+    async with await connect(urls, timeout_s=WAIT_S) as writer, await connect(urls, timeout_s=WAIT_S) as reader:
+        watcher = await reader.watch(b"k")
+        values = (b"%d" % number for number in range(10**6))
+
+        async def put_next() -> bytes:
+            await writer.put(b"k", value := next(values))
+            return value
+
+        await FAULTS[fault](cluster.faults, member)
+        acknowledged = [await until_success(put_next) for _ in range(5)]
+        seen = await read_until(watcher, acknowledged[-1])
+        assert [value for value in seen if value in acknowledged] == acknowledged
+        assert len(set(seen)) == len(seen)
+
+
+@each_role
+@pytest.mark.parametrize("fault", FAULTS)
+async def test_blocking_client_fails_over(cluster: AsyncCluster, fault: str, role: str):
+    member, urls = await choose(cluster, role)
+    loop = asyncio.get_running_loop()
+
+    def work() -> None:
+        with connect_sync(urls, timeout_s=WAIT_S) as client, client.watch(b"k") as watcher:
+            lease = client.grant(WAIT_S)
+            client._inner.timeout_s = SHORT_S
+            asyncio.run_coroutine_threadsafe(inject(cluster, fault, member), loop).result()
+            while True:
+                with suppress(*FAILURES):
+                    client.put(b"k", b"v", lease=lease.id)
+                    client.keep_alive_once(lease.id)
+                    break
+            assert next(watcher).events[0].kv.value == b"v"
+
+    await asyncio.to_thread(work)
+
+
+async def test_member_without_a_leader_costs_no_write_and_still_serves_local_reads(cluster: AsyncCluster):
+    member, urls = await choose(cluster, "follower")
+    await cluster.faults.partition(member)
+    async with await connect(urls, timeout_s=WAIT_S) as client:
+        await wait_leaderless(client)
+        await client.get(b"k", serializable=True)
+        await client.txn(success=[RangeOp(b"k", serializable=True)])
+        assert (await client.status()).member_id == cluster.member(member).id
+        await client.put(b"k", b"v")
+
+
+async def test_failover_does_not_return_to_a_paused_member(cluster: AsyncCluster):
+    """Without a quorum the client tries all endpoints in turn. A write would be lost on the paused member."""
+    member, urls = await choose(cluster, "leader")
+    async with await connect(urls, timeout_s=WAIT_S) as client:
+        await cluster.faults.pause(member)
+        await cluster.faults.partition([0], [1], [2])
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(client.put(b"first", b""), SHORT_S)
+        for other in {0, 1, 2} - {member}:
+            async with await connect(cluster.urls[other], timeout_s=WAIT_S) as pinned:
+                await wait_leaderless(pinned)
+        writing = asyncio.ensure_future(client.put(b"second", b""))
+        await cluster.faults.heal()
+        await writing
+
+
+async def test_write_in_flight_does_not_raise_the_error_of_an_earlier_attempt(cluster: AsyncCluster):
+    """That error would say that the write was never sent."""
+    first, second = Proxy(cluster.urls[0]), Proxy(cluster.urls[1])
+    await first.start()
+    await second.start()
+    async with await connect([second.url, first.url], timeout_s=WAIT_S) as client:
+        client._pool.fail_over(client._pool.endpoint)  # the connection to `second` stays open
+        await first.stop()
+        second.is_swallowing = True
+        client.timeout_s = SHORT_S
+        with pytest.raises(OSError) as raised:
+            await client.put(b"k", b"v")
+        assert isinstance(raised.value, TimeoutError) or not second.swallowed.is_set()
+    await second.stop()
+
+
+async def test_learner_is_skipped(cluster: AsyncCluster):
+    learner = await cluster.add_member(learner=True)
+    urls = [cluster.urls[learner], cluster.urls[0]]
+    async with await connect(urls, timeout_s=WAIT_S) as writer, await connect(urls, timeout_s=WAIT_S) as reader:
+        watcher = await reader.watch(b"k")
+        await writer.put(b"k", b"v")
+        assert await read_until(watcher, b"v") == [b"v"]
+
+
+# -- keep-alives, locks and elections -------------------------------------------------------------------------------
+
+
+@each_role
+@pytest.mark.parametrize("fault", FAULTS)
+async def test_standby_takes_over_a_lock_and_an_election(cluster: AsyncCluster, fault: str, role: str):
+    member, urls = await choose(cluster, role)
+    async with (
+        await connect(urls, timeout_s=WAIT_S) as first,
+        await connect(urls, timeout_s=WAIT_S) as second,
+        Session(ImpatientReader(first), ttl_s=WAIT_S) as active,
+        Session(ImpatientReader(second), ttl_s=WAIT_S) as standby,
+    ):
+        lock, election = Lock(active, b"lock"), Election(active, b"election")
+        await lock.acquire()
+        await election.campaign(b"active")
+        waiting = [
+            asyncio.ensure_future(Lock(standby, b"lock").acquire()),
+            asyncio.ensure_future(Election(standby, b"election").campaign(b"standby")),
+        ]
+        await wait_watchers(cluster, 2)
+        await inject(cluster, fault, member)
+        assert not any(task.done() for task in waiting)
+        for give_up in (lock.release, election.resign):
+            await (give_up() if fault in OUTAGES else until_success(give_up))
+        await asyncio.gather(*waiting)
+        assert (await election.leader()).value == b"standby"
+        await until_success(lambda: first.keep_alive_once(active.lease))
+        await cluster.faults.heal()
+
+
+@pytest.mark.parametrize("failure", [None, errors.StoppedError()], ids=["silent", "stopped"])
+async def test_renewal_is_retried_before_the_lease_expires(failure: Exception | None, monkeypatch: pytest.MonkeyPatch):
+    loop = asyncio.get_running_loop()
+    monkeypatch.setattr(loop, "time", lambda: now_s)
+    now_s, renewals = 0.0, 0
+
+    class FailingOnce:
+        async def keep_alive_once(self, id: int) -> LeaseInfo:
+            nonlocal renewals
+            renewals += 1
+            if renewals == 1:
+                raise failure or await asyncio.Future()
+            return LeaseInfo(id, 30, 30)
+
+    async with keep_alive(FailingOnce(), 1, ttl_s=30):  # type: ignore[arg-type]
+        while renewals < 2:
+            now_s += 1
+            await asyncio.sleep(0)
+
+
+async def test_delayed_release_does_not_unlock_a_later_acquisition(cluster: AsyncCluster):
+    client: Any = cluster.client()
+    delete_if, delayed = client.delete_if, []
+
+    async def time_out(key: bytes, *, mod_revision: int) -> None:
+        delayed.append(lambda: delete_if(key, mod_revision=mod_revision))
+        raise TimeoutError
+
+    async with Session(client) as one, Session(cluster.client()) as other:
+        lock = Lock(one, b"lock")
+        await lock.acquire()
+        client.delete_if = time_out
+        with pytest.raises(TimeoutError):
+            await lock.release()
+        assert len(delayed) == 1, "a write with an unknown outcome was retried"
+        await lock.acquire()
+        await delayed[0]()
+        assert not await Lock(other, b"lock").try_acquire()
+
+
+async def test_candidate_without_a_key_is_not_elected(cluster: AsyncCluster):
+    client = cluster.client()
+    async with Session(client) as one, Session(client, ttl_s=WAIT_S) as other:
+        election = Election(one, b"election")
+        await election.campaign(b"one")
+        waiting = asyncio.ensure_future(Election(other, b"election").campaign(b"other"))
+        await wait_watchers(cluster, 1)
+        await client.delete(b"election/%x" % other.lease)
+        await election.resign()
+        with pytest.raises(SessionExpired):
+            await waiting
+
+
+async def test_waiter_survives_a_failover_after_a_compaction(cluster: AsyncCluster):
+    member, urls = await choose(cluster, "follower")
+    direct = cluster.client()
+    async with await connect(urls, timeout_s=WAIT_S) as client, Session(direct) as one, Session(client) as other:
+        lock = Lock(one, b"lock")
+        await lock.acquire()
+        waiting = asyncio.ensure_future(Lock(other, b"lock").acquire())
+        await wait_watchers(cluster, 1)
+        for _ in range(3):
+            await direct.put(b"k", b"")
+        await cluster.faults.compact()
+        await cluster.faults.kill(member)
+        await lock.release()
+        await waiting

@@ -23,6 +23,7 @@ from kvcluster.process.tasks import cancel_tasks
 MIDPOINT = MAX_OUTAGE
 STATUS = "/etcdserverpb.Maintenance/Status"
 MOVE_LEADER = "/etcdserverpb.Maintenance/MoveLeader"
+RANGE = "/etcdserverpb.KV/Range"
 COMPACT = "/etcdserverpb.KV/Compact"
 
 
@@ -113,7 +114,10 @@ class ScenarioRunner:
     async def _compact(self) -> None:
         """Compacts at the current revision, and waits until the server has removed the old revisions."""
         channel = self._channels[0]
-        request = pb.CompactionRequest(revision=(await self._status(channel)).header.revision, physical=True)
+        # A read gives the revision to every user; in etcd 3.6 a status request requires the root role.
+        read = pb.RangeRequest(key=self._context.plan.prefix.encode(), count_only=True).SerializeToString()
+        current = pb.RangeResponse.FromString(await self._call(channel, RANGE, read, "reading the revision"))
+        request = pb.CompactionRequest(revision=current.header.revision, physical=True)
         await self._call(channel, COMPACT, request.SerializeToString(), "the compaction")
 
     async def _change_leader(self) -> None:

@@ -106,6 +106,8 @@ def _find_doubt(result: Result, slo: Sequence[FailCondition], *, has_failed: boo
         waited_share = result.generator["waited_share"]
         waiting = f" (waited for a CPU {waited_share:.0%} of the time)" if waited_share > BUSY_HOST else ""
         return f"generator saturated{waiting}"
+    if offered_rate(result.plan) * result.plan.duration_s < 1:
+        return "too short for one operation: raise --duration"
     if not has_failed:
         return None if result.operations else "no watched key was written: lower --watched-keys"
     delay_ms = result.generator["longest_delay_ms"]

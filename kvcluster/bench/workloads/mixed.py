@@ -25,13 +25,16 @@ def make(context: WorkerContext) -> BenchWorkload:
     plan = context.plan
     template = put_template(plan)
     rng = Random(f"mixed {plan.seed} {context.index}")
-    puts = [
-        template.fill(make_key(plan, number))
-        for number in key_numbers(plan, context.index, prebuilt_request_count(plan))
-    ]
+    keys = [make_key(plan, number) for number in key_numbers(plan, context.index, prebuilt_request_count(plan))]
     requests = [
-        (RANGE, range_) if rng.random() < plan.read_ratio else (PUT, put)
-        for range_, put in zip(range_requests(plan, context.index), puts, strict=True)
+        (RANGE, range_) if rng.random() < plan.read_ratio else (PUT, key)
+        for range_, key in zip(range_requests(plan, context.index), keys, strict=True)
     ]
     next_request = cycle(requests).__next__
-    return Unary(context, "requests", lambda caller: next_request(), fill=fill_requests(plan))
+
+    def source(caller: int) -> tuple[str, bytes]:
+        """Builds a put only when it is sent, because its value may be large."""
+        path, request_or_key = next_request()
+        return path, template.fill(request_or_key) if path == PUT else request_or_key
+
+    return Unary(context, "requests", source, fill=fill_requests(plan))

@@ -5,11 +5,12 @@ Upstream: etcd's tools/benchmark/cmd/put.go.
 
 from __future__ import annotations
 
+from itertools import cycle
+
 from kvcluster.bench.workloads import BenchWorkload, WorkerContext
 from kvcluster.bench.workloads.unary import (
     PUT,
     Unary,
-    cycle_requests,
     key_numbers,
     make_key,
     prebuilt_request_count,
@@ -31,4 +32,6 @@ def make(context: WorkerContext) -> BenchWorkload:
 
         return Unary(context, "puts", source)
     numbers = key_numbers(plan, context.index, prebuilt_request_count(plan))
-    return Unary(context, "puts", cycle_requests(PUT, [template.fill(make_key(plan, number)) for number in numbers]))
+    # Only the keys are built in advance: thousands of requests with large values would not fit in memory.
+    keys = cycle([make_key(plan, number) for number in numbers])
+    return Unary(context, "puts", lambda caller: (PUT, template.fill(next(keys))))

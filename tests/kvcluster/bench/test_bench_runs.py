@@ -7,6 +7,7 @@ import json
 import multiprocessing
 import os
 import socket
+import tracemalloc
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
@@ -16,7 +17,9 @@ import pytest
 from kvcluster import AsyncCluster
 from kvcluster.bench import BenchProgress, LoadError, Plan, run_plan
 from kvcluster.bench.connections import open_channels
+from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.workers import receive_in_thread
+from kvcluster.bench.workloads import WorkerContext, import_workload
 from tests.waiting import WAIT_S
 
 SMALL = Plan(
@@ -65,6 +68,20 @@ async def test_operations_of_the_warm_up_do_not_count_towards_the_total():
         puts = (await cluster.client().get(b"x")).revision - 1
     assert result.operations == 5
     assert puts > 5 + 2, "puts of the warm-up were counted"  # 2: a put may be in flight at the end of each phase
+
+
+@pytest.mark.parametrize("workload", ["put", "mixed"])
+def test_requests_with_large_values_are_not_built_in_advance(workload: str):
+    plan = Plan(workload=workload, total=200, val_size=1_000_000)
+    context = WorkerContext(plan, 0, 1, Recorder(), lambda data: None)
+    module = import_workload(workload)
+    tracemalloc.start()
+    try:
+        module.make(context)
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak_bytes < 20 * plan.val_size
 
 
 async def test_sequential_keys_and_sizes_are_as_planned():

@@ -52,7 +52,7 @@ async def _store_version(plan: Plan) -> str:
     if not outcome.ok:
         return ""
     status = pb.StatusResponse.FromString(outcome.payload)
-    for field in UnknownFieldSet(status):
+    for field in UnknownFieldSet(status):  # type: ignore[attr-defined]  # the stubs lack __iter__
         if field.field_number == STATUS_FIELD and isinstance(field.data, bytes):
             return field.data.decode(errors="replace")
     return f"etcd {status.version}"

@@ -132,7 +132,7 @@ async def _run(plans: list[tuple[str, Any]], settings: Any, report: dict[str, An
     if not output["dask"]:  # a wrong address should not be found only after the sweeps before it
         for _, plan in plans[1:]:
             await check_permissions(plan)
-    curves = []
+    curves: list[Any] = []
     for _, plan in plans:
         curves.append(await _run_curve(plan, settings, report, output, is_first=not curves))
         if curves[-1].interrupted == STOPPED_BY_USER:

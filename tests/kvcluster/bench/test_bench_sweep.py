@@ -127,7 +127,7 @@ async def test_an_inconclusive_step_is_repeated():
 @pytest.mark.parametrize(
     ("error", "reason"),
     [
-        (LoadError("refused"), "refused"),
+        (LoadError("unreachable"), "unreachable"),
         (asyncio.CancelledError(), "stopped by the user"),
         (None, "stopped by the user"),
     ],

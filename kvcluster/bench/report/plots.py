@@ -57,7 +57,13 @@ def _format_thousands(axes: Any) -> None:
 
 def _timeline(result: Mapping[str, Any]) -> list[Mapping[str, Any]]:
     """Returns the timeline. Old result files have no span_s."""
-    return [{"span_s": 1.0, **row} for row in result["timeline"]]
+    rows = [{"span_s": 1.0, **row} for row in result["timeline"]]
+    watch = result.get("watch") or {}
+    if watch.get("scenario") and not watch["lost"] and not result["interrupted"]:
+        # A put that a leader change has dropped times out after the load has ended. That wait is no drop in throughput.
+        end_s = max(watch["delivering_s"], result["plan"]["duration_s"])
+        return [row for row in rows if row["s"] + row["span_s"] / 2 < end_s] or rows
+    return rows
 
 
 def _midpoints(timeline: list[Mapping[str, Any]]) -> list[float]:
@@ -74,8 +80,8 @@ def _mark_scenario_steps(axes: Any, result: Mapping[str, Any]) -> None:
     scenario = (result.get("watch") or {}).get("scenario") or {}
     for number, step in enumerate(scenario.get("steps", ())):
         axes.axvline(step["s"], color=GREY, linewidth=1, linestyle=":")
-        position = (step["s"], 0.98 - 0.06 * number)
-        axes.annotate(f" {step['name']}", position, xycoords=("data", "axes fraction"), va="top", fontsize=8)
+        position = (step["s"], 0.04 + 0.06 * number)
+        axes.annotate(f" {step['name']}", position, xycoords=("data", "axes fraction"), fontsize=8)
 
 
 def plot_throughput(axes: Any, result: Mapping[str, Any]) -> None:

@@ -51,7 +51,7 @@ class ScenarioRunner:
         if progress >= self._outage_at and not self._has_outage_begun:
             self._has_outage_begun = True
             if scenario := self._context.plan.watcher_scenario:
-                self._record_step(scenario)
+                self._record_step("disconnect" if scenario == "reconnect" else scenario)
                 self._context.broadcast({"outage": True})
         if progress >= MIDPOINT and self._midpoint_task is None:
             self._midpoint_task = asyncio.ensure_future(self._run_midpoint())

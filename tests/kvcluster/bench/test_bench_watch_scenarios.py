@@ -85,7 +85,8 @@ async def test_watchers_catch_up_in_each_scenario(urls: list[str]):
         assert result["interrupted"] is None and result["error_messages"] == {}
         assert faults_of(result) == (0, 0, 0) and watch["compacted"] == 0
         assert watch["delivered"] == watch["expected"] == WATCHERS * PUTS
-        assert [step["name"] for step in watch["scenario"]["steps"]] == [scenario, "catch-up"]
+        first_step = "disconnect" if scenario == "reconnect" else scenario
+        assert [step["name"] for step in watch["scenario"]["steps"]] == [first_step, "catch-up"]
         assert watch["scenario"]["not_caught_up"] == 0 and "catch_up_ms" in watch["scenario"]
         assert watch["scenario"]["backlog"] > 0 or scenario == "compaction"
 

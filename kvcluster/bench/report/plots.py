@@ -57,7 +57,7 @@ def _format_thousands(axes: Any) -> None:
 
 def _timeline(result: Mapping[str, Any]) -> list[Mapping[str, Any]]:
     """Returns the timeline. Old result files have no span_s."""
-    rows = [{"span_s": 1.0, **row} for row in result["timeline"]]
+    rows: list[Mapping[str, Any]] = [{"span_s": 1.0, **row} for row in result["timeline"]]
     watch = result.get("watch") or {}
     if watch.get("scenario") and not watch["lost"] and not result["interrupted"]:
         # A put that a leader change has dropped times out after the load has ended. That wait is no drop in throughput.

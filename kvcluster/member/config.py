@@ -11,6 +11,8 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import NamedTuple
 
+from kvcluster.mvcc import DEFAULT_LIMITS, TierLimits
+
 
 class MemberRecord(NamedTuple):
     """A member as its peers see it. Each member publishes its own `client_urls` and `name` once it runs."""
@@ -76,6 +78,8 @@ class MemberConfig:
     snapshot_step_records: int = 1000
     # How long a snapshot is kept in memory if no member seems to need it.
     snapshot_hold_ticks: int = 20
+    # Which records the store keeps in slabs instead of as objects.
+    tier_limits: TierLimits = DEFAULT_LIMITS
     # Expired leases: the check interval, the batch size, and the limit of revocations in flight (etcd: 500 ms, 500,
     # 16). The rest wait for the next check.
     lease_check_ticks: int = 5

@@ -117,7 +117,7 @@ class Member:
         self.id = config.id
         self.cluster_id = config.cluster_id
         self.name = config.record.name
-        self.store = Store()
+        self.store = Store(config.tier_limits)
         self.lessor = Lessor(
             ticks_per_second=1000 / config.tick_ms, min_ttl_s=config.min_lease_ttl_s, slack_ticks=LEASE_SLACK_TICKS
         )
@@ -146,7 +146,7 @@ class Member:
         self._replay_end = storage.last_index()
         """Index of the last entry written before this start; 0 once that entry has been applied."""
         self.log = LogCompactor(config, storage, self.applier.state, snapshot)
-        self._snapshot_receiver = SnapshotReceiver()
+        self._snapshot_receiver = SnapshotReceiver(config.tier_limits)
         self._node = RawNode(
             Config(
                 id=config.id,
@@ -495,11 +495,12 @@ class Member:
     def background(self) -> bool:
         """Does a bounded amount of background work, and returns whether there is more.
 
-        The work is: unsynced watchers, physical compaction, sending and receiving snapshots, dropping log entries, and
-        `deferred_calls`.
+        The work is: unsynced watchers, physical compaction, moving cold records, sending and receiving snapshots, dropping
+        log entries, and `deferred_calls`.
         """
         more_watchers = self.hub.catch_up()
         more_compaction = self.store.compact_step()
+        more_tiering = not self._replay_end and self.store.tier_step()  # it would delay the first response
         more_log = self.log.step(self.now_tick, self.leadership.followers_lagging)
         is_reading = self._snapshot_receiver.is_reading
         try:
@@ -517,7 +518,7 @@ class Member:
             deferred_calls, self.deferred_calls = self.deferred_calls, []
             for call in deferred_calls:
                 self._run(call)
-        return more_watchers or more_compaction or more_log or is_reading or bool(self.deferred_calls)
+        return more_watchers or more_compaction or more_tiering or more_log or is_reading or bool(self.deferred_calls)
 
     def stop(self, error: EtcdError | None = None) -> None:
         """Fails all pending and future requests with `error` (default: server stopped)."""

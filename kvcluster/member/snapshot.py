@@ -19,7 +19,7 @@ from kvcluster.apply import Membership, State
 from kvcluster.auth import AuthStore
 from kvcluster.errors import CorruptSnapshotError
 from kvcluster.lease import Lessor
-from kvcluster.mvcc import ChunkReader, SnapshotDecoder
+from kvcluster.mvcc import DEFAULT_LIMITS, ChunkReader, SnapshotDecoder, TierLimits
 
 MAGIC: Final = b"kvcluster member 1\n"
 _LENGTH: Final = struct.Struct("<Q")
@@ -79,10 +79,11 @@ class StateEncoder:
 class StateDecoder:
     """Decodes a snapshot in steps, without touching the current state. Any step may raise CorruptSnapshotError."""
 
-    __slots__ = ("_source", "_store", "_lessor", "_settings")
+    __slots__ = ("_source", "_limits", "_store", "_lessor", "_settings")
 
-    def __init__(self, chunks: Iterable[bytes]) -> None:
+    def __init__(self, chunks: Iterable[bytes], limits: TierLimits = DEFAULT_LIMITS) -> None:
         self._source = ChunkReader(chunks)
+        self._limits = limits
         self._store: SnapshotDecoder | None = None
         self._lessor = b""
         self._settings: _Settings | None = None
@@ -121,7 +122,7 @@ class StateDecoder:
         if self._source.is_at_end() or self._source.read(len(MAGIC)) != MAGIC:
             raise CorruptSnapshotError("not a member snapshot")
         self._begin_section()
-        self._store = SnapshotDecoder(self._source)
+        self._store = SnapshotDecoder(self._source, self._limits)
 
     def _begin_section(self) -> None:
         self._source.begin_section(_LENGTH.size)
@@ -138,7 +139,7 @@ def load_state(state: State, chunks: Iterable[bytes]) -> None:
 
     If it raises CorruptSnapshotError, nothing has changed.
     """
-    decoder = StateDecoder(chunks)
+    decoder = StateDecoder(chunks, state.store.limits)
     decoder.step(0)
     decoder.adopt_into(state)
 

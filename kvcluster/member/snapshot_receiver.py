@@ -17,6 +17,7 @@ from typing import Final
 from kvcluster.apply import State
 from kvcluster.errors import CorruptSnapshotError
 from kvcluster.member.snapshot import StateDecoder, load_state
+from kvcluster.mvcc import TierLimits
 from kvcluster.raft import Message, Snapshot, chunks_of
 
 STEP_RECORDS: Final = 300
@@ -26,9 +27,10 @@ STEP_RECORDS: Final = 300
 class SnapshotReceiver:
     """Decodes at most one snapshot at a time, and keeps the last decoded one until it is loaded."""
 
-    __slots__ = ("_message", "_index", "_decoder", "_decoded")
+    __slots__ = ("_limits", "_message", "_index", "_decoder", "_decoded")
 
-    def __init__(self) -> None:
+    def __init__(self, limits: TierLimits) -> None:
+        self._limits = limits
         self._message: Message | None = None
         self._index = 0
         self._decoder: StateDecoder | None = None
@@ -43,7 +45,7 @@ class SnapshotReceiver:
         assert snapshot is not None
         if self._message is None or snapshot.index > self._index:
             self._index = snapshot.index
-            self._decoder = StateDecoder(chunks_of(snapshot.data))
+            self._decoder = StateDecoder(chunks_of(snapshot.data), self._limits)
         if snapshot.index == self._index:
             self._message = message
 

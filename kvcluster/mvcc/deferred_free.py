@@ -54,4 +54,4 @@ def _free_index(index: KeyIndex, budget: int) -> bool:
         while keys and budget > 0:
             keys.pop()
             budget -= 1
-    return budget <= 0
+    return index.cold.free(budget) <= 0

@@ -15,7 +15,7 @@ from typing import Final
 from zlib import crc32
 
 from kvcluster.mvcc.history import EventHistory
-from kvcluster.mvcc.index import FROM_KEY, KeyIndex
+from kvcluster.mvcc.index import KeyIndex
 from kvcluster.mvcc.keyindex import version_at
 from kvcluster.mvcc.records import KeyValue
 
@@ -25,7 +25,7 @@ _FIELDS: Final = Struct("<IIIqqqq")
 def hash_at(index: KeyIndex, revision: int) -> int:
     """Hashes the key-value pairs that a read at `revision` returns, in key order."""
     crc = crc32(b"store")  # not 0, which clients mistake for a missing field
-    versions = (version_at(index.versions_of(key), revision) for key in index.keys_between(b"", FROM_KEY))
+    versions = (version_at(versions, revision) for versions in index.walk())
     return _update_crc(crc, (kv for kv in versions if kv is not None))
 
 
@@ -33,8 +33,7 @@ def hash_all(index: KeyIndex, history: EventHistory, compacted_revision: int) ->
     """Hashes the pairs last changed below the compacted revision, in key order, then all changes from there on."""
     crc = crc32(b"%d" % compacted_revision)
     if compacted_revision > 0:
-        keys = index.keys_between(b"", FROM_KEY)
-        versions = (version_at(index.versions_of(key), compacted_revision) for key in keys)
+        versions = (version_at(versions, compacted_revision) for versions in index.walk())
         crc = _update_crc(crc, (kv for kv in versions if kv is not None and kv.mod_revision < compacted_revision))
     first = max(compacted_revision, history.first)
     return _update_crc(crc, chain.from_iterable(history.records(first, max(0, history.last - first + 1))))

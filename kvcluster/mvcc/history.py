@@ -12,6 +12,8 @@ bytes in addition to the record that the index holds anyway. The value of the ve
 
 A revision with many events (a deleted prefix) is condensed at once, because doing it later would cause one long pause.
 
+The slot of a revision whose records are cold (tiering.py) refers to their slab. `items` decodes them on request.
+
 Compaction drops records from the front, then whole blocks. No step moves more than a block.
 """
 
@@ -22,6 +24,7 @@ from typing import Final
 
 from kvcluster.encoding.packed import GroupCompressor
 from kvcluster.mvcc.records import DELETE, PUT, Event, KeyValue
+from kvcluster.mvcc.slabs import Slab
 
 BLOCK: Final = 1024
 """Revisions per block, and number of revisions whose events are not condensed."""
@@ -34,6 +37,7 @@ LARGE_BATCH: Final = 64
 
 Batch = tuple[Event, ...]
 Item = Batch | KeyValue | list[KeyValue] | None
+Slot = Item | Slab
 FindBefore = Callable[[KeyValue], KeyValue | None]
 
 
@@ -46,8 +50,8 @@ class EventHistory:
         self.first = first
         self.last = first - 1
         self._size = BLOCK
-        self._newest: list[Item] = []
-        self._blocks: list[list[Item]] = [self._newest]
+        self._newest: list[Slot] = []
+        self._blocks: list[list[Slot]] = [self._newest]
         self._replaced = GroupCompressor[
             KeyValue
         ]()  # compresses versions that are not the newest of their keys any more
@@ -68,6 +72,22 @@ class EventHistory:
         if len(self._newest) == self._size:
             self._condense_old_revisions(self._size)
 
+    def append_slab(self, slab: Slab) -> None:
+        """Adds the past revisions of a slab that has one record in each, and no gaps."""
+        remaining = len(slab.revisions)
+        self.last += remaining
+        while remaining:
+            count = min(remaining, self._size - len(self._newest))
+            self._newest += [slab] * count
+            remaining -= count
+            if len(self._newest) == self._size:
+                self._condense_old_revisions(self._size)
+
+    def replace(self, revision: int, slot: Slot) -> None:
+        """Replaces the slot of a revision by another form of the same records."""
+        number, position = divmod(revision - self._start, self._size)
+        self._blocks[number][position] = slot
+
     def _condense_old_revisions(self, count: int) -> None:
         """Condenses the revisions that are a block older than the newest ones. `count` is the newest block's length."""
         if len(self._blocks) > 1:
@@ -81,9 +101,16 @@ class EventHistory:
             self._blocks.append(self._newest)
 
     def items(self, from_revision: int, limit: int) -> list[Item]:
+        """Returns the same as `slots`, with decoded copies of the records that are in slabs."""
+        return [
+            slot.records_in(revision) if isinstance(slot, Slab) else slot
+            for revision, slot in enumerate(self.slots(from_revision, limit), from_revision)
+        ]
+
+    def slots(self, from_revision: int, limit: int) -> list[Slot]:
         """Returns the stored changes of up to `limit` revisions, beginning with from_revision.
 
-        from_revision must not be below `first`. The items belong to the history: do not change them. A compaction may later take
+        from_revision must not be below `first`. The slots belong to the history: do not change them. A compaction may later take
         records from the end of a list below the compacted revision.
         """
         limit = min(limit, self.last + 1 - from_revision)

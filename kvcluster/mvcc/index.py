@@ -6,6 +6,9 @@ also determine the revision of each change.
     tables     TABLES dicts   key -> its versions: one record, or a list of them, oldest first (keyindex.py)
     live       SortedList   keys whose newest version is a value
     dead       SortedList   keys whose newest version is a tombstone, still needed for reads in the past
+    cold       ColdIndex    further live keys, each with one version, which is in a slab (tiering.py)
+
+A key is either hot (in the tables) or cold. A change first promotes a cold key to the tables; a read looks at both.
 
 Live and dead keys are separate, so that the most common read, "the newest pairs of a range", skips all tombstones, and a count
 takes two binary searches. A read in the past merges both lists.
@@ -18,20 +21,24 @@ that range would have to wait for the merge.
 
 All versions of a key share one bytes object: the key of its first put.
 
-Invariants (`check_invariants`): live and dead are disjoint and together are the keys of the tables; `size_bytes` is the sum of
-`version_size_bytes` over all versions stored.
+Invariants (`check_invariants`): live and dead are disjoint and together are the keys of the tables; no key is both hot
+and cold; `size_bytes` is the sum of `version_size_bytes` over all versions stored.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from itertools import islice
+from operator import attrgetter
 from typing import Final
 
 from sortedcontainers import SortedList
 
+from kvcluster.mvcc.cold_index import ColdIndex
 from kvcluster.mvcc.keyindex import Versions, as_list, count_superseded, newest_of, version_at, version_before
+from kvcluster.mvcc.limits import TierLimits
 from kvcluster.mvcc.records import DELETE, PUT, Event, KeyValue
+from kvcluster.mvcc.slabs import BATCH, MAX_RECORD_BYTES, RECORD, Slab
 
 # A range_end of one zero byte means every key from `key` on (etcd: RangeRequest.range_end in rpc.proto).
 FROM_KEY: Final = b"\x00"
@@ -48,18 +55,24 @@ def version_size_bytes(kv: KeyValue) -> int:
 TABLES: Final = 64
 """Number of hash tables. It must be a power of two."""
 
+STRIDE: Final = 256
+"""Number of keys that `walk` looks up at once."""
+
 _MASK: Final = TABLES - 1
+
+_key_of = attrgetter("key")
 
 
 class KeyIndex:
-    """All stored versions by key. Do not modify it while iterating over `keys_between`."""
+    """All stored versions by key."""
 
-    __slots__ = ("tables", "live", "dead", "size_bytes")
+    __slots__ = ("tables", "live", "dead", "cold", "size_bytes")
 
-    def __init__(self) -> None:
+    def __init__(self, limits: TierLimits) -> None:
         self.tables: tuple[dict[bytes, Versions], ...] = tuple({} for _ in range(TABLES))
         self.live: SortedList = SortedList()
         self.dead: SortedList = SortedList()
+        self.cold = ColdIndex(limits.leaf_keys)
         self.size_bytes = 0
 
     # -- changes ----------------------------------------------------------------------------------------------------
@@ -68,6 +81,8 @@ class KeyIndex:
         """Adds a version at `revision`, which must not be below any version of the key."""
         table = self.tables[hash(key) & _MASK]
         versions = table.get(key)
+        if versions is None and self.cold.count:
+            versions = self.promote(key)
         prev: KeyValue | None
         if versions is None:
             prev = None
@@ -94,7 +109,8 @@ class KeyIndex:
 
     def delete(self, key: bytes, revision: int) -> Event | None:
         """Adds a tombstone. Returns None, and changes nothing, if the key is not live."""
-        versions = self.tables[hash(key) & _MASK].get(key)
+        hot = self.tables[hash(key) & _MASK].get(key)
+        versions = self.cold.pop(key) if hot is None else hot
         if versions is None:
             return None
         prev = newest_of(versions)
@@ -103,7 +119,8 @@ class KeyIndex:
         key = prev.key
         tombstone = KeyValue(key, b"", 0, revision, 0)
         self._append(key, versions, tombstone)
-        self.live.remove(key)
+        if hot is not None:
+            self.live.remove(key)
         self.dead.add(key)
         self.size_bytes += len(key) + VERSION_OVERHEAD_BYTES
         return Event(DELETE, tombstone, prev)
@@ -160,7 +177,10 @@ class KeyIndex:
         for kv in kvs:
             key = kv.key
             size_bytes += len(key) + len(kv.value) + VERSION_OVERHEAD_BYTES
-            versions = self.tables[hash(key) & _MASK].setdefault(key, kv)
+            table = self.tables[hash(key) & _MASK]
+            if self.cold.count and key not in table:
+                self.promote(key)
+            versions = table.setdefault(key, kv)
             if versions is kv:
                 if kv.version:
                     created.append(key)
@@ -179,39 +199,78 @@ class KeyIndex:
         self.live.update(created)
         self.size_bytes += size_bytes
 
+    # -- tiers ------------------------------------------------------------------------------------------------------
+
+    def load_slab(self, slab: Slab, keys: list[bytes]) -> None:
+        """Adds the records of a slab from a snapshot. `keys` are their keys, which the index must not contain."""
+        self.cold.add(slab, keys)
+        self.size_bytes += slab.payload_bytes + len(keys) * VERSION_OVERHEAD_BYTES
+
+    @property
+    def hot_bytes(self) -> int:
+        """The part of `size_bytes` that is not in slabs. An estimate, because slabs also contain promoted records."""
+        uncounted_bytes = VERSION_OVERHEAD_BYTES - RECORD.size - BATCH.size
+        return max(0, self.size_bytes - self.cold.slab_bytes - self.cold.count * uncounted_bytes)
+
+    def is_hot(self, key: bytes) -> bool:
+        return key in self.tables[hash(key) & _MASK]
+
+    def can_demote(self, kv: KeyValue) -> bool:
+        """Returns whether a record has created its key, is its only version, and is small and uncompressed."""
+        key = kv.key
+        is_only_version = kv.version == 1 and self.tables[hash(key) & _MASK].get(key) is kv
+        return is_only_version and len(key) + kv.size_bytes <= MAX_RECORD_BYTES and not kv.is_packed
+
+    def demote(self, slab: Slab, keys: list[bytes]) -> None:
+        """Replaces the hot records of `keys` by those of the slab, which has the same records in the same order."""
+        for key in keys:
+            del self.tables[hash(key) & _MASK][key]
+            self.live.remove(key)
+        self.cold.add(slab, keys)
+
+    def promote(self, key: bytes) -> KeyValue | None:
+        """Makes a cold key hot, and returns its record. Returns None if the key is not cold."""
+        kv = self.cold.pop(key)
+        if kv is not None:
+            self.tables[hash(key) & _MASK][kv.key] = kv
+            self.live.add(kv.key)
+        return kv
+
     # -- reads ------------------------------------------------------------------------------------------------------
 
     def find(self, key: bytes) -> KeyValue | None:
         """Returns the newest version, or None if the key does not exist."""
         versions = self.tables[hash(key) & _MASK].get(key)
         if versions is None:
-            return None
+            return self.cold.find(key) if self.cold.count else None
         kv = versions[-1] if isinstance(versions, list) else versions
         return kv if kv.version else None
 
     def find_at(self, key: bytes, revision: int) -> KeyValue | None:
         """Returns the version that a read at `revision` returns."""
-        versions = self.tables[hash(key) & _MASK].get(key)
+        versions = self.tables[hash(key) & _MASK].get(key) or self.cold.find(key)
         return None if versions is None else version_at(versions, revision)
 
     def versions_of(self, key: bytes) -> Versions:
-        """Returns all versions of a key that the index contains."""
+        """Returns all versions of a hot key."""
         return self.tables[hash(key) & _MASK][key]
 
     def find_before(self, kv: KeyValue) -> KeyValue | None:
-        """Returns the live version before `kv`, which must be stored here."""
-        return version_before(self.versions_of(kv.key), kv)
+        """Returns the live version before `kv`, which must be a stored record unless it has created its key."""
+        return None if kv.version == 1 else version_before(self.versions_of(kv.key), kv)
 
-    def live_keys(self, key: bytes, range_end: bytes) -> Iterator[bytes]:
+    def live_keys(self, key: bytes, range_end: bytes) -> list[bytes]:
         """Returns the live keys of [key, range_end), in order."""
-        return _between(self.live, key, range_end)
+        keys = list(_between(self.live, key, range_end))
+        return sorted(keys + self.cold.keys_between(key, _end_of(range_end))) if self.cold.count else keys
 
     def count(self, key: bytes, range_end: bytes) -> int:
-        """Returns the number of live keys in [key, range_end), by two binary searches."""
+        """Returns the number of live keys in [key, range_end), without visiting them."""
         if not range_end:
             return 0 if self.find(key) is None else 1
         stop = len(self.live) if range_end == FROM_KEY else self.live.bisect_left(range_end)
-        return max(0, stop - self.live.bisect_left(key))
+        count = max(0, stop - self.live.bisect_left(key))
+        return count + self.cold.count_between(key, _end_of(range_end)) if self.cold.count else count
 
     def select_newest(
         self, key: bytes, range_end: bytes, limit: int, count_only: bool
@@ -224,43 +283,57 @@ class KeyIndex:
             return ([] if count_only else [kv]), 1, False
         if count_only:
             return [], self.count(key, range_end), False
-        if limit <= 0:
-            kvs = _newest(self.tables, _between(self.live, key, range_end))
-            return kvs, len(kvs), False
-        kvs = _newest(self.tables, islice(_between(self.live, key, range_end), limit))
-        count = len(kvs) if len(kvs) < limit else self.count(key, range_end)
+        keys = _between(self.live, key, range_end)
+        kvs = _newest(self.tables, islice(keys, limit) if limit > 0 else keys)
+        if self.cold.count:
+            kvs = _merge(kvs, self.cold.select(key, _end_of(range_end), limit), limit)
+        count = self.count(key, range_end) if 0 < limit <= len(kvs) else len(kvs)
         return kvs, count, count > len(kvs)
 
     def select_at(
         self, key: bytes, range_end: bytes, revision: int, limit: int, count_only: bool
     ) -> tuple[list[KeyValue], int, bool]:
-        """Returns (pairs, count, more) at a past revision. Visits every key of the range, which the count needs."""
+        """Returns (pairs, count, more) at a past revision. Visits every key of the range, for the count."""
         if not range_end:
             kv = self.find_at(key, revision)
             kvs = [] if kv is None else [kv]
         else:
-            seen = (version_at(self.versions_of(found), revision) for found in self.keys_between(key, range_end))
+            seen = (version_at(self.versions_of(found), revision) for found in self._min_keys(key, range_end))
             kvs = [kv for kv in seen if kv is not None]
+        count = len(kvs)
+        if range_end and self.cold.count:
+            count += self.cold.count_between(key, _end_of(range_end), revision)
+            if not count_only:
+                kvs = _merge(kvs, self.cold.select(key, _end_of(range_end), limit, revision), limit)
         if count_only:
-            return [], len(kvs), False
-        if 0 < limit < len(kvs):
-            return kvs[:limit], len(kvs), True
-        return kvs, len(kvs), False
+            return [], count, False
+        if 0 < limit < count:
+            return kvs[:limit], count, True
+        return kvs, count, False
 
-    def keys_between(self, key: bytes, range_end: bytes) -> Iterator[bytes]:
-        """Returns all keys of the range, live and dead, in order."""
+    def _min_keys(self, key: bytes, range_end: bytes) -> Iterator[bytes]:
+        """Returns the hot keys of the range, live and dead, in order."""
         live = _between(self.live, key, range_end)
         if not self.dead:
             return live
         # Two sorted runs, which the sort merges in one pass, in C.
         return iter(sorted([*live, *_between(self.dead, key, range_end)]))
 
-    def keys_from(self, key: bytes, count: int) -> list[bytes]:
-        """Returns the next `count` keys from `key` on, live and dead, in order."""
-        live = list(islice(self.live.irange(key), count))
-        if not self.dead:
-            return live
-        return sorted([*live, *islice(self.dead.irange(key), count)])[:count]
+    def walk(self) -> Iterator[Versions]:
+        """Yields the versions of all keys, in key order.
+
+        Meanwhile keys may be changed and move between the tiers, but not be compacted. Such changes may be missed.
+        """
+        key = b""
+        while found := self._versions_from(key):
+            yield from found
+            key = newest_of(found[-1]).key + b"\0"  # the smallest key after the last one visited
+
+    def _versions_from(self, key: bytes) -> list[Versions]:
+        """Returns the versions of the next STRIDE keys from `key` on."""
+        keys = sorted([*islice(self.live.irange(key), STRIDE), *islice(self.dead.irange(key), STRIDE)])[:STRIDE]
+        cold = {kv.key: kv for kv in self.cold.select(key, keys[-1] if len(keys) == STRIDE else None, STRIDE)}
+        return [cold.get(found) or self.versions_of(found) for found in sorted([*keys, *cold])[:STRIDE]]
 
     def check_invariants(self) -> None:
         """Raises AssertionError if an invariant is broken. For tests."""
@@ -271,7 +344,10 @@ class KeyIndex:
         assert dead == sorted(
             key for table in self.tables for key, versions in table.items() if not newest_of(versions).version
         )
-        size_bytes = 0
+        self.cold.check_invariants()
+        cold = self.cold.select(b"", None)
+        assert all(kv.version and not self.is_hot(kv.key) for kv in cold)
+        size_bytes = sum(map(version_size_bytes, cold))
         for key, kept in [item for table in self.tables for item in table.items()]:
             assert not isinstance(kept, list) or len(kept) > 1
             versions = as_list(kept)
@@ -288,6 +364,16 @@ def _between(keys: SortedList, key: bytes, range_end: bytes) -> Iterator[bytes]:
     if key >= range_end:
         return iter(())
     return keys.irange(key, range_end, inclusive=(True, False))
+
+
+def _end_of(range_end: bytes) -> bytes | None:
+    return None if range_end == FROM_KEY else range_end
+
+
+def _merge(hot: list[KeyValue], cold: list[KeyValue], limit: int) -> list[KeyValue]:
+    """Merges two lists in key order, and returns the first `limit` (<= 0: all) records."""
+    kvs = sorted(hot + cold, key=_key_of) if hot and cold else hot or cold
+    return kvs[:limit] if 0 < limit < len(kvs) else kvs
 
 
 def _newest(tables: tuple[dict[bytes, Versions], ...], keys: Iterable[bytes]) -> list[KeyValue]:

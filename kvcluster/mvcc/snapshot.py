@@ -16,6 +16,9 @@ which it began. Versions never change, so the store only has to keep them meanwh
 are added, deleted or put again do not affect the encoder, which visits all keys in order and reads at the old revision.
 `encode_snapshot` produces the same bytes in one call.
 
+Slabs (slabs.py) have the same layout. The encoder takes over those of the history as they are. In a large snapshot, the
+decoder makes slabs of base records and of records that create their keys, and reads only their headers and keys.
+
 The decoder validates the length, then each record, and finally the checksum. Any corruption and unknown
 versions raise CorruptSnapshotError. Its results may be used only after the last step.
 """
@@ -29,18 +32,23 @@ from zlib import crc32
 
 from kvcluster.errors import CorruptSnapshotError
 from kvcluster.mvcc.chunks import ChunkReader
-from kvcluster.mvcc.history import EventHistory
-from kvcluster.mvcc.index import FROM_KEY, KeyIndex
+from kvcluster.mvcc.history import EventHistory, records_of
+from kvcluster.mvcc.index import KeyIndex
 from kvcluster.mvcc.keyindex import version_at
+from kvcluster.mvcc.limits import DEFAULT_LIMITS, TierLimits
 from kvcluster.mvcc.records import KeyValue
+from kvcluster.mvcc.slabs import BATCH, RECORD, Run, Slab, encode_record, scan_base, scan_creations
 
 MAX_STEP_BYTES: Final = 1 << 20
 """Maximum step size, in bytes of records, or of data for the checksum. One record is always processed, however large."""
 
+SHARED_BYTES: Final = 32 << 10
+"""Bytes of a slab become a chunk of their own from this size on. Fewer are copied, so that there are not too many chunks."""
+
 ALL: Final = 1 << 62
 
 STRIDE: Final = 256
-"""Number of keys or revisions that are looked up at once."""
+"""Number of revisions that are looked up at once."""
 
 FIRST_CHANGE: Final = 2
 """The revision of a store's first change."""
@@ -49,8 +57,6 @@ _MAGIC: Final = b"kvms"
 _VERSION: Final = 1
 _HEADER: Final = Struct("<4sHHIQ")
 _COUNTS: Final = Struct("<qqQQ")
-_BATCH: Final = Struct("<I")
-_RECORD: Final = Struct("<IIqqqq")
 _SINGLE: Final = Struct("<IIIqqqq")
 """The header of a batch of one record, followed by the header of the record."""
 
@@ -58,8 +64,8 @@ _SINGLE: Final = Struct("<IIIqqqq")
 def encode_snapshot(index: KeyIndex, history: EventHistory, revision: int, compacted_revision: int) -> bytes:
     """Encodes the whole snapshot in one call."""
     base: list[KeyValue] = []
-    for key in index.keys_between(b"", FROM_KEY) if compacted_revision > 0 else ():
-        kv = version_at(index.versions_of(key), compacted_revision)
+    for versions in index.walk() if compacted_revision > 0 else ():
+        kv = version_at(versions, compacted_revision)
         if kv is not None and kv.mod_revision < compacted_revision:
             base.append(kv)
     first = max(compacted_revision, history.first)
@@ -95,18 +101,12 @@ def encode_versions(versions: Iterable[KeyValue], compacted_revision: int, bump_
 def _encode(
     base: Sequence[KeyValue], batches: Sequence[Sequence[KeyValue]], revision: int, compacted_revision: int
 ) -> bytes:
-    pieces = list(map(_encode_record, base))
+    pieces = list(map(encode_record, base))
     for kvs in batches:
-        pieces.append(_BATCH.pack(len(kvs)))
-        pieces += map(_encode_record, kvs)
+        pieces.append(BATCH.pack(len(kvs)))
+        pieces += map(encode_record, kvs)
     body = _COUNTS.pack(revision, compacted_revision, len(base), len(batches)) + b"".join(pieces)
     return _HEADER.pack(_MAGIC, _VERSION, 0, crc32(body), len(body)) + body
-
-
-def _encode_record(kv: KeyValue) -> bytes:
-    key, value = kv.key, kv.value
-    fields = _RECORD.pack(len(key), len(value), kv.create_revision, kv.mod_revision, kv.version, kv.lease)
-    return b"".join((fields, key, value))
 
 
 class SnapshotEncoder:
@@ -139,28 +139,28 @@ class SnapshotEncoder:
             if budget <= 0 or remaining_bytes <= 0:
                 is_more = True
                 break
+        self._end_chunk()
+        return is_more
+
+    def _end_chunk(self) -> None:
         if self._buffer:
             self.chunks.append(b"".join(self._buffer))
             self._buffer.clear()
-        return is_more
 
     def _write(self) -> Iterator[int]:
         """Encodes the snapshot, and yields the number of bytes processed after each small step."""
         base = 0
         if self._compacted_revision > 0:
-            for kv in self._base_pairs():
-                if kv is not None:
+            for versions in self._index.walk():
+                kv = version_at(versions, self._compacted_revision)
+                if kv is not None and kv.mod_revision < self._compacted_revision:
                     base += 1
-                    yield self._add(_encode_record(kv))
+                    yield self._add(encode_record(kv))
                 else:
                     yield 0
         first = max(self._compacted_revision, FIRST_CHANGE)
         end = self._revision + 1
-        for revision in range(first, end, STRIDE):
-            for kvs in self._history.records(revision, min(STRIDE, end - revision)):
-                self._add(_BATCH.pack(len(kvs)))
-                for kv in kvs:
-                    yield self._add(_encode_record(kv))
+        yield from self._write_batches(first, end)
         yield MAX_STEP_BYTES  # ends the current chunk
         counts = _COUNTS.pack(self._revision, self._compacted_revision, base, end - first)
         checksum = crc32(counts)
@@ -171,20 +171,31 @@ class SnapshotEncoder:
         self.chunks[0] = _HEADER.pack(_MAGIC, _VERSION, 0, checksum, length) + counts
         self.size_bytes += len(self.chunks[0])
 
+    def _write_batches(self, revision: int, end: int) -> Iterator[int]:
+        """Encodes the revisions from `revision` up to `end`."""
+        while revision < end:
+            for slot in self._history.slots(revision, min(STRIDE, end - revision)):
+                if isinstance(slot, Slab):
+                    data, revision = slot.encoded_batches(revision, end)
+                    yield self._share(data) if len(data) >= SHARED_BYTES else self._add(data)
+                    break
+                kvs = records_of(slot)
+                self._add(BATCH.pack(len(kvs)))
+                for kv in kvs:
+                    yield self._add(encode_record(kv))
+                revision += 1
+
     def _add(self, data: bytes) -> int:
         self._buffer.append(data)
         self.size_bytes += len(data)
         return len(data)
 
-    def _base_pairs(self) -> Iterator[KeyValue | None]:
-        """Yields the base records in key order, and None for a key that has none."""
-        index, compacted_revision = self._index, self._compacted_revision
-        key = b""
-        while keys := index.keys_from(key, STRIDE):
-            for key in keys:
-                kv = version_at(index.versions_of(key), compacted_revision)
-                yield kv if kv is not None and kv.mod_revision < compacted_revision else None
-            key += b"\0"  # the smallest key after the last one visited
+    def _share(self, data: bytes) -> int:
+        """Adds bytes as a chunk of their own, without copying them."""
+        self._end_chunk()
+        self.chunks.append(data)
+        self.size_bytes += len(data)
+        return len(data)
 
 
 class SnapshotDecoder:
@@ -200,17 +211,21 @@ class SnapshotDecoder:
         "revision",
         "compacted_revision",
         "_source",
+        "_limits",
+        "_slab_records",
         "_work",
         "_left_records",
         "_left_bytes",
     )
 
-    def __init__(self, source: ChunkReader) -> None:
-        self.index = KeyIndex()
+    def __init__(self, source: ChunkReader, limits: TierLimits = DEFAULT_LIMITS) -> None:
+        self.index = KeyIndex(limits)
         self.history = EventHistory(0)
         self.revision = self.compacted_revision = 0
         self._left_records = self._left_bytes = 0  # the remaining budget of the current step
         self._source = source
+        self._limits = limits
+        self._slab_records = 0  # the maximum size of a slab; 0 if the snapshot is too small to have any
         self._work = self._read()
 
     def step(self, budget: int) -> bool:
@@ -242,15 +257,22 @@ class SnapshotDecoder:
         first = max(self.compacted_revision, FIRST_CHANGE)
         if batches != self.revision - first + 1:
             raise CorruptSnapshotError(f"corrupt store snapshot: {batches} revisions from {first} to {self.revision}")
-        for _ in range(base):
-            yield len(self._read_record().value)
+        if base + batches > self._limits.min_keys:
+            self._slab_records = self._limits.slab_records
+        yield from self._read_base(base)
         history = self.history = EventHistory(first)
+        hot_limit = 1  # it doubles while no slab is found, so that searching for one costs little
         while history.last < self.revision:
-            if size_bytes := self._read_single_changes():
+            if size_bytes := self._read_creations():
+                hot_limit = 1
+                yield size_bytes
+                continue
+            hot_limit = min(2 * hot_limit, self._slab_records) or ALL
+            if size_bytes := self._read_single_changes(hot_limit):
                 yield size_bytes
                 continue
             revision = history.last + 1
-            (count,) = _BATCH.unpack(source.read(_BATCH.size))
+            (count,) = BATCH.unpack(source.read(BATCH.size))
             kvs = []
             for _ in range(count):
                 kv = self._read_record()
@@ -269,8 +291,47 @@ class SnapshotDecoder:
                     self.index.compact_key(kv.key, first)
                     yield 0
 
-    def _read_single_changes(self) -> int:
-        """Reads revisions with one change, which are nearly all, up to the end of the step or the current chunk.
+    def _read_base(self, count: int) -> Iterator[int]:
+        while count:
+            run = scan_base(*self._unread(), min(count, self._slab_records, self._left_records))
+            if self._load_run(run) is not None:
+                count -= len(run.keys)
+                yield run.end - run.begin
+                continue
+            for _ in range(len(run.keys) or 1):
+                count -= 1
+                yield len(self._read_record().value)
+
+    def _read_creations(self) -> int:
+        """Reads revisions that each create one key as a slab. Returns the number of bytes read, which may be 0."""
+        first = self.history.last + 1
+        revisions = range(first, min(first + min(self._slab_records, self._left_records), self.revision + 1))
+        # A record that creates its key can have earlier versions only if the newest of them is a tombstone.
+        is_known = self.index.is_hot if self.index.dead else None
+        run = scan_creations(*self._unread(), revisions, is_known)
+        slab = self._load_run(run)
+        if slab is None:
+            return 0
+        self.history.append_slab(slab)
+        return run.end - run.begin
+
+    def _unread(self) -> tuple[bytes, int, int]:
+        """Returns the current chunk, and the offsets between which this step may read it."""
+        data, begin, end = self._source.unread()
+        return data, begin, min(end, begin + self._left_bytes)
+
+    def _load_run(self, run: Run) -> Slab | None:
+        """Consumes a run and adds it to the index as a slab, unless it is too short."""
+        if len(run.keys) < self._limits.min_slab_records:
+            return None
+        slab = run.to_slab()
+        self.index.load_slab(slab, run.keys)
+        self._source.skip(run.end - run.begin)
+        self._left_records -= len(run.keys) - 1  # `step` counts one more record
+        return slab
+
+    def _read_single_changes(self, limit: int) -> int:
+        """Reads up to `limit` revisions with one change as hot records, within this step and the current chunk.
 
         Returns the number of bytes read, or 0 if the next revision needs the general path.
         """
@@ -280,7 +341,7 @@ class SnapshotDecoder:
         first = self.history.last + 1
         kvs: list[KeyValue] = []
         offset = begin
-        for revision in range(first, min(first + self._left_records, self.revision + 1)):
+        for revision in range(first, min(first + min(limit, self._left_records), self.revision + 1)):
             key_offset = offset + header_size
             if key_offset > end or offset >= step_end:
                 break
@@ -309,7 +370,7 @@ class SnapshotDecoder:
 
     def _read_record(self) -> KeyValue:
         read = self._source.read
-        key_length, value_length, create_revision, mod_revision, version, lease = _RECORD.unpack(read(_RECORD.size))
+        key_length, value_length, create_revision, mod_revision, version, lease = RECORD.unpack(read(RECORD.size))
         kv = KeyValue(read(key_length), read(value_length), create_revision, mod_revision, version, lease)
         self.index.load([kv])
         return kv

@@ -15,9 +15,11 @@ write is revision 2. Reads at the compacted revision work; below it they raise C
     ------[==========================]------      watches start: events of the compacted revision itself are kept
 
 Invariants (`check_invariants`): the history contains exactly the changes of the visible revisions (and more until a compaction is
-physically finished); every event's kv is the stored record itself. A method that raises has changed nothing.
+physically finished); every event's kv is the stored record itself, or a copy of a record in a slab.
+A method that raises has changed nothing.
 
 The same calls produce the same store on every member. The progress of `compact_step` is visible only in `size_bytes`.
+That of `tier_step`, which moves old records to a compact form (tiering.py), is not visible at all.
 """
 
 from __future__ import annotations
@@ -33,8 +35,11 @@ from kvcluster.mvcc.hashing import hash_all, hash_at
 from kvcluster.mvcc.history import Batch, EventHistory, events_of, records_of
 from kvcluster.mvcc.index import FROM_KEY, KeyIndex
 from kvcluster.mvcc.keyindex import as_list
+from kvcluster.mvcc.limits import DEFAULT_LIMITS, TierLimits
 from kvcluster.mvcc.records import DELETE, PUT, Event, KeyValue, RangeResult
+from kvcluster.mvcc.slabs import Slab
 from kvcluster.mvcc.snapshot import SnapshotDecoder, SnapshotEncoder, encode_snapshot
+from kvcluster.mvcc.tiering import Tiering
 from kvcluster.mvcc.txn import Txn
 from kvcluster.mvcc.walk import HistoryWalk
 
@@ -42,31 +47,37 @@ FIRST_REVISION: Final = 1
 COMPACT_RECORDS: Final = 500
 """Number of records that one step frees (compaction) or reads (loading): one or two milliseconds of work."""
 NEVER_COMPACTED: Final = -1
+SLAB_SPEEDUP: Final = 32
+"""A byte of a slab costs the event loop this many times less in a snapshot than a byte of a hot record: only its checksum."""
 
 
 class Store:
-    """The versioned key space. `revision`, `compacted_revision` and `previous_compacted_revision` are read only."""
+    """The versioned key space. Its attributes are read only."""
 
     __slots__ = (
         "revision",
         "compacted_revision",
         "previous_compacted_revision",
+        "limits",
         "_index",
         "_history",
         "_txn",
         "_compaction",
+        "_tiering",
         "_old_state",
         "_is_held",
         "_holds",
     )
 
-    def __init__(self) -> None:
+    def __init__(self, limits: TierLimits = DEFAULT_LIMITS) -> None:
         self.revision = FIRST_REVISION
         self.compacted_revision = self.previous_compacted_revision = NEVER_COMPACTED
-        self._index = KeyIndex()
+        self.limits = limits
+        self._index = KeyIndex(limits)
         self._history = EventHistory(first=FIRST_REVISION + 1)
         self._txn: Txn | None = None
         self._compaction = Compaction()
+        self._tiering = Tiering(self._index, self._history, limits)
         self._old_state = DeferredFree()
         self._is_held = False  # while a snapshot is written, nothing is freed
         self._holds = 0  # number of HistoryWalks in progress, for which nothing is freed either
@@ -211,11 +222,32 @@ class Store:
 
     def share_packed(self, key: bytes, revision: int, value: bytes, packed: Packed) -> None:
         """Replaces this value of `key` with the caller's compressed copy. Does nothing if the stored value differs."""
+        self._index.promote(key)
         kv = self._index.find_at(key, revision)
         if kv is not None and not kv.is_packed and kv.value == value:
             kv.pack(packed)
 
     # -- maintenance ------------------------------------------------------------------------------------------------
+
+    def tier_step(self) -> bool:
+        """Moves some hundred records between the hot and the cold tier. Returns whether there may be more to do."""
+        return self._tiering.step(self.compacted_revision)
+
+    @property
+    def cold_count(self) -> int:
+        """Number of keys in the cold tier."""
+        return self._index.cold.count
+
+    def snapshot_cost_bytes(self) -> int:
+        """Estimates the work of a snapshot, as the size of hot records that take as long to encode and write.
+
+        The slabs of the history are cheap, because they are written as they are. After a compaction that gains little,
+        because a snapshot then visits all keys to find its base records.
+        """
+        index = self._index
+        if self.compacted_revision > 0:
+            return index.size_bytes
+        return index.hot_bytes + index.cold.slab_bytes // SLAB_SPEEDUP
 
     @property
     def size_bytes(self) -> int:
@@ -271,9 +303,9 @@ class Store:
         self._holds -= 1
 
     @classmethod
-    def restore(cls, snapshot: bytes) -> Store:
+    def restore(cls, snapshot: bytes, limits: TierLimits = DEFAULT_LIMITS) -> Store:
         """Creates a store from the bytes of `snapshot()`. Raises CorruptSnapshotError."""
-        store = cls()
+        store = cls(limits)
         store.load(snapshot)
         return store
 
@@ -281,7 +313,7 @@ class Store:
         """Replaces the content of this store by that of a snapshot. Raises CorruptSnapshotError."""
         source = ChunkReader([snapshot])
         source.begin_section(len(snapshot))
-        decoder = SnapshotDecoder(source)
+        decoder = SnapshotDecoder(source, self.limits)
         decoder.step(0)
         self.adopt(decoder)
 
@@ -297,6 +329,7 @@ class Store:
         self.revision, self.compacted_revision = decoded.revision, decoded.compacted_revision
         self.previous_compacted_revision = self.compacted_revision
         self._compaction = Compaction()
+        self._tiering = Tiering(self._index, self._history, self.limits)
         self._is_held = False
 
     def check_invariants(self) -> None:
@@ -307,6 +340,9 @@ class Store:
         assert not self._compaction.is_done or self._history.first == max(self.compacted_revision, FIRST_REVISION + 1)
         first = max(self.compacted_revision, self._history.first)
         for revision, events in enumerate(self.batches(first, self.revision + 1 - first), first):
+            if isinstance(self._history.slots(revision, 1)[0], Slab):
+                assert all(e.kv.version == 1 and e.kv == self._index.find_at(e.kv.key, revision) for e in events)
+                continue
             for event in events:
                 kept = as_list(self._index.versions_of(event.kv.key))
                 repeated = sum(other.kv.key == event.kv.key for other in events) > 1

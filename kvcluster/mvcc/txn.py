@@ -61,7 +61,7 @@ class Txn:
     def delete_range(self, key: bytes, range_end: bytes = b"") -> list[KeyValue]:
         """Deletes every live key of the range. Returns the deleted pairs in key order."""
         self._check_open()
-        keys = [key] if not range_end else list(self._index.live_keys(key, range_end))
+        keys = [key] if not range_end else self._index.live_keys(key, range_end)
         removed = []
         for found in keys:
             event = self._index.delete(found, self._begin_revision + 1)

@@ -11,7 +11,7 @@ from kvcluster.mvcc.keyindex import version_at
 from kvcluster.mvcc.records import KeyValue
 
 STRIDE: Final = 256
-"""Number of keys or revisions that are looked up at once."""
+"""Number of revisions that are looked up at once."""
 
 FIRST_CHANGE: Final = 2
 
@@ -37,14 +37,11 @@ class HistoryWalk:
         """
         base: list[tuple[int, bytes, KeyValue]] = []
         if self.compacted_revision > 0:
-            key = b""
-            while keys := self._index.keys_from(key, STRIDE):
-                for key in keys:
-                    kv = version_at(self._index.versions_of(key), self.compacted_revision)
-                    if kv is not None and kv.mod_revision < self.compacted_revision:
-                        base.append((kv.mod_revision, key, kv))
-                    yield None
-                key += b"\0"  # the smallest key after the last one visited
+            for versions in self._index.walk():
+                kv = version_at(versions, self.compacted_revision)
+                if kv is not None and kv.mod_revision < self.compacted_revision:
+                    base.append((kv.mod_revision, kv.key, kv))
+                yield None
             base.sort(key=lambda entry: entry[:2])
         previous, sub_revision = 0, 0
         for revision, _, kv in base:

@@ -13,6 +13,7 @@ Upstream: raftpb, which uses protobuf instead.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from struct import Struct
 from struct import error as StructError
 from typing import Final
@@ -128,23 +129,27 @@ def _decode_entries(data: bytes, offset: int, count: int) -> tuple[list[Entry], 
     return entries, offset
 
 
-def decode_snapshot(data: bytes, offset: int = 0) -> Snapshot:
+def decode_snapshot(data: bytes, offset: int = 0, following: Sequence[bytes] = ()) -> Snapshot:
     """Decodes the joined chunks of `encode_snapshot`.
 
     Args:
         data: The bytes that contain the snapshot.
         offset: The offset at which the snapshot begins.
+        following: The rest of the snapshot's data, if `data` has only its start. These chunks are not copied.
 
     Raises:
         ValueError: The bytes are not a valid snapshot.
     """
-    snapshot, end = _decode_snapshot_at(data, offset)
+    snapshot, end = _decode_snapshot_at(data, offset, sum(map(len, following)))
     if end != len(data):
         raise ValueError(f"{len(data) - end} bytes are left over after a snapshot")
-    return snapshot
+    if not following:
+        return snapshot
+    return Snapshot(snapshot.index, snapshot.term, snapshot.conf_state, [*chunks_of(snapshot.data), *following])
 
 
-def _decode_snapshot_at(data: bytes, offset: int) -> tuple[Snapshot, int]:
+def _decode_snapshot_at(data: bytes, offset: int, following_bytes: int = 0) -> tuple[Snapshot, int]:
+    """Returns the snapshot without the last `following_bytes` of its data, and the offset after it."""
     try:
         index, term, voters, learners, size = _SNAPSHOT.unpack_from(data, offset)
     except StructError:
@@ -152,5 +157,7 @@ def _decode_snapshot_at(data: bytes, offset: int) -> tuple[Snapshot, int]:
     count = voters + learners
     ids_bytes, offset = _take(data, offset + _SNAPSHOT.size, 8 * count)
     ids = Struct(f"<{count}Q").unpack(ids_bytes)
-    payload, offset = _take(data, offset, size)
+    if following_bytes > size:
+        raise ValueError(f"{following_bytes - size} bytes are left over after a snapshot")
+    payload, offset = _take(data, offset, size - following_bytes)
     return Snapshot(index, term, ConfState(ids[:voters], ids[voters:]), payload), offset

@@ -40,6 +40,7 @@ class DiskWriter:
         self.fast_s, self.retry_s = FAST_S, RETRY_S
         self.sync_times = Histogram(DISK_BUCKETS_S)
         self.snapshot_times = Histogram(DISK_BUCKETS_S)
+        storage.snapshot_cost_bytes = member.store.snapshot_cost_bytes
         self._storage = storage
         self._member = member
         self._failed = failed

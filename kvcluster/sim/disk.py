@@ -58,6 +58,10 @@ class Disk:
     def read(self, name: str) -> bytes:
         return bytes(self._files[name])
 
+    def read_chunks(self, name: str, size_bytes: int) -> list[bytes]:
+        data = self.read(name)
+        return [data[start : start + size_bytes] for start in range(0, len(data), size_bytes)]
+
     def append(self, name: str, data: bytes) -> None:
         file = self._files.setdefault(name, bytearray())
         self._synced_bytes.setdefault(name, 0)

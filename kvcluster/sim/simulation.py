@@ -20,6 +20,7 @@ from hashlib import sha256
 from random import Random
 
 from kvcluster.member import Member, MemberConfig, MemberRecord, PeerMessage
+from kvcluster.mvcc import TierLimits
 from kvcluster.raft import Entry, Role
 from kvcluster.sim.checkers import ElectionSafety, LeaseExpiry, Linearizability, LogMatching, StateEquality
 from kvcluster.sim.disk import Disk
@@ -44,6 +45,7 @@ class SimulationOptions:
     election_ticks: int = 10
     snapshot_entries: int = 40
     catch_up_entries: int = 10
+    tier_limits: TierLimits = TierLimits(min_keys=0, hot_revisions=0, slab_records=2, min_slab_records=1, leaf_keys=2)
     max_sync_steps: int = 0
     """The maximum fsync latency, in steps. Each disk has a constant latency between 0 and this value."""
     network: NetworkOptions = field(default_factory=NetworkOptions)
@@ -307,4 +309,5 @@ def build_member_config(
         request_timeout_ticks=30,
         snapshot_entries=options.snapshot_entries,
         catch_up_entries=options.catch_up_entries,
+        tier_limits=options.tier_limits,
     )

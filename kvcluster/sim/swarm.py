@@ -10,6 +10,7 @@ from __future__ import annotations
 from dataclasses import replace
 from random import Random
 
+from kvcluster.mvcc import TierLimits
 from kvcluster.sim.faults import FAULTS, FaultOptions
 from kvcluster.sim.network import NetworkOptions
 from kvcluster.sim.simulation import SimulationOptions
@@ -58,4 +59,11 @@ def draw_options(seed: int, *, members: int = 3, steps: int = SimulationOptions.
             call=random.choice([0.1, 0.5, 1.0]),
         ),
         max_sync_steps=random.choice([0, 0, 1, 3]),
+        tier_limits=TierLimits(
+            min_keys=random.choice([0, 0, 2, 100]),
+            hot_revisions=random.choice([0, 2]),
+            slab_records=random.choice([1, 2, 5]),
+            min_slab_records=1,
+            leaf_keys=random.choice([1, 3]),
+        ),
     )

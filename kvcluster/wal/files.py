@@ -57,6 +57,9 @@ class Files(Protocol):
 
     def read(self, name: str) -> bytes: ...
 
+    def read_chunks(self, name: str, size_bytes: int) -> list[bytes]:
+        """Reads a file in chunks of `size_bytes`. The last one may be shorter."""
+
     def append(self, name: str, data: bytes) -> None:
         """Adds data at the end of a file; creates the file if there is none. If it raises, part of the data may be there."""
 
@@ -137,6 +140,10 @@ class DirFiles:
 
     def read(self, name: str) -> bytes:
         return (self._directory / name).read_bytes()
+
+    def read_chunks(self, name: str, size_bytes: int) -> list[bytes]:
+        with open(self._directory / name, "rb") as file:
+            return list(iter(lambda: file.read(size_bytes), b""))
 
     def append(self, name: str, data: bytes) -> None:
         file = self._open_files.get(name)

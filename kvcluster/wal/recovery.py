@@ -23,6 +23,9 @@ SYNCED = "synced"
 CHECKSUM_BYTES = 4
 """Size of the checksum before the data of a snapshot file."""
 
+SNAPSHOT_CHUNK_BYTES = 128 << 10
+"""A snapshot file is read in chunks of this size. The store keeps many of them as they are, and frees each separately."""
+
 _SEGMENT_NAME = re.compile(r"(\d{8,})\.log")  # the directory may contain other logs and snapshots
 _SNAPSHOT_NAME = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.snapshot")
 _SYNCED_PATTERN = re.compile(rb"(\d{8,})\.log (\d{12})\n")
@@ -134,8 +137,8 @@ class Recovery:
         if usable:
             self.newest_saved = usable[-1]
             name = snapshot_name(usable[-1])
-            data = self._files.read(name)
-            self.snapshot, self.snapshot_bytes = find_snapshot(data), len(data)
+            chunks = self._files.read_chunks(name, SNAPSHOT_CHUNK_BYTES)
+            self.snapshot, self.snapshot_bytes = find_snapshot(*chunks), sum(map(len, chunks))
             if self.snapshot is None:
                 raise CorruptLogError(name, "is corrupt: the data does not match its checksum")
         elif self.previous.index:
@@ -152,9 +155,11 @@ class Recovery:
         return self.entries[count - 1].term == position.term
 
 
-def find_snapshot(data: bytes) -> Snapshot | None:
-    """Decodes a snapshot file. Returns None if it is corrupt, or another type of file."""
-    checksum = zlib.crc32(memoryview(data)[CHECKSUM_BYTES:])
-    if len(data) <= CHECKSUM_BYTES or checksum.to_bytes(CHECKSUM_BYTES, "little") != data[:CHECKSUM_BYTES]:
+def find_snapshot(first: bytes = b"", *following: bytes) -> Snapshot | None:
+    """Decodes a snapshot file, which may be split into chunks. Returns None if it is corrupt, or another type of file."""
+    checksum = zlib.crc32(memoryview(first)[CHECKSUM_BYTES:])
+    for chunk in following:
+        checksum = zlib.crc32(chunk, checksum)
+    if len(first) <= CHECKSUM_BYTES or checksum.to_bytes(CHECKSUM_BYTES, "little") != first[:CHECKSUM_BYTES]:
         return None
-    return decode_snapshot(data, CHECKSUM_BYTES)
+    return decode_snapshot(first, CHECKSUM_BYTES, following)

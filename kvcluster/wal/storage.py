@@ -92,6 +92,8 @@ class DiskStorage:
         """Whether the disk was full, and `try_reserve` has not succeeded since."""
         self.has_disk_alarm = _DISK_ALARM in names
         """Whether the NOSPACE alarm is due to a full disk. `set_disk_alarm` sets it, and it survives a restart."""
+        self.snapshot_cost_bytes: Callable[[], int] = lambda: MAX_LOG_BYTES
+        """Set by the driver. Estimates the work of a new snapshot; one that is cheaper than its size is taken earlier."""
 
         recent = self._recent = MemoryStorage(voters, learners)
         recent.load(found.hard_state, *found.previous, found.entries, found.snapshot)
@@ -110,10 +112,12 @@ class DiskStorage:
 
     @property
     def wants_snapshot(self) -> bool:
-        return self._recent.wants_snapshot or (
-            self._end.index - self._created >= self._snapshot_entries
-            and self._bytes_since_snapshot >= min(2 * self._snapshot_bytes, MAX_LOG_BYTES)
-        )
+        if self._recent.wants_snapshot:
+            return True
+        if self._end.index - self._created < self._snapshot_entries:
+            return False
+        cost_bytes = min(self._snapshot_bytes, self.snapshot_cost_bytes())
+        return self._bytes_since_snapshot >= min(2 * cost_bytes, MAX_LOG_BYTES)
 
     def append(self, entries: Sequence[Entry]) -> None:
         if not entries:

@@ -104,7 +104,7 @@ def test_a_revision_with_many_events_stores_only_records():
 
 
 def _count_versions(index: KeyIndex, key: bytes) -> int:
-    return len(as_list(index.versions_of(key))) if key in index.keys_from(key, 1) else 0
+    return len(as_list(index.versions_of(key))) if index.is_hot(key) else 0
 
 
 class CutCounter:
@@ -180,6 +180,6 @@ def test_a_snapshot_step_encodes_a_limited_number_of_records():
     is_more = True
     while is_more:
         results = []
-        calls.append(calls_of(lambda results=results: results.append(encoder.step(10))).count("_encode_record"))
+        calls.append(calls_of(lambda results=results: results.append(encoder.step(10))).count("encode_record"))
         is_more = results[0]
     assert max(calls) == 10 and sum(calls) >= 500

@@ -9,6 +9,7 @@ import pytest
 from kvcluster.lease import Lessor
 from kvcluster.member.leader_requests import LeaderRequests
 from kvcluster.mvcc import Store
+from kvcluster.mvcc.cold_index import ColdIndex
 from kvcluster.raft import Role, confchange, rawnode, reads, replication
 from kvcluster.raft.log import RaftLog
 from kvcluster.sim import RESTARTS, Simulation, draw_options
@@ -26,6 +27,11 @@ def read_without_asking_a_quorum(patch: pytest.MonkeyPatch) -> None:
 
     patch.setattr(reads, "begin_read", respond_at_once)
     patch.setattr(rawnode, "begin_read", respond_at_once)
+
+
+def miss_cold_keys(patch: pytest.MonkeyPatch) -> None:
+    """A read of one key does not look at the cold tier."""
+    patch.setattr(ColdIndex, "find", lambda *_: None)
 
 
 def forget_votes(patch: pytest.MonkeyPatch) -> None:
@@ -122,6 +128,7 @@ def respond_for_others_without_what_they_have_seen(patch: pytest.MonkeyPatch) ->
 BUGS = {
     # bug: (the first seed that finds it, to save time; the error that the simulator reports)
     read_without_asking_a_quorum: (4, "stale"),
+    miss_cold_keys: (0, "read|was"),
     forget_votes: (19, "both led term"),
     vote_for_any_candidate: (1, "commit|lost"),
     commit_alone: (1, "commit|lost"),

@@ -31,6 +31,9 @@ class MemoryFiles(dict[str, bytes]):
     def read(self, name: str) -> bytes:
         return self[name]
 
+    def read_chunks(self, name: str, size_bytes: int) -> list[bytes]:
+        return [self[name][start : start + size_bytes] for start in range(0, len(self[name]), size_bytes)]
+
     def append(self, name: str, data: bytes) -> None:
         self.growing.add(name)
         fits = data[: self.free_bytes]

@@ -13,7 +13,7 @@ from unittest.mock import patch
 import pytest
 
 from kvcluster.errors import ConfigError, CorruptLogError
-from kvcluster.raft import ConfState, Entry, HardState, LogStorage, Snapshot, build_entries
+from kvcluster.raft import ConfState, Entry, HardState, LogStorage, Snapshot, build_entries, chunks_of
 from kvcluster.wal import SECTOR_BYTES, DirFiles, DiskStorage
 
 VOTERS = (1, 2, 3)
@@ -311,3 +311,29 @@ def test_other_files_in_the_directory_are_left_alone(tmp_path: Path) -> None:
         (tmp_path / name).touch()
     append_and_sync(open_log(DirFiles(tmp_path), VOTERS), 1, b"a")
     assert set(names) < {path.name for path in tmp_path.iterdir()}
+
+
+def test_a_large_snapshot_is_read_in_chunks_and_verified(tmp_path):
+    data = bytes(range(251)) * 2000
+    files = DirFiles(tmp_path, is_synced=False)
+    storage = open_log(files)
+    append_and_sync(storage, 1, b"a", b"b")
+    storage.create_snapshot(1, data)
+    storage.save_snapshot()
+    chunks = chunks_of(open_log(files).snapshot().data)
+    assert len(chunks) > 1 and b"".join(chunks) == data
+    (path,) = tmp_path.glob("*.snapshot")
+    path.write_bytes(path.read_bytes()[:-1] + b"!")
+    with pytest.raises(CorruptLogError, match="checksum"):
+        open_log(files)
+    files.close()
+
+
+def test_a_cheap_snapshot_is_due_earlier(new_files):
+    storage = open_log(new_files(), snapshot_entries=1)
+    append_and_sync(storage, 1, b"a", b"b")
+    storage.create_snapshot(1, bytes(100_000))
+    append_and_sync(storage, 3, b"c" * 10_000)
+    assert not storage.wants_snapshot
+    storage.snapshot_cost_bytes = lambda: 5000
+    assert storage.wants_snapshot

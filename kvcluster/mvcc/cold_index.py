@@ -1,0 +1,270 @@
+"""The index of cold keys, whose records are in slabs. It has no Python object for a key.
+
+A cold key is live and has exactly one version. The index stores only the *location* of that record: the number of its slab, and
+its offset. The key itself is read from the slab.
+
+    bounds    [ b"",  b"k17",  b"k42" ]        the lowest key that each leaf may contain
+    leaves    [ leaf, leaf,    leaf   ]        each has up to `leaf_keys` locations, and one byte of each key's hash
+
+A lookup finds the leaf by binary search, and compares only the keys whose hash byte matches. So a leaf need not be sorted, and
+adding a key is an append. A leaf is sorted when a range reads it or when it is split. This is the leaf of the FPTree (Oukid et
+al., 2016).
+
+Decoded records are cached, so a key that is read often is decoded and encoded once.
+"""
+
+from __future__ import annotations
+
+from array import array
+from bisect import bisect_left, bisect_right
+from collections import deque
+from collections.abc import Sequence
+from operator import attrgetter
+from typing import Final
+
+from kvcluster.mvcc.records import KeyValue
+from kvcluster.mvcc.slabs import Slab
+
+CACHE_BYTES: Final = 16 << 20
+"""Limit on the memory of the decoded records. When it is reached, the cache is cleared."""
+
+_DECODED_OVERHEAD_BYTES: Final = 384
+_OFFSET_BITS: Final = 32
+_OFFSET_MASK: Final = 0xFFFF_FFFF
+
+_fingerprints_of = attrgetter("fingerprints")
+
+
+class _Leaf:
+    """The locations of some neighboring keys, and the last byte of each key's hash."""
+
+    __slots__ = ("locations", "fingerprints", "is_sorted")
+
+    def __init__(self, keys: list[bytes], locations: list[int]) -> None:
+        """Takes the keys in order."""
+        self.locations = array("Q", locations)
+        self.fingerprints = _fingerprint(keys)
+        self.is_sorted = True
+
+
+class ColdIndex:
+    """The cold keys. Ranges are [key, end), where an `end` of None means no upper bound.
+
+    Attributes:
+        count: The number of keys. Read only.
+        slab_bytes: The size of all slabs. Read only.
+    """
+
+    __slots__ = ("count", "slab_bytes", "_leaf_keys", "_bounds", "_leaves", "_slabs", "_slab_number", "_sparse",
+                 "_newest_revision", "_cache", "_cache_by_key", "_cache_bytes")  # fmt: skip
+
+    def __init__(self, leaf_keys: int) -> None:
+        self.count = self.slab_bytes = 0
+        self._leaf_keys = leaf_keys
+        self._bounds = [b""]
+        self._leaves = [_Leaf([], [])]
+        self._slabs: dict[int, Slab] = {}
+        self._slab_number = 0  # numbers are never reused, so a location always means the same record
+        self._sparse: deque[int] = deque()  # the slabs in which at most half of the records are still cold
+        self._newest_revision = 0  # of all batches in slabs
+        self._cache: dict[int, KeyValue] = {}  # by location
+        self._cache_by_key: dict[bytes, KeyValue] = {}  # those of its records that `find` has returned
+        self._cache_bytes = 0
+
+    # -- changes ----------------------------------------------------------------------------------------------------
+
+    def add(self, slab: Slab, keys: list[bytes]) -> None:
+        """Adds all records of a slab. `keys` are their keys in the same order, and must not be in the index."""
+        self._slab_number += 1
+        self._slabs[self._slab_number] = slab
+        slab.cold_count = len(keys)
+        self.count += len(keys)
+        self.slab_bytes += slab.size_bytes
+        if slab.revisions:
+            self._newest_revision = max(self._newest_revision, slab.revisions[-1])
+        base = self._slab_number << _OFFSET_BITS
+        locations = [base + offset for offset in slab.offsets]
+        first, last = bisect_right(self._bounds, min(keys)) - 1, bisect_right(self._bounds, max(keys)) - 1
+        if 2 * (last - first) * self._leaf_keys <= len(keys):  # the keys are neighbors, as in a bulk load
+            self._rebuild(first, last + 1, keys, locations)
+            return
+        for key, location in zip(keys, locations, strict=True):
+            number = bisect_right(self._bounds, key) - 1
+            leaf = self._leaves[number]
+            if len(leaf.locations) < self._leaf_keys:
+                leaf.locations.append(location)
+                leaf.fingerprints.append(hash(key) & 0xFF)
+                leaf.is_sorted = False
+            else:
+                self._rebuild(number, number + 1, [key], [location])
+
+    def _rebuild(self, first: int, end: int, keys: list[bytes], locations: list[int]) -> None:
+        """Replaces the leaves from `first` up to `end` by sorted ones of equal size, which also have the given keys."""
+        old = [location for leaf in self._leaves[first:end] for location in leaf.locations]
+        keys, locations = _sort_by_key(self._keys_at(old) + keys, old + locations)
+        leaf_count = -(-len(keys) // self._leaf_keys)
+        size = -(-len(keys) // leaf_count)
+        self._leaves[first:end] = [
+            _Leaf(keys[start : start + size], locations[start : start + size]) for start in range(0, len(keys), size)
+        ]
+        self._bounds[first + 1 : end] = keys[size::size]
+
+    def pop(self, key: bytes) -> KeyValue | None:
+        """Removes a key and returns its record, or None if the key is not cold."""
+        number = bisect_right(self._bounds, key) - 1
+        leaf = self._leaves[number]
+        position = self._position_in(leaf, key)
+        if position < 0:
+            return None
+        location = leaf.locations.pop(position)
+        del leaf.fingerprints[position]
+        if number and not leaf.locations:
+            del self._leaves[number]
+            del self._bounds[number]
+        self.count -= 1
+        self._cache_by_key.pop(key, None)
+        slab = self._slabs[location >> _OFFSET_BITS]
+        slab.cold_count -= 1
+        if slab.cold_count == len(slab.offsets) // 2:
+            self._sparse.append(location >> _OFFSET_BITS)
+        return slab.record_at(location & _OFFSET_MASK)
+
+    def sparse_slab(self) -> Slab | None:
+        """Returns a slab in which at most half of the records are still cold."""
+        return self._slabs[self._sparse[0]] if self._sparse else None
+
+    def drop_sparse_slab(self) -> None:
+        """Forgets the slab that `sparse_slab` returns. Its keys must have been removed."""
+        self.slab_bytes -= self._slabs.pop(self._sparse.popleft()).size_bytes
+
+    def free(self, budget: int) -> int:
+        """Frees about `budget` records of a discarded index. Returns the rest of the budget."""
+        while self._leaves and budget > 0:
+            self._bounds.pop()
+            self._leaves.pop()
+            budget -= 1
+        while self._slabs and budget > 0:
+            budget -= len(self._slabs.popitem()[1].offsets)
+        return budget
+
+    # -- reads ------------------------------------------------------------------------------------------------------
+
+    def find(self, key: bytes) -> KeyValue | None:
+        """Returns the record of a key, or None if the key is not cold."""
+        kv = self._cache_by_key.get(key)
+        if kv is not None:
+            return kv
+        leaf = self._leaves[bisect_right(self._bounds, key) - 1]
+        position = self._position_in(leaf, key)
+        if position < 0:
+            return None
+        location = leaf.locations[position]
+        kv = self._cache.get(location) or self._decode(location)
+        self._cache_by_key[kv.key] = kv
+        return kv
+
+    def count_between(self, key: bytes, end: bytes | None, revision: int = 0) -> int:
+        """Returns the number of keys in a range that exist at `revision` (0: the newest)."""
+        if 0 < revision < self._newest_revision:
+            return len(self._locations(key, end, 0, revision))
+        if end is not None and key >= end:
+            return 0
+        first, start = self._rank(key)
+        last, stop = self._rank(end)
+        return sum(map(len, map(_fingerprints_of, self._leaves[first:last]))) - start + stop
+
+    def keys_between(self, key: bytes, end: bytes | None) -> list[bytes]:
+        """Returns the keys of a range, in order."""
+        return self._keys_at(self._locations(key, end, 0, 0))
+
+    def select(self, key: bytes, end: bytes | None, limit: int = 0, revision: int = 0) -> list[KeyValue]:
+        """Returns the first `limit` (<= 0: all) records of a range that exist at `revision` (0: the newest), in order."""
+        cached = self._cache.get
+        return [cached(location) or self._decode(location) for location in self._locations(key, end, limit, revision)]
+
+    def _locations(self, key: bytes, end: bytes | None, limit: int, revision: int) -> list[int]:
+        if end is not None and key >= end:
+            return []
+        first, start = self._rank(key)
+        last, stop = self._rank(end)
+        found: list[int] = []
+        for number in range(first, last + 1):
+            leaf = self._sorted_leaf(number)
+            locations = leaf.locations[start if number == first else 0 : stop if number == last else None].tolist()
+            if 0 < revision < self._newest_revision:
+                locations = [location for location in locations if self._revision_at(location) <= revision]
+            found += locations
+            if 0 < limit <= len(found):
+                return found[:limit]
+        return found
+
+    def _rank(self, key: bytes | None) -> tuple[int, int]:
+        """Returns the number of the leaf that covers `key`, and the number of smaller keys in that leaf."""
+        if key is None:
+            return len(self._leaves) - 1, len(self._leaves[-1].locations)
+        number = bisect_right(self._bounds, key) - 1
+        return number, bisect_left(self._sorted_leaf(number).locations, key, key=self._key_at)
+
+    def _sorted_leaf(self, number: int) -> _Leaf:
+        leaf = self._leaves[number]
+        if not leaf.is_sorted and leaf.locations:
+            self._rebuild(number, number + 1, [], [])
+        return self._leaves[number]
+
+    def _position_in(self, leaf: _Leaf, key: bytes) -> int:
+        """Returns the position of a key in a leaf, or -1."""
+        fingerprint = hash(key) & 0xFF
+        position = leaf.fingerprints.find(fingerprint)
+        while position >= 0 and self._key_at(leaf.locations[position]) != key:
+            position = leaf.fingerprints.find(fingerprint, position + 1)
+        return position
+
+    def _key_at(self, location: int) -> bytes:
+        return self._slabs[location >> _OFFSET_BITS].key_at(location & _OFFSET_MASK)
+
+    def _keys_at(self, locations: Sequence[int]) -> list[bytes]:
+        slabs = self._slabs
+        return [slabs[location >> _OFFSET_BITS].key_at(location & _OFFSET_MASK) for location in locations]
+
+    def _revision_at(self, location: int) -> int:
+        return self._slabs[location >> _OFFSET_BITS].revision_at(location & _OFFSET_MASK)
+
+    def _decode(self, location: int) -> KeyValue:
+        """Decodes a record, and caches it."""
+        if self._cache_bytes >= CACHE_BYTES:
+            self._cache.clear()
+            self._cache_by_key.clear()
+            self._cache_bytes = 0
+        kv = self._cache[location] = self._slabs[location >> _OFFSET_BITS].record_at(location & _OFFSET_MASK)
+        self._cache_bytes += len(kv.key) + kv.size_bytes + _DECODED_OVERHEAD_BYTES
+        return kv
+
+    def check_invariants(self) -> None:
+        """Raises AssertionError if an invariant is broken. For tests."""
+        counts = dict.fromkeys(self._slabs, 0)
+        assert self._bounds[0] == b"" and len(self._bounds) == len(self._leaves)
+        for number, leaf in enumerate(self._leaves):
+            keys = self._keys_at(leaf.locations)
+            assert (keys or not number) and len(dict.fromkeys(keys)) == len(keys) <= self._leaf_keys
+            assert all(bisect_right(self._bounds, key) - 1 == number for key in keys)
+            assert leaf.fingerprints == _fingerprint(keys)
+            assert not leaf.is_sorted or keys == sorted(keys)
+            for location in leaf.locations:
+                counts[location >> _OFFSET_BITS] += 1
+        assert self.count == sum(counts.values())
+        assert self.slab_bytes == sum(slab.size_bytes for slab in self._slabs.values())
+        for number, slab in self._slabs.items():
+            assert slab.cold_count == counts[number]
+            assert (number in self._sparse) == (slab.cold_count <= len(slab.offsets) // 2)
+
+
+def _fingerprint(keys: list[bytes]) -> bytearray:
+    return bytearray([hash(key) & 0xFF for key in keys])
+
+
+def _sort_by_key(keys: list[bytes], locations: list[int]) -> tuple[list[bytes], list[int]]:
+    """Sorts both lists by the keys. They may be returned as they are."""
+    ordered = sorted(keys)
+    if ordered == keys:
+        return keys, locations
+    return ordered, [locations[position] for position in sorted(range(len(keys)), key=keys.__getitem__)]

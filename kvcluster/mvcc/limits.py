@@ -1,0 +1,27 @@
+"""The limits that decide which records of a store are cold (tiering.py)."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+
+class TierLimits(NamedTuple):
+    """Sizes of the hot and the cold tier. Clients cannot observe them, so they may differ between members.
+
+    Attributes:
+        min_keys: A store with at most this many live keys demotes none. A snapshot with at most this many base records
+            and revisions is loaded as hot records.
+        hot_revisions: The records of this many of the newest revisions stay hot, because watchers still read them.
+        slab_records: The number of records at which a slab is full: about a millisecond of work.
+        min_slab_records: Fewer records than this stay hot, because a slab has costs of its own.
+        leaf_keys: The maximum number of keys in a leaf of the cold index. A larger leaf is split.
+    """
+
+    min_keys: int = 100_000
+    hot_revisions: int = 2048
+    slab_records: int = 512
+    min_slab_records: int = 16
+    leaf_keys: int = 128
+
+
+DEFAULT_LIMITS = TierLimits()

@@ -1,0 +1,260 @@
+"""The cold tier: a store with tiny slabs and leaves behaves like one whose records are all hot, and costs less."""
+
+from __future__ import annotations
+
+import tracemalloc
+from random import Random
+
+import pytest
+
+from kvcluster.errors import CorruptSnapshotError
+from kvcluster.mvcc import (
+    ChunkReader,
+    Event,
+    SnapshotDecoder,
+    SnapshotEncoder,
+    Store,
+    TierLimits,
+    cold_index,
+    history,
+    index,
+)
+from kvcluster.mvcc.slabs import MAX_RECORD_BYTES
+from tests.call_counter import calls_of
+
+ALL_HOT = TierLimits(min_keys=1 << 60)
+ALL_COLD = TierLimits(min_keys=0, hot_revisions=0)
+
+
+def _wires(events: list[Event] | tuple[Event, ...]) -> list[bytes]:
+    return [event.wire_with_prev() for event in events]
+
+
+def _decode(snapshot: bytes, limits: TierLimits, chunk_bytes: int, budget: int) -> SnapshotDecoder:
+    source = ChunkReader([snapshot[at : at + chunk_bytes] for at in range(0, len(snapshot), chunk_bytes)])
+    source.begin_section(len(snapshot))
+    decoder = SnapshotDecoder(source, limits)
+    while decoder.step(budget):
+        pass
+    return decoder
+
+
+def _filled(limits: TierLimits, count: int) -> Store:
+    store = Store(limits)
+    for number in range(count):
+        store.put(b"key %012d" % number, b"%0256d" % number)
+        store.tier_step()
+    return store
+
+
+class Twins:
+    """Applies the same random operations to a store with a cold tier and to one without, and compares all results."""
+
+    def __init__(self, seed: int) -> None:
+        random = self.random = Random(seed)
+        slab_records = random.choice([1, 4, 12])
+        self.limits = TierLimits(
+            min_keys=random.choice([0, 5]),
+            hot_revisions=random.choice([0, 3]),
+            slab_records=slab_records,
+            min_slab_records=min(slab_records, random.choice([1, 1, 2])),
+            leaf_keys=random.choice([1, 3, 16]),
+        )
+        self.key_count = random.choice([60, 400])
+        self.tiered, self.hot = self.stores = Store(self.limits), Store(ALL_HOT)
+        self.encoder: SnapshotEncoder | None = None
+        self.expected_snapshot = b""
+
+    def key(self) -> bytes:
+        number = self.random.randrange(self.key_count)
+        return b"%d" % (number // 2) + bytes(number % 2)
+
+    def key_range(self) -> tuple[bytes, bytes]:
+        key = self.key()
+        return key, self.random.choice([b"", b"", key + b"\xff", key + b"\0", self.key(), b"\0"])
+
+    def value(self) -> bytes:
+        return self.random.randbytes(MAX_RECORD_BYTES if self.random.random() < 0.02 else self.random.randrange(9))
+
+    def put(self) -> None:
+        for _ in range(self.random.randint(1, 12)):
+            arguments = self.key(), self.value(), self.random.randrange(2)
+            assert _wires([self.tiered.put(*arguments)]) == _wires([self.hot.put(*arguments)])
+
+    def transact(self) -> None:
+        txns = tiered, hot = self.tiered.begin(), self.hot.begin()
+        for _ in range(self.random.randint(1, 4)):
+            key, value = self.key(), self.value()
+            if self.random.random() < 0.7:
+                assert tiered.put(key, value) == hot.put(key, value)
+            else:
+                range_end = self.random.choice([b"", key + b"\xff"])
+                assert tiered.delete_range(key, range_end) == hot.delete_range(key, range_end)
+        key_range = self.key_range()
+        assert tiered.range(*key_range) == hot.range(*key_range)
+        if self.random.random() < 0.8:
+            assert _wires(tiered.commit()) == _wires(hot.commit())
+        for txn in txns:
+            txn.rollback()
+
+    def past_revision(self) -> int:
+        return self.random.randint(max(self.hot.compacted_revision, 1), self.hot.revision)
+
+    def read(self) -> None:
+        key, range_end = self.key_range()
+        options = {
+            "revision": self.random.choice([0, self.past_revision()]),
+            "limit": self.random.choice([0, 1, 7]),
+            "count_only": self.random.random() < 0.2,
+        }
+        assert self.tiered.range(key, range_end, **options) == self.hot.range(key, range_end, **options)
+        assert self.tiered.get(key) == self.hot.get(key)
+
+    def read_history(self) -> None:
+        first = self.past_revision()
+        assert list(map(_wires, self.tiered.batches(first, 20))) == list(map(_wires, self.hot.batches(first, 20)))
+
+    def compact(self) -> None:
+        revision = self.past_revision()
+        if revision > self.hot.compacted_revision:
+            for store in self.stores:
+                store.compact(revision)
+
+    def work_in_background(self) -> None:
+        self.tiered.compact_step(self.random.randint(1, 20))
+        for _ in range(self.random.randrange(8)):
+            self.tiered.tier_step()
+
+    def write_snapshot(self) -> None:
+        if self.encoder is None:
+            self.encoder, self.expected_snapshot = self.tiered.begin_snapshot(), self.hot.snapshot()
+        elif not self.encoder.step(self.random.randint(1, 150)):
+            assert b"".join(self.encoder.chunks) == self.expected_snapshot
+            self.tiered.end_snapshot()
+            self.encoder = None
+
+    def restore(self) -> None:
+        self.tiered.end_snapshot()
+        self.encoder = None
+        chunk_bytes, budget = self.random.choice([40, 500, 1 << 20]), self.random.choice([0, 2, 50])
+        self.tiered.adopt(_decode(self.hot.snapshot(), self.limits, chunk_bytes, budget))
+
+    def compare_everything(self) -> None:
+        self.tiered.check_invariants()
+        assert self.tiered.snapshot() == self.hot.snapshot()
+        assert (self.tiered.hash(), self.tiered.hash_at(0)) == (self.hot.hash(), self.hot.hash_at(0))
+        walked = [list(filter(None, store.begin_history_walk().versions())) for store in self.stores]
+        assert walked[0] == walked[1]
+        for store in self.stores:
+            store.end_history_walk()
+
+
+@pytest.mark.parametrize("seed", [*range(16), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(16, 200))])
+def test_clients_cannot_observe_the_tiers(monkeypatch: pytest.MonkeyPatch, seed: int):
+    monkeypatch.setattr(history, "BLOCK", 5)
+    monkeypatch.setattr(index, "STRIDE", 7)
+    twins = Twins(seed)
+    weights = {
+        twins.put: 15, twins.transact: 15, twins.read: 40, twins.read_history: 5, twins.compact: 2,
+        twins.work_in_background: 30, twins.write_snapshot: 10, twins.restore: 2, twins.compare_everything: 2,
+    }  # fmt: skip
+    max_cold_count = 0
+    for operation in twins.random.choices(list(weights), list(weights.values()), k=400):
+        operation()
+        max_cold_count = max(max_cold_count, twins.tiered.cold_count)
+    twins.compare_everything()
+    twins.tiered.end_snapshot()
+    for store in twins.stores:
+        store.finish_compaction()
+    assert twins.tiered.size_bytes == twins.hot.size_bytes
+    assert max_cold_count and not twins.hot.cold_count
+
+
+def test_a_small_store_has_no_cold_keys():
+    limits = TierLimits(min_keys=1000, hot_revisions=0)
+    store = _filled(limits, 1000)
+    assert store.cold_count == Store.restore(store.snapshot(), limits).cold_count == 0
+
+
+def test_a_cold_key_takes_less_than_100_bytes_besides_its_key_and_value():
+    tracemalloc.start()
+    try:
+        store = _filled(ALL_COLD, 5120)
+        used_bytes = tracemalloc.get_traced_memory()[0]
+    finally:
+        tracemalloc.stop()
+    assert store.cold_count == 5120
+    assert used_bytes / 5120 < 16 + 256 + 100
+
+
+def test_a_step_demotes_one_slab():
+    store = Store(ALL_COLD)
+    for number in range(100):
+        txn = store.begin()
+        for other in range(number % 3 * 50 + 1):
+            txn.put(b"%d/%d" % (number, other), b"")
+        txn.commit()
+    for number in range(ALL_COLD.slab_records):
+        store.put(b"%d" % number, b"")
+    assert store.tier_step() and ALL_COLD.slab_records <= store.cold_count < 2 * ALL_COLD.slab_records
+
+
+@pytest.mark.pure
+@pytest.mark.parametrize("is_compacted", [False, True])
+def test_loading_a_snapshot_decodes_few_records(is_compacted: bool):
+    store = _filled(ALL_HOT, 3000)
+    if is_compacted:
+        store.compact(store.revision)
+    snapshot = store.snapshot()
+    decoders = []
+    calls = calls_of(lambda: decoders.append(_decode(snapshot, ALL_COLD, 128 << 10, 0)))
+    assert len([call for call in calls if call != "key_at"]) < 1000
+    restored = Store(ALL_COLD)
+    restored.adopt(decoders[0])
+    assert restored.cold_count > 2950 and restored.snapshot() == snapshot
+
+
+def test_a_corrupt_value_in_a_slab_is_detected_before_it_can_be_read():
+    corrupt = bytearray(_filled(ALL_HOT, 600).snapshot())
+    corrupt[corrupt.index(b"%0256d" % 300) + 100] ^= 1
+    with pytest.raises(CorruptSnapshotError, match="checksum"):
+        Store.restore(bytes(corrupt), ALL_COLD)
+
+
+def test_a_snapshot_shares_the_bytes_of_slabs():
+    store = _filled(ALL_COLD, 2048)
+    chunks = []
+    for _ in range(2):
+        encoder = store.begin_snapshot()
+        while encoder.step(10):
+            pass
+        store.end_snapshot()
+        chunks.append(encoder.chunks[1:])
+    assert len(chunks[0]) == 4 and all(first is second for first, second in zip(*chunks, strict=True))
+    assert store.snapshot_cost_bytes() < store.size_bytes // 16
+
+
+def test_slabs_are_freed_when_their_keys_have_changed():
+    store = _filled(ALL_COLD, 1024)
+    for number in range(0, 1024, 2):
+        store.put(b"key %012d" % number, b"new")
+    while store.tier_step():
+        pass
+    assert store.cold_count == store._index.cold.slab_bytes == 0
+    store.check_invariants()
+
+
+def test_cold_keys_stay_cold_when_they_are_read_or_compacted():
+    store = _filled(ALL_COLD, 1024)
+    store.compact(store.revision)
+    store.finish_compaction()
+    assert len(store.range(b"", b"\0").kvs) == store.cold_count == 1024
+
+
+@pytest.mark.pure
+def test_the_cache_of_decoded_records_is_limited(monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(cold_index, "CACHE_BYTES", 10_000)
+    store = _filled(ALL_COLD, 512)
+    assert store.get(b"key %012d" % 7) is store.get(b"key %012d" % 7)
+    assert len(store.range(b"", b"\0").kvs) == 512
+    assert len(store._index.cold._cache) < 20

@@ -25,7 +25,7 @@ from kvcluster.bench import Sweep, run_sweep
 
 NAME = "store"
 WORKLOADS = {work.name: work for work in workloads.WORKLOADS}
-KNEE = replace(workloads.WATCH, streams=100, watch_per_stream=10, workers=1, duration_s=1.5)
+KNEE = replace(workloads.WATCH, streams=100, watch_per_stream=10, duration_s=1.5)
 KNEE_SWEEP = Sweep(slo=["p99_ms < 100"], start=500)
 RATIO_SIGNS = {(False, False): "", (True, False): "≥ ", (False, True): "≤ ", (True, True): "inconclusive: "}
 """The prefix of a ratio, by whether the figures of kvcluster and of etcd are lower bounds."""

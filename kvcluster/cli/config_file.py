@@ -34,6 +34,8 @@ from kvcluster.process.user_files import read_text_file
 _COMMON_TLS_KEYS = (
     "cert-file", "key-file", "client-cert-file", "client-key-file", "trusted-ca-file", "client-cert-auth", "auto-tls",
 )  # fmt: skip
+_DURATIONS = ("watch-progress-notify-interval", "warning-apply-duration")
+"""Keys whose numbers are nanoseconds, as in etcd's files."""
 _SECTIONS = {
     "client-transport-security": {
         **{key: key for key in _COMMON_TLS_KEYS},
@@ -80,7 +82,7 @@ def read_config_file(path: str) -> tuple[dict[str, Any], list[str]]:
         if value is None or value == "":
             continue
         if name in FLAGS:
-            is_nanoseconds = name == "watch-progress-notify-interval" and isinstance(value, int)  # as in etcd's files
+            is_nanoseconds = name in _DURATIONS and isinstance(value, int)
             found[name] = parse_value(
                 location, name, f"{value}ns" if is_nanoseconds else _to_flag_value(location, value)
             )

@@ -211,6 +211,10 @@ class ServerConfig:
         int, Flag("Maximum number of concurrent streams per connection; 0 means the default limit.")
     ] = 0
     transport: Annotated[str, Flag("Implementation of gRPC: native or grpcio.")] = "native"
+    warning_apply_duration_s: Annotated[
+        float,
+        Flag("Log a warning if applying a batch of entries takes longer.", DURATION, name="warning-apply-duration"),
+    ] = 0.1
     log_level: Annotated[str, Flag("Minimum log level: debug, info, warn, error, panic or fatal.")] = "info"
 
     @property

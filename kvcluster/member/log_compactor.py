@@ -42,7 +42,7 @@ _NEVER_TICK: Final = 1 << 62
 class LogCompactor:
     """Controls the snapshots and compaction of a member's storage. The member reports what it has applied."""
 
-    __slots__ = ("applied_index", "log_bytes", "_config", "_storage", "_state", "_spans", "_encoder",
+    __slots__ = ("applied_index", "log_bytes", "created_index", "_config", "_storage", "_state", "_spans", "_encoder",
                  "_encoder_index", "_encoder_members",
                  "_snapshot_index", "_snapshot_tick", "_idle_until_tick")  # fmt: skip
 
@@ -51,6 +51,8 @@ class LogCompactor:
         self.applied_index = snapshot.index
         self.log_bytes = 0
         """Size of the applied entries that are kept. Read only."""
+        self.created_index = 0
+        """Index of the last snapshot that this member has created since its start, or 0. Read only."""
         self._config = config
         self._storage = storage
         self._state = state
@@ -111,7 +113,7 @@ class LogCompactor:
             return
         if self.applied_index > self._snapshot_index:
             self._storage.create_snapshot(self.applied_index, encode_state(self._state))
-            self._snapshot_index = self.applied_index
+            self._snapshot_index = self.created_index = self.applied_index
         while self._prune(1):
             pass
 
@@ -144,7 +146,7 @@ class LogCompactor:
         if encoder.step(self._config.snapshot_step_records):
             return True
         self._snapshot_tick = now_tick
-        index = self._snapshot_index = self._encoder_index
+        index = self._snapshot_index = self.created_index = self._encoder_index
         chunks = encoder.chunks()
         self._abort_snapshot()
         self._storage.create_snapshot(index, chunks, self._encoder_members)

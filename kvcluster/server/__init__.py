@@ -2,6 +2,7 @@
 
 server, joining                     builds everything from a configuration; joins an existing cluster
 driver                              runs the member, once per event loop iteration
+event_log, peer_monitor             log elections, membership changes and lost peers
 data_dir, disk_writer, restoring    the WAL on disk; restores a snapshot into a data directory
 listener, connections               the client port, and its gRPC connections
 http1, gateway, health, metrics     HTTP/1.1 on the client port

@@ -131,7 +131,7 @@ class DiskWriter:
         """Writes the newest snapshot to its file, unless it is there already. The log can be written at the same time."""
         if self._storage.has_unsaved_snapshot and (self._saving is None or self._saving.done()):
             self._saving = self._loop.run_in_executor(None, self.snapshot_times.measure, self._storage.save_snapshot)
-            self._saving.add_done_callback(_log_failure)
+            self._saving.add_done_callback(_log_saved)
 
     async def stop(self) -> None:
         """Returns when nothing is being written any more."""
@@ -142,6 +142,8 @@ class DiskWriter:
             await asyncio.wait({self._saving})
 
 
-def _log_failure(saving: asyncio.Future[float]) -> None:
+def _log_saved(saving: asyncio.Future[float]) -> None:
     if error := saving.exception():
         log.error("a snapshot cannot be written, so the log grows: %s", error)
+    else:
+        log.info("saved snapshot to disk in %.3f s", saving.result())

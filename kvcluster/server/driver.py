@@ -26,11 +26,12 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections.abc import Callable
 from functools import partial
+from time import monotonic
 from typing import Any, Protocol
 
-from kvcluster import pb
 from kvcluster.errors import EtcdError, LostDataError, StoppedError
 from kvcluster.member import Member, PeerMessage
 from kvcluster.peer import PeerTransport
@@ -38,6 +39,7 @@ from kvcluster.process.free_memory import MemoryTrimmer
 from kvcluster.raft import LogStorage, Message, MessageType, Ready, payload_size
 from kvcluster.rpc import RpcServices
 from kvcluster.server.disk_writer import DiskWriter
+from kvcluster.server.event_log import EventLog
 from kvcluster.wal import DiskStorage
 
 log = logging.getLogger(__name__)
@@ -75,6 +77,9 @@ class Driver:
         self.peers = peers
         self.unauthenticated_services: RpcServices | None = None
         """The services that clients in this process share. The first client creates them."""
+        self.events = EventLog(member, storage.last_index())
+        self.slow_apply_s = math.inf
+        """A batch of entries that takes longer than this to apply is logged."""
         self.leader_changes = 0
         self.health_successes = self.health_failures = 0
         """The number of successful and failed /health checks."""
@@ -87,8 +92,7 @@ class Driver:
         """Whether a Ready is being written to the disk. The member returns no other Ready before `advance`."""
         self._durable: Ready | None = None
         """The Ready that has become durable, until the next turn finishes it."""
-        self._known_leader = 0
-        self._known_alarms: set[tuple[int, int]] = set()
+        self._known_leader = self._known_term = 0
         self._is_scheduled = False
         self.is_paused = False
         """Whether the member is paused. Only `pause` and `resume` change it."""
@@ -214,20 +218,10 @@ class Driver:
         self._next_tick = max(self._next_tick + self.tick_s, now)  # ticks that the event loop has missed are skipped
         self._timer = self.loop.call_at(self._next_tick, self._tick)
         self.member.tick(1 if self.lease_ticks is None else self.lease_ticks())
-        self._log_alarms()
+        self.events.on_tick()
         for on_tick in self.on_tick:
             on_tick()
         self.wake()
-
-    def _log_alarms(self) -> None:
-        alarms = self.member.applier.state.alarms.keys()
-        if alarms == self._known_alarms:
-            return
-        for alarm in sorted(alarms ^ self._known_alarms):
-            kind, member_id = alarm
-            change = "raised" if alarm in alarms else "disarmed"
-            log.warning("alarm %s of member %x was %s", pb.AlarmType.Name(kind), member_id, change)
-        self._known_alarms = set(alarms)
 
     def _turn(self) -> None:
         if self.is_paused:
@@ -267,6 +261,7 @@ class Driver:
             rounds += 1
             ready = member.ready()
             if ready.snapshot is not None:
+                self.events.on_snapshot_received(ready.snapshot)
                 storage.apply_snapshot(ready.snapshot)
             if ready.entries:
                 storage.append(ready.entries)
@@ -289,16 +284,23 @@ class Driver:
         if member.background() or (not self._is_syncing and member.has_ready()):
             self.wake()
         self._trimmer.observe(member.store.size_bytes)
-        if member.leader != self._known_leader:
-            self._known_leader = member.leader
-            self.leader_changes += bool(member.leader)
+        if member.leader != self._known_leader or member.term != self._known_term:
+            self.leader_changes += member.leader not in (0, self._known_leader)
+            self._known_leader, self._known_term = member.leader, member.term
+            self.events.observe_election()
         if self.disk is not None:
             self.disk.save_snapshot()
 
     def _finish(self, ready: Ready) -> None:
         if ready.messages and self.peers is not None:
             self.peers.send(ready.messages)
+        if not ready.committed:
+            self.member.advance(ready)
+            return
+        started_s = monotonic()
         self.member.advance(ready)
+        if (duration_s := monotonic() - started_s) > self.slow_apply_s:
+            self.events.on_slow_apply(len(ready.committed), duration_s)
 
     def _send_early(self, ready: Ready) -> None:
         """Sends the leader's entries before they are durable here (Raft thesis 10.2.1).

@@ -31,6 +31,7 @@ from kvcluster.server.driver import Driver
 from kvcluster.server.joining import build_joining_config, common_fields, describe_membership
 from kvcluster.server.listener import ClientListener, bind_url, max_message_bytes, remove_file, url_of
 from kvcluster.server.origin_check import OriginPolicy, host_names
+from kvcluster.server.peer_monitor import PeerMonitor
 
 LEADER_TRANSFER_S = 0.5
 """How long a stopping leader waits for the leadership transfer; the whole process has less than two seconds to exit."""
@@ -113,6 +114,8 @@ class Server:
                     remove_file(listening.getsockname())
                 listening.close()
             raise
+        # Deferred, so that the caller can log the client URL first: scripts read it from the first line.
+        self.driver.loop.call_soon(self.driver.events.on_started)
 
     def _bind(self, flag: str, url: str) -> socket.socket:
         return bind_url(flag, url, reuse_port=self.config.socket_reuse_port)
@@ -147,6 +150,7 @@ class Server:
             storage = MemoryStorage(voters)
         member = Member(member_config, storage)
         self._driver = Driver(member, storage, tick_s=member_config.tick_ms / 1000)
+        self._driver.slow_apply_s = config.warning_apply_duration_s
         await self._start_peers(member_config, directory.log_id if directory else incarnation)
         services = RpcServices(
             self.member,
@@ -206,6 +210,9 @@ class Server:
             client_context=self._peer_context,
             secret=self._peer_secret,
         )
+        monitor = PeerMonitor(driver.member, self._peers, driver.events)
+        driver.events.measure_silence_s = monitor.measure_silence_s
+        driver.on_tick.append(monitor.tick)
         driver.member.on_membership.append(self._observe_membership)
         self._observe_membership()  # a snapshot may list different members than the configuration
         tls = self.config.peer_tls

@@ -1,0 +1,68 @@
+"""Detects lost and regained peers, from the state of their connections and the byte counters of the transport.
+
+A partitioned or paused peer keeps its connection, so silence counts too. It counts only between the leader and a
+follower, because followers exchange no heartbeats.
+
+Upstream: server/etcdserver/api/rafthttp/peer_status.go.
+"""
+
+from __future__ import annotations
+
+import time
+from dataclasses import dataclass
+
+from kvcluster.member import Member
+from kvcluster.peer import TcpPeerTransport
+from kvcluster.server.event_log import EventLog
+
+
+@dataclass(slots=True)
+class _Peer:
+    heard_s: float
+    """The monotonic time at which `received_bytes` was last seen to grow."""
+    received_bytes: int = 0
+    missed_ticks: int = 0
+    """The number of consecutive ticks in which a message was expected, and none arrived."""
+    is_active: bool = False
+    was_lost: bool = False
+
+
+class PeerMonitor:
+    """Samples the peer transport of one member at each tick, and logs the changes."""
+
+    def __init__(self, member: Member, transport: TcpPeerTransport, events: EventLog) -> None:
+        self._member = member
+        self._transport = transport
+        self._events = events
+        self._peers: dict[int, _Peer] = {}
+
+    def tick(self) -> None:
+        member = self._member
+        ids = [id for id in member.membership.members if id != member.id]
+        self._peers = {id: self._peers.get(id) or _Peer(time.monotonic()) for id in ids}
+        for id, peer in self._peers.items():
+            self._observe(id, peer)
+
+    def measure_silence_s(self, id: int) -> float:
+        """Returns the seconds since the last message of a peer, to within one tick. 0 for an unknown peer."""
+        peer = self._peers.get(id)
+        if peer is None or peer.received_bytes != self._transport.received_bytes[id]:
+            return 0.0
+        return time.monotonic() - peer.heard_s
+
+    def _observe(self, id: int, peer: _Peer) -> None:
+        member = self._member
+        received_bytes = self._transport.received_bytes[id]
+        was_heard = received_bytes != peer.received_bytes
+        if was_heard:
+            peer.received_bytes, peer.heard_s = received_bytes, time.monotonic()
+        is_expected = member.leader in (id, member.id)
+        peer.missed_ticks = peer.missed_ticks + 1 if is_expected and not was_heard else 0
+        is_up = self._transport.is_up(id)
+        if peer.is_active and (not is_up or peer.missed_ticks >= member.config.election_ticks):
+            peer.is_active, peer.was_lost = False, True
+            reason = f"no message for {self.measure_silence_s(id):.1f} s" if is_up else "the connection is closed"
+            self._events.on_peer_lost(id, reason)
+        elif not peer.is_active and is_up and (was_heard or not peer.was_lost):
+            peer.is_active = True
+            self._events.on_peer_active(id, was_lost=peer.was_lost)

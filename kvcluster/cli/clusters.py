@@ -25,6 +25,7 @@ from kvcluster.cli.typer_flags import with_parameters
 from kvcluster.cluster import (
     BASE_PORT,
     OWN_FLAGS,
+    LogReader,
     ProcessCluster,
     StateDir,
     default_state_dir,
@@ -48,8 +49,8 @@ StateDirOption = Annotated[
     typer.Option(metavar="DIR", help="Directory for process ids and logs. Default: $XDG_STATE_HOME/kvcluster."),
 ]
 Json = Annotated[bool, typer.Option("--json", help="Print JSON.")]
-Name = Annotated[str, typer.Argument(metavar="NAME", help="A member, such as m0.")]
-Names = Annotated[list[str], typer.Argument(metavar="NAME", help="Members, such as m0 m1.")]
+Name = Annotated[str, typer.Argument(metavar="NAME", help="A member, such as m0, leader or follower.")]
+Names = Annotated[list[str], typer.Argument(metavar="NAME", help="Members, such as m0 m1, leader or follower.")]
 
 
 def _run(command: Callable[[], Awaitable[int]], stop_s: float = STOP_S) -> Never:
@@ -180,7 +181,12 @@ def _describe_started(replaced: Mapping[str, bool]) -> str:
 
 @clusters.command()
 def status(
-    watch: Annotated[bool, typer.Option("--watch", "-w", help="Keep the table up to date, until Ctrl-C.")] = False,
+    watch: Annotated[
+        bool, typer.Option("--watch", "-w", help="Keep the table and a timeline up to date, until Ctrl-C.")
+    ] = False,
+    timeline: Annotated[
+        bool, typer.Option("--timeline", help="Also show past elections, lost peers, membership changes and alarms.")
+    ] = False,
     state_dir: StateDirOption = None,
     json: Json = False,
 ) -> None:
@@ -194,8 +200,8 @@ def status(
     async def command() -> int:
         cluster = ProcessCluster.attach(state_dir)
         if watch:
-            await watch_status(cluster, as_json=json)
-        rows = await show_status(cluster, as_json=json)
+            await watch_status(cluster, as_json=json, with_timeline=timeline)
+        rows = await show_status(cluster, as_json=json, with_timeline=timeline)
         return 0 if all(row.leader and not row.alarms and not row.error for row in rows) else 1
 
     _run(command)
@@ -204,9 +210,13 @@ def status(
 @_cluster_command
 async def env(
     cluster: ProcessCluster,
-    name: Annotated[str, typer.Argument(metavar="NAME", help="Connect to this member only.")] = "",
+    name: Annotated[
+        str, typer.Argument(metavar="NAME", help="Connect to this member only, such as m0 or leader.")
+    ] = "",
 ) -> Done:
     """Print the environment variables for etcdctl: eval "$(kvcluster env)"."""
+    if name:
+        (name,) = await cluster.resolve(name)
     variables = cluster.environment(name)
     return _to_shell(variables), variables
 
@@ -217,39 +227,30 @@ def _to_shell(variables: Mapping[str, str]) -> str:
 
 @clusters.command()
 def logs(
-    name: Annotated[str, typer.Argument(metavar="NAME", help="A member; by default all.")] = "",
+    names: Annotated[
+        list[str] | None, typer.Argument(metavar="NAME", help="Members, such as m0 or leader; by default all.")
+    ] = None,
     follow: Annotated[bool, typer.Option("--follow", "-f", help="Keep printing new lines, until Ctrl-C.")] = False,
     state_dir: StateDirOption = None,
     json: Json = False,
 ) -> None:
-    """Print the logs of the members."""
+    """Print the logs of the members, merged by time."""
 
     async def command() -> int:
         cluster = ProcessCluster.attach(state_dir)
-        seen: dict[str, int] = {}
-        while members := cluster.members:
-            for member in members:
-                if name in ("", member.name):
-                    data = _read_lines(member.log, seen.get(member.name, 0))
-                    seen[member.name] = seen.get(member.name, 0) + len(data)
-                    for line in data.decode(errors="replace").splitlines():
-                        echo(jsonlib.dumps({"member": member.name, "line": line}) if json else f"{member.name} {line}")
-            if name and name not in seen:
-                cluster.member(name)  # raises an error that names the members
+        selected = [name for name in names or () if name in cluster.log_files]  # perhaps of removed members
+        selected += await cluster.resolve(*(name for name in names or () if name not in selected))
+        reader = LogReader()
+        while cluster.members:
+            files = {name: path for name, path in cluster.log_files.items() if not names or name in selected}
+            for _, member, line, _ in reader.read(files):
+                echo(jsonlib.dumps({"member": member, "line": line}) if json else f"{member} {line}", flush=follow)
             if not follow:
                 break
             await asyncio.sleep(FOLLOW_POLL_S)
         return 0
 
     _run(command)
-
-
-def _read_lines(path: str, offset: int) -> bytes:
-    """Reads the complete lines of a file from a byte offset on."""
-    with open(path, "rb") as file:
-        file.seek(offset)
-        data = file.read()
-    return data[: data.rfind(b"\n") + 1]
 
 
 @clusters.command()
@@ -277,13 +278,13 @@ async def _for_each_member(names: list[str], method: Callable[[str], Awaitable[N
 @_cluster_command
 async def kill(cluster: ProcessCluster, names: Names) -> Done:
     """Kill members with SIGKILL, to simulate a crash."""
-    return await _for_each_member(names, cluster.faults.kill, "killed")
+    return await _for_each_member(await cluster.resolve(*names), cluster.faults.kill, "killed")
 
 
 @_cluster_command
 async def stop(cluster: ProcessCluster, names: Names) -> Done:
     """Stop members gracefully. A leader transfers leadership first."""
-    return await _for_each_member(names, cluster.stop_member, "stopped")
+    return await _for_each_member(await cluster.resolve(*names), cluster.stop_member, "stopped")
 
 
 async def _start(names: list[str], method: Callable[[str], Awaitable[bool]]) -> Done:
@@ -294,31 +295,33 @@ async def _start(names: list[str], method: Callable[[str], Awaitable[bool]]) -> 
 @_cluster_command
 async def start(cluster: ProcessCluster, names: Names) -> Done:
     """Start exited members again. A member whose data was in memory is replaced by a new one."""
-    return await _start(names, cluster.start_member)
+    return await _start(await cluster.resolve(*names, down_state="exited"), cluster.start_member)
 
 
 @_cluster_command
 async def restart(cluster: ProcessCluster, names: Names) -> Done:
     """Restart members one at a time (a rolling restart)."""
-    return await _start(names, cluster.restart_member)
+    return await _start(await cluster.resolve(*names), cluster.restart_member)
 
 
 @_cluster_command
 async def pause(cluster: ProcessCluster, names: Names) -> Done:
     """Freeze members with SIGSTOP. They keep their connections."""
-    return await _for_each_member(names, cluster.faults.pause, "paused")
+    return await _for_each_member(await cluster.resolve(*names), cluster.faults.pause, "paused")
 
 
 @_cluster_command
 async def resume(cluster: ProcessCluster, names: Names) -> Done:
     """Resume paused members."""
-    return await _for_each_member(names, cluster.faults.resume, "resumed")
+    return await _for_each_member(await cluster.resolve(*names, down_state="paused"), cluster.faults.resume, "resumed")
 
 
 @_cluster_command
 async def move_leader(
     cluster: ProcessCluster,
-    name: Annotated[str, typer.Argument(metavar="NAME", help="The new leader; by default any.")] = "",
+    name: Annotated[
+        str, typer.Argument(metavar="NAME", help="The new leader, such as m0; by default any follower.")
+    ] = "",
 ) -> Done:
     """Transfer leadership to another member."""
     leader = await cluster.move_leader(name)
@@ -341,13 +344,13 @@ async def add(
 @_cluster_command
 async def promote(cluster: ProcessCluster, names: Names) -> Done:
     """Promote learners to voting members."""
-    return await _for_each_member(names, cluster.promote, "promoted")
+    return await _for_each_member(await cluster.resolve(*names), cluster.promote, "promoted")
 
 
 @_cluster_command
 async def remove(cluster: ProcessCluster, names: Names) -> Done:
     """Remove members from the cluster and stop them."""
-    return await _for_each_member(names, cluster.remove_member, "removed")
+    return await _for_each_member(await cluster.resolve(*names), cluster.remove_member, "removed")
 
 
 # -- links between members: only after `up --faults` --------------------------------------------------------------------
@@ -360,11 +363,13 @@ async def partition(
 ) -> Done:
     """Partition the network between groups of members, until `heal`.
 
-    Unlisted members form one more group, so `partition m0` isolates m0.
+    Unlisted members form one more group, so `partition m0` isolates m0, and `partition leader` the leader.
     """
-    await cluster.faults.partition(*groups)
-    between = " and ".join(groups) if len(groups) > 1 else f"{groups[0]} and the others"
-    return f"cut the links between {between}", {"partition": [group.split(",") for group in groups]}
+    names = iter(await cluster.resolve(*",".join(groups).split(",")))
+    sides = [[next(names) for _ in group.split(",")] for group in groups]
+    await cluster.faults.partition(*sides)
+    between = [",".join(side) for side in sides] + (["the others"] if len(sides) == 1 else [])
+    return f"cut the links between {' and '.join(between)}", {"partition": sides}
 
 
 @_cluster_command
@@ -396,6 +401,7 @@ async def delay(
     ],
 ) -> Done:
     """Delay all messages from and to a member."""
+    (name,) = await cluster.resolve(name)
     await cluster.faults.delay(name, time)
     message = f"messages from and to {name} arrive {time * 1000:g} ms later"
     return message, {"member": name, "delay_ms": time * 1000}
@@ -410,5 +416,6 @@ async def drop(
     ],
 ) -> Done:
     """Drop a percentage of the messages from and to a member."""
+    (name,) = await cluster.resolve(name)
     await cluster.faults.drop(name, fraction)
     return f"{fraction:.0%} of the messages from and to {name} are lost", {"member": name, "drop": fraction}

@@ -1,4 +1,4 @@
-"""Prints the members of a cluster as a table or as JSON, once or continuously.
+"""Prints the members of a cluster and its timeline, as a table or as JSON, once or continuously.
 
 Upstream: `etcdctl endpoint status`.
 """
@@ -7,8 +7,10 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections import defaultdict
-from collections.abc import Sequence
+import time
+from collections import defaultdict, deque
+from collections.abc import AsyncIterator, Sequence
+from typing import Any, NamedTuple
 
 from rich.box import SIMPLE_HEAD
 from rich.console import Group
@@ -16,20 +18,36 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
-from kvcluster.cluster import MemberStatus, ProcessCluster, describe_alarms
+from kvcluster.cluster import LogReader, MemberStatus, ProcessCluster, Timeline, TimelineEvent, describe_alarms
 from kvcluster.errors import NoLeaderError
 from kvcluster.links import Links
 from kvcluster.terminal import echo, new_console
 
 REFRESH_S = 0.5
+MAX_LIVE_EVENTS = 100
+"""Limit on the events below a live table. The newest are shown, as many as fit into the terminal."""
 SHOWN_IN_STATE = ("the process has exited", "the process is paused", NoLeaderError.message)
 """Errors that the STATE column already shows, so they need no line below the table."""
 _STYLES = {"leader": "bold green", "follower": "green", "learner": "yellow"}
 
 
-def to_json(rows: Sequence[MemberStatus]) -> str:
-    """Encodes the rows as JSON. IDs are hexadecimal, as in etcdctl."""
-    return json.dumps([{**row._asdict(), "id": f"{row.id:x}", "leader": f"{row.leader:x}"} for row in rows])
+class Update(NamedTuple):
+    """The status of a cluster, with the events since the previous update."""
+
+    rows: list[MemberStatus]
+    links: Links | None
+    events: list[TimelineEvent]
+
+
+def _to_json(update: Update, *, with_timeline: bool) -> str:
+    """Encodes the rows as a JSON list, or with the events as an object. IDs are hexadecimal, as in etcdctl."""
+    members = [{**row._asdict(), "id": f"{row.id:x}", "leader": f"{row.leader:x}"} for row in update.rows]
+    events = [event._asdict() for event in update.events]
+    return json.dumps({"members": members, "timeline": events} if with_timeline else members)
+
+
+def _format_event(event: TimelineEvent) -> str:
+    return f"{time.strftime('%H:%M:%S', time.localtime(event.time_s))} {event.message}"
 
 
 def _draw(rows: Sequence[MemberStatus], links: Links | None) -> Group:
@@ -75,30 +93,68 @@ def _describe_faults(links: Links) -> list[str]:
     ]
 
 
-async def show_status(cluster: ProcessCluster, *, as_json: bool) -> list[MemberStatus]:
-    """Prints the status of the cluster, and returns it."""
-    rows = await cluster.status()
-    if as_json:
-        echo(to_json(rows))
-        return rows
+async def _poll(cluster: ProcessCluster) -> AsyncIterator[Update]:
+    """Yields an update every REFRESH_S. The first has all past events."""
+    timeline, reader = Timeline(), LogReader()
+    while True:
+        rows, links = await cluster.status(), cluster.faults.links
+        timeline.add_log_lines(reader.read(cluster.log_files))
+        timeline.add_status(time.time(), rows, _describe_faults(links) if links else [])
+        yield Update(rows, links, timeline.pop_events())
+        await asyncio.sleep(REFRESH_S)
+
+
+def _print(update: Update) -> None:
+    """Prints the table, and the events below it."""
     console = new_console()
     if not console.is_terminal:
         console = new_console(width=200)  # wide enough that nothing is cut in a file or pipe
-    console.print(_draw(rows, cluster.faults.links))
-    return rows
+    console.print(_draw(update.rows, update.links))
+    _print_events(update.events)
 
 
-async def watch_status(cluster: ProcessCluster, *, as_json: bool) -> None:
-    """Refreshes the table until the cluster is stopped. With `as_json`, prints a line for each change instead."""
+def _print_events(events: Sequence[TimelineEvent]) -> None:
+    for event in events:
+        echo(_format_event(event), flush=True)
+
+
+async def show_status(cluster: ProcessCluster, *, as_json: bool, with_timeline: bool = False) -> list[MemberStatus]:
+    """Prints the status of the cluster, and returns it."""
+    update = await anext(_poll(cluster)) if with_timeline else Update(await cluster.status(), cluster.faults.links, [])
     if as_json:
-        before = ""
-        while True:
-            now = to_json(await cluster.status())
-            if now != before:
-                echo(now, flush=True)
-            before = now
-            await asyncio.sleep(REFRESH_S)
-    with Live(console=new_console(), auto_refresh=False) as live:
-        while True:
-            live.update(_draw(await cluster.status(), cluster.faults.links), refresh=True)
-            await asyncio.sleep(REFRESH_S)
+        echo(_to_json(update, with_timeline=with_timeline))
+    else:
+        _print(update)
+    return update.rows
+
+
+async def watch_status(cluster: ProcessCluster, *, as_json: bool, with_timeline: bool) -> None:
+    """Refreshes the table and the timeline until the cluster is stopped.
+
+    A file or pipe gets the table once, and then a line for each event. With `as_json`, each change is one line, which
+    has the new events only `with_timeline`.
+    """
+    updates = _poll(cluster)
+    console = new_console()
+    if as_json:
+        known_rows = None
+        async for update in updates:
+            if update.rows != known_rows or (with_timeline and update.events):
+                echo(_to_json(update, with_timeline=with_timeline), flush=True)
+            known_rows = update.rows
+    elif console.is_terminal and not console.is_dumb_terminal:
+        await _show_live(console, updates)
+    else:
+        _print(await anext(updates))
+        async for update in updates:
+            _print_events(update.events)
+
+
+async def _show_live(console: Any, updates: AsyncIterator[Update]) -> None:
+    lines: deque[Text] = deque(maxlen=MAX_LIVE_EVENTS)
+    with Live(console=console, auto_refresh=False) as live:
+        async for update in updates:
+            lines += [Text(_format_event(event), no_wrap=True, overflow="ellipsis") for event in update.events]
+            table = _draw(update.rows, update.links)
+            free_lines = max(console.height - len(console.render_lines(table)) - 1, 1)
+            live.update(Group(table, *list(lines)[-free_lines:]), refresh=True)

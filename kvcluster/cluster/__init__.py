@@ -24,9 +24,12 @@ from kvcluster.lazy import lazy_getattr
 if TYPE_CHECKING:
     from kvcluster.cluster.aio import AsyncCluster
     from kvcluster.cluster.compactor import build_compactor, run_compactor
+    from kvcluster.cluster.logs import LogReader
     from kvcluster.cluster.processes import BASE_PORT, OWN_FLAGS, ProcessCluster
+    from kvcluster.cluster.roles import ROLES, resolve_roles
     from kvcluster.cluster.status import MemberStatus, client_status, cluster_status, describe_alarms, describe_disks
     from kvcluster.cluster.sync import Cluster
+    from kvcluster.cluster.timeline import Timeline, TimelineEvent
     from kvcluster.raft import Snapshot
 else:
     __getattr__ = lazy_getattr(__name__)

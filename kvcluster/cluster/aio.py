@@ -57,7 +57,8 @@ class AsyncCluster:
     """An in-process etcd cluster in the caller's event loop. `async with` starts and stops it.
 
     Use it in asyncio tests that want clients without sockets. It works only in the event loop that started it;
-    `Cluster` works from any thread. Methods take a member as its number (from 0) or its name, such as "m0".
+    `Cluster` works from any thread. Methods take a member as its number (from 0), its name, such as "m0", or as
+    "leader" or "follower". A role that no member has at the moment raises ValueError; `wait_leader` waits for an election.
 
     Example:
 
@@ -217,7 +218,8 @@ class AsyncCluster:
             ConfigError: Another process has taken its port.
         """
         self._members.check_loop()
-        found = self._members[member]
+        (name,) = self._members.resolve(member, down_state="exited")
+        found = self._members[name]
         if found.driver is not None:
             raise ValueError(f"member {member} is running")
         self._members.start(found)
@@ -231,9 +233,10 @@ class AsyncCluster:
         Args:
             member: The member's number or name.
         """
-        if self.is_running(member):
-            await self.stop_member(member)
-        await self.start_member(member)
+        name = self._members[member].name
+        if self.is_running(name):
+            await self.stop_member(name)
+        await self.start_member(name)
 
     def _tick(self, member: LocalMember) -> None:
         """Runs at every tick of a member.
@@ -512,8 +515,9 @@ class AsyncCluster:
             member = next((each.name for each in self._members if each is not old_leader and _can_lead(each)), None)
             if member is None:
                 raise ValueError("no other member can lead")
-        await self.client(old_leader.name).move_leader(self._members[member].config.id)
-        return self._members.index_of(member)
+        number = self._members.index_of(member)
+        await self.client(old_leader.name).move_leader(self._members[number].config.id)
+        return number
 
 
 class LocalFaults(ClusterFaults[int]):
@@ -545,13 +549,14 @@ class LocalFaults(ClusterFaults[int]):
         Args:
             member: The member's number or name.
         """
-        self._members[member].running.resume()
+        (name,) = self._members.resolve(member, down_state="paused")
+        self._members[name].running.resume()
 
     def _names(self) -> list[str]:
         return [member.name for member in self._members]
 
-    def _name(self, member: MemberRef) -> str:
-        return self._members[member].name
+    async def _resolve(self, *members: MemberRef) -> list[str]:
+        return self._members.resolve(*members)
 
     @asynccontextmanager
     async def _edit_links(self) -> AsyncIterator[Links]:

@@ -5,6 +5,7 @@
     await cluster.faults.heal()
 
 An AsyncCluster also accepts member numbers: partition([0], [1, 2]). `Cluster` has the same methods as blocking calls.
+All clusters accept "leader" and "follower" for a name (roles.py).
 
 Upstream: the failure cases of etcd's tests/functional.
 """
@@ -86,7 +87,8 @@ class ClusterFaults(ABC, Generic[Id]):
             group.split(",") if isinstance(group, str) else group if isinstance(group, Sequence) else [group]
             for group in groups
         ]
-        sides = find_partition_sides(self._names(), [[self._name(member) for member in group] for group in split])
+        names = iter(await self._resolve(*(member for group in split for member in group)))
+        sides = find_partition_sides(self._names(), [[next(names) for _ in group] for group in split])
         async with self._edit_links() as links:
             links.groups = sides
 
@@ -107,7 +109,7 @@ class ClusterFaults(ABC, Generic[Id]):
         """
         if delay_s < 0:
             raise ValueError(f"the delay must not be negative: {delay_s:g} s")
-        name = self._name(member)
+        (name,) = await self._resolve(member)
         async with self._edit_links() as links:
             links.delays_s[name] = delay_s
 
@@ -123,7 +125,7 @@ class ClusterFaults(ABC, Generic[Id]):
         """
         if not 0 <= share <= 1:
             raise ValueError(f"the message loss rate must be from 0 to 1, not {share:g}")
-        name = self._name(member)
+        (name,) = await self._resolve(member)
         async with self._edit_links() as links:
             links.losses[name] = share
 
@@ -169,8 +171,8 @@ class ClusterFaults(ABC, Generic[Id]):
         """Returns the names of all members."""
 
     @abstractmethod
-    def _name(self, member: Id | str) -> str:
-        """Returns a member's name. Raises ValueError or ClusterError if there is no such member."""
+    async def _resolve(self, *members: Id | str) -> list[str]:
+        """Returns the members' names. Raises ValueError or ClusterError if there is no such member."""
 
     @abstractmethod
     def _edit_links(self) -> AbstractAsyncContextManager[Links]:

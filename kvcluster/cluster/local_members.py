@@ -14,6 +14,8 @@ from functools import partial
 from random import Random
 from urllib.parse import urlsplit
 
+from kvcluster.cluster.roles import ROLES, resolve_roles
+from kvcluster.cluster.status import MemberStatus, describe_state
 from kvcluster.configuration.config import TlsFiles
 from kvcluster.errors import WrongLoopError
 from kvcluster.member import Member, MemberConfig
@@ -29,7 +31,7 @@ ROUNDING_TICKS = 1e-6
 """The tolerance for float error: a clock that was advanced to a tick may be slightly before it."""
 
 MemberRef = int | str
-"""A member's number, or its name: m0, m1, …"""
+"""A member's number, its name (m0, m1, …), or its role ("leader", "follower")."""
 
 
 class ClientPorts:
@@ -132,6 +134,15 @@ class LocalMember:
             raise ValueError(f"member {self.name} is not running")
         return self.driver
 
+    def describe_role(self) -> MemberStatus:
+        """Returns a status that has only the member's name, state and term."""
+        driver = self.driver
+        if driver is None or driver.is_paused:
+            return MemberStatus(self.name, 0, "", driver is not None, "exited" if driver is None else "paused")
+        member = driver.member
+        state = describe_state(member.id, member.leader, is_learner=member.is_learner)
+        return MemberStatus(self.name, 0, "", True, state, term=member.term)
+
     async def reopen_ports(self) -> None:
         """Reopens the member's client ports after a restart. Raises ConfigError if another process has taken a port."""
         await self.ports.reopen(self.running, self.services)
@@ -171,16 +182,23 @@ class LocalMembers:
         return sum(not member.is_removed for member in self.all)
 
     def __getitem__(self, member: MemberRef) -> LocalMember:
-        """Returns a member by number or name. Raises ValueError if there is none."""
+        """Returns a member by number, name or role. Raises ValueError if there is none."""
         return self.all[self.index_of(member)]
 
     def index_of(self, member: MemberRef) -> int:
         """Returns a member's number. Raises ValueError if there is no such member."""
+        if member in ROLES:
+            (member,) = self.resolve(member)
         numbers = {each.name: number for number, each in enumerate(self.all) if not each.is_removed}
         number = member if isinstance(member, int) else numbers.get(member.strip(), -1)
         if number not in numbers.values():
             raise ValueError(f"there is no member {member}; there are: {', '.join(numbers)}, numbered from 0")
         return number
+
+    def resolve(self, *members: MemberRef, down_state: str = "") -> list[str]:
+        """Returns the names of members. See `resolve_roles` for roles and `down_state`. Raises ValueError."""
+        names = [str(member) if member in ROLES else self[member].name for member in members]
+        return resolve_roles(names, [member.describe_role() for member in self], down_state=down_state)
 
     def check_loop(self) -> None:
         """Raises WrongLoopError if it is called outside the members' event loop, where a call would hang."""
@@ -210,6 +228,7 @@ class LocalMembers:
         member.leaderless_ticks = 0
         self._loop = driver.loop
         driver.start()
+        driver.events.on_started()
         return driver
 
     async def stop(self, member: LocalMember) -> Member:

@@ -16,23 +16,23 @@ Upstream: etcd's tests/framework/e2e.
 from __future__ import annotations
 
 import asyncio
-import signal
-from collections.abc import AsyncIterator, Collection, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
+from collections.abc import Collection, Sequence
+from contextlib import nullcontext
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from kvcluster.client import RemoteClient, connect
+from kvcluster.client import RemoteClient
 from kvcluster.cluster.children import Children
 from kvcluster.cluster.data_dir import MemberSpec, cluster_data_dir, lock_data_dir
-from kvcluster.cluster.faults import ClusterFaults
 from kvcluster.cluster.links import edit_links, wait_applied
 from kvcluster.cluster.member_specs import OFFSETS, MemberPlanner
+from kvcluster.cluster.process_faults import ProcessFaults, check_running, connect_to_members, is_responsive
 from kvcluster.cluster.readiness import PortInUseError, build_process_error, wait_for_known_leader, wait_ready
 from kvcluster.cluster.replacement import add_learner, find_member_id, promote, remove_member_at
-from kvcluster.cluster.signals import POLL_S, is_running, kill_processes, send, terminate_processes
-from kvcluster.cluster.state import ClusterError, MemberProcess, StateDir, default_state_dir, is_paused
-from kvcluster.cluster.status import QUERY_TIMEOUT_S, MemberStatus, client_tls, cluster_status, etcdctl_environment
+from kvcluster.cluster.roles import find_roles, resolve_roles
+from kvcluster.cluster.signals import POLL_S, is_running, kill_processes, terminate_processes
+from kvcluster.cluster.state import ClusterError, MemberProcess, StateDir, default_state_dir
+from kvcluster.cluster.status import MemberStatus, cluster_status, etcdctl_environment
 from kvcluster.errors import ConfigError, KvClusterError
 from kvcluster.links import Links
 from kvcluster.process.private_dir import write_private_file
@@ -53,7 +53,8 @@ class ProcessCluster:
 
     Use it for real crashes, signals and data on disk. `async with` starts and stops it, and the members exit even if
     this process is killed. After a plain `start` they outlive this process, as with `kvcluster up`. Methods that take a
-    member name raise ClusterError if there is no such member, or if they time out.
+    member name raise ClusterError if there is no such member, or if they time out. Coroutines also accept "leader" and
+    "follower" for a name: see `resolve`.
 
     Args:
         members: The number of members, from 1 to 5.
@@ -168,6 +169,11 @@ class ProcessCluster:
         return [member.client_url for member in self.members]
 
     @property
+    def log_files(self) -> dict[str, Path]:
+        """The log file of each member by name, including those of removed members."""
+        return self._directory.member_logs() if self._owns_state_dir else {}
+
+    @property
     def peer_secret_file(self) -> Path:
         """The file that a joining member needs for `kvcluster serve --peer-secret-file`."""
         return self._directory.secret_file
@@ -178,6 +184,25 @@ class ProcessCluster:
             if member.name == name:
                 return member
         raise ClusterError(f"there is no member {name}; there are: {', '.join(each.name for each in self.members)}")
+
+    async def resolve(self, *names: str, down_state: str = "") -> list[str]:
+        """Replaces "leader" and "follower" by names of members. During an election it waits for the new leader.
+
+        Args:
+            *names: Names and roles. Each "follower" is a different member, which is not among the names.
+            down_state: "exited" or "paused": both roles then stand for members in that state.
+
+        Raises:
+            ClusterError: No member matches.
+        """
+        if find_roles(names, [member.name for member in self.members]):
+            if not down_state:
+                await self.wait_leader()
+            try:
+                names = tuple(resolve_roles(names, await self.status(), down_state=down_state))
+            except ValueError as error:
+                raise ClusterError(str(error)) from None
+        return [self.member(name).name for name in names]
 
     # -- lifecycle ---------------------------------------------------------------------------------------------------
 
@@ -287,7 +312,8 @@ class ProcessCluster:
         Args:
             name: The member's name.
         """
-        await terminate_processes([_check_running(self.member(name))])
+        (name,) = await self.resolve(name)
+        await terminate_processes([check_running(self.member(name))])
 
     async def start_member(self, name: str) -> bool:
         """Starts a member that has exited.
@@ -301,6 +327,7 @@ class ProcessCluster:
         Returns:
             Whether the member was replaced.
         """
+        (name,) = await self.resolve(name, down_state="exited")
         member = self.member(name)
         if is_running(member):
             raise ClusterError(f"member {name} is running")
@@ -334,7 +361,7 @@ class ProcessCluster:
         """Returns the names of the learners, according to the running members. Empty if none responds."""
         names = {member.peer_url: member.name for member in self.members}
         try:
-            async with await _connect(self.members) as client:
+            async with await connect_to_members(self.members) as client:
                 learners = [info for info in await client.members() if info.is_learner]
         except (OSError, KvClusterError):
             return set()
@@ -343,7 +370,7 @@ class ProcessCluster:
     def _count_votes(self, learners: Collection[str], *, exclude: str = "") -> tuple[int, int]:
         """Returns the number of voters that are running and not paused, and the number of all voters."""
         voters = [member for member in self.members if member.name not in learners]
-        return sum(member.name != exclude and _is_responsive(member) for member in voters), len(voters)
+        return sum(member.name != exclude and is_responsive(member) for member in voters), len(voters)
 
     def _check_replaceable(self, member: MemberProcess, learners: Collection[str]) -> None:
         """Raises ClusterError if too few other members run to replace this one, or if there are too many learners."""
@@ -364,7 +391,10 @@ class ProcessCluster:
 
     async def _replace(self, member: MemberProcess, *, is_learner: bool) -> None:
         try:
-            async with asyncio.timeout(self._ready_s), await _connect(self.members, exclude=member.name) as client:
+            async with (
+                asyncio.timeout(self._ready_s),
+                await connect_to_members(self.members, exclude=member.name) as client,
+            ):
                 await remove_member_at(client, member.peer_url)
                 await self._join(client, member, is_learner=is_learner)
         except TimeoutError:
@@ -410,6 +440,7 @@ class ProcessCluster:
         Returns:
             Whether the member was replaced, as for `start_member`.
         """
+        (name,) = await self.resolve(name)
         member = self.member(name)
         if self._must_replace(name):
             self._check_replaceable(member, await self._learners())
@@ -486,7 +517,7 @@ class ProcessCluster:
             The new leader's name.
         """
         if name:
-            self.member(name)
+            (name,) = await self.resolve(name)
         leader = await self.wait_leader()
         if leader == name:
             return name
@@ -494,7 +525,7 @@ class ProcessCluster:
         if not candidates:
             raise ClusterError(f"{f'member {name}' if name else 'no other member'} cannot lead: see kvcluster status")
         target = max(candidates, key=lambda row: row.index)
-        async with await _connect([self.member(leader)]) as client:
+        async with await connect_to_members([self.member(leader)]) as client:
             await client.move_leader(target.id)
         return target.name
 
@@ -519,7 +550,7 @@ class ProcessCluster:
                 links.routes[spec.name] = (spec.peer_url, listening)
         member = self._planner.plan(spec, listening, "", "existing")
         try:
-            async with asyncio.timeout(self._ready_s), await _connect(self.members) as client:
+            async with asyncio.timeout(self._ready_s), await connect_to_members(self.members) as client:
                 await self._join(client, member, is_learner=learner)
         except TimeoutError:
             raise build_process_error(member, f"did not join within {self._ready_s:g} s") from None
@@ -531,10 +562,11 @@ class ProcessCluster:
         Args:
             name: The learner's name.
         """
+        (name,) = await self.resolve(name)
         member = self.member(name)
         await self.wait_leader()
         try:
-            async with asyncio.timeout(self._ready_s), await _connect(self.members) as client:
+            async with asyncio.timeout(self._ready_s), await connect_to_members(self.members) as client:
                 id = await find_member_id(client, member.peer_url)
                 if id is None:
                     raise ClusterError(f"member {name} is no longer in the cluster")
@@ -548,6 +580,7 @@ class ProcessCluster:
         Args:
             name: The member's name.
         """
+        (name,) = await self.resolve(name)
         member = self.member(name)
         if len(self.members) == 1:
             raise ClusterError(f"member {name} is the only one")
@@ -559,7 +592,10 @@ class ProcessCluster:
     async def _remove_and_terminate(self, member: MemberProcess) -> None:
         """Removes a member from the cluster, and terminates its process."""
         try:
-            async with asyncio.timeout(self._ready_s), await _connect(self.members, exclude=member.name) as client:
+            async with (
+                asyncio.timeout(self._ready_s),
+                await connect_to_members(self.members, exclude=member.name) as client,
+            ):
                 await remove_member_at(client, member.peer_url)
         except TimeoutError:
             raise ClusterError(
@@ -574,68 +610,6 @@ class ProcessCluster:
         if self._has_proxy:
             async with edit_links(self._directory) as links:
                 links.remove(name)
-
-
-class ProcessFaults(ClusterFaults[str]):
-    """Fault injection for a ProcessCluster. Network faults raise ClusterError unless it was started with `faults`."""
-
-    _cluster: ProcessCluster
-
-    def __init__(self, cluster: ProcessCluster, directory: StateDir) -> None:
-        super().__init__(cluster)
-        self._directory = directory
-
-    @property
-    def links(self) -> Links | None:
-        """The current network faults: partitions, delays and losses. None if there is no peer proxy."""
-        return None if self._directory.proxy() is None else Links.from_json(self._directory.links_file.read_text())
-
-    async def kill(self, member: str) -> None:
-        """Kills a member with SIGKILL."""
-        await kill_processes([_check_running(self._cluster.member(member))])
-
-    async def pause(self, member: str) -> None:
-        """Freezes a member with SIGSTOP. It keeps its connections but does not respond."""
-        send(_check_running(self._cluster.member(member)), signal.SIGSTOP)
-
-    async def resume(self, member: str) -> None:
-        """Resumes a paused member with SIGCONT."""
-        send(_check_running(self._cluster.member(member)), signal.SIGCONT)
-
-    def _names(self) -> list[str]:
-        return [member.name for member in self._cluster.members]
-
-    def _name(self, member: str) -> str:
-        return self._cluster.member(member).name
-
-    def _edit_links(self) -> AbstractAsyncContextManager[Links]:
-        return edit_links(self._directory)
-
-    @asynccontextmanager
-    async def _client(self) -> AsyncIterator[RemoteClient]:
-        async with await _connect(self._cluster.members) as client:
-            yield client
-
-
-async def _connect(members: Sequence[MemberProcess], *, exclude: str = "") -> RemoteClient:
-    """Returns a client of the responsive members. Raises ClusterError if there are none."""
-    candidates = [member for member in members if member.name != exclude and _is_responsive(member)]
-    if not candidates:
-        raise ClusterError("no other member is running")
-    return await connect(
-        [member.client_url for member in candidates], timeout_s=QUERY_TIMEOUT_S, tls=client_tls(candidates[0].flags)
-    )
-
-
-def _is_responsive(member: MemberProcess) -> bool:
-    return is_running(member) and not is_paused(member.pid)
-
-
-def _check_running(member: MemberProcess) -> MemberProcess:
-    """Returns the member. Raises ClusterError if it has exited."""
-    if not is_running(member):
-        raise ClusterError(f"member {member.name} is not running")
-    return member
 
 
 def _parse(arguments: Sequence[str]) -> dict[str, str]:

@@ -23,7 +23,8 @@ from kvcluster.process.file_locks import HAS_FLOCK, flock
 from kvcluster.process.private_dir import find_temp_files, hide_from_pods, write_private_file
 
 SECRET_BYTES = 32
-LOGS = ("m[0-9].log", "m[0-9][0-9].log", "m[0-9][0-9][0-9].log", "proxy.log", "apiserver.log")
+MEMBER_LOGS = ("m[0-9].log", "m[0-9][0-9].log", "m[0-9][0-9][0-9].log")
+LOGS = (*MEMBER_LOGS, "proxy.log", "apiserver.log")
 """Patterns of the logs that clusters write. The directory may contain logs of other applications."""
 
 
@@ -151,6 +152,11 @@ class StateDir:
         if not members:
             raise ClusterError(f"no cluster is running (nothing in {self.path}); start one with: {self._up}")
         return members
+
+    def member_logs(self) -> dict[str, Path]:
+        """Returns the log file of each member by name, including those of removed members."""
+        found = {path.stem: path for pattern in MEMBER_LOGS for path in sorted(self.path.glob(pattern))}
+        return {member.name: Path(member.log) for member in self.members()} | found
 
     def proxy(self) -> MemberProcess | None:
         """Returns the peer proxy's process, or None."""

@@ -53,6 +53,11 @@ class MemberStatus(NamedTuple):
     error: str = ""
 
 
+def describe_state(id: int, leader: int, *, is_learner: bool) -> str:
+    """Returns the state of a member that responds. `leader` is the ID of its leader, or 0."""
+    return "learner" if is_learner else "leader" if leader == id else "follower" if leader else "no leader"
+
+
 def describe_alarms(rows: Sequence[MemberStatus]) -> list[str]:
     """Returns a line for each active alarm, with its effect and its remedy."""
     alarms = sorted({alarm for row in rows for alarm in row.alarms})
@@ -122,7 +127,7 @@ async def query_status(client: UnaryCalls, base: MemberStatus) -> tuple[MemberSt
     is_leader = status.leader == status.member_id
     errors = [error for error in status.errors if not _ALARM.fullmatch(error)]
     row = base._replace(
-        state="learner" if status.is_learner else "leader" if is_leader else "follower" if status.leader else "no leader",
+        state=describe_state(status.member_id, status.leader, is_learner=status.is_learner),
         id=status.member_id, is_leader=is_leader, leader=status.leader, term=status.raft_term, index=status.raft_index,
         revision=status.revision, db_size_bytes=status.db_size_bytes,
         alarms=tuple(dict.fromkeys(found[1] for error in status.errors if (found := _ALARM.fullmatch(error)))),

@@ -25,7 +25,7 @@ class Cluster(SyncFacade[AsyncCluster]):
     """An in-process etcd cluster in a background thread. `with` or `async with` starts and stops it.
 
     Use it as the etcd of a test or script: any etcd client can connect to `url`. It can be started only once. Methods
-    block, and take a member as its number (from 0) or its name, such as "m0".
+    block, and take a member as its number (from 0), its name, such as "m0", or as "leader" or "follower".
 
     Example:
 

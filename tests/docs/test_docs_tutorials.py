@@ -96,11 +96,16 @@ def test_the_tutorial_about_the_store(tmp_path: Path):
     commands = snippets("store.md", "sh").replace("kvcluster up", "kvcluster up --base-port 0")
     # A reader takes longer to type the next command than the members need to elect a new leader.
     wait_leader = "until kvcluster status | grep -v 'no leader' | grep -w leader; do :; done"
-    commands = commands.replace("kvcluster kill m0\n", f"kvcluster kill m0\n{wait_leader}\n")
+    commands = commands.replace("kvcluster kill leader\n", f"kvcluster kill leader\n{wait_leader}\n")
     output = run(tmp_path, "sh", "-ec", f"trap 'kvcluster down' EXIT\n{commands}trap - EXIT")
     cut_off, healed, rebooted = re.findall(r"^greeting\n(.*)\n", output, re.M)
-    assert cut_off == "hello without m0"
+    assert cut_off == "hello after the failover"
     assert healed == rebooted == "hello from the quorum"
+    shown, printed = (re.sub(r"[0-9.]+", "0", text).splitlines() for text in (snippets("store.md", "text"), output))
+    assert shown and {*shown} <= {*printed}, "the timeline differs in more than its numbers"
+    times = re.findall(r"^m\d (\d{4}-\S+ \S+) ", output, re.M)
+    assert times == sorted(times), "the logs are not merged by time"
+    assert all(f" became {role} at term " in output for role in ("pre-candidate", "candidate", "leader", "follower"))
 
 
 # Later flags override earlier ones. On a busy host no step may be sustained, which gives exit code 1.

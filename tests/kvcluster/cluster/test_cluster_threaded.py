@@ -16,7 +16,7 @@ from kvcluster import AsyncCluster, Cluster, ProcessCluster, connect
 from kvcluster.cli.app import app
 from kvcluster.client.sync import connect as connect_blocking
 from kvcluster.cluster.aio import LocalFaults
-from kvcluster.cluster.processes import ProcessFaults
+from kvcluster.cluster.process_faults import ProcessFaults
 from kvcluster.errors import CompactedError, ConfigError, LeaseNotFoundError, NoSpaceError
 from kvcluster.process.loop_thread import LoopThread
 from tests.waiting import WAIT_S

@@ -1,0 +1,93 @@
+"""Fault injection for a ProcessCluster: signals to its members, and changes of the peer proxy's links."""
+
+from __future__ import annotations
+
+import signal
+from collections.abc import AsyncIterator, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from typing import Protocol
+
+from kvcluster.client import RemoteClient, connect
+from kvcluster.cluster.faults import ClusterFaults, HasLeader
+from kvcluster.cluster.links import edit_links
+from kvcluster.cluster.signals import is_running, kill_processes, send
+from kvcluster.cluster.state import ClusterError, MemberProcess, StateDir, is_paused
+from kvcluster.cluster.status import QUERY_TIMEOUT_S, client_tls
+from kvcluster.links import Links
+
+
+class HasProcesses(HasLeader[str], Protocol):
+    """The subset of a ProcessCluster's interface that fault injection needs."""
+
+    @property
+    def members(self) -> list[MemberProcess]: ...
+
+    def member(self, name: str) -> MemberProcess: ...
+
+    async def resolve(self, *names: str, down_state: str = "") -> list[str]: ...
+
+
+class ProcessFaults(ClusterFaults[str]):
+    """Fault injection for a ProcessCluster. Network faults raise ClusterError unless it was started with `faults`."""
+
+    _cluster: HasProcesses
+
+    def __init__(self, cluster: HasProcesses, directory: StateDir) -> None:
+        super().__init__(cluster)
+        self._directory = directory
+
+    @property
+    def links(self) -> Links | None:
+        """The current network faults: partitions, delays and losses. None if there is no peer proxy."""
+        return None if self._directory.proxy() is None else Links.from_json(self._directory.links_file.read_text())
+
+    async def kill(self, member: str) -> None:
+        """Kills a member with SIGKILL."""
+        await kill_processes([await self._find_running(member)])
+
+    async def pause(self, member: str) -> None:
+        """Freezes a member with SIGSTOP. It keeps its connections but does not respond."""
+        send(await self._find_running(member), signal.SIGSTOP)
+
+    async def resume(self, member: str) -> None:
+        """Resumes a paused member with SIGCONT."""
+        send(await self._find_running(member, down_state="paused"), signal.SIGCONT)
+
+    async def _find_running(self, member: str, down_state: str = "") -> MemberProcess:
+        (name,) = await self._cluster.resolve(member, down_state=down_state)
+        return check_running(self._cluster.member(name))
+
+    def _names(self) -> list[str]:
+        return [member.name for member in self._cluster.members]
+
+    async def _resolve(self, *members: str) -> list[str]:
+        return await self._cluster.resolve(*members)
+
+    def _edit_links(self) -> AbstractAsyncContextManager[Links]:
+        return edit_links(self._directory)
+
+    @asynccontextmanager
+    async def _client(self) -> AsyncIterator[RemoteClient]:
+        async with await connect_to_members(self._cluster.members) as client:
+            yield client
+
+
+async def connect_to_members(members: Sequence[MemberProcess], *, exclude: str = "") -> RemoteClient:
+    """Returns a client of the responsive members. Raises ClusterError if there are none."""
+    candidates = [member for member in members if member.name != exclude and is_responsive(member)]
+    if not candidates:
+        raise ClusterError("no other member is running")
+    return await connect(
+        [member.client_url for member in candidates], timeout_s=QUERY_TIMEOUT_S, tls=client_tls(candidates[0].flags)
+    )
+
+
+def is_responsive(member: MemberProcess) -> bool:
+    return is_running(member) and not is_paused(member.pid)
+
+
+def check_running(member: MemberProcess) -> MemberProcess:
+    """Returns the member. Raises ClusterError if it has exited."""
+    if not is_running(member):
+        raise ClusterError(f"member {member.name} is not running")
+    return member

@@ -1,0 +1,56 @@
+"""Resolves `leader` and `follower`, which can be given instead of a member's name."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from kvcluster.cluster.status import MemberStatus
+
+ROLES = ("leader", "follower")
+
+
+def find_roles(names: Sequence[str], members: Sequence[str]) -> list[str]:
+    """Returns the roles among `names`. The name of a member is never a role."""
+    return [name for name in names if name in ROLES and name not in members]
+
+
+def resolve_roles(names: Sequence[str], rows: Sequence[MemberStatus], *, down_state: str = "") -> list[str]:
+    """Replaces each role by the name of a member.
+
+    `leader` is the leader with the highest term. Each `follower` is another of its followers, which `names` does not
+    contain.
+
+    Args:
+        rows: The status of all members. Only name, state and term are used.
+        down_state: "exited" or "paused", to select among the members in that state. They have no role any more, so both
+            roles match them: `start leader` reverts `kill leader`.
+
+    Raises:
+        ValueError: No member matches a role, or it is ambiguous which of the members that are down is meant.
+    """
+    roles = find_roles(names, [row.name for row in rows])
+    if down_state:
+        down = [row.name for row in rows if row.state == down_state and row.name not in names]
+        if roles and len(down) > len(roles):
+            raise ValueError(f"{roles[0]} is ambiguous, because several members are {down_state}: {', '.join(down)}")
+        candidates = dict.fromkeys(ROLES, down)
+    else:
+        candidates = _find_candidates([row for row in rows if row.state == "leader" or row.name not in names])
+    resolved = []
+    for name in names:
+        if name not in roles:
+            resolved.append(name)
+        elif candidates[name]:
+            resolved.append(candidates[name].pop(0))
+        else:
+            states = ", ".join(f"{row.name}: {row.state}" for row in rows)
+            wanted = f"{down_state} member" if down_state else name
+            raise ValueError(f"there is no {'other ' if resolved else ''}{wanted} ({states})")
+    return resolved
+
+
+def _find_candidates(rows: Sequence[MemberStatus]) -> dict[str, list[str]]:
+    """Returns the names of the members in each role. A deposed leader that does not know it yet has none."""
+    leaders = sorted((row for row in rows if row.state == "leader"), key=lambda row: row.term)
+    followers = sorted((row for row in rows if row.state == "follower"), key=lambda row: -row.term)
+    return {"leader": [row.name for row in leaders[-1:]], "follower": [row.name for row in followers]}

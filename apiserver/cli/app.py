@@ -304,7 +304,7 @@ def explore(
 
 ComponentNames = Annotated[
     list[str],
-    typer.Argument(metavar="NAME", help="A node, a member of the store such as m0, scheduler or controllers."),
+    typer.Argument(metavar="NAME", help="A node, scheduler, controllers, or a store member such as m0 or leader."),
 ]
 
 

@@ -66,12 +66,12 @@ def run_component_action(verb: str, names: list[str], kubeconfig: Path | None) -
     async def command(client: Client) -> int:
         for name in names:
             try:
-                await client.raw(f"/kvcluster/{name}/{verb}", method="POST")
+                response = await client.raw(f"/kvcluster/{name}/{verb}", method="POST")
             except StatusError as error:
                 if error.code != 404:
                     raise
                 raise ClusterError("this cluster was not started by `apiserver up`") from None
-            echo(f"{PAST_TENSE[verb]} {name}")
+            echo(f"{PAST_TENSE[verb]} {response.get('name', name)}")
         return 0
 
     return run_on_cluster(kubeconfig, command)

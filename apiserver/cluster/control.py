@@ -4,7 +4,8 @@
                                              canChange: whether the commands below work; stopped: {NAME: "kill" or
                                              "pause"}; alarms: a line for each store alarm and each full disk
     POST /kvcluster/NAME/kill|pause|start    NAME: "scheduler", "controllers", a store member, a node, or a device of
-                                             a simulated node, such as "node-0/gpu-3"
+                                             a simulated node, such as "node-0/gpu-3". "leader" and "follower" are
+                                             store members, and the response has the member's name
     POST /kvcluster/advance {"seconds": 60}  advances the cluster's clock
 
 `kill` acts like a crash, and `pause` like SIGSTOP. Both last until `start`. With access control, only cluster
@@ -31,7 +32,7 @@ from apiserver.server.auth import LOOPBACK_USER
 from apiserver.server.http import Request, Response, Serve, error_response
 from apiserver.server.upstreams import Upstream, open_session
 from kvcluster.client import Client, TlsConfig
-from kvcluster.cluster import MemberStatus, client_status, describe_alarms, describe_disks
+from kvcluster.cluster import ROLES, MemberStatus, client_status, describe_alarms, describe_disks, resolve_roles
 from kvcluster.errors import KvClusterError
 from kvcluster.process.listening import BACKLOG, PeerCredFilter
 
@@ -85,6 +86,8 @@ class Control(ABC):
                 name = "/".join(names)
                 if request.method != "POST":
                     raise method_not_allowed()
+                if name in ROLES:
+                    name = result["name"] = await self._resolve_role(name, verb)
                 await _as_bad_request(lambda: self.change(name, verb))
                 self._stopped.pop(name, "")
                 if verb != "start":
@@ -92,6 +95,15 @@ class Control(ABC):
             case _:
                 raise no_such_resource()
         return Response(200, _JSON, encode(result))
+
+    async def _resolve_role(self, role: str, verb: str) -> str:
+        """Returns the name of the store member with this role. Raises BadRequest if there is none."""
+        rows = await self.members()
+        down_state = "paused" if any(row.state == "paused" for row in rows) else "exited"
+        try:
+            return resolve_roles([role], rows, down_state=down_state if verb == "start" else "")[0]
+        except ValueError as error:
+            raise bad_request(str(error)) from None
 
     @abstractmethod
     async def members(self) -> Sequence[MemberStatus]:

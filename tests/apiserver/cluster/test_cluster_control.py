@@ -85,7 +85,7 @@ def test_members_of_the_store_stop_and_recover(kube: LocalCluster):
 
 def test_wrong_requests_are_explained(kube: LocalCluster):
     code, message = send(kube.url, "node-7/kill")
-    assert code == 400 and "there are: node-0, node-1" in message
+    assert code == 400 and "available nodes: node-0, node-1" in message
     assert send(kube.url, "nodes/kill")[0] == 400
     assert send(kube.url, "advance", {"seconds": "many"}) == (
         400, 'expected a number of seconds, such as {"seconds": 60}',
@@ -152,7 +152,7 @@ async def test_processes_stay_killed_until_they_are_started(tmp_path: Path):
             await change("scheduler", "start")
         await change("node-0", "kill")
         await change("node-0", "start")
-        with pytest.raises(StatusError, match="there are: node-0"):
+        with pytest.raises(StatusError, match="available nodes: node-0"):
             await change("node-7", "kill")
 
         await change("m1", "kill")
@@ -163,3 +163,5 @@ async def test_processes_stay_killed_until_they_are_started(tmp_path: Path):
         await change("m1", "start")
         await change("m2", "pause")
         await change("m2", "start")
+        await change("follower", "pause")
+        await change("follower", "start")

@@ -32,7 +32,7 @@ def draw_knee_svg(report: Json) -> str:
 
 
 def _draw(report: Json) -> Any:
-    figure, axes = load_pyplot().subplots(figsize=(8, 4.6))
+    figure, axes = load_pyplot().subplots(figsize=(8, 5.2))
     limit = _find_latency_limit(report)
     metric = limit.metric if limit else "p99_ms"
     for curve, color in zip(report["curves"], cycle(COLORS)):
@@ -48,7 +48,7 @@ def _draw(report: Json) -> Any:
     format_log_axis(axes.xaxis)
     format_log_axis(axes.yaxis)
     axes.set_title(describe_workload(report), loc="left", fontsize=11)
-    axes.legend(frameon=False, loc="best")
+    axes.legend(frameon=False, loc="upper center", bbox_to_anchor=(0.5, -0.13), ncols=2)
     figure.text(0.01, 0.01, "; ".join(describe_sweep_host(report)), fontsize=7, color=GREY)
     figure.tight_layout(rect=(0, 0.03, 1, 1))
     return figure

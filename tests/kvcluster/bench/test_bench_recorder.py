@@ -68,6 +68,11 @@ def test_whole_second_without_operations_stays_in_the_timeline():
     assert [row["ops"] for row in merge([worker])["timeline"]] == [100, 100, 0]
 
 
+def test_late_tick_does_not_repeat_a_spike_in_the_next_second():
+    worker = record([[1000] * 999 + [90_000], [1000] * 1000], [1.03, 2]).partial_result()
+    assert [row["max_ms"] for row in merge([worker])["timeline"]] == [90, 1]
+
+
 def test_tick_just_before_a_whole_second_belongs_to_it():
     early = record([[1] * 100] * 3, [1.001, 1.999, 3.001]).partial_result()
     assert [(row["s"], row["ops"]) for row in merge([early])["timeline"]][:3] == [(0, 100), (1, 100), (2, 100)]

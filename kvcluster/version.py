@@ -1,11 +1,8 @@
-"""The name and version of this build, for reports, for the flag --version of both commands, and for Status."""
+"""The name and version of this build, for reports and for the flag --version of both commands."""
 
 from __future__ import annotations
 
 from kvcluster import __version__
-
-STATUS_FIELD = 1000
-"""The number of the field of StatusResponse in which a member sends `build_version()`. etcd's clients ignore it."""
 
 
 def build_version() -> str:

@@ -10,13 +10,11 @@ import os
 import platform
 from typing import Any
 
-from google.protobuf.unknown_fields import UnknownFieldSet
-
 from kvcluster import pb
 from kvcluster.bench.connections import open_channels
 from kvcluster.bench.plan import Plan
+from kvcluster.encoding.status_marker import STATUS_MARKER
 from kvcluster.errors import KvClusterError
-from kvcluster.version import STATUS_FIELD
 
 STATUS = "/etcdserverpb.Maintenance/Status"
 VERSION_TIMEOUT_S = 5.0
@@ -33,7 +31,7 @@ def describe_host() -> dict[str, Any]:
 
 
 async def find_server_version(plan: Plan) -> str:
-    """Returns the name and version of the first endpoint's server, such as "etcd 3.5.1", or "" if it does not respond."""
+    """Names the first endpoint's server, as in "etcd 3.5.1" or "kvcluster". Returns "" if it does not respond."""
     try:
         async with asyncio.timeout(VERSION_TIMEOUT_S):
             if plan.workload == "kube-watch":
@@ -51,11 +49,9 @@ async def _store_version(plan: Plan) -> str:
         channel.close()
     if not outcome.ok:
         return ""
-    status = pb.StatusResponse.FromString(outcome.payload)
-    for field in UnknownFieldSet(status):  # type: ignore[attr-defined]  # the stubs lack __iter__
-        if field.field_number == STATUS_FIELD and isinstance(field.data, bytes):
-            return field.data.decode(errors="replace")
-    return f"etcd {status.version}"
+    if outcome.payload.endswith(STATUS_MARKER):
+        return "kvcluster"
+    return f"etcd {pb.StatusResponse.FromString(outcome.payload).version}"
 
 
 async def _kubernetes_version(plan: Plan) -> str:

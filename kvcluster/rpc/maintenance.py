@@ -8,19 +8,13 @@ Upstream: server/etcdserver/api/v3rpc/maintenance.go.
 from __future__ import annotations
 
 from kvcluster import pb
-from kvcluster.apply.wire import encode_field
-from kvcluster.encoding.varints import encode_varint
+from kvcluster.encoding.status_marker import STATUS_MARKER
 from kvcluster.errors import EtcdError, NoLeaderError
 from kvcluster.member import Member, alarms_body, ops
 from kvcluster.rpc.authorizer import RpcAuthorizer
 from kvcluster.rpc.status import status_of
 from kvcluster.rpc.version import CLUSTER_VERSION, SERVER_VERSION
-from kvcluster.version import STATUS_FIELD, build_version
 from kvcluster.wire import ServiceCall, codes
-
-_LENGTH_DELIMITED = 2
-_BUILD_VERSION_FIELD = encode_field(encode_varint(STATUS_FIELD << 3 | _LENGTH_DELIMITED), build_version().encode())
-"""Tells the load tester that this server is not the etcd whose version it reports."""
 
 
 class MaintenanceService:
@@ -58,7 +52,7 @@ class MaintenanceService:
             response.errors.append(f"disk: {member.disk_problem or 'no space left'}")
         for kind, id in member.applier.state.alarms:
             response.errors.append(f"memberID:{id} alarm:{pb.AlarmType.Name(kind)} ")
-        self._respond(call, response.SerializeToString() + _BUILD_VERSION_FIELD)
+        self._respond(call, response.SerializeToString() + STATUS_MARKER)
 
     def alarm(self, call: ServiceCall, request: pb.AlarmRequest) -> None:
         """Lists alarms after a read barrier, or activates or disarms one through the log."""

@@ -22,6 +22,7 @@ OTHERS = {
     "apiserver/nodes/runtimes/": "what containers see, their logs, images, and files of the kernel",
     "kvcluster/cli/bench.py _write": "results of load tests",
     "kvcluster/cli/bench_compare.py _compare": "results of load tests",
+    "kvcluster/cli/bench_sweep.py _write": "results of load tests",
     "kvcluster/cluster/children.py Children.run": "the logs of members",
     "kvcluster/cluster/state.py StateDir._claim_file": "a pid",
     "kvcluster/wal/": "the data directory: created with mode 0600, and synced",

@@ -82,7 +82,7 @@ async def test_result_names_the_server(etcd_url: str):
     async with AsyncCluster(members=1) as cluster:
         ours = await run_plan(replace(plan, endpoints=[await cluster.listen()]))
     theirs = await run_plan(replace(plan, endpoints=[etcd_url], prefix="named/"))
-    assert ours.server_version.startswith("kvcluster ") and theirs.server_version.startswith("etcd 3.")
+    assert ours.server_version == "kvcluster" and theirs.server_version.startswith("etcd 3.")
 
 
 async def test_writing_stops_after_the_duration():

@@ -1,0 +1,16 @@
+"""The field that a member appends to its StatusResponse, to say that it is not the etcd whose version it reports.
+
+etcd's clients ignore it, like any unknown field. The load tester names the server by it.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from kvcluster.encoding.varints import encode_varint
+
+_FIELD_NUMBER: Final = 1000
+_LENGTH_DELIMITED: Final = 2
+_NAME: Final = b"kvcluster"
+
+STATUS_MARKER: Final = encode_varint(_FIELD_NUMBER << 3 | _LENGTH_DELIMITED) + encode_varint(len(_NAME)) + _NAME

@@ -20,6 +20,7 @@ from bisect import bisect_left, bisect_right
 from collections import deque
 from collections.abc import Sequence
 from operator import attrgetter
+from struct import pack
 from typing import Final
 
 from kvcluster.mvcc.records import KeyValue
@@ -83,31 +84,39 @@ class ColdIndex:
         if slab.revisions:
             self._newest_revision = max(self._newest_revision, slab.revisions[-1])
         base = self._slab_number << _OFFSET_BITS
-        locations = [base + offset for offset in slab.offsets]
-        first, last = bisect_right(self._bounds, min(keys)) - 1, bisect_right(self._bounds, max(keys)) - 1
-        if 2 * (last - first) * self._leaf_keys <= len(keys):  # the keys are neighbors, as in a bulk load
-            self._rebuild(first, last + 1, keys, locations)
-            return
+        keys, locations = _sort_by_key(keys, [base + offset for offset in slab.offsets])
+        # If keys are created in ascending order, most of them follow the last leaf that they concern. They get new leaves.
+        last = bisect_right(self._bounds, keys[-1]) - 1
+        present = self._sorted_leaf(last).locations
+        start = bisect_right(keys, self._key_at(present[-1])) if present else 0
+        if 2 * (len(keys) - start) >= self._leaf_keys:
+            self._insert_leaves(last + 1, keys[start:], locations[start:])
+            keys, locations = keys[:start], locations[:start]
         for key, location in zip(keys, locations, strict=True):
             number = bisect_right(self._bounds, key) - 1
             leaf = self._leaves[number]
-            if len(leaf.locations) < self._leaf_keys:
-                leaf.locations.append(location)
-                leaf.fingerprints.append(hash(key) & 0xFF)
-                leaf.is_sorted = False
-            else:
-                self._rebuild(number, number + 1, [key], [location])
+            leaf.locations.append(location)
+            leaf.fingerprints.append(hash(key) & 0xFF)
+            leaf.is_sorted = False
+            if len(leaf.locations) > self._leaf_keys:
+                self._sort_and_split(number)
 
-    def _rebuild(self, first: int, end: int, keys: list[bytes], locations: list[int]) -> None:
-        """Replaces the leaves from `first` up to `end` by sorted ones of equal size, which also have the given keys."""
-        old = [location for leaf in self._leaves[first:end] for location in leaf.locations]
-        keys, locations = _sort_by_key(self._keys_at(old) + keys, old + locations)
+    def _insert_leaves(self, number: int, keys: list[bytes], locations: list[int]) -> None:
+        """Inserts as few leaves of equal size as possible before leaf `number`. The keys are in order."""
         leaf_count = -(-len(keys) // self._leaf_keys)
         size = -(-len(keys) // leaf_count)
-        self._leaves[first:end] = [
+        self._leaves[number:number] = [
             _Leaf(keys[start : start + size], locations[start : start + size]) for start in range(0, len(keys), size)
         ]
-        self._bounds[first + 1 : end] = keys[size::size]
+        self._bounds[number:number] = keys[::size]
+
+    def _sort_and_split(self, number: int) -> None:
+        """Sorts a leaf that is not empty, and splits it if it is too large."""
+        locations = self._leaves.pop(number).locations.tolist()
+        bound = self._bounds.pop(number)
+        keys, locations = _sort_by_key(self._keys_at(locations), locations)
+        self._insert_leaves(number, keys, locations)
+        self._bounds[number] = bound
 
     def pop(self, key: bytes) -> KeyValue | None:
         """Removes a key and returns its record, or None if the key is not cold."""
@@ -208,7 +217,7 @@ class ColdIndex:
     def _sorted_leaf(self, number: int) -> _Leaf:
         leaf = self._leaves[number]
         if not leaf.is_sorted and leaf.locations:
-            self._rebuild(number, number + 1, [], [])
+            self._sort_and_split(number)
         return self._leaves[number]
 
     def _position_in(self, leaf: _Leaf, key: bytes) -> int:
@@ -247,7 +256,7 @@ class ColdIndex:
             keys = self._keys_at(leaf.locations)
             assert (keys or not number) and len(dict.fromkeys(keys)) == len(keys) <= self._leaf_keys
             assert all(bisect_right(self._bounds, key) - 1 == number for key in keys)
-            assert leaf.fingerprints == _fingerprint(keys)
+            assert list(leaf.fingerprints) == [hash(key) & 0xFF for key in keys]
             assert not leaf.is_sorted or keys == sorted(keys)
             for location in leaf.locations:
                 counts[location >> _OFFSET_BITS] += 1
@@ -259,12 +268,11 @@ class ColdIndex:
 
 
 def _fingerprint(keys: list[bytes]) -> bytearray:
-    return bytearray([hash(key) & 0xFF for key in keys])
+    """Returns `hash(key) & 0xFF` for each key."""
+    return bytearray(pack(f"<{len(keys)}q", *map(hash, keys))[::8])
 
 
 def _sort_by_key(keys: list[bytes], locations: list[int]) -> tuple[list[bytes], list[int]]:
-    """Sorts both lists by the keys. They may be returned as they are."""
-    ordered = sorted(keys)
-    if ordered == keys:
-        return keys, locations
-    return ordered, [locations[position] for position in sorted(range(len(keys)), key=keys.__getitem__)]
+    """Sorts both lists by the keys."""
+    order = sorted(range(len(keys)), key=keys.__getitem__)
+    return [keys[position] for position in order], [locations[position] for position in order]

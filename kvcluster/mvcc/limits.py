@@ -17,7 +17,7 @@ class TierLimits(NamedTuple):
         leaf_keys: The maximum number of keys in a leaf of the cold index. A larger leaf is split.
     """
 
-    min_keys: int = 100_000
+    min_keys: int = 50_000
     hot_revisions: int = 2048
     slab_records: int = 512
     min_slab_records: int = 16

@@ -40,7 +40,10 @@ from kvcluster.mvcc.records import KeyValue
 from kvcluster.mvcc.slabs import BATCH, RECORD, Run, Slab, encode_record, scan_base, scan_creations
 
 MAX_STEP_BYTES: Final = 1 << 20
-"""Maximum step size, in bytes of records, or of data for the checksum. One record is always processed, however large."""
+"""Maximum step size, in bytes of records. One record is always processed, however large."""
+
+ENCODED_SPEEDUP: Final = 4
+"""A step takes this many times more bytes that are already encoded, because they are only shared or checksummed."""
 
 SHARED_BYTES: Final = 32 << 10
 """Bytes of a slab become a chunk of their own from this size on. Fewer are copied, so that there are not too many chunks."""
@@ -166,7 +169,7 @@ class SnapshotEncoder:
         checksum = crc32(counts)
         for chunk in self.chunks[1:]:
             checksum = crc32(chunk, checksum)
-            yield len(chunk)
+            yield len(chunk) // ENCODED_SPEEDUP
         length = len(counts) + self.size_bytes
         self.chunks[0] = _HEADER.pack(_MAGIC, _VERSION, 0, checksum, length) + counts
         self.size_bytes += len(self.chunks[0])
@@ -177,7 +180,7 @@ class SnapshotEncoder:
             for slot in self._history.slots(revision, min(STRIDE, end - revision)):
                 if isinstance(slot, Slab):
                     data, revision = slot.encoded_batches(revision, end)
-                    yield self._share(data) if len(data) >= SHARED_BYTES else self._add(data)
+                    yield self._share(data) // ENCODED_SPEEDUP if len(data) >= SHARED_BYTES else self._add(data)
                     break
                 kvs = records_of(slot)
                 self._add(BATCH.pack(len(kvs)))

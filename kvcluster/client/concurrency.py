@@ -79,6 +79,8 @@ class Session:
         self._ttl_s = ttl_s
         self._owns_lease = not lease
         self._keep_alive: KeepAlive | None = None
+        self._cleanups: dict[asyncio.Task[None], bytes] = {}
+        """The running tasks of `_abandon_queue`, with the key that each deletes."""
 
     async def __aenter__(self) -> Session:
         if self._owns_lease:
@@ -131,6 +133,8 @@ async def _enter_queue(session: Session, key: bytes, value: bytes) -> int:
 
     An existing key keeps its place. It is written too, so that a delayed deletion by `_leave_queue` no longer matches.
     """
+    if cleanups := [task for task, abandoned in session._cleanups.items() if abandoned == key]:
+        await asyncio.wait(cleanups)  # they would delete the new key
     await session.client.get(key)  # finds a member with a quorum
     found = (await session.client.txn([], [PutOp(key, value, session.lease), RangeOp(key)])).results[1]
     assert isinstance(found, RangeResult)
@@ -139,9 +143,14 @@ async def _enter_queue(session: Session, key: bytes, value: bytes) -> int:
 
 async def _wait_first_in_queue(client: Client, prefix: bytes, key: bytes, create_revision: int) -> None:
     """Waits until all older contenders are gone. Raises SessionExpired if `key` is gone too."""
-    await _wait_deleted(client, prefix, create_revision - 1)
-    if (await client.get(key)).kv is None:
-        raise SessionExpired
+    while True:
+        await _wait_deleted(client, prefix, create_revision - 1)
+        kv = (await client.get(key)).kv
+        if kv is None:
+            raise SessionExpired
+        if kv.create_revision == create_revision:
+            return
+        create_revision = kv.create_revision  # the session has left the queue, and entered it again at its end
 
 
 async def _leave_queue(client: Client, key: bytes) -> None:
@@ -152,12 +161,19 @@ async def _leave_queue(client: Client, key: bytes) -> None:
         kv = None if result.succeeded else result.kv
 
 
-async def _abandon_queue(client: Client, key: bytes) -> None:
-    """Leaves the queue while an exception propagates. A failure is only logged, so that it does not replace that one."""
-    try:
-        await asyncio.shield(_leave_queue(client, key))
-    except (KvClusterError, OSError) as error:
-        log.warning("the key %r may remain until its session ends: %r", key, error)
+async def _abandon_queue(session: Session, key: bytes) -> None:
+    """Leaves the queue while an exception propagates. The deletion continues if the caller is cancelled."""
+
+    async def clean_up() -> None:
+        try:
+            await _leave_queue(session.client, key)
+        except (KvClusterError, OSError) as error:  # only logged, so that it does not replace that exception
+            log.warning("the key %r may remain until its session ends: %r", key, error)
+
+    task = asyncio.create_task(clean_up())
+    session._cleanups[task] = key
+    task.add_done_callback(session._cleanups.pop)
+    await asyncio.shield(task)
 
 
 class Lock:
@@ -194,7 +210,7 @@ class Lock:
             revision = await _enter_queue(self._session, key, b"")
             await _wait_first_in_queue(client, self._prefix, key, revision)
         except BaseException:
-            await _abandon_queue(client, key)
+            await _abandon_queue(self._session, key)
             raise
         self.key = key
 
@@ -202,17 +218,17 @@ class Lock:
         """Takes the lock if it is free, without waiting.
 
         Returns:
-            False if another session holds the lock.
+            False if another session holds the lock, or if this session's lease has just expired.
         """
         client = self._session.client
         key = _own_key(self._session, self._prefix)
         try:
-            revision = await _enter_queue(self._session, key, b"")
+            await _enter_queue(self._session, key, b"")
             first = await _read_oldest_contender(client, self._prefix)
         except BaseException:
-            await _abandon_queue(client, key)
+            await _abandon_queue(self._session, key)
             raise
-        if first.kvs and first.kvs[0].create_revision < revision:
+        if not first.kvs or first.kvs[0].key != key:
             await _leave_queue(client, key)
             return False
         self.key = key
@@ -234,7 +250,7 @@ class Lock:
     async def __aexit__(self, exc_type: type[BaseException] | None, *_: object) -> None:
         if exc_type is asyncio.CancelledError and self.key:  # an error here would hide the session's LeaseLost
             key, self.key = self.key, b""
-            await _abandon_queue(self._session.client, key)
+            await _abandon_queue(self._session, key)
         else:
             await self.release()
 
@@ -279,7 +295,7 @@ class Election:
             await _wait_first_in_queue(client, self._prefix, key, self._revision)
         except BaseException:
             self._key = b""
-            await _abandon_queue(client, key)
+            await _abandon_queue(self._session, key)
             raise
 
     async def proclaim(self, value: bytes) -> None:

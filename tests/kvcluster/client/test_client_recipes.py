@@ -63,6 +63,31 @@ class LosingClient:
         return lose_response if name == self.method else call
 
 
+class HeldClient:
+    """A client that holds back the first call of one method, until `proceed` is set."""
+
+    def __init__(self, client: Any, method: str) -> None:
+        self.client = client
+        self.method = method
+        self.is_held, self.proceed = asyncio.Event(), asyncio.Event()
+
+    def __getattr__(self, name: str) -> Any:
+        call = getattr(self.client, name)
+
+        async def hold(*arguments: Any, **options: Any) -> Any:
+            self.is_held.set()
+            await self.proceed.wait()
+            return await call(*arguments, **options)
+
+        return hold if name == self.method and not self.is_held.is_set() else call
+
+
+async def let_other_tasks_finish(client: Any) -> None:
+    """Makes more round trips to the member than any operation of a lock needs."""
+    for _ in range(10):
+        await client.put(b"k", b"")
+
+
 # ---- locks ----
 
 
@@ -109,6 +134,55 @@ async def test_cancelled_acquire_removes_its_key(client: Any, key: Key):
         waiting.cancel()
         await asyncio.gather(waiting, return_exceptions=True)
         assert (await client.range(key("lock"), prefix_end(key("lock")))).count == 1
+
+
+async def test_try_acquire_fails_if_its_key_is_deleted_meanwhile(client: Any, key: Key):
+    held = HeldClient(client, "range")
+    async with Session(held) as one, Session(client) as other:
+        trying = asyncio.create_task(Lock(one, key("lock")).try_acquire())
+        await held.is_held.wait()
+        await client.delete(key("lock"), prefix_end(key("lock")))
+        async with Lock(other, key("lock")):
+            held.proceed.set()
+            assert not await trying
+
+
+async def test_waiter_whose_key_was_created_again_waits_at_its_new_place():
+    async with AsyncCluster(members=1) as cluster:
+        client = cluster.client()
+        held = HeldClient(client, "range")
+        async with Session(held) as one, Session(client) as other:
+            waiting = asyncio.create_task(Lock(one, b"lock").acquire())
+            await held.is_held.wait()
+            own_key = b"lock/%x" % one.lease
+            await client.delete(own_key)  # as by a cancelled task of the same session
+            async with Lock(other, b"lock"):
+                await client.put(own_key, b"", lease=one.lease)
+                held.method = "watch"
+                held.is_held.clear()
+                held.proceed.set()
+                watching = asyncio.create_task(held.is_held.wait())
+                await asyncio.wait([waiting, watching], return_when=asyncio.FIRST_COMPLETED)
+                assert not waiting.done()
+            await waiting
+
+
+async def test_interrupted_cleanup_does_not_unlock_a_later_acquisition():
+    async with AsyncCluster(members=1) as cluster:
+        client = cluster.client()
+        held = HeldClient(client, "delete_if")
+        async with Session(held) as one, Session(client) as other:
+            lock = Lock(one, b"lock")
+            await lock.acquire()
+            leaving = asyncio.create_task(lock.__aexit__(asyncio.CancelledError, None, None))
+            await held.is_held.wait()
+            leaving.cancel()
+            acquiring = asyncio.create_task(lock.acquire())
+            await let_other_tasks_finish(client)
+            held.proceed.set()
+            await acquiring
+            await let_other_tasks_finish(client)
+            assert not await Lock(other, b"lock").try_acquire()
 
 
 # ---- elections ----

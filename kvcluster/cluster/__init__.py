@@ -25,7 +25,8 @@ if TYPE_CHECKING:
     from kvcluster.cluster.aio import AsyncCluster
     from kvcluster.cluster.compactor import build_compactor, run_compactor
     from kvcluster.cluster.logs import LogReader
-    from kvcluster.cluster.processes import BASE_PORT, OWN_FLAGS, ProcessCluster
+    from kvcluster.cluster.member_specs import OWN_FLAGS
+    from kvcluster.cluster.processes import BASE_PORT, ProcessCluster
     from kvcluster.cluster.roles import ROLES, resolve_roles
     from kvcluster.cluster.status import MemberStatus, client_status, cluster_status, describe_alarms, describe_disks
     from kvcluster.cluster.sync import Cluster

@@ -17,6 +17,7 @@ from urllib.parse import urlsplit
 
 from kvcluster.cluster.data_dir import (
     MemberSpec,
+    cluster_data_dir,
     find_members,
     has_data,
     member_data_dir,
@@ -26,9 +27,15 @@ from kvcluster.cluster.data_dir import (
 from kvcluster.cluster.signals import POLL_S
 from kvcluster.cluster.state import ClusterError, MemberProcess, StateDir
 from kvcluster.configuration.config import ServerConfig
+from kvcluster.errors import ConfigError
 from kvcluster.process.listening import listen_tcp
 from kvcluster.process.user_files import read_file
 
+OWN_FLAGS = (
+    *("name", "data-dir", "initial-cluster", "initial-cluster-state", "listen-client-urls", "advertise-client-urls"),
+    *("listen-peer-urls", "initial-advertise-peer-urls", "peer-secret-file", "config-file"),
+)
+"""Flags of `kvcluster serve` that differ between members, or that the cluster needs itself."""
 OFFSETS = (0, 20000, 30000, 40000, 50000)
 """Offsets of the members' client ports from the base port: 2379, 22379, 32379, as in etcd's Procfile.
 
@@ -66,6 +73,16 @@ class MemberPlanner:
         self._directory = directory
         self._host = host
         self._client_urls = client_urls
+
+    @classmethod
+    def from_member(cls, directory: StateDir, member: MemberProcess) -> MemberPlanner:
+        """Returns the planner of a running cluster, with the host and the shared flags of one of its members."""
+        return cls(
+            directory,
+            cluster_data_dir(Path(member.flags["data-dir"])) if "data-dir" in member.flags else None,
+            urlsplit(member.peer_url).hostname or "",
+            {name: value for name, value in member.flags.items() if name not in OWN_FLAGS},
+        )
 
     @property
     def peer_scheme(self) -> str:
@@ -244,3 +261,33 @@ class MemberPlanner:
         is_tls = self.flags.get("cert-file") or self.flags.get("auto-tls") == "true"
         scheme, rest = client_url.split(":", 1)
         return client_url if scheme == "unix" else f"{'https' if is_tls else 'http'}:{rest}"
+
+
+def check_layout(members: int, base_port: int, client_urls: Sequence[Sequence[str]]) -> None:
+    """Raises ConfigError unless a cluster of that many members can have these ports or URLs."""
+    if not 1 <= members <= len(OFFSETS):
+        raise ConfigError(f"members must be from 1 to {len(OFFSETS)}, not {members}")
+    if base_port and not 1 <= base_port <= 65534 - OFFSETS[members - 1]:
+        last = 65534 - OFFSETS[members - 1]
+        raise ConfigError(f"base port {base_port}: with {members} members it must be from 1 to {last}, or 0")
+    if client_urls and len(client_urls) != members:
+        raise ConfigError(f"client URLs of {len(client_urls)} members, but there are {members}")
+
+
+def parse_flags(arguments: Sequence[str]) -> dict[str, str]:
+    """Parses flags in Go's syntax (-name, --name=value, --name value, --switch) into values by name.
+
+    File paths become absolute, because a member may be restarted from another directory.
+    """
+    flags: dict[str, str] = {}
+    name = ""
+    for argument in arguments:
+        if argument.startswith("-") and not argument[1:].isdigit():
+            name, equals, value = argument.lstrip("-").partition("=")
+            flags[name] = value if equals else "true"
+        else:
+            flags[name] = argument
+    return {
+        name: str(Path(value).absolute()) if name.endswith("-file") and value else value
+        for name, value in flags.items()
+    }

@@ -19,16 +19,15 @@ import asyncio
 from collections.abc import Collection, Sequence
 from contextlib import nullcontext
 from pathlib import Path
-from urllib.parse import urlsplit
 
 from kvcluster.client import RemoteClient
 from kvcluster.cluster.children import Children
-from kvcluster.cluster.data_dir import MemberSpec, cluster_data_dir, lock_data_dir
+from kvcluster.cluster.data_dir import MemberSpec, lock_data_dir
 from kvcluster.cluster.links import edit_links, wait_applied
-from kvcluster.cluster.member_specs import OFFSETS, MemberPlanner
+from kvcluster.cluster.member_specs import MemberPlanner, check_layout, parse_flags
 from kvcluster.cluster.process_faults import ProcessFaults, check_running, connect_to_members, is_responsive
 from kvcluster.cluster.readiness import PortInUseError, build_process_error, wait_for_known_leader, wait_ready
-from kvcluster.cluster.replacement import add_learner, find_member_id, promote, remove_member_at
+from kvcluster.cluster.replacement import add_learner, find_member, promote, remove_member_at
 from kvcluster.cluster.roles import find_roles, resolve_roles
 from kvcluster.cluster.signals import POLL_S, is_running, kill_processes, terminate_processes
 from kvcluster.cluster.state import ClusterError, MemberProcess, StateDir, default_state_dir
@@ -38,12 +37,6 @@ from kvcluster.links import Links
 from kvcluster.process.private_dir import write_private_file
 
 BASE_PORT = 2379
-OWN_FLAGS = (
-    *("name", "data-dir", "initial-cluster", "initial-cluster-state", "listen-client-urls", "advertise-client-urls"),
-    *("listen-peer-urls", "initial-advertise-peer-urls", "peer-secret-file", "config-file"),
-)
-"""Flags of `kvcluster serve` that differ between members, or that the cluster needs itself."""
-
 READY_S = 20.0
 PORT_ATTEMPTS = 3
 
@@ -95,13 +88,7 @@ class ProcessCluster:
         faults: bool = False,
         ready_s: float = READY_S,
     ) -> None:
-        if not 1 <= members <= len(OFFSETS):
-            raise ConfigError(f"members must be from 1 to {len(OFFSETS)}, not {members}")
-        if base_port and not 1 <= base_port <= 65534 - OFFSETS[members - 1]:
-            last = 65534 - OFFSETS[members - 1]
-            raise ConfigError(f"base port {base_port}: with {members} members it must be from 1 to {last}, or 0")
-        if client_urls and len(client_urls) != members:
-            raise ConfigError(f"client URLs of {len(client_urls)} members, but there are {members}")
+        check_layout(members, base_port, client_urls)
         self._member_count = members
         self._directory = StateDir(Path(state_dir or default_state_dir()))
         self._snapshot = None if snapshot is None else Path(snapshot)
@@ -111,7 +98,7 @@ class ProcessCluster:
             self._directory,
             Path(data_dir).absolute() if data_dir else None,
             host,
-            _parse(serve_args),
+            parse_flags(serve_args),
             base_port,
             client_urls,
         )
@@ -139,12 +126,7 @@ class ProcessCluster:
         first = cluster._directory.require_members()[0]
         cluster._owns_state_dir = True
         cluster._has_proxy = cluster._directory.proxy() is not None
-        cluster._planner = MemberPlanner(
-            cluster._directory,
-            cluster_data_dir(Path(first.flags["data-dir"])) if "data-dir" in first.flags else None,
-            urlsplit(first.peer_url).hostname or "",
-            {name: value for name, value in first.flags.items() if name not in OWN_FLAGS},
-        )
+        cluster._planner = MemberPlanner.from_member(cluster._directory, first)
         return cluster
 
     async def __aenter__(self) -> ProcessCluster:
@@ -567,10 +549,10 @@ class ProcessCluster:
         await self.wait_leader()
         try:
             async with asyncio.timeout(self._ready_s), await connect_to_members(self.members) as client:
-                id = await find_member_id(client, member.peer_url)
-                if id is None:
-                    raise ClusterError(f"member {name} is no longer in the cluster")
-                await promote(client, id)
+                found = await find_member(client, member.peer_url)
+                if found is None or not found.is_learner:
+                    raise ClusterError(f"member {name} is {'not a learner' if found else 'no longer in the cluster'}")
+                await promote(client, found.id)
         except TimeoutError:
             raise build_process_error(member, f"did not catch up within {self._ready_s:g} s") from None
 
@@ -610,22 +592,3 @@ class ProcessCluster:
         if self._has_proxy:
             async with edit_links(self._directory) as links:
                 links.remove(name)
-
-
-def _parse(arguments: Sequence[str]) -> dict[str, str]:
-    """Parses flags in Go's syntax (-name, --name=value, --name value, --switch) into values by name.
-
-    File paths become absolute, because a member may be restarted from another directory.
-    """
-    flags: dict[str, str] = {}
-    name = ""
-    for argument in arguments:
-        if argument.startswith("-") and not argument[1:].isdigit():
-            name, equals, value = argument.lstrip("-").partition("=")
-            flags[name] = value if equals else "true"
-        else:
-            flags[name] = argument
-    return {
-        name: str(Path(value).absolute()) if name.endswith("-file") and value else value
-        for name, value in flags.items()
-    }

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 
-from kvcluster.client import UnaryCalls
+from kvcluster.client import MemberInfo, UnaryCalls
 from kvcluster.errors import (
     KvClusterError,
     MemberNotFoundError,
@@ -22,20 +22,20 @@ from kvcluster.errors import (
 BACKOFF_S = 0.03
 
 
-async def find_member_id(client: UnaryCalls, peer_url: str) -> int | None:
-    """Returns the ID of the member with that peer URL, or None."""
+async def find_member(client: UnaryCalls, peer_url: str) -> MemberInfo | None:
+    """Returns the member with that peer URL, or None."""
     while True:
         try:
-            return next((member.id for member in await client.members() if peer_url in member.peer_urls), None)
+            return next((member for member in await client.members() if peer_url in member.peer_urls), None)
         except KvClusterError:
             await asyncio.sleep(BACKOFF_S)
 
 
 async def remove_member_at(client: UnaryCalls, peer_url: str) -> None:
     """Removes the member with that peer URL, if there is one."""
-    while (id := await find_member_id(client, peer_url)) is not None:
+    while (member := await find_member(client, peer_url)) is not None:
         try:
-            await client.member_remove(id)
+            await client.member_remove(member.id)
         except MemberNotFoundError:
             return
         except KvClusterError:
@@ -48,8 +48,8 @@ async def add_learner(client: UnaryCalls, peer_url: str) -> int:
         try:
             return (await client.member_add([peer_url], is_learner=True)).id
         except PeerUrlExistsError:  # an earlier call succeeded, and its response was lost
-            if (id := await find_member_id(client, peer_url)) is not None:
-                return id
+            if (member := await find_member(client, peer_url)) is not None:
+                return member.id
         except TooManyLearnersError:
             raise
         except KvClusterError:

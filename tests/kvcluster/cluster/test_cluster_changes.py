@@ -55,6 +55,8 @@ async def test_members_can_be_added_promoted_and_removed(tmp_path: Path):
         async with await connect(second.client_urls) as client:
             assert len(await client.members()) == 4, "a member was removed, although it could not be replaced"
         await second.promote("m3")
+        with pytest.raises(ClusterError, match="member m0 is not a learner"):
+            await second.promote("m0")
         await second.move_leader("m3")
         assert await cluster.wait_leader() == "m3"
         await second.remove_member("m3")

@@ -5,6 +5,7 @@ Upstream: the flags of etcd's tools/benchmark.
 
 from __future__ import annotations
 
+import math
 from dataclasses import asdict, dataclass, field
 from typing import Any, Literal, get_args
 
@@ -148,6 +149,8 @@ class Plan:
         for name in ("total", "duration_s", "rate", "warm_up_s", "val_size", "range_keys", "range_limit", "put_rate"):
             if getattr(self, name) < 0:
                 raise PlanError(f"{name} must not be negative: {getattr(self, name)}")
+            if not math.isfinite(getattr(self, name)):
+                raise PlanError(f"{name} must be a finite number, not {getattr(self, name)}")
         if 0 < self.total < self.workers:  # a worker without a share would never finish
             raise PlanError(f"total must be at least the number of workers ({self.workers}), not {self.total}")
         if self.workload == "txn" and self.mode == "cas" and self.rate:

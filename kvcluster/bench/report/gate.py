@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from kvcluster.bench.report.compare import Comparison, Row
-from kvcluster.bench.report.metrics import FailCondition, FailConditionError, format_number, parse_condition
+from kvcluster.bench.report.metrics import FailCondition, format_number, parse_condition
 
 
 class GateCondition(NamedTuple):
@@ -42,8 +42,5 @@ class GateCondition(NamedTuple):
 
 def parse_gate_condition(expression: str) -> GateCondition:
     """Parses a condition such as "throughput < -10%" or "p99_ms > 20". Raises FailConditionError."""
-    absolute = expression.strip().removesuffix("%")
-    gate = GateCondition(parse_condition(absolute), is_relative=absolute != expression.strip())
-    if not gate.is_relative and gate.condition.number < 0:  # the gate would always pass
-        raise FailConditionError(f"--fail-if {expression!r}: no metric is negative; for a change, write '{gate}%'")
-    return gate
+    is_relative = expression.strip().endswith("%")
+    return GateCondition(parse_condition(expression, is_relative=is_relative), is_relative)

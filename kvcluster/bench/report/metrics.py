@@ -4,6 +4,7 @@ throughput  mb_per_s  errors  mean_ms … max_ms  cpu_us_per_op  rss_mb  generat
 watch only  lost  duplicates  out_of_order  fan_out  events_per_response  skew_p99_ms  lag_p99  puts_per_s
             compacted  compacted_events
 scenarios   backlog  catch_up_p50_ms  catch_up_ms  not_caught_up  unaffected_p99_ms  compaction_ms  leader_change_ms
+            failover_ms
 """
 
 from __future__ import annotations
@@ -54,6 +55,7 @@ SCENARIO_METRICS: dict[str, Metric] = {
     "unaffected_p99_ms": Metric("latency of unaffected watchers, p99", "ms", "less"),
     "compaction_ms": Metric("duration of the compaction", "ms", "less"),
     "leader_change_ms": Metric("duration of the leader change", "ms", "less"),
+    "failover_ms": Metric("time until a put succeeded again", "ms", "less"),
 }
 METRICS: dict[str, Metric] = {
     "throughput": Metric("throughput", "/s", "more"),
@@ -178,6 +180,8 @@ class FailCondition(NamedTuple):
         metrics = metrics_of(result)
         if self.metric not in metrics:
             return f"{self}: this run has no {self.metric}"
+        if result.get("operations") == 0 and self.metric.removesuffix("_ms") in LATENCIES:
+            return f"{self}: this run completed no operation, so it has no latency"
         value = metrics[self.metric]
         return f"{self}: it is {format_number(value)}" if self.is_true(value) else None
 
@@ -185,9 +189,9 @@ class FailCondition(NamedTuple):
         return f"{self.metric} {self.comparison} {self.number:g}"
 
 
-def parse_condition(expression: str) -> FailCondition:
-    """Parses a condition such as "p99_ms > 20". Raises FailConditionError."""
-    found = _PATTERN.fullmatch(expression)
+def parse_condition(expression: str, *, is_relative: bool = False) -> FailCondition:
+    """Parses a condition such as "p99_ms > 20" or, if `is_relative`, "throughput < -10%". Raises FailConditionError."""
+    found = _PATTERN.fullmatch(expression.strip().removesuffix("%") if is_relative else expression)
     if found is None:
         raise FailConditionError(
             f"--fail-if {expression!r}: expected a metric, a comparison and a number, as in 'p99_ms > 20'"
@@ -196,6 +200,13 @@ def parse_condition(expression: str) -> FailCondition:
     if metric not in METRICS:
         raise FailConditionError(
             f"--fail-if {expression!r}: unknown metric {metric!r}; expected one of {', '.join(METRICS)}"
+        )
+    # Conditions that are never true would always pass.
+    if is_relative and float(number) < -100:
+        raise FailConditionError(f"--fail-if {expression!r}: no metric can fall by more than 100%")
+    if not is_relative and float(number) < 0:
+        raise FailConditionError(
+            f"--fail-if {expression!r}: no metric is negative; for a change, write '{expression.strip()}%' in `compare`"
         )
     return FailCondition(metric, comparison, float(number))
 

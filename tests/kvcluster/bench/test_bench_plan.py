@@ -18,6 +18,8 @@ from kvcluster.bench import Plan, PlanError
         ({"workload": "put", "conns": 0}, "conns must be at least 1, not 0"),
         ({"workload": "put", "clients": -3}, "clients must be at least 1"),
         ({"workload": "put", "rate": -1.0}, "rate must not be negative"),
+        ({"workload": "put", "rate": float("nan")}, "rate must be a finite number"),
+        ({"workload": "put", "duration_s": float("inf")}, "duration_s must be a finite number"),
         ({"workload": "put", "total": 1, "workers": 2}, "total must be at least the number of workers"),
         ({"workload": "put", "timeout_s": 0.0}, "timeout_s must be above 0"),
         ({"workload": "mixed", "read_ratio": 1.5}, "read_ratio must be from 0 to 1"),

@@ -144,6 +144,16 @@ def test_fail_if_condition(condition: str, is_met: bool):
     assert (failure is not None) == is_met
 
 
+def test_run_without_operations_passes_no_condition_on_latency():
+    assert "completed no operation" in str(parse_condition("p99_ms > 1e9").failure({**make_result(), "operations": 0}))
+
+
+@pytest.mark.parametrize(("text", "is_relative"), [("throughput < -10", False), ("throughput < -110%", True)])
+def test_conditions_that_are_never_true_are_rejected(text: str, is_relative: bool):
+    with pytest.raises(FailConditionError, match="no metric"):
+        parse_condition(text, is_relative=is_relative)
+
+
 @pytest.mark.parametrize("text", ["", "p99_ms", "p99_ms > fast", "speed > 3", "p99_ms >> 3", "1 < p99_ms"])
 def test_invalid_fail_if_conditions_are_rejected(text: str):
     with pytest.raises(FailConditionError, match="--fail-if"):

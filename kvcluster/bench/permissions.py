@@ -5,9 +5,8 @@ from __future__ import annotations
 from kvcluster import pb
 from kvcluster.bench.connections import LoadError, open_channels
 from kvcluster.bench.plan import Plan
+from kvcluster.bench.workloads.unary import TXN
 from kvcluster.errors import PermissionDeniedError, UserEmptyError
-
-TXN = "/etcdserverpb.KV/Txn"
 
 
 async def check_permissions(plan: Plan) -> None:

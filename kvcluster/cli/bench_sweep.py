@@ -174,7 +174,9 @@ async def _run_curve(
 
 
 def _address(plan: Any) -> str:
-    return ",".join(plan.endpoints) or str(plan.kubeconfig)
+    """Returns the first endpoint, because all members of a cluster are too long for a legend."""
+    first, *others = plan.endpoints or [plan.kubeconfig]
+    return f"{first} and {len(others)} more" if others else str(first)
 
 
 def _name_curves(plans: list[tuple[str, Any]], curves: list[Any]) -> list[str]:

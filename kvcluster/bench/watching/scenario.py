@@ -15,15 +15,15 @@ from typing import Any
 
 from kvcluster import pb
 from kvcluster.bench.connections import BenchChannel, LoadError, open_channels
+from kvcluster.bench.environment import STATUS
 from kvcluster.bench.plan import MAX_OUTAGE
 from kvcluster.bench.watching.writer import TimestampWriter
 from kvcluster.bench.workloads import WorkerContext
+from kvcluster.bench.workloads.unary import RANGE
 from kvcluster.process.tasks import cancel_tasks
 
 MIDPOINT = MAX_OUTAGE
-STATUS = "/etcdserverpb.Maintenance/Status"
 MOVE_LEADER = "/etcdserverpb.Maintenance/MoveLeader"
-RANGE = "/etcdserverpb.KV/Range"
 COMPACT = "/etcdserverpb.KV/Compact"
 
 

@@ -23,6 +23,8 @@ def watch_warnings(watch: Mapping[str, Any]) -> list[str]:
             f"{format_number(watch['compacted_events'])} events, which are not counted as lost."
         )
     if scenario := watch.get("scenario"):
+        if "failover_ms" in scenario:
+            warnings.append("A member failed during the run. Its clients moved to the other endpoints.")
         if scenario["not_caught_up"]:
             warnings.append(
                 f"{format_number(scenario['not_caught_up'])} watchers had not caught up when the run ended."

@@ -77,6 +77,8 @@ def _find_errors(result: Result) -> list[str]:
         messages = result.error_messages
         found.append(f"{result.errors:,} errors: {max(messages, key=messages.__getitem__)}")
     metrics = metrics_of(result.to_json())
+    if "failover_ms" in metrics:
+        found.append("a member failed")
     return found + [f"{metrics[name]:,} {title}" for name, title in WATCH_ERRORS.items() if metrics.get(name)]
 
 

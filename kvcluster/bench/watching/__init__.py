@@ -11,6 +11,7 @@ history       the revisions of the puts, to tell compacted events from lost ones
 stream        creates and resumes the watchers of one stream
 reader        runs the watchers
 scenario      schedules outages of watchers, compactions and leader changes; scenario_reader measures the catch-up
+failover      moves the watchers of a failed member, and times the recovery
 metrics       merges the partial results into the "watch" block of a result
 
 Upstream: etcd's tools/benchmark/cmd/watch.go.

@@ -21,7 +21,7 @@ from kvcluster.bench.watching.batch import BatchCache
 from kvcluster.bench.watching.deliveries import Deliveries, Watchers
 from kvcluster.bench.watching.payload import batch_from_response, make_receiver
 from kvcluster.bench.watching.selection import KeySelection
-from kvcluster.wire import ClientStream, Outcome
+from kvcluster.wire import ClientStream, Outcome, codes
 
 WATCH = "/etcdserverpb.Watch/Watch"
 READ_INTERVAL_S = 0.02
@@ -52,12 +52,14 @@ class WatchStream:
     Attributes:
         watchers: What each watcher has received. It outlives the gRPC stream.
         unconfirmed: The ids of the watchers whose creation the server has not confirmed yet.
+        on_unavailable: If set, it is called instead of `on_closed` when the stream ends because the member is unavailable.
     """
 
     def __init__(self, context: StreamContext, first: int, size: int) -> None:
         self.ids = range(1, size + 1)
         self.watchers = Watchers(size, lambda watch_id: context.selection.selects(self.number(watch_id)))
         self.unconfirmed: set[int] = set(self.ids)
+        self.on_unavailable: Callable[[str], object] | None = None
         self._context = context
         self._first = first
         self._start_revisions = [0] * (size + 1)
@@ -147,7 +149,8 @@ class WatchStream:
         self._create(watch_id)
 
     def _on_end(self, outcome: Outcome) -> None:
-        self._context.on_closed(f"a watch stream ended: {outcome.details} (code {outcome.code})")
+        on_unavailable = self.on_unavailable if outcome.code == codes.UNAVAILABLE else None
+        (on_unavailable or self._context.on_closed)(f"a watch stream ended: {outcome.details} (code {outcome.code})")
 
 
 class ThrottledStream(WatchStream):

@@ -8,7 +8,9 @@ from dataclasses import replace
 import pytest
 
 from kvcluster import AsyncCluster
-from kvcluster.bench import BenchProgress, LoadError, Plan, run_plan
+from kvcluster.bench import BenchProgress, LoadError, Plan, Result, run_plan
+from kvcluster.bench.report import build_text
+from kvcluster.client import connect, prefix_end
 from tests.waiting import WAIT_S
 
 SMALL = Plan(
@@ -131,3 +133,36 @@ async def test_result_of_a_cancelled_run_has_no_lost_events():
 async def test_missing_server_is_an_error():
     with pytest.raises(LoadError, match="Connection refused"):
         await run_plan(replace(SMALL, endpoints=["127.0.0.1:1"]))
+
+
+async def run_and_stop_members(cluster: AsyncCluster, members: list[int], stopped: int) -> Result:
+    """Runs a test against `members`, and stops the first `stopped` of them when the first event is written."""
+    urls = [await cluster.listen(member=member) for member in members]
+    plan = replace(SMALL, endpoints=urls, conns=3, clients=2, put_total=2000, warm_up_s=0.0)
+    async with await connect(urls[-1:], timeout_s=WAIT_S) as client:
+        running = asyncio.ensure_future(run_plan(plan))
+        async for _ in await client.watch(b"bench/", prefix_end(b"bench/"), start_revision=1):
+            break
+    for member in members[:stopped]:
+        await cluster.stop_member(member)
+    return await running
+
+
+async def test_run_survives_the_failure_of_the_leader():
+    async with AsyncCluster(members=3) as cluster:
+        leader = await cluster.wait_leader()
+        result = await run_and_stop_members(cluster, [leader, (leader + 1) % 3, (leader + 2) % 3], 1)
+    assert result.interrupted is None and result.watch is not None
+    assert result.watch["lost"] == result.watch["duplicates"] == result.watch["out_of_order"] == 0
+    assert result.watch["delivered"] == result.watch["expected"] >= 15 * (2000 - result.errors)
+    scenario = result.watch["scenario"]
+    assert [step["name"] for step in scenario["steps"]] == ["member-failure", "catch-up"]
+    assert scenario["failover_ms"] > 0 and "catch_up_ms" in scenario
+    assert "A member failed" in build_text(result.to_json())
+
+
+@pytest.mark.slow
+async def test_failure_of_two_members_interrupts_the_run():
+    async with AsyncCluster(members=3) as cluster:
+        result = await run_and_stop_members(cluster, [0, 1, 2], 2)
+    assert result.interrupted is not None

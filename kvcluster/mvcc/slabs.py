@@ -63,7 +63,7 @@ class Slab:
 
     def trim(self) -> None:
         """Copies the records out of a larger bytes object, so that it can be freed."""
-        self._data = self._data[self._begin : self._begin + self.size_bytes]
+        self._data = _slice(self._data, self._begin, self._begin + self.size_bytes)
         self._begin = 0
 
     @property
@@ -108,7 +108,12 @@ class Slab:
             following = revision + 1
             stop += 1
         end_offset = self.offsets[stop] - BATCH.size if stop < len(self.offsets) else self.size_bytes
-        return self._data[self.offsets[start] - BATCH.size : end_offset], following
+        return _slice(self._data, self.offsets[start] - BATCH.size, end_offset), following
+
+
+def _slice(data: bytes, begin: int, end: int) -> bytes:
+    """Returns data[begin:end]. Unlike a slice that mypyc compiles, it does not copy if that is all of `data`."""
+    return data if end - begin == len(data) else data[begin:end]
 
 
 def encode_slab(batches: Sequence[Sequence[KeyValue]]) -> Slab:

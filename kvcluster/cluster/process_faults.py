@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 import signal
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import Protocol
 
-from kvcluster.client import RemoteClient, connect
+from kvcluster.client import RemoteClient
 from kvcluster.cluster.faults import ClusterFaults, HasLeader
 from kvcluster.cluster.links import edit_links
 from kvcluster.cluster.signals import is_running, kill_processes, send
-from kvcluster.cluster.state import ClusterError, MemberProcess, StateDir, is_paused
-from kvcluster.cluster.status import QUERY_TIMEOUT_S, client_tls
+from kvcluster.cluster.state import ClusterError, MemberProcess, StateDir
 from kvcluster.links import Links
 
 
@@ -32,9 +31,12 @@ class ProcessFaults(ClusterFaults[str]):
 
     _cluster: HasProcesses
 
-    def __init__(self, cluster: HasProcesses, directory: StateDir) -> None:
+    def __init__(
+        self, cluster: HasProcesses, directory: StateDir, connect: Callable[[], Awaitable[RemoteClient]]
+    ) -> None:
         super().__init__(cluster)
         self._directory = directory
+        self._connect = connect
 
     @property
     def links(self) -> Links | None:
@@ -68,22 +70,8 @@ class ProcessFaults(ClusterFaults[str]):
 
     @asynccontextmanager
     async def _client(self) -> AsyncIterator[RemoteClient]:
-        async with await connect_to_members(self._cluster.members) as client:
+        async with await self._connect() as client:
             yield client
-
-
-async def connect_to_members(members: Sequence[MemberProcess], *, exclude: str = "") -> RemoteClient:
-    """Returns a client of the responsive members. Raises ClusterError if there are none."""
-    candidates = [member for member in members if member.name != exclude and is_responsive(member)]
-    if not candidates:
-        raise ClusterError("no other member is running")
-    return await connect(
-        [member.client_url for member in candidates], timeout_s=QUERY_TIMEOUT_S, tls=client_tls(candidates[0].flags)
-    )
-
-
-def is_responsive(member: MemberProcess) -> bool:
-    return is_running(member) and not is_paused(member.pid)
 
 
 def check_running(member: MemberProcess) -> MemberProcess:

@@ -22,17 +22,18 @@ from pathlib import Path
 
 from kvcluster.client import RemoteClient
 from kvcluster.cluster.children import Children
+from kvcluster.cluster.connections import connect_as_admin, find_learners, is_responsive
 from kvcluster.cluster.data_dir import MemberSpec, lock_data_dir
 from kvcluster.cluster.links import edit_links, wait_applied
 from kvcluster.cluster.member_specs import MemberPlanner, check_layout, parse_flags
-from kvcluster.cluster.process_faults import ProcessFaults, check_running, connect_to_members, is_responsive
+from kvcluster.cluster.process_faults import ProcessFaults, check_running
 from kvcluster.cluster.readiness import PortInUseError, build_process_error, wait_for_known_leader, wait_ready
 from kvcluster.cluster.replacement import add_learner, find_member, promote, remove_member_at
 from kvcluster.cluster.roles import find_roles, resolve_roles
 from kvcluster.cluster.signals import POLL_S, is_running, kill_processes, terminate_processes
 from kvcluster.cluster.state import ClusterError, MemberProcess, StateDir, default_state_dir
 from kvcluster.cluster.status import MemberStatus, cluster_status, etcdctl_environment
-from kvcluster.errors import ConfigError, KvClusterError
+from kvcluster.errors import ConfigError
 from kvcluster.links import Links
 from kvcluster.process.private_dir import write_private_file
 
@@ -64,6 +65,8 @@ class ProcessCluster:
             port. The first URL is used for health checks.
         faults: Route peer traffic through a proxy, so that `faults` can partition, delay and drop it.
         ready_s: The timeout in seconds for the start and for membership changes.
+        credentials: The name and password of a user with the root role. With authentication enabled, they are needed
+            to change the membership, to replace a member and to transfer leadership.
 
     Raises:
         ConfigError: An argument is invalid.
@@ -87,6 +90,7 @@ class ProcessCluster:
         client_urls: Sequence[Sequence[str]] = (),
         faults: bool = False,
         ready_s: float = READY_S,
+        credentials: tuple[str, str] = ("", ""),
     ) -> None:
         check_layout(members, base_port, client_urls)
         self._member_count = members
@@ -105,24 +109,28 @@ class ProcessCluster:
         self._children = Children()
         self._has_proxy = faults
         self._ready_s = ready_s
+        self._credentials = credentials
         self._owns_state_dir = False
         """Whether `stop` may terminate the processes in the state directory."""
-        self.faults = ProcessFaults(self, self._directory)
+        self.faults = ProcessFaults(self, self._directory, self._connect)
         if faults and self._planner.peer_scheme == "https":
             raise ConfigError("link fault injection requires peer connections without TLS")
 
     @classmethod
-    def attach(cls, state_dir: str | Path | None = None, *, ready_s: float = READY_S) -> ProcessCluster:
+    def attach(
+        cls, state_dir: str | Path | None = None, *, ready_s: float = READY_S, credentials: tuple[str, str] = ("", "")
+    ) -> ProcessCluster:
         """Attaches to a cluster that another process started.
 
         Args:
             state_dir: The cluster's state directory.
             ready_s: The timeout of operations, in seconds.
+            credentials: As for the constructor.
 
         Raises:
             ClusterError: No cluster is running there.
         """
-        cluster = cls(state_dir=state_dir, ready_s=ready_s)
+        cluster = cls(state_dir=state_dir, ready_s=ready_s, credentials=credentials)
         first = cluster._directory.require_members()[0]
         cluster._owns_state_dir = True
         cluster._has_proxy = cluster._directory.proxy() is not None
@@ -264,7 +272,7 @@ class ProcessCluster:
         await self._wait_started(allow_exited=any(spec.has_data for spec in specs))
         for member in planned:
             if member.name in lost:
-                await self._replace(member, is_learner=member.name in await self._learners())
+                await self._replace(member, is_learner=member.name in await find_learners(self.members))
         self._planner.save_members(self.members)
 
     async def _wait_started(self, *, allow_exited: bool) -> None:
@@ -314,7 +322,7 @@ class ProcessCluster:
         if is_running(member):
             raise ClusterError(f"member {name} is running")
         if self._must_replace(name):
-            learners = await self._learners()
+            learners = await find_learners(self.members)
             self._check_replaceable(member, learners)
             await self._replace(member, is_learner=name in learners)
             return True
@@ -339,15 +347,8 @@ class ProcessCluster:
         """Whether an exited member must be replaced: its data is lost, and its peers still have its old identity."""
         return len(self.members) > 1 and not self._planner.has_data(name)
 
-    async def _learners(self) -> set[str]:
-        """Returns the names of the learners, according to the running members. Empty if none responds."""
-        names = {member.peer_url: member.name for member in self.members}
-        try:
-            async with await connect_to_members(self.members) as client:
-                learners = [info for info in await client.members() if info.is_learner]
-        except (OSError, KvClusterError):
-            return set()
-        return {names.get(info.peer_urls[0], info.name or f"{info.id:x}") for info in learners}
+    async def _connect(self, *, exclude: str = "") -> RemoteClient:
+        return await connect_as_admin([each for each in self.members if each.name != exclude], self._credentials)
 
     def _count_votes(self, learners: Collection[str], *, exclude: str = "") -> tuple[int, int]:
         """Returns the number of voters that are running and not paused, and the number of all voters."""
@@ -373,10 +374,7 @@ class ProcessCluster:
 
     async def _replace(self, member: MemberProcess, *, is_learner: bool) -> None:
         try:
-            async with (
-                asyncio.timeout(self._ready_s),
-                await connect_to_members(self.members, exclude=member.name) as client,
-            ):
+            async with asyncio.timeout(self._ready_s), await self._connect(exclude=member.name) as client:
                 await remove_member_at(client, member.peer_url)
                 await self._join(client, member, is_learner=is_learner)
         except TimeoutError:
@@ -425,7 +423,8 @@ class ProcessCluster:
         (name,) = await self.resolve(name)
         member = self.member(name)
         if self._must_replace(name):
-            self._check_replaceable(member, await self._learners())
+            self._check_replaceable(member, await find_learners(self.members))
+            await (await self._connect(exclude=name)).close()  # fails without the permission to replace it
         if is_running(member):
             await self.stop_member(name)
         return await self.start_member(name)
@@ -470,7 +469,7 @@ class ProcessCluster:
         try:
             async with asyncio.timeout(self._ready_s):
                 while True:
-                    learners = await self._learners()
+                    learners = await find_learners(self.members)
                     running, voters = self._count_votes(learners)
                     needed = voters // 2 + 1
                     if running < needed:
@@ -507,7 +506,7 @@ class ProcessCluster:
         if not candidates:
             raise ClusterError(f"{f'member {name}' if name else 'no other member'} cannot lead: see kvcluster status")
         target = max(candidates, key=lambda row: row.index)
-        async with await connect_to_members([self.member(leader)]) as client:
+        async with await connect_as_admin([self.member(leader)], self._credentials) as client:
             await client.move_leader(target.id)
         return target.name
 
@@ -532,7 +531,7 @@ class ProcessCluster:
                 links.routes[spec.name] = (spec.peer_url, listening)
         member = self._planner.plan(spec, listening, "", "existing")
         try:
-            async with asyncio.timeout(self._ready_s), await connect_to_members(self.members) as client:
+            async with asyncio.timeout(self._ready_s), await self._connect() as client:
                 await self._join(client, member, is_learner=learner)
         except TimeoutError:
             raise build_process_error(member, f"did not join within {self._ready_s:g} s") from None
@@ -548,7 +547,7 @@ class ProcessCluster:
         member = self.member(name)
         await self.wait_leader()
         try:
-            async with asyncio.timeout(self._ready_s), await connect_to_members(self.members) as client:
+            async with asyncio.timeout(self._ready_s), await self._connect() as client:
                 found = await find_member(client, member.peer_url)
                 if found is None or not found.is_learner:
                     raise ClusterError(f"member {name} is {'not a learner' if found else 'no longer in the cluster'}")
@@ -574,10 +573,7 @@ class ProcessCluster:
     async def _remove_and_terminate(self, member: MemberProcess) -> None:
         """Removes a member from the cluster, and terminates its process."""
         try:
-            async with (
-                asyncio.timeout(self._ready_s),
-                await connect_to_members(self.members, exclude=member.name) as client,
-            ):
+            async with asyncio.timeout(self._ready_s), await self._connect(exclude=member.name) as client:
                 await remove_member_at(client, member.peer_url)
         except TimeoutError:
             raise ClusterError(

@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 from kvcluster.client import connect
 from kvcluster.cluster.signals import POLL_S, is_running
 from kvcluster.cluster.state import ClusterError, MemberProcess
-from kvcluster.cluster.status import QUERY_TIMEOUT_S, client_tls
+from kvcluster.cluster.status import AUTH_ERRORS, QUERY_TIMEOUT_S, client_tls, query_members
 from kvcluster.configuration.config import find_socket_path
 from kvcluster.errors import KvClusterError, NoLeaderError
 from kvcluster.process.tasks import cancel_tasks
@@ -73,28 +73,41 @@ async def _until_ready(member: MemberProcess, last_errors: dict[str, str]) -> No
     while True:
         await _until_serving(member)
         try:
-            async with await connect(
-                member.client_url, timeout_s=QUERY_TIMEOUT_S, tls=client_tls(member.flags)
-            ) as client:
-                status = await client.status()
-                if not status.is_learner:
-                    await client.get(b"health")
-                elif not status.leader:
-                    raise NoLeaderError
-                return
+            await _check_ready(member)
+            return
         except (OSError, KvClusterError) as error:
             last_errors[member.name] = str(error) or type(error).__name__
             await asyncio.sleep(PROBE_INTERVAL_S)
 
 
+async def _check_ready(member: MemberProcess) -> None:
+    """Raises OSError or KvClusterError unless the member is ready."""
+    tls = client_tls(member.flags)
+    try:
+        async with await connect(member.client_url, timeout_s=QUERY_TIMEOUT_S, tls=tls) as client:
+            status = await client.status()
+            if not status.is_learner:
+                await client.get(b"health")
+            elif not status.leader:
+                raise NoLeaderError
+    except AUTH_ERRORS:
+        from kvcluster.cluster.monitoring import check_linearizable_read, read_published_status  # noqa: PLC0415 - aiohttp is slow to load
+
+        published = await read_published_status(member.client_url, tls)
+        if not published.is_learner:
+            await check_linearizable_read(member.client_url, tls)
+        elif not published.leader:
+            raise NoLeaderError from None
+
+
 async def wait_for_known_leader(member: MemberProcess) -> None:
     """Waits until the member has a leader. This is the check for learners, which serve no linearizable reads."""
     await _until_serving(member)
-    async with await connect(member.client_url, tls=client_tls(member.flags)) as client:
-        while True:
-            if (await client.status()).leader:
-                return
-            await asyncio.sleep(PROBE_INTERVAL_S)
+    while True:
+        (row,) = await query_members([member])
+        if row.leader:
+            return
+        await asyncio.sleep(POLL_S)
 
 
 async def _until_serving(member: MemberProcess) -> None:

@@ -3,7 +3,7 @@
     remove_member_at ──▶ add_learner ──▶ the caller starts the process ──▶ promote
     if the leader changes or a response is lost, the call is retried
 
-Every function retries its call until it succeeds; limit the time with asyncio.timeout.
+Every function retries its call until it succeeds, unless it lacks the permission; limit the time with asyncio.timeout.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 
 from kvcluster.client import MemberInfo, UnaryCalls
+from kvcluster.cluster.status import AUTH_ERRORS
 from kvcluster.errors import (
     KvClusterError,
     MemberNotFoundError,
@@ -22,13 +23,20 @@ from kvcluster.errors import (
 BACKOFF_S = 0.03
 
 
+async def _back_off(error: KvClusterError) -> None:
+    """Waits before the next attempt. Raises the error if it is a lack of permission, which a retry cannot fix."""
+    if isinstance(error, AUTH_ERRORS):
+        raise error
+    await asyncio.sleep(BACKOFF_S)
+
+
 async def find_member(client: UnaryCalls, peer_url: str) -> MemberInfo | None:
     """Returns the member with that peer URL, or None."""
     while True:
         try:
             return next((member for member in await client.members() if peer_url in member.peer_urls), None)
-        except KvClusterError:
-            await asyncio.sleep(BACKOFF_S)
+        except KvClusterError as error:
+            await _back_off(error)
 
 
 async def remove_member_at(client: UnaryCalls, peer_url: str) -> None:
@@ -38,8 +46,8 @@ async def remove_member_at(client: UnaryCalls, peer_url: str) -> None:
             await client.member_remove(member.id)
         except MemberNotFoundError:
             return
-        except KvClusterError:
-            await asyncio.sleep(BACKOFF_S)
+        except KvClusterError as error:
+            await _back_off(error)
 
 
 async def add_learner(client: UnaryCalls, peer_url: str) -> int:
@@ -52,8 +60,8 @@ async def add_learner(client: UnaryCalls, peer_url: str) -> int:
                 return member.id
         except TooManyLearnersError:
             raise
-        except KvClusterError:
-            await asyncio.sleep(BACKOFF_S)
+        except KvClusterError as error:
+            await _back_off(error)
 
 
 async def promote(client: UnaryCalls, id: int) -> None:
@@ -64,5 +72,5 @@ async def promote(client: UnaryCalls, id: int) -> None:
             return
         except MemberNotLearnerError:
             return
-        except KvClusterError:
-            await asyncio.sleep(BACKOFF_S)
+        except KvClusterError as error:
+            await _back_off(error)

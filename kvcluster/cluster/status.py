@@ -14,9 +14,11 @@ from typing import NamedTuple
 from kvcluster.client import Client, TlsConfig, UnaryCalls
 from kvcluster.cluster.signals import is_running
 from kvcluster.cluster.state import MemberProcess, StateDir, is_paused
-from kvcluster.errors import KvClusterError
+from kvcluster.errors import KvClusterError, NoLeaderError, PermissionDeniedError, UserEmptyError
 
 QUERY_TIMEOUT_S = 2.0
+AUTH_ERRORS = (UserEmptyError, PermissionDeniedError)
+"""The responses to a client without a user, or with the user in a certificate, if authentication is enabled."""
 _ALARM = re.compile(r"memberID:\d+ alarm:(\w+) ")
 _DISK_ERROR = re.compile(r"(?:^|; )disk: ([^;]+)")
 _ADVICE = {
@@ -30,7 +32,8 @@ class MemberStatus(NamedTuple):
     """One row of `kvcluster status`. The numbers are 0 if the member does not respond.
 
     Attributes:
-        state: leader, follower, learner, no leader, no response, paused or exited.
+        state: leader, follower, learner, no leader, no response, paused or exited; unknown if it responds but
+            withholds its status.
         lag: The number of log entries that are committed on some member but not yet applied on this one.
         alarms: The active alarms: NOSPACE, CORRUPT.
         error: The member's errors, or why its process exited, if the log says so.
@@ -75,7 +78,12 @@ def describe_disks(rows: Sequence[MemberStatus]) -> list[str]:
 
 async def cluster_status(directory: StateDir) -> list[MemberStatus]:
     """Queries the status of each member. Raises ClusterError if there is no cluster."""
-    return fill_in_lags(await asyncio.gather(*(_query(member) for member in directory.require_members())))
+    return await query_members(directory.require_members())
+
+
+async def query_members(members: Sequence[MemberProcess]) -> list[MemberStatus]:
+    """Queries the status of each of these members."""
+    return fill_in_lags(await asyncio.gather(*map(_query, members)))
 
 
 def fill_in_lags(responses: Sequence[tuple[MemberStatus, int]]) -> list[MemberStatus]:
@@ -108,8 +116,30 @@ async def _query_urls(urls: Sequence[str], tls: TlsConfig, base: MemberStatus) -
     try:
         async with await connect(urls, timeout_s=QUERY_TIMEOUT_S, tls=tls) as client:
             return await query_status(client, base)
+    except AUTH_ERRORS:
+        return await _query_published(urls[0], tls, base)
     except (OSError, KvClusterError) as error:
         return base._replace(error=str(error) or "no response"), 0
+
+
+async def _query_published(url: str, tls: TlsConfig, base: MemberStatus) -> tuple[MemberStatus, int]:
+    """Like `query_status`, for a member that has rejected the Status call because authentication is enabled."""
+    from kvcluster.cluster.monitoring import read_published_status  # noqa: PLC0415 - aiohttp is slow to load
+
+    try:
+        status = await read_published_status(url, tls)
+    except KvClusterError as error:
+        return base._replace(state="unknown", error=str(error)), 0
+    errors = [] if status.leader else [NoLeaderError.message]
+    if status.disk_problem:
+        errors.append(f"disk: {status.disk_problem}")
+    row = base._replace(
+        state=describe_state(status.id, status.leader, is_learner=status.is_learner),
+        id=status.id, is_leader=status.leader == status.id, leader=status.leader, term=status.term,
+        index=status.commit_index, revision=status.revision, db_size_bytes=status.db_size_bytes,
+        alarms=status.alarms, error="; ".join(errors),
+    )  # fmt: skip
+    return row, status.applied_index
 
 
 def _fatal_error(member: MemberProcess) -> str:

@@ -19,6 +19,7 @@ from typing import Annotated, Any, Never
 
 import typer
 
+from kvcluster.cli.connection import ConnectionFlags
 from kvcluster.cli.flags import FLAGS, parse_flags
 from kvcluster.cli.running import STOP_S, UsageError, fail, run_command
 from kvcluster.cli.typer_flags import with_parameters
@@ -49,6 +50,17 @@ StateDirOption = Annotated[
     typer.Option(metavar="DIR", help="Directory for process ids and logs. Default: $XDG_STATE_HOME/kvcluster."),
 ]
 Json = Annotated[bool, typer.Option("--json", help="Print JSON.")]
+User = Annotated[
+    str,
+    typer.Option(
+        metavar="NAME[:PASSWORD]",
+        envvar="ETCDCTL_USER",
+        help="A user with the root role, if authentication is enabled.",
+    ),
+]
+Password = Annotated[
+    str, typer.Option(envvar="ETCDCTL_PASSWORD", help="Password of --user, which is then only a name.")
+]
 Name = Annotated[str, typer.Argument(metavar="NAME", help="A member, such as m0, leader or follower.")]
 Names = Annotated[list[str], typer.Argument(metavar="NAME", help="Members, such as m0 m1, leader or follower.")]
 
@@ -57,16 +69,24 @@ def _run(command: Callable[[], Awaitable[int]], stop_s: float = STOP_S) -> Never
     raise typer.Exit(run_command(command, KvClusterError, OSError, ValueError, stop_s=stop_s))
 
 
+def _read_credentials(user: str, password: str) -> tuple[str, str]:
+    try:
+        return ConnectionFlags(user=user, password=password).read_credentials()
+    except ConfigError as error:
+        raise UsageError(str(error)) from error
+
+
 Done = tuple[str, Mapping[str, Any]]
 """A command's result: a message, and a JSON document."""
 
 
-def _cluster_command(command: Callable[..., Awaitable[Done]]) -> Callable[..., None]:
+def _cluster_command(command: Callable[..., Awaitable[Done]], *, has_user: bool = False) -> Callable[..., None]:
     """Turns a function whose first parameter is the running cluster into a command with --state-dir and --json."""
 
-    def run(state_dir: Path | None, json: bool, **values: Any) -> None:
+    def run(state_dir: Path | None, json: bool, user: str = "", password: str = "", **values: Any) -> None:
         async def act() -> int:
-            message, document = await command(ProcessCluster.attach(state_dir), **values)
+            cluster = ProcessCluster.attach(state_dir, credentials=_read_credentials(user, password))
+            message, document = await command(cluster, **values)
             echo(jsonlib.dumps(document) if json else message)
             return 0
 
@@ -74,9 +94,18 @@ def _cluster_command(command: Callable[..., Awaitable[Done]]) -> Callable[..., N
 
     def common(state_dir: StateDirOption = None, json: Json = False) -> None: ...
 
+    def login(user: User = "", password: Password = "") -> None: ...
+
     _, *own = signature(command, eval_str=True).parameters.values()
     parameters = [*own, *signature(common, eval_str=True).parameters.values()]
+    if has_user:
+        parameters += signature(login, eval_str=True).parameters.values()
     return clusters.command()(with_parameters(run, parameters, command.__name__, command.__doc__))
+
+
+def _admin_command(command: Callable[..., Awaitable[Done]]) -> Callable[..., None]:
+    """Like `_cluster_command`, with --user and --password."""
+    return _cluster_command(command, has_user=True)
 
 
 # -- lifecycle ----------------------------------------------------------------------------------------------------------
@@ -117,6 +146,8 @@ def up(
     timeout: Annotated[
         float, typer.Option(min=1, metavar="SECONDS", help="How long to wait for the cluster to be ready.")
     ] = 20.0,
+    user: User = "",
+    password: Password = "",
 ) -> None:
     """Start a cluster in the background.
 
@@ -129,6 +160,7 @@ def up(
     from kvcluster.cli.status import show_status  # noqa: PLC0415 - rich is slow to load
 
     async def command() -> int:
+        credentials = _read_credentials(user, password)
         try:
             flags, _ = parse_flags(context.args, {})
             for name in OWN_FLAGS:
@@ -137,11 +169,11 @@ def up(
             cluster = ProcessCluster(
                 members=members, base_port=base_port, host=host, state_dir=state_dir, serve_args=context.args,
                 data_dir=Path(flags["data-dir"]) if flags["data-dir"] else None, faults=faults, ready_s=timeout,
-                snapshot=from_snapshot,
+                snapshot=from_snapshot, credentials=credentials,
             )  # fmt: skip
         except ConfigError as error:
             raise UsageError(str(error)) from error
-        incomplete = None if from_snapshot else _find_degraded_cluster(state_dir)
+        incomplete = None if from_snapshot else _find_degraded_cluster(state_dir, credentials)
         if incomplete is None:
             try:
                 await cluster.start()
@@ -153,21 +185,26 @@ def up(
             echo(_describe_started(started), file=sys.stderr if json else sys.stdout)
         await show_status(cluster, as_json=json)
         if not json:
-            state_dir_flag = "" if state_dir is None else f" --state-dir {shlex.quote(str(state_dir))}"
-            lost = "" if cluster.data_dir else "; the data is in memory only"
-            if from_snapshot and not flags["data-dir"]:
-                lost = "; changes are lost, and the snapshot is not modified"
-            echo(_to_shell(cluster.environment()))
-            echo(f"kvcluster down{state_dir_flag}   # stops it{lost}")
+            _print_usage(cluster, state_dir, is_copy=bool(from_snapshot and not flags["data-dir"]))
         return 0
 
     _run(command, TERMINATE_S)
 
 
-def _find_degraded_cluster(state_dir: Path | None) -> ProcessCluster | None:
+def _print_usage(cluster: ProcessCluster, state_dir: Path | None, *, is_copy: bool) -> None:
+    """Prints how to connect to the cluster and how to stop it. `is_copy`: its data is a temporary copy of a snapshot."""
+    state_dir_flag = "" if state_dir is None else f" --state-dir {shlex.quote(str(state_dir))}"
+    lost = "" if cluster.data_dir else "; the data is in memory only"
+    if is_copy:
+        lost = "; changes are lost, and the snapshot is not modified"
+    echo(_to_shell(cluster.environment()))
+    echo(f"kvcluster down{state_dir_flag}   # stops it{lost}")
+
+
+def _find_degraded_cluster(state_dir: Path | None, credentials: tuple[str, str]) -> ProcessCluster | None:
     """Returns the running cluster if some of its members have exited, otherwise None."""
     alive = [is_alive(member.pid, member.started) for member in StateDir(state_dir or default_state_dir()).members()]
-    return ProcessCluster.attach(state_dir) if any(alive) and not all(alive) else None
+    return ProcessCluster.attach(state_dir, credentials=credentials) if any(alive) and not all(alive) else None
 
 
 def _describe_started(replaced: Mapping[str, bool]) -> str:
@@ -201,6 +238,7 @@ def status(
         cluster = ProcessCluster.attach(state_dir)
         if watch:
             await watch_status(cluster, as_json=json, with_timeline=timeline)
+            return 0
         rows = await show_status(cluster, as_json=json, with_timeline=timeline)
         return 0 if all(row.leader and not row.alarms and not row.error for row in rows) else 1
 
@@ -269,7 +307,8 @@ def down(state_dir: StateDirOption = None, json: Json = False) -> None:
 
 
 async def _for_each_member(names: list[str], method: Callable[[str], Awaitable[None]], done: str) -> Done:
-    """Calls the method for each member. `done` is the past participle for the output, such as "killed"."""
+    """Calls the method once for each member. `done` is the past participle for the output, such as "killed"."""
+    names = list(dict.fromkeys(names))
     for name in names:
         await method(name)
     return f"{done} {', '.join(names)}", {done: names}
@@ -288,17 +327,18 @@ async def stop(cluster: ProcessCluster, names: Names) -> Done:
 
 
 async def _start(names: list[str], method: Callable[[str], Awaitable[bool]]) -> Done:
+    names = list(dict.fromkeys(names))
     replaced = {name: await method(name) for name in names}
     return _describe_started(replaced), {"started": names, "replaced": [name for name in names if replaced[name]]}
 
 
-@_cluster_command
+@_admin_command
 async def start(cluster: ProcessCluster, names: Names) -> Done:
     """Start exited members again. A member whose data was in memory is replaced by a new one."""
     return await _start(await cluster.resolve(*names, down_state="exited"), cluster.start_member)
 
 
-@_cluster_command
+@_admin_command
 async def restart(cluster: ProcessCluster, names: Names) -> Done:
     """Restart members one at a time (a rolling restart)."""
     return await _start(await cluster.resolve(*names), cluster.restart_member)
@@ -316,7 +356,7 @@ async def resume(cluster: ProcessCluster, names: Names) -> Done:
     return await _for_each_member(await cluster.resolve(*names, down_state="paused"), cluster.faults.resume, "resumed")
 
 
-@_cluster_command
+@_admin_command
 async def move_leader(
     cluster: ProcessCluster,
     name: Annotated[
@@ -328,7 +368,7 @@ async def move_leader(
     return f"{leader} leads", {"leader": leader}
 
 
-@_cluster_command
+@_admin_command
 async def add(
     cluster: ProcessCluster,
     learner: Annotated[
@@ -341,13 +381,13 @@ async def add(
     return f"added {name} on {url}{' as a learner' if learner else ''}", {"added": name, "url": url}
 
 
-@_cluster_command
+@_admin_command
 async def promote(cluster: ProcessCluster, names: Names) -> Done:
     """Promote learners to voting members."""
     return await _for_each_member(await cluster.resolve(*names), cluster.promote, "promoted")
 
 
-@_cluster_command
+@_admin_command
 async def remove(cluster: ProcessCluster, names: Names) -> Done:
     """Remove members from the cluster and stop them."""
     return await _for_each_member(await cluster.resolve(*names), cluster.remove_member, "removed")

@@ -18,7 +18,15 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
-from kvcluster.cluster import LogReader, MemberStatus, ProcessCluster, Timeline, TimelineEvent, describe_alarms
+from kvcluster.cluster import (
+    ClusterError,
+    LogReader,
+    MemberStatus,
+    ProcessCluster,
+    Timeline,
+    TimelineEvent,
+    describe_alarms,
+)
 from kvcluster.errors import NoLeaderError
 from kvcluster.links import Links
 from kvcluster.terminal import echo, new_console
@@ -68,6 +76,8 @@ def _draw(rows: Sequence[MemberStatus], links: Links | None) -> Group:
 
 def _describe_quorum(rows: Sequence[MemberStatus]) -> list[str]:
     """Explains what fails without a quorum or a leader. Returns no lines if the cluster has both."""
+    if any(row.state == "unknown" for row in rows):  # they respond, and may have a leader
+        return []
     voters = [row for row in rows if row.state != "learner"]
     responding, needed = sum(row.id != 0 for row in voters), len(voters) // 2 + 1
     if responding >= needed and any(row.leader for row in rows):
@@ -134,7 +144,17 @@ async def watch_status(cluster: ProcessCluster, *, as_json: bool, with_timeline:
     A file or pipe gets the table once, and then a line for each event. With `as_json`, each change is one line, which
     has the new events only `with_timeline`.
     """
-    updates = _poll(cluster)
+    try:
+        await _show_updates(_poll(cluster), as_json=as_json, with_timeline=with_timeline)
+    except (ClusterError, FileNotFoundError):
+        await asyncio.sleep(REFRESH_S)  # `down` removes the list of members last
+        if cluster.members:
+            raise
+        if not as_json:
+            echo("the cluster was stopped")
+
+
+async def _show_updates(updates: AsyncIterator[Update], *, as_json: bool, with_timeline: bool) -> None:
     console = new_console()
     if as_json:
         known_rows = None

@@ -119,6 +119,28 @@ def test_status_says_what_fails_without_a_quorum(kvcluster: Command):
         assert kvcluster("down").code == 0
 
 
+def test_a_member_that_is_named_twice_is_killed_and_started_once(kvcluster: Command):
+    try:
+        assert kvcluster("up", "--members", "1", "--base-port", "0").code == 0
+        assert kvcluster("kill", "m0", "m0", "leader") == Output(0, "killed m0\n", "")
+        assert kvcluster("start", "m0", "m0", "--user", "root:unused") == Output(0, "started m0\n", "")
+    finally:
+        kvcluster("down")
+
+
+def test_status_watch_succeeds_when_the_cluster_is_stopped(kvcluster: Command, environment: dict[str, str]):
+    command = [sys.executable, "-m", "kvcluster", "status", "--watch"]
+    try:
+        assert kvcluster("up", "--members", "1", "--base-port", "0").code == 0
+        with run_process(command, env=environment, stdout=subprocess.PIPE, text=True) as watch:
+            assert watch.stdout.readline()
+            assert kvcluster("down").code == 0
+            assert watch.wait(WAIT_S) == 0
+            assert watch.stdout.read().endswith("the cluster was stopped\n")
+    finally:
+        kvcluster("down")
+
+
 def test_a_cluster_of_one_member_in_another_state_directory(kvcluster: Command, tmp_path: Path):
     directory = str(tmp_path / "here")
     up = kvcluster("up", "--replicas", "1", "--port", "0", "--state-dir", directory, "--json")

@@ -6,7 +6,8 @@
             promote: the key is put or deleted (index.py), or its slab is dissolved
 
 Only a live key with one version is cold, so versions, tombstones, rollback and compaction concern only hot keys. A read does not
-promote a key. A small store has no cold keys (`TierLimits.min_keys`).
+promote a key. A small store has no cold keys (`TierLimits.min_keys`). While writes continue, that many revisions stay hot.
+So a store that outgrows the limit demotes keys only as fast as it creates them, and demotes the backlog when it is idle.
 
 The history refers to a slab for each of its revisions, even after a key of it was promoted. So a promoted record exists twice.
 When half of a slab's keys have been promoted, the slab is *dissolved*: the rest are promoted too, and its memory is freed.
@@ -27,13 +28,13 @@ from kvcluster.mvcc.slabs import Slab, encode_slab
 class Tiering:
     """The progress of demotion in one index and its history. Each revision is considered once, oldest first."""
 
-    __slots__ = ("_index", "_history", "_limits", "_next_revision")
+    __slots__ = ("_index", "_history", "_limits", "_next_revision", "_seen_revision")
 
     def __init__(self, index: KeyIndex, history: EventHistory, limits: TierLimits) -> None:
         self._index = index
         self._history = history
         self._limits = limits
-        self._next_revision = 0
+        self._next_revision = self._seen_revision = 0
 
     def step(self, compacted_revision: int) -> bool:
         """Dissolves or creates at most one slab. Returns whether there may be more to do."""
@@ -46,7 +47,9 @@ class Tiering:
         if len(index.live) + index.cold.count <= limits.min_keys:
             return False
         first = max(self._next_revision, history.first, compacted_revision + 1)
-        if first + limits.slab_records > history.last + 1 - limits.hot_revisions:
+        is_busy, self._seen_revision = history.last != self._seen_revision, history.last
+        hot_revisions = max(limits.hot_revisions, limits.min_keys) if is_busy else limits.hot_revisions
+        if first + limits.slab_records > history.last + 1 - hot_revisions:
             return False
         self._next_revision = self._demote(first)
         return True

@@ -258,3 +258,15 @@ def test_the_cache_of_decoded_records_is_limited(monkeypatch: pytest.MonkeyPatch
     assert store.get(b"key %012d" % 7) is store.get(b"key %012d" % 7)
     assert len(store.range(b"", b"\0").kvs) == 512
     assert len(store._index.cold._cache) < 20
+
+
+def test_a_busy_store_demotes_its_backlog_only_when_it_is_idle():
+    store = Store(TierLimits(min_keys=100, hot_revisions=0, slab_records=10, min_slab_records=1))
+    for number in range(130):
+        store.put(b"key-%03d" % number, b"value")
+        store.tier_step()
+    assert store.cold_count == 30
+
+    while store.tier_step():
+        pass
+    assert store.cold_count == 130

@@ -43,7 +43,7 @@ from apiserver.cluster import (
 )
 from apiserver.config import ApiServerConfig
 from apiserver.dashboard import DashboardServer
-from apiserver.diagnosis.readiness import name_of
+from apiserver.diagnosis.verdicts import name_of
 from apiserver.nodes.simulated import DeviceSource
 from apiserver.objects.kinds import Catalog, catalog_of
 from apiserver.scheduler import PluginError

@@ -27,7 +27,7 @@ from apiserver.cluster.aio import AsyncLocalCluster
 from apiserver.cluster.objects import ObjectCommands
 from apiserver.diagnosis.dependents import NO_POD
 from apiserver.diagnosis.progress import find_unready
-from apiserver.diagnosis.readiness import name_of
+from apiserver.diagnosis.verdicts import name_of
 from apiserver.errors import StatusError
 
 WAIT_S = 600.0

@@ -23,8 +23,9 @@ from apiserver.client import (
 from apiserver.controllers import Controller
 from apiserver.diagnosis.dependents import NO_BALANCER
 from apiserver.diagnosis.known_objects import RESOURCES
-from apiserver.diagnosis.progress import Unready, find_unready
+from apiserver.diagnosis.progress import find_unready
 from apiserver.diagnosis.readiness import SCALED, describe_unready_state
+from apiserver.diagnosis.verdicts import Problem
 from apiserver.errors import StatusError
 from apiserver.nodes.simulated import DeviceSource
 
@@ -178,7 +179,7 @@ async def wait_devices(client: Client, count: int, devices: DeviceSource) -> Non
             await wait_for(client, "resource.k8s.io/v1/resourceslices", are_published)
 
 
-async def wait_workloads(client: Client, applied: Iterable[Object]) -> list[Unready]:
+async def wait_workloads(client: Client, applied: Iterable[Object]) -> list[Problem]:
     """Waits until the workloads have their desired pods, or until they stop making progress.
 
     Returns the applied objects that are not ready. Running Jobs are excluded, because they may take hours.

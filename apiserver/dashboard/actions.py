@@ -10,7 +10,7 @@ from apiserver.client import Client, Object, split_key
 from apiserver.dashboard.components import COMPONENTS
 from apiserver.dashboard.view_model import WATCHED
 from apiserver.diagnosis.changes import query_server
-from apiserver.diagnosis.readiness import name_of
+from apiserver.diagnosis.verdicts import name_of
 from apiserver.errors import bad_request, ignoring
 from apiserver.objects.meta import decode_json, encode
 

@@ -1,6 +1,8 @@
 """Cluster diagnostics: who changed what, and why an object is not ready. Works with any Kubernetes API server.
 
 progress        explains why an object is not ready, by following its dependencies
+verdicts        the result of a diagnosis, and its one-line reason
+checks          mistakes in a spec that the status does not show
 readiness       the states of pods and workloads, in kubectl's terms
 conditions      reads status conditions as `kubectl wait` does
 dependents      objects whose target is missing, such as a Service without pods

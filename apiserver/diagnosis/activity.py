@@ -17,7 +17,8 @@ from apiserver.client import Object, controller_of, is_finished, is_ready
 from apiserver.diagnosis.authors import author_name, find_author
 from apiserver.diagnosis.changes import ObjectChange
 from apiserver.diagnosis.differences import differences, is_removal
-from apiserver.diagnosis.readiness import SERVICE_NAME, name_of
+from apiserver.diagnosis.readiness import SERVICE_NAME
+from apiserver.diagnosis.verdicts import name_of
 from apiserver.objects.kinds.core.pod_row import pod_status
 from apiserver.objects.meta import find_field
 from apiserver.objects.placement import is_endpoint_ready

@@ -6,7 +6,8 @@ from collections.abc import Callable, Iterator, Mapping
 
 from apiserver.client import Object, find_condition, is_ready
 from apiserver.diagnosis.known_objects import KnownObjects
-from apiserver.diagnosis.readiness import NOT_OBSERVED, SCALED, Obstacle, describe_unready_state
+from apiserver.diagnosis.readiness import SCALED, describe_unready_state
+from apiserver.diagnosis.verdicts import NOT_OBSERVED, Obstacle
 from apiserver.objects.meta import LabelSelector, label_selector_of
 
 Explain = Callable[[str, Object], Obstacle | None]

@@ -15,30 +15,19 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Collection, Mapping
-from typing import NamedTuple
 
 from apiserver.client import Client, Object, controller_of, is_deleting, is_finished, resource_name
+from apiserver.diagnosis.checks import CHECKS
 from apiserver.diagnosis.conditions import explain_staleness, match_condition
 from apiserver.diagnosis.dependents import EXPLAIN
 from apiserver.diagnosis.known_objects import RESOURCES, WORKLOADS, KnownObjects
-from apiserver.diagnosis.readiness import NOT_OBSERVED, Obstacle, describe_unready_state, explain_pod, name_of
+from apiserver.diagnosis.readiness import describe_unready_state, explain_pod
+from apiserver.diagnosis.verdicts import NOT_OBSERVED, Diagnosis, Obstacle, Problem, Severity
 from apiserver.errors import ServerUnreachableError, StatusError, ignoring
 from apiserver.objects.meta import split_api_version
 from apiserver.scheduler import Simulation
 
 DEVICE_OBJECTS = ("resourceslices", "deviceclasses", "devicetaintrules", "resourceclaims")
-
-
-class Unready(NamedTuple):
-    """An object that is not ready."""
-
-    kind: str
-    object: Object
-    obstacle: Obstacle
-
-    def __str__(self) -> str:
-        """Returns one line, such as "deployment/web: 0 of 1 pods are ready: 0/1 nodes are available: …"."""
-        return f"{name_of(self.object, self.kind)}: {self.obstacle}"
 
 
 class ReadinessExplainer:
@@ -47,8 +36,8 @@ class ReadinessExplainer:
     def __init__(self, objects: Mapping[str, Collection[Object]]) -> None:
         self._known = KnownObjects(objects)
 
-    def find_unready(self, uids: Collection[str] | None = None) -> list[Unready]:
-        """Returns the unready objects, except Services and other dependents whose root cause is already reported.
+    def diagnose(self, uids: Collection[str] | None = None) -> Diagnosis:
+        """Returns the problems and warnings. Omits Services and other dependents whose root cause is already reported.
 
         `uids` selects the objects to check. The default is all objects that no workload owns.
         """
@@ -61,18 +50,32 @@ class ReadinessExplainer:
             obstacle = self.explain(kind, obj)
             if obstacle is not None and (kind not in EXPLAIN or obstacle.source["metadata"]["uid"] not in sources):
                 sources.add(obstacle.source["metadata"]["uid"])
-                found.append(Unready(kind, obj, obstacle))
-        return found
+                found.append(Problem(kind, obj, obstacle))
+            found += [Problem(kind, obj, warning) for warning in self._check(kind, obj, Severity.WARNING)]
+        return Diagnosis(found)
+
+    def find_unready(self, uids: Collection[str] | None = None) -> list[Problem]:
+        """Returns the objects of `diagnose` that are not ready."""
+        return self.diagnose(uids).select(Severity.PROBLEM)
 
     def explain(self, kind: str, obj: Object) -> Obstacle | None:
         """Returns why an object is not ready; None if it is ready, or if nothing is known about it."""
+        return self._explain_status(kind, obj) or next(iter(self._check(kind, obj, Severity.PROBLEM)), None)
+
+    def _check(self, kind: str, obj: Object, severity: Severity) -> list[Obstacle]:
+        if not _is_builtin_kind(kind, obj):
+            return []
+        return [each for check in CHECKS for each in check(self._known, kind, obj) if each.severity is severity]
+
+    def _explain_status(self, kind: str, obj: Object) -> Obstacle | None:
         finalizers = obj["metadata"].get("finalizers")
         if is_deleting(obj) and finalizers:
             return Obstacle("it is being deleted", f"finalizers remain: {', '.join(finalizers)}", obj)
         if not _is_builtin_kind(kind, obj):
             return _explain_by_convention(obj)
         if kind == "Pod":
-            return self._explain_pod(obj)
+            obstacle = self._explain_pod(obj)
+            return obstacle and obstacle._replace(pods=(obj,))
         if kind in EXPLAIN:
             return EXPLAIN[kind](self._known, self.explain, obj)
         return self._explain_workload(kind, obj)
@@ -83,7 +86,7 @@ class ReadinessExplainer:
             return None
         cause = [found for each in self._known.children(obj) if (found := self.explain(*each)) and found.explanation]
         if cause:
-            return cause[-1]._replace(state=state)
+            return cause[-1]._replace(state=state, pods=tuple(pod for each in cause for pod in each.pods))
         explanation = self._known.last_event(obj)
         observed = (obj.get("status") or {}).get("observedGeneration", 0)
         if not explanation and kind != "Job" and observed < metadata.get("generation", 0):
@@ -145,7 +148,7 @@ async def load_explainer(client: Client, namespace: str | None = None) -> Readin
 
 async def find_unready(
     client: Client, uids: Collection[str] | None = None, namespace: str | None = None
-) -> list[Unready]:
+) -> list[Problem]:
     """Returns the unready objects, like ReadinessExplainer.find_unready, plus the devices that pods could not get."""
     found = (await load_explainer(client, namespace)).find_unready(uids)
     return [each._replace(obstacle=await _add_devices(client, each.obstacle)) for each in found]

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from typing import NamedTuple
 
 from apiserver.client import Object, find_condition, is_deleting, is_ready
 from apiserver.diagnosis.conditions import explain_staleness
+from apiserver.diagnosis.verdicts import NOT_COMPLETE
 from apiserver.objects.kinds.core.pod_row import pod_status
 from apiserver.objects.meta import is_condition_true
 
@@ -22,46 +22,8 @@ STARTING = ("", "ContainerCreating", "PodInitializing")
 """Generic waiting reasons that do not identify the cause. An Event has the details."""
 WAITING = re.compile("Pending|ContainerCreating|PodInitializing|SchedulingGated|Running|NotReady|Init:[0-9]+/[0-9]+")
 """The values of the STATUS column for pods that only need more time."""
-NOT_COMPLETE = "not complete"
-NOT_OBSERVED = "no controller has observed it yet"
 _PREEMPTION = re.compile(r"(?<=\.) ([^.]*preemption: .*|not found)$", re.S)
 """The preemption suffix of the scheduler's message for an unschedulable pod."""
-
-
-class Obstacle(NamedTuple):
-    """The reason why an object is not ready.
-
-    Attributes:
-        state: The object's progress, such as "1 of 3 pods are ready".
-        explanation: The cause; "" if none is reported.
-        source: The object that the cause refers to, which may be a dependency.
-    """
-
-    state: str
-    explanation: str
-    source: Object
-
-    @property
-    def is_progressing(self) -> bool:
-        """Whether this is normal progress: a Job is running, which may take hours, or an HPA has just been created."""
-        return self.state in (NOT_COMPLETE, NOT_OBSERVED) and not self.explanation
-
-    def __str__(self) -> str:
-        """Returns the state and the cause on one line."""
-        line = (
-            self.explanation
-            if self.state in self.explanation
-            else ": ".join(filter(None, (self.state, self.explanation)))
-        )
-        return " ".join(line.split())
-
-
-def name_of(obj: Object, kind: str = "") -> str:
-    """Returns a name such as "deployment/web -n shop". Pass `kind` for list items, which lack that field."""
-    metadata = obj.get("metadata") or {}
-    namespace = metadata.get("namespace", "default")
-    name = f"{(kind or obj['kind']).lower()}/{metadata.get('name') or metadata.get('generateName', '')}"
-    return name if namespace == "default" else f"{name} -n {namespace}"
 
 
 def describe_unready_state(kind: str, obj: Object) -> str:

@@ -20,7 +20,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple
 
 from apiserver.client import Object
-from apiserver.diagnosis.readiness import name_of
+from apiserver.diagnosis.verdicts import name_of
 from kvcluster.client import Event, Watcher
 
 if TYPE_CHECKING:

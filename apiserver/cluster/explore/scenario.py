@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any, NamedTuple, Protocol
 
 from apiserver.cluster.aio import AsyncLocalCluster
-from apiserver.diagnosis.readiness import name_of
+from apiserver.diagnosis.verdicts import name_of
 from kvcluster.process.loop_thread import LoopThread
 
 Scenario = Callable[[Any], object]

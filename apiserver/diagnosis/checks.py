@@ -1,0 +1,15 @@
+"""Checks of an object's spec, for mistakes that its status does not show."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+from apiserver.client import Object
+from apiserver.diagnosis.known_objects import KnownObjects
+from apiserver.diagnosis.verdicts import Obstacle
+
+Check = Callable[[KnownObjects, str, Object], Iterable[Obstacle]]
+"""Given the kind and an object of a built-in kind, yields its problems and warnings."""
+
+CHECKS: tuple[Check, ...] = ()
+"""Every warning is reported. A problem is reported only if the object's status shows no other."""

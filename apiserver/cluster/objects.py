@@ -35,6 +35,7 @@ from apiserver.cluster.webhooks import WebhookEndpoint, prepare_webhooks
 from apiserver.diagnosis.changes import find_alarms
 from apiserver.diagnosis.known_objects import time_of_event
 from apiserver.diagnosis.progress import explain, find_unready
+from apiserver.diagnosis.unserved_kinds import explain_unserved_kind
 from apiserver.errors import ServerUnreachableError, StatusError, ignoring
 from apiserver.objects.meta import encode_yaml
 from kvcluster.terminal import sanitize
@@ -79,24 +80,26 @@ class ObjectCommands:
         self._manager = manager
         self._discovery = Discovery([], [])
 
-    async def _find(self, find: Callable[[Discovery], ServedResource | None], unknown: Exception) -> ServedResource:
-        """Looks up a resource in the discovery cache, refreshing it on a miss. Raises `unknown` if there is none."""
-        found = find(self._discovery)
-        if found is None:
+    async def _find(self, find: Callable[[Discovery], ServedResource | None]) -> ServedResource | None:
+        """Looks up a resource in the discovery cache, refreshing it on a miss."""
+        if find(self._discovery) is None:
             self._discovery = await discover(self._client)
-            found = find(self._discovery)
-        if found is None:
-            raise unknown
-        return found
+        return find(self._discovery)
 
     async def _resource(self, name: str) -> ServedResource:
-        unknown = ValueError(f'the server has no resource "{name}"')
-        return await self._find(lambda discovery: discovery.find(name), unknown)
+        found = await self._find(lambda discovery: discovery.find(name))
+        if found is None:
+            raise ValueError(f'the server has no resource "{name}"')
+        return found
 
     async def _resource_of(self, obj: Object) -> ServedResource:
-        group, kind = str(obj["apiVersion"]).rpartition("/")[0], str(obj["kind"])
-        unknown = ManifestError(f'no matches for kind "{kind}" in version "{obj["apiVersion"]}"')
-        return await self._find(partial(Discovery.find_kind, group=group, kind=kind), unknown)
+        """Returns the resource of an object. Raises ManifestError unless its kind is served in its version."""
+        api_version, kind = str(obj["apiVersion"]), str(obj["kind"])
+        group = api_version.rpartition("/")[0]
+        found = await self._find(lambda each: each.find_kind(group, kind) if each.serves(api_version, kind) else None)
+        if found is None:
+            raise ManifestError(await explain_unserved_kind(self._client, self._discovery, api_version, kind))
+        return found
 
     def _all_namespaces(self) -> Sequence[str | None]:
         """Returns the namespaces to read if the caller names none. On a real cluster, these are the test's namespaces."""
@@ -142,7 +145,7 @@ class ObjectCommands:
             The objects as the server has stored them.
 
         Raises:
-            ManifestError: A manifest is unreadable, or its kind is unknown.
+            ManifestError: A manifest is unreadable, or its kind is not served in its API version.
             StatusError: The server has rejected an object. The objects before it stay applied.
         """
         return [await self._write(obj, namespace, may_update=True) for obj in load_manifests(manifests)]
@@ -158,7 +161,7 @@ class ObjectCommands:
             The objects as the server has stored them, with their generated names.
 
         Raises:
-            ManifestError: A manifest is unreadable, or its kind is unknown.
+            ManifestError: A manifest is unreadable, or its kind is not served in its API version.
             StatusError: The server has rejected an object, for example with AlreadyExists. Those before it remain.
         """
         return [await self._write(obj, namespace, may_update=False) for obj in load_manifests(manifests)]

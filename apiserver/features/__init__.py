@@ -6,7 +6,8 @@ Code checks a feature by name, never a version number:
         ...
 
 gates.py has the feature gates of Kubernetes. changes.py names the changes that had no gate. lifetimes.py has the
-admission plugins and API versions that flags accept only in some versions.
+admission plugins and API versions that flags accept only in some versions. removed_apis.py has the API versions that
+Kubernetes no longer serves.
 """
 
 from apiserver.features.feature_set import (
@@ -24,6 +25,7 @@ from apiserver.features.feature_set import (
 )
 from apiserver.features.gates import GATES
 from apiserver.features.lifetimes import find_prereleases, has_plugin
+from apiserver.features.removed_apis import find_removal
 
 __all__ = [
     "CURRENT_FEATURES",
@@ -35,6 +37,7 @@ __all__ = [
     "current_features",
     "find_features",
     "find_prereleases",
+    "find_removal",
     "has_plugin",
     "is_enabled",
     "nearest_version",

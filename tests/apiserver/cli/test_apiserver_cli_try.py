@@ -113,7 +113,10 @@ async def test_mistakes_are_explained(tmp_path: Path):
     ]
     warning, rejection, crash, later, job = found.values()
     assert warning == 'would violate PodSecurity "baseline:latest": host namespaces (hostPID=true)'
-    assert rejection == 'no matches for kind "Wid`get|" in version "example.com/v1"'
+    assert rejection == (
+        'no matches for kind "Wid`get|" in version "example.com/v1": '
+        "its CustomResourceDefinition is not installed; apply the CRD first"
+    )
     assert crash.startswith("CrashLoopBackOff: back-off 5m0s restarting failed container=c")
     assert later.endswith("; exit code 2")
     assert job.startswith("failed: Job has reached the specified backoff limit")

@@ -64,6 +64,7 @@ class OperatorProcess:
                 "PYTHONUNBUFFERED": "1",
                 **{name: fill(value) for name, value in env.items()},
             }
+        self._cpu_wait_s = 0.0
         self._guard = subprocess.Popen(GUARD, stdin=subprocess.PIPE, process_group=0)
         try:
             with log.open("ab") as output:
@@ -87,7 +88,14 @@ class OperatorProcess:
     @property
     def is_computing(self) -> bool:
         """Whether a thread of the process or of a child runs or waits for a CPU. Always false without Linux's /proc."""
-        return any(state in "RD" for state in _read_thread_states(self._process.pid))
+        stats = _read_thread_files(self._process.pid, "stat")
+        return any(stat.rpartition(b") ")[2].startswith((b"R", b"D")) for stat in stats)
+
+    def read_cpu_wait_s(self) -> float:
+        """Returns the longest total time that one of its threads has waited for a CPU. Always 0 without Linux's /proc."""
+        stats = _read_thread_files(self._process.pid, "schedstat")
+        self._cpu_wait_s = max([self._cpu_wait_s, *(int(stat.split()[1]) / 1e9 for stat in stats)])
+        return self._cpu_wait_s
 
     def kill(self) -> None:
         """Kills the process and its children with SIGKILL, and waits for it. This method is idempotent."""
@@ -100,12 +108,14 @@ class OperatorProcess:
         self._guard.communicate()
 
 
-def _read_thread_states(pid: int) -> Iterator[str]:
+def _read_thread_files(pid: int, name: str) -> Iterator[bytes]:
+    """Yields a file of /proc for each thread of a process and its descendants. Source of the formats: proc(5)."""
     with suppress(OSError):  # threads and processes can exit at any moment
         for thread in os.listdir(f"/proc/{pid}/task"):
-            yield Path(f"/proc/{pid}/task/{thread}/stat").read_bytes().rpartition(b") ")[2][:1].decode() or "X"
+            if content := Path(f"/proc/{pid}/task/{thread}/{name}").read_bytes():
+                yield content
         for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split():
-            yield from _read_thread_states(int(child))
+            yield from _read_thread_files(int(child), name)
 
 
 def read_last_lines(log: Path) -> list[str]:

@@ -4,6 +4,7 @@
                                             └▶ with a fault: wait until the state is right and the operator is idle
 
 A run polls: every POLL_S it restarts the operator if necessary and advances its fault. All durations are in real time.
+The timeouts for the operator do not count the time in which it waits for a CPU (`Supervisor.now_s`).
 """
 
 from __future__ import annotations
@@ -211,9 +212,10 @@ class ReferenceRun(BaseRun):
         self._pause_s = max(self._pause_s, self._operator.unchanged_s)
 
     async def _connect(self) -> None:
+        started_s = self._operator.now_s()
         while not self._operator.has_connected:
             limit_s = START_S + (self._subject.patience if self._operator.is_computing else 0)
-            if (waited_s := monotonic() - self._began_s) > limit_s:
+            if (waited_s := self._operator.now_s() - started_s) > limit_s:
                 raise ExplorationError(
                     f"the operator sent no request within {waited_s:.0f} s; it must use the kubeconfig that is named by "
                     "$KUBECONFIG, or by {kubeconfig} in its command; "
@@ -251,14 +253,13 @@ class FaultRun(BaseRun):
         self._profile = profile
         self._max_lasting_s = profile.duration_s + BRIEF_S
         self._lasting_since_s = inf
-        self._excused_requests = (
-            0  # requests sent before the end of a lasting fault, which may cause any number of retries
-        )
+        self._excused_requests = 0  # a fault in effect may cause any number of retries
 
     async def execute(self) -> Run:
         """Executes the run, and returns it with its verdict."""
         async with self._running():
-            while not self._is_ready() and monotonic() - self._began_s < START_S + self._profile.duration_s:
+            deadline_s = self._operator.now_s() + START_S + self._profile.duration_s
+            while not self._is_ready() and self._operator.now_s() < deadline_s:
                 await self._poll()
             error = await self._run_scenario()
             if error is not None and not self._is_in_hot_loop():
@@ -270,15 +271,15 @@ class FaultRun(BaseRun):
 
     async def _poll(self) -> None:
         await super()._poll()
-        now_s = monotonic()
         if self._injection.is_in_effect:
+            now_s = self._operator.now_s()
             self._lasting_since_s = min(self._lasting_since_s, now_s)
             self._excused_requests = len(self._operator.own_requests)
             if await self._should_end_fault(now_s - self._lasting_since_s):
                 await self._injection.end()
                 self._operator.note_change()
         elif self.waiting_since_s is None and await self._seems_to_await_timer():
-            self.waiting_since_s = now_s
+            self.waiting_since_s = monotonic()
 
     async def _invoke(self, call: Call) -> Any:
         """Executes a scenario call, without letting it fail merely because the operator is slow."""
@@ -344,11 +345,11 @@ class FaultRun(BaseRun):
 
     async def _await_verdict(self) -> Run:
         """Waits until the state is right and the operator is idle, or until `patience` expires."""
-        began_s = recovering_s = monotonic()
+        began_s = recovering_s = self._operator.now_s()
         compared_s = -inf
         while True:
             await self._poll()
-            now_s, is_hot, is_done = monotonic(), self._is_in_hot_loop(), await self._is_done()
+            now_s, is_hot, is_done = self._operator.now_s(), self._is_in_hot_loop(), await self._is_done()
             if self._injection.is_in_effect or (not self._is_ready() and now_s - began_s < START_S):
                 recovering_s = now_s  # the `patience` timeout starts when the fault is over and the operator is running
             # A wrong state is judged at an idle moment, so that a periodic resync does not change the verdict.

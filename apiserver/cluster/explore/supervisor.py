@@ -51,7 +51,7 @@ class Supervisor:
         requests: The requests of all clients and components since the start of the run.
         own_requests: Those of the operator.
         exits: How often the operator has exited by itself.
-        changed_s: When `note_change` was last called, by `time.monotonic`.
+        changed_s: When `note_change` was last called, by `now_s`.
     """
 
     def __init__(self, cluster: AsyncLocalCluster, command: Sequence[str], env: Mapping[str, str]) -> None:
@@ -60,6 +60,7 @@ class Supervisor:
         self.requests: list[LoggedRequest] = []
         self.own_requests: list[LoggedRequest] = []
         self.exits = 0
+        self._cpu_wait_s = self._earlier_cpu_wait_s = 0.0  # of all processes, and of those before the current one
         self.changed_s = self._computed_s = monotonic()
         self._cluster = cluster
         self._command = command
@@ -82,6 +83,13 @@ class Supervisor:
             self._process.kill()
         self._directory.cleanup()
 
+    def now_s(self) -> float:
+        """Returns the time in seconds on a clock that stands still while the operator waits for a CPU.
+
+        Timeouts use it, so that a busy host does not change a verdict.
+        """
+        return monotonic() - self._cpu_wait_s
+
     def is_operator(self, request: LoggedRequest) -> bool:
         """Returns whether a request comes from the operator."""
         return request.user.startswith(self._prefix)
@@ -97,7 +105,7 @@ class Supervisor:
 
     def note_change(self) -> None:
         """Records that the operator may have new work: an object has changed, it has started, or a fault has ended."""
-        self.changed_s = monotonic()
+        self.changed_s = self.now_s()
         self._repeats.clear()
 
     def start(self) -> None:
@@ -108,6 +116,7 @@ class Supervisor:
         self._activity = self._cluster.fault_injector.track(user)
         kubeconfig = self._cluster.kubeconfig(user, [MASTERS])
         self._process = OperatorProcess(self._command, self._env, kubeconfig, Path(self._directory.name), self._log)
+        self._earlier_cpu_wait_s = self._cpu_wait_s
         self._restart_s = None
         self.note_change()
 
@@ -128,7 +137,10 @@ class Supervisor:
         """
         if self._restart_s is not None and monotonic() >= self._restart_s:
             self.start()
-        if self._process is None or (code := self._process.exit_code) is None:
+        if self._process is None:
+            return
+        self._cpu_wait_s = self._earlier_cpu_wait_s + self._process.read_cpu_wait_s()
+        if (code := self._process.exit_code) is None:
             return
         if conflict := next(filter(PORT_IN_USE.search, self.read_log()), None):
             chooses_ports = any("{port}" in each for each in (*self._command, *self._env.values()))
@@ -172,7 +184,7 @@ class Supervisor:
     @property
     def unchanged_s(self) -> float:
         """The seconds since `changed_s`."""
-        return monotonic() - self.changed_s
+        return self.now_s() - self.changed_s
 
     @property
     def is_repeating(self) -> bool:

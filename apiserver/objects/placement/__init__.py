@@ -6,7 +6,7 @@ resizing          effective requests during an in-place resize
 restarts          container restart policies and rules
 node_features     node declared features that pods require
 host_ports        host ports and their conflicts
-references        the Secrets, ConfigMaps and PVCs that a pod references
+references        the fields that name another object, such as the Secrets of a pod
 volumes           matching of PersistentVolumes and PVCs
 resource_claims   the ResourceClaims of a pod
 devices           CEL selectors and taints of devices
@@ -53,10 +53,12 @@ from apiserver.objects.placement.quotas import (
 from apiserver.objects.placement.references import (
     DELETION_COST,
     MIRROR,
+    REFERENCE_FIELDS,
+    Need,
     ObjectKey,
-    named_references,
+    Reference,
+    find_references,
     objects_of_pod,
-    reference_name,
 )
 from apiserver.objects.placement.resizing import DEFERRED, INFEASIBLE, RESIZE_PENDING, allocated_spec, reserved_requests
 from apiserver.objects.placement.resource_claims import (

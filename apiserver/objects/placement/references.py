@@ -1,12 +1,15 @@
-"""The Secrets, ConfigMaps, PVCs and ServiceAccount that a pod references, and the Secrets of a PersistentVolume.
+"""The fields of built-in kinds that name another object. The Node authorizer, admission and diagnosis all read them here.
 
-Upstream: pkg/api/v1/pod (VisitPodSecretNames, VisitPodConfigmapNames).
+Fields that may name an absent object by design are omitted, such as the claimRef and the class of a PersistentVolume.
+
+Upstream: pkg/api/v1/pod (VisitPodSecretNames, VisitPodConfigmapNames), pkg/api/v1/persistentvolume.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from typing import Any
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from enum import Enum, auto
+from typing import Any, NamedTuple
 
 from apiserver.objects.meta import Object
 from apiserver.objects.placement.volumes import pvc_name_of
@@ -16,43 +19,210 @@ DELETION_COST = "controller.kubernetes.io/pod-deletion-cost"
 MIRROR = "kubernetes.io/config.mirror"
 """Annotation of mirror pods, which represent a kubelet's static pods in the API server."""
 
-_REFERENCE_FIELDS = {
-    "secret": "secrets", "secretRef": "secrets", "secretKeyRef": "secrets", "azureFile": "secrets",
-    "nodePublishSecretRef": "secrets", "nodeStageSecretRef": "secrets", "nodeExpandSecretRef": "secrets",
-    "configMap": "configmaps", "configMapRef": "configmaps", "configMapKeyRef": "configmaps",
-}  # fmt: skip
-"""The fields of pods and PersistentVolumes that reference a Secret or ConfigMap, with its resource."""
-
 ObjectKey = tuple[str, str, str]
 """The key of an object: (resource, namespace, name)."""
 
 
-def named_references(tree: Any) -> Iterator[tuple[str, Object]]:
-    """Yields (resource, reference) for each Secret and ConfigMap that is referenced anywhere in a JSON value."""
-    for each in tree if isinstance(tree, list) else ():
-        yield from named_references(each)
-    for field, value in tree.items() if isinstance(tree, dict) else ():
-        if field in _REFERENCE_FIELDS and isinstance(value, dict):
-            yield _REFERENCE_FIELDS[field], value
-        yield from named_references(value)
+class Need(Enum):
+    """What fails if the target of a reference is missing."""
+
+    OBJECT = auto()  # the object cannot work
+    PODS = auto()  # its new pods cannot start
+    TOLERATED = auto()  # Kubernetes reports no failure
 
 
-def reference_name(reference: Object) -> str:
-    return str(reference.get("secretName") or reference.get("name") or "")
+class _Field(NamedTuple):
+    """A field with the name of an object.
+
+    Attributes:
+        path: The path of the field. Lists are traversed, and "*" matches every field of an object.
+        kind: The target's kind; "" if the fields `kind` and `apiGroup` or `apiVersion` beside the name have it.
+    """
+
+    path: str
+    kind: str = ""
+    need: Need = Need.TOLERATED
+
+
+class Reference(NamedTuple):
+    """A reference from one object to another.
+
+    Attributes:
+        field: The field that users know it by, such as "secretKeyRef".
+        group: The target's API group; None if `kind` is a built-in kind that the field implies.
+        namespace: The target's namespace, if its kind is namespaced; "" if the reference does not determine it.
+        keys: The keys that a Secret or ConfigMap must have.
+        port: The name or number of the port that a Service must have.
+    """
+
+    field: str
+    group: str | None
+    kind: str
+    namespace: str
+    name: str
+    need: Need
+    is_optional: bool
+    keys: tuple[str, ...]
+    port: str | int | None
+
+
+def _under(prefix: str, fields: Iterable[_Field]) -> tuple[_Field, ...]:
+    return tuple(field._replace(path=f"{prefix}.{field.path}") for field in fields)
+
+
+_CONTAINER = (
+    _Field("env.valueFrom.configMapKeyRef.name", "ConfigMap", Need.PODS),
+    _Field("env.valueFrom.secretKeyRef.name", "Secret", Need.PODS),
+    _Field("envFrom.configMapRef.name", "ConfigMap", Need.PODS),
+    _Field("envFrom.secretRef.name", "Secret", Need.PODS),
+)
+_VOLUME_SECRETS = (
+    _Field("*.secretRef.name", "Secret", Need.PODS),
+    _Field("azureFile.secretName", "Secret", Need.PODS),
+    _Field("csi.nodeExpandSecretRef.name", "Secret", Need.PODS),
+    _Field("csi.nodePublishSecretRef.name", "Secret", Need.PODS),
+    _Field("csi.nodeStageSecretRef.name", "Secret", Need.PODS),
+)
+"""The Secrets that a kubelet needs to mount a volume. The Node authorizer lets it read them, so add no others."""
+_PVC_SPEC = (
+    _Field("storageClassName", "StorageClass"),
+    _Field("volumeAttributesClassName", "VolumeAttributesClass"),
+    _Field("volumeName", "PersistentVolume"),
+    _Field("dataSource.name"),
+    _Field("dataSourceRef.name"),
+)
+_VOLUME = (
+    *_VOLUME_SECRETS,
+    _Field("configMap.name", "ConfigMap", Need.PODS),
+    _Field("secret.secretName", "Secret", Need.PODS),
+    _Field("projected.sources.clusterTrustBundle.name", "ClusterTrustBundle", Need.PODS),
+    _Field("projected.sources.configMap.name", "ConfigMap", Need.PODS),
+    _Field("projected.sources.secret.name", "Secret", Need.PODS),
+    _Field("persistentVolumeClaim.claimName", "PersistentVolumeClaim", Need.PODS),
+    *_under("ephemeral.volumeClaimTemplate.spec", _PVC_SPEC),
+)
+_POD_SPEC = (
+    *_under("initContainers", _CONTAINER),
+    *_under("containers", _CONTAINER),
+    *_under("ephemeralContainers", _CONTAINER),
+    *_under("volumes", _VOLUME),
+    _Field("imagePullSecrets.name", "Secret"),
+    _Field("priorityClassName", "PriorityClass", Need.PODS),
+    _Field("resourceClaims.resourceClaimName", "ResourceClaim", Need.PODS),
+    _Field("resourceClaims.resourceClaimTemplateName", "ResourceClaimTemplate", Need.PODS),
+    _Field("runtimeClassName", "RuntimeClass", Need.PODS),
+    _Field("serviceAccountName", "ServiceAccount", Need.PODS),
+)
+_POD_TEMPLATE = _under("template.spec", (*_POD_SPEC, _Field("nodeName", "Node")))
+_WORKLOAD = _under("spec", _POD_TEMPLATE)
+_BACKEND = (_Field("service.name", "Service", Need.OBJECT), _Field("resource.name"))
+_BINDING = (_Field("roleRef.name"), _Field("subjects.name"))
+_DEVICE_CLAIM = (_Field("spec.devices.requests.*.deviceClassName", "DeviceClass"),)
+_WEBHOOKS = (_Field("webhooks.clientConfig.service.name", "Service"),)
+
+REFERENCE_FIELDS: Mapping[str, Sequence[_Field]] = {
+    "APIService": (_Field("spec.service.name", "Service"),),
+    "ClusterRoleBinding": _BINDING,
+    "CronJob": _under("spec.jobTemplate", _WORKLOAD),
+    "CustomResourceDefinition": (_Field("spec.conversion.webhook.clientConfig.service.name", "Service"),),
+    "DaemonSet": _WORKLOAD,
+    "Deployment": _WORKLOAD,
+    "FlowSchema": (_Field("spec.priorityLevelConfiguration.name", "PriorityLevelConfiguration"),),
+    "HorizontalPodAutoscaler": (
+        _Field("spec.scaleTargetRef.name", need=Need.OBJECT),
+        _Field("spec.metrics.object.describedObject.name"),
+    ),
+    "Ingress": (
+        *_under("spec.defaultBackend", _BACKEND),
+        *_under("spec.rules.http.paths.backend", _BACKEND),
+        _Field("spec.ingressClassName", "IngressClass"),
+        _Field("spec.tls.secretName", "Secret"),
+    ),
+    "IngressClass": (_Field("spec.parameters.name"),),
+    "Job": _WORKLOAD,
+    "MutatingAdmissionPolicyBinding": (_Field("spec.policyName", "MutatingAdmissionPolicy"),),
+    "MutatingWebhookConfiguration": _WEBHOOKS,
+    "PersistentVolume": (
+        *_under("spec", _VOLUME_SECRETS),
+        _Field("spec.volumeAttributesClassName", "VolumeAttributesClass"),
+    ),
+    "PersistentVolumeClaim": _under("spec", _PVC_SPEC),
+    "Pod": _under("spec", _POD_SPEC),
+    "PodTemplate": _POD_TEMPLATE,
+    "ReplicaSet": _WORKLOAD,
+    "ReplicationController": _WORKLOAD,
+    "ResourceClaim": _DEVICE_CLAIM,
+    "ResourceClaimTemplate": _under("spec", _DEVICE_CLAIM),
+    "RoleBinding": _BINDING,
+    "ServiceAccount": (_Field("imagePullSecrets.name", "Secret"), _Field("secrets.name", "Secret")),
+    "StatefulSet": (
+        *_WORKLOAD,
+        _Field("spec.serviceName", "Service"),
+        *_under("spec.volumeClaimTemplates.spec", _PVC_SPEC),
+    ),
+    "ValidatingAdmissionPolicyBinding": (_Field("spec.policyName", "ValidatingAdmissionPolicy"),),
+    "ValidatingWebhookConfiguration": _WEBHOOKS,
+}
+"""The fields that name another object, by the kind that has them."""
+
+_KUBELET_RESOURCES = {
+    "ConfigMap": "configmaps", "ResourceClaim": "resourceclaims", "Secret": "secrets", "ServiceAccount": "serviceaccounts",
+}  # fmt: skip
+
+
+def find_references(kind: str, obj: Object) -> Iterator[Reference]:
+    """Yields the references of an object of a built-in kind. An empty name is no reference."""
+    namespace = obj["metadata"].get("namespace", "")
+    for field in REFERENCE_FIELDS.get(kind, ()):
+        *parents, last = field.path.split(".")
+        label = parents[-1] if last in ("name", "secretName") else last
+        for parent in _find_objects(obj, parents):
+            if name := parent.get(last):
+                yield _build_reference(field, label, name, parent, namespace)
+
+
+def _find_objects(value: Any, path: Sequence[str]) -> Iterator[Object]:
+    """Yields the JSON objects at a path."""
+    if isinstance(value, list):
+        for item in value:
+            yield from _find_objects(item, path)
+    elif isinstance(value, dict):
+        if not path:
+            yield value
+        elif path[0] == "*":
+            yield from _find_objects([*value.values()], path[1:])
+        elif path[0] in value:
+            yield from _find_objects(value[path[0]], path[1:])
+
+
+def _build_reference(field: _Field, label: str, name: str, parent: Object, namespace: str) -> Reference:
+    """Builds a reference from a name and the fields beside it, which are in `parent`."""
+    group = parent.get("apiGroup") or (parent.get("apiVersion") or "").rpartition("/")[0]
+    port = parent.get("port")
+    return Reference(
+        field=label,
+        group=None if field.kind else group,
+        kind=field.kind or parent.get("kind", ""),
+        namespace=parent.get("namespace") or parent.get("secretNamespace") or namespace,
+        name=name,
+        need=field.need,
+        is_optional=bool(parent.get("optional")),
+        keys=tuple(each["key"] for each in (parent, *(parent.get("items") or ())) if each.get("key")),
+        port=(port.get("name") or port.get("number")) if isinstance(port, dict) else port,
+    )
 
 
 def objects_of_pod(pod: Object) -> set[ObjectKey]:
     """Returns the Secrets, ConfigMaps, PVCs, ResourceClaims and ServiceAccount that a pod references."""
-    spec = pod["spec"]
     metadata = pod["metadata"]
     status = pod.get("status") or {}
-    namespace = metadata["namespace"]
-    fields = ("containers", "initContainers", "ephemeralContainers", "volumes")
-    named = [(plural, reference_name(each)) for plural, each in named_references([spec.get(field) for field in fields])]
-    named += [("secrets", reference_name(each)) for each in spec.get("imagePullSecrets") or ()]
-    named += [("serviceaccounts", spec.get("serviceAccountName"))]
-    named += [("persistentvolumeclaims", pvc_name_of(volume, metadata["name"])) for volume in spec.get("volumes") or ()]
-    claims = [*(spec.get("resourceClaims") or ()), *(status.get("resourceClaimStatuses") or ())]
-    claims.append(status.get("extendedResourceClaimStatus") or {})
-    named += [("resourceclaims", each.get("resourceClaimName")) for each in claims]
-    return {(plural, namespace, name) for plural, name in named if name}
+    named: list[tuple[str, str | None]] = [
+        (_KUBELET_RESOURCES[each.kind], each.name)
+        for each in find_references("Pod", pod)
+        if each.kind in _KUBELET_RESOURCES and each.group is None  # a data source may name any kind
+    ]
+    volumes = pod["spec"].get("volumes") or ()
+    named += [("persistentvolumeclaims", pvc_name_of(volume, metadata["name"])) for volume in volumes]
+    generated = [*(status.get("resourceClaimStatuses") or ()), status.get("extendedResourceClaimStatus") or {}]
+    named += [("resourceclaims", each.get("resourceClaimName")) for each in generated]
+    return {(plural, metadata["namespace"], name) for plural, name in named if name}

@@ -19,7 +19,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping
 
 from apiserver.objects.meta import Object
-from apiserver.objects.placement import MIRROR, ObjectKey, named_references, objects_of_pod, reference_name
+from apiserver.objects.placement import MIRROR, ObjectKey, find_references, objects_of_pod
 from apiserver.server.auth.authorization import AuthorizationRequest, Decision
 from apiserver.server.auth.rbac import Grants
 from apiserver.server.auth.user import User
@@ -56,8 +56,9 @@ class NodeGraph:
             claim_ref = spec.get("claimRef") or {}
             parent = ("persistentvolumeclaims", claim_ref.get("namespace") or "", claim_ref.get("name") or "")
             self._needs[key] = {
-                ("secrets", each.get("namespace") or each.get("secretNamespace") or parent[1], reference_name(each))
-                for _, each in named_references(spec)
+                ("secrets", each.namespace or parent[1], each.name)
+                for each in find_references("PersistentVolume", obj)
+                if each.kind == "Secret"
             }
         elif plural == "pods" and MIRROR not in (obj["metadata"].get("annotations") or {}):
             self._needs[key] = objects_of_pod(obj)

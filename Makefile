@@ -139,7 +139,7 @@ compatibility: $(TEST_STAMP)  ## Ask the API server for everything Kubernetes ha
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.compatibility.page
 
 pictures: $(TEST_STAMP)  ## Make pictures of the page in build/dashboard: light, dark, on a projector and a phone; and docs/dashboard.gif
-	$(BIN)/python tools/dashboard_pictures.py build/dashboard
+	$(BIN)/python -m tools.dashboard_pictures build/dashboard
 	cp build/dashboard/dashboard.gif docs/dashboard.gif
 
 docs: $(TEST_STAMP)  ## Build the documentation site in build/site; a broken link is an error

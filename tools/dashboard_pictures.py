@@ -1,4 +1,4 @@
-"""Takes screenshots of the dashboard, for reviewing changes to it: python tools/dashboard_pictures.py DIR
+"""Takes screenshots of the dashboard, for reviewing changes to it: python -m tools.dashboard_pictures DIR
 
 It also records dashboard.gif for the README.
 """
@@ -12,15 +12,15 @@ import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from itertools import pairwise
+from itertools import pairwise, product
 from pathlib import Path
 from typing import Any
 
 from PIL import Image
 from playwright.sync_api import Browser, Page, sync_playwright
 
-from apiserver.cluster import AsyncLocalCluster, ObjectCommands
-from kvcluster.process.loop_thread import LoopThread
+from apiserver.cluster import AsyncLocalCluster, LocalCluster, ObjectCommands
+from tests.apiserver.dashboard.broken_shop import open_broken_shop
 
 HELLO = """
 apiVersion: apps/v1
@@ -43,8 +43,6 @@ BROKEN = (
     HELLO.replace("hello", "broken").replace("REPLICAS", "1").replace('"IMAGE"', "broken, command: [sh, -c, exit 3]")
 )
 LAPTOP, PROJECTOR, PHONE = (1280, 720), (1920, 1080), (390, 844)
-NODE_LOST_TIMEOUT_S = 60.0
-"""The timeout for the node lifecycle controller, whose grace period is 40 s."""
 GIF_SIZE = (1200, 640)
 COLOURS = 48
 FRAME_S = 0.1
@@ -53,15 +51,14 @@ FRAME_S = 0.1
 class ScreenshotSession:
     """A cluster, and a browser that shows its dashboard."""
 
-    def __init__(self, browser: Browser, cluster: AsyncLocalCluster, thread: LoopThread, directory: Path) -> None:
+    def __init__(self, browser: Browser, kube: LocalCluster, directory: Path) -> None:
         self._browser = browser
-        self.cluster = cluster
-        self.run = thread.run
+        self.kube = kube
         self._directory = directory
 
     def apply(self, manifest: str, replicas: int = 3, image: str = "hello:1") -> None:
-        user = ObjectCommands(self.cluster.client(user_agent="kubectl"), manager="kubectl")
-        self.run(user.apply, manifest.replace("REPLICAS", str(replicas)).replace("IMAGE", image))
+        user = ObjectCommands(self.kube._inner.client(user_agent="kubectl"), manager="kubectl")
+        self.kube._call(user.apply, manifest.replace("REPLICAS", str(replicas)).replace("IMAGE", image))
 
     @contextmanager
     def page(self, size: tuple[int, int] = LAPTOP, *, is_dark: bool = False) -> Iterator[Page]:
@@ -70,32 +67,28 @@ class ScreenshotSession:
         page = self._browser.new_page(
             viewport={"width": width, "height": height}, color_scheme="dark" if is_dark else "light"
         )
-        page.goto(self.run(self.cluster.dashboard))
+        page.goto(self.kube._call(AsyncLocalCluster.dashboard, self.kube._inner))
         page.get_by_role("region", name="node node-0").wait_for()
         yield page
         page.close()
 
     def take(self, name: str, page: Page) -> None:
         time.sleep(1.5)  # waits for the animations to finish
-        page.screenshot(path=self._directory / f"{name}.png")
+        page.screenshot(path=self._directory / f"{name}.png", full_page=True)
 
     def take_all(self, name: str) -> None:
         for suffix, size, is_dark in (
-            ("light", LAPTOP, False), ("dark", LAPTOP, True), ("projector", PROJECTOR, False), ("phone", PHONE, False),
+            ("laptop", LAPTOP, False), ("light", PROJECTOR, False), ("dark", PROJECTOR, True),
+            ("phone-light", PHONE, False), ("phone-dark", PHONE, True),
         ):  # fmt: skip
             with self.page(size, is_dark=is_dark) as page:
                 self.take(f"{name}-{suffix}", page)
 
 
 @contextmanager
-def open_session(browser: Browser, directory: Path, nodes: int) -> Iterator[ScreenshotSession]:
-    thread = LoopThread("the cluster")
-    cluster = AsyncLocalCluster(nodes=nodes, members=3, seed=1)
-    thread.run(cluster.start)
-    thread.run(cluster.wait_ready)
-    yield ScreenshotSession(browser, cluster, thread, directory)
-    thread.run(cluster.stop)
-    thread.stop()
+def open_session(browser: Browser, directory: Path, **options: Any) -> Iterator[ScreenshotSession]:
+    with LocalCluster(members=3, seed=1, **options) as kube:
+        yield ScreenshotSession(browser, kube, directory)
 
 
 def record_gif(screen: ScreenshotSession, file: Path) -> None:
@@ -131,45 +124,62 @@ def record_gif(screen: ScreenshotSession, file: Path) -> None:
     reduced[0].save(file, save_all=True, append_images=reduced[1:], duration=[*durations, 3000], loop=0, optimize=True)
 
 
+def take_lesson(screen: ScreenshotSession) -> None:
+    """Takes pictures of three pods: at rest, in a rollout, beside a crashing pod, and with a lost node."""
+    kube = screen.kube
+    screen.apply(HELLO + SERVICE)
+    kube.wait("deployment/hello", "Available")
+    screen.take_all("quiet")
+    screen.apply(HELLO, image="hello:2")
+    kube.advance(seconds=10)
+    with screen.page() as page:
+        back = page.get_by_role("button", name="One change back")
+        while page.get_by_text("old version").count() < 2:
+            back.click()
+        screen.take("rollout", page)
+    screen.apply(BROKEN)
+    kube.advance(seconds=15)
+    screen.take_all("crash")
+    with screen.page() as page:
+        page.get_by_role("button", name="pod broken").click()
+        screen.take("crash-details", page)
+        page.keyboard.press("Escape")
+        page.get_by_role("region", name="Services").get_by_role("button", name="hello").click()
+        screen.take("service", page)
+    take_lost_node(screen, "lost-node", LAPTOP)
+
+
+def take_lost_node(screen: ScreenshotSession, name: str, size: tuple[int, int]) -> None:
+    """Takes a picture with one failed node and one cordoned node."""
+    screen.kube.node("node-1").fail()
+    screen.kube.patch("node/node-2", {"spec": {"unschedulable": True}})
+    screen.kube.advance(minutes=1)
+    with screen.page(size) as page:
+        screen.take(name, page)
+
+
+def take_problems(screen: ScreenshotSession, pods: int, nodes: int) -> None:
+    """Takes pictures of ten problems: as they appear, with one of them selected, and with a lost node."""
+    name = f"{pods}-pods-{nodes}-nodes"
+    open_broken_shop(screen.kube, pods)
+    screen.take_all(name)
+    with screen.page(PROJECTOR) as page:
+        page.get_by_role("region", name="problems").get_by_role("button", name="deployment/checkout").click()
+        screen.take(f"{name}-selected", page)
+    take_lost_node(screen, f"{name}-lost-node", PROJECTOR)
+
+
 def main(directory: Path) -> None:
     directory.mkdir(parents=True, exist_ok=True)
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=shutil.which("chromium"))
-        with open_session(browser, directory, 3) as screen:
+        with open_session(browser, directory, nodes=3) as screen:
             record_gif(screen, directory / "dashboard.gif")
-            screen.apply(HELLO + SERVICE)
-            screen.run(screen.cluster.objects.wait, "deployment/hello", "Available")
-            screen.take_all("quiet")
-            screen.apply(HELLO, image="hello:2")
-            screen.run(
-                screen.cluster.objects.wait,
-                "deployment/hello",
-                lambda found: found["status"].get("updatedReplicas") == 3,
-            )
-            time.sleep(1)
-            with screen.page() as page:
-                back = page.get_by_role("button", name="One change back")
-                while page.get_by_text("old version").count() < 2:
-                    back.click()
-                screen.take("rollout", page)
-            screen.apply(BROKEN)
-            time.sleep(15)
-            screen.take_all("crash")
-            with screen.page() as page:
-                page.get_by_role("button", name="pod broken").click()
-                screen.take("crash-details", page)
-                page.keyboard.press("Escape")
-                page.get_by_role("region", name="Services").get_by_role("button", name="hello").click()
-                screen.take("service", page)
-            screen.cluster.fleet.node("node-1").fail()
-            with screen.page() as page:
-                page.get_by_role("region", name="node node-1, NotReady").wait_for(timeout=1000 * NODE_LOST_TIMEOUT_S)
-                screen.take("lost-node", page)
-        with open_session(browser, directory, 30) as screen:
-            screen.apply(HELLO + SERVICE, replicas=100)
-            screen.run(screen.cluster.objects.wait, "deployment/hello", "Available")
-            time.sleep(3)
-            screen.take_all("many")
+        with open_session(browser, directory, nodes=3, time="manual") as screen:
+            take_lesson(screen)
+        for pods, nodes in product((3, 22, 200), (3, 20)):
+            with open_session(browser, directory, nodes=nodes, time="manual") as screen:
+                take_problems(screen, pods, nodes)
         browser.close()
 
 

@@ -4,6 +4,7 @@ server      the HTTP server, at a capability URL
 handlers    its endpoints
 events      the event stream: who changed what, and how the view model changes
 view_model  the data that the dashboard shows for each object
+problems    the list of problems and warnings
 components  the Kubernetes components in the diagram, and the path of a change through them
 details     the detail view of an object or component
 actions     the operations that the detail view offers

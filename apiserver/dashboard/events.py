@@ -7,7 +7,7 @@
                 actor, verb, object, detail, key, path
                            the activity line (activity.py), the key of its object, and the change's path through
                            the components (components.py); absent for uninteresting changes
-    unready   why objects are not ready: [{key, text}]
+    problems  why objects are not ready, and the warnings (problems.py)
     rejected  the kinds that this user may not read
     store     the response of GET /kvcluster/members (control.py); {} if the cluster has no such endpoint
     isSilent  whether the API server is unresponsive
@@ -25,6 +25,7 @@ from typing import Any
 
 from apiserver.client import Client, is_mirror, key_of
 from apiserver.dashboard.components import find_path
+from apiserver.dashboard.problems import summarize_problems
 from apiserver.dashboard.view_model import WATCHED, ViewModel, service_of
 from apiserver.diagnosis.activity import describe_change
 from apiserver.diagnosis.changes import Changes, ObjectChange
@@ -36,7 +37,6 @@ RESPONSE_TIMEOUT_S = 2.0
 """After this time without a response, the API server counts as unresponsive."""
 IDLE_FACTOR = 10
 """A rate limit: diagnosing unready objects may take at most 1/IDLE_FACTOR of the time."""
-MAX_UNREADY = 20
 
 Message = dict[str, Any]
 
@@ -72,7 +72,7 @@ async def stream_events(client: Client, namespace: str | None = None) -> AsyncGe
                     message |= await _poll_store(client)
                     next_heartbeat_s = time.monotonic() + HEARTBEAT_S
                 if has_changed and started_s >= next_diagnosis_s:
-                    message["unready"] = _find_unready(model)
+                    message["problems"] = _find_problems(model)
                     has_changed = False
                     next_diagnosis_s = started_s + max(HEARTBEAT_S, IDLE_FACTOR * (time.monotonic() - started_s))
                 if message not in ({}, {"changes": []}):
@@ -111,11 +111,6 @@ async def _poll_store(client: Client) -> Message:
         return {"isSilent": True}
 
 
-def _find_unready(model: ViewModel) -> list[Message]:
-    """Returns the objects that are not ready because of a problem. Omits objects that are still making progress."""
-    unready = ReadinessExplainer({kind: objects.values() for kind, objects in model.objects.items()}).find_unready()
-    return [
-        {"key": f"{each.kind}/{key_of(each.object)}", "text": str(each)}
-        for each in unready
-        if not each.obstacle.is_progressing
-    ][:MAX_UNREADY]
+def _find_problems(model: ViewModel) -> Message:
+    explainer = ReadinessExplainer({kind: objects.values() for kind, objects in model.objects.items()})
+    return summarize_problems(explainer.diagnose().problems)

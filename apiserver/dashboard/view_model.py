@@ -12,6 +12,7 @@ from apiserver.client import (
     controller_of,
     is_finished,
     is_mirror,
+    is_ready,
     key_of,
     resource_name,
 )
@@ -109,7 +110,7 @@ class ViewModel:
             if replica_set is not None:
                 version = _revision_of(replica_set)
                 owner = controller_of(replica_set) or owner
-        summary, has_finished = summarize_pod(pod), is_finished(pod)
+        summary, mark, has_finished = summarize_pod(pod), classify_pod(pod), is_finished(pod)
         requests = {} if has_finished else pod_requests(spec)
         return {
             "name": metadata["name"],
@@ -118,9 +119,10 @@ class ViewModel:
             "workload": f"{owner['kind']}/{metadata['namespace']}/{owner['name']}" if owner else f"Pod/{key_of(pod)}",
             "version": version,
             "state": summary.status,
+            "label": "not ready" if (summary.status, mark) == ("Running", "waiting") else summary.status,
             "ready": summary.ready,
             "restarts": summary.restarts,
-            "mark": classify_pod(pod),
+            "mark": mark,
             "cpu": requests.get("cpu", 0),
             "memory": requests.get("memory", 0),
             "devices": [] if has_finished else find_devices(pod),
@@ -139,10 +141,11 @@ class ViewModel:
             if (endpoint.get("targetRef") or {}).get("kind") == "Pod"
         ]
         ready = [each["targetRef"] for each in endpoints if is_endpoint_ready(each)]
+        needs_pods = bool(service["spec"].get("selector")) and service["spec"].get("type") != "ExternalName"
         return {
             "name": service["metadata"]["name"],
-            "count": f"{len(ready)}/{len(endpoints)}" if endpoints else "",
-            "isWhole": len(ready) == len(endpoints),
+            "count": f"{len(ready)}/{len(endpoints)}" if endpoints or needs_pods else "",
+            "isWhole": len(ready) == len(endpoints) and bool(ready or not needs_pods),
             "pods": [f"Pod/{pod['namespace']}/{pod['name']}" for pod in ready] if len(ready) <= MAX_LISTED else None,
         }
 
@@ -150,10 +153,13 @@ class ViewModel:
 def _build_node(node: Object) -> Item:
     """Returns a node's item. `cpu` and `memory` are the allocatable resources, in millicores and bytes."""
     allocatable = parse_resource_list((node.get("status") or {}).get("allocatable"))
+    state = node_status(node)
     return {
         "name": node["metadata"]["name"],
         "zone": (node["metadata"].get("labels") or {}).get(ZONE, ""),
-        "state": node_status(node),
+        "state": state,
+        "outage": "" if is_ready(node) else state.partition(",")[0],
+        "isCordoned": bool((node.get("spec") or {}).get("unschedulable")),
         "cpu": allocatable.get("cpu", 0),
         "memory": allocatable.get("memory", 0),
     }

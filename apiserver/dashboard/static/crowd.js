@@ -1,11 +1,9 @@
 // The nodes of a large cluster, by zone. Each is one square, filled with the colours of its pods.
 
 import { Component, html } from './lib/html.js'
-import { problemOf } from './picture.js'
+import { count, outageOf } from './objects.js'
 
 const LEGEND = { ready: 'ready', waiting: 'waiting', problem: 'failing' } // by a pod's `mark`; other pods are done or terminating
-const { format } = new Intl.NumberFormat('en')
-const count = (number, what) => `${format(number)} ${what}${number === 1 ? '' : 's'}`
 
 // Re-renders only if its props have changed.
 class Square extends Component {
@@ -14,10 +12,10 @@ class Square extends Component {
   }
 
   // `full` is the number of pods that fills a square.
-  render({ id, name, problem, isDim, full, pods, ready, waiting, failing }) {
-    const notes = [problem, count(pods, 'pod'), waiting && `${waiting} waiting`, failing && `${failing} failing`].filter(Boolean).join(', ')
+  render({ id, name, outage, isCordoned, isDim, full, pods, ready, waiting, failing }) {
+    const notes = [outage, isCordoned && 'cordoned', count(pods, 'pod'), waiting && `${waiting} waiting`, failing && `${failing} failing`].filter(Boolean).join(', ')
     const [first, second, third, top] = [failing, failing + waiting, failing + waiting + ready, pods].map((each) => `${Math.round((100 * each) / full)}%`)
-    return html`<button class=${`square ${problem ? 'lost' : ''} ${isDim ? 'dim' : ''}`} data-key=${id} tabindex="-1" title=${`${name}: ${notes}`} aria-label=${`node ${name}, ${notes}`}
+    return html`<button class=${`square ${outage ? 'lost' : isCordoned ? 'cordoned' : ''} ${isDim ? 'dim' : ''}`} data-key=${id} tabindex="-1" title=${`${name}: ${notes}`} aria-label=${`node ${name}, ${notes}`}
       style=${{ '--failing': first, '--waiting-to': second, '--ready-to': third, '--top': top }}></button>`
   }
 }
@@ -26,16 +24,16 @@ export function Crowd({ nodes, byNode, stopped = {}, lit }) {
   const squares = nodes.map(([id, { name, zone = '', ...node }]) => {
     const pods = byNode.get(name) || []
     const marks = { ready: 0, waiting: 0, problem: 0 }
-    for (const [, { mark }] of pods) marks[mark] += 1
+    for (const { pod } of pods) marks[pod.mark] += 1
     const { ready, waiting, problem: failing } = marks
-    return { id, name, zone, problem: problemOf(node, stopped[name]), isDim: Boolean(lit) && !pods.some(([key]) => lit.has(key)), pods: pods.length, ready, waiting, failing }
+    return { id, name, zone, outage: outageOf(node, stopped[name]), isCordoned: node.isCordoned, isDim: Boolean(lit) && !pods.some((each) => lit.has(each.id)), pods: pods.length, ready, waiting, failing }
   })
   const full = Math.max(1, ...squares.map(({ pods }) => pods))
   const zones = [...Map.groupBy(squares, ({ zone }) => zone)].sort()
   return html`<div class="crowd" style=${{ '--size': `${Math.min(4, Math.max(0.75, 30 / Math.sqrt(nodes.length)))}rem` }}>
     <p class="legend">Each square is a node, filled with its pods: ${Object.entries(LEGEND).map(([mark, text]) => html`<span class=${`pod ${mark}`}></span> ${text}`)}. A full one has ${count(full, 'pod')}.</p>
     ${zones.map(([zone, own]) => {
-      const lost = own.filter(({ problem }) => problem).length
+      const lost = own.filter(({ outage }) => outage).length
       const pods = own.reduce((all, each) => all + each.pods, 0)
       return html`<section key=${zone} aria-label=${`zone ${zone || 'without a name'}`}>
         <h3>${zone || 'Nodes'} <span>${count(own.length, 'node')}, ${count(pods, 'pod')}</span>${lost > 0 && html` <em>${lost} not ready</em>`}</h3>

@@ -1,6 +1,6 @@
 // Animates a change's path through the diagram: from its author to the API server, the store, and the watchers.
 
-import { NODE_COMPONENTS } from './picture.js'
+import { NODE_COMPONENTS } from './objects.js'
 
 const MAX_MOVING = 12
 const MAX_TARGETS = 50
@@ -13,7 +13,7 @@ let moving = 0
 // "proxy/*" is on all nodes. If a node is drawn without its components, the node stands in for them.
 function find(key) {
   const named = key.endsWith('*') ? `[data-key^="${key.slice(0, -1)}"]` : `[data-key="${CSS.escape(key)}"]`
-  const places = [...document.querySelectorAll(`.picture ${named}, .chips ${named}`)].slice(0, MAX_TARGETS)
+  const places = [...document.querySelectorAll(`.picture ${named}, .chips ${named}`)].filter((each) => each.checkVisibility()).slice(0, MAX_TARGETS)
   const [part, node] = key.split('/')
   return places.length || !(part in NODE_COMPONENTS) || node === '*' ? places : find(`Node/${node}`)
 }

@@ -1,7 +1,7 @@
 // The diagram's data as tables, for screen readers and for users who prefer them.
 
 import { html } from './lib/html.js'
-import { WORKLOADS } from './picture.js'
+import { WORKLOADS } from './objects.js'
 
 const MAX_ROWS = 500
 

@@ -22,10 +22,10 @@ export class Timeline {
   changes = [] // as the server sent them; `old` holds the previous view models
   position = 0
   speed = 'paused' // 'live', 'slow' or 'paused'
-  unready = []
+  problems = { rows: [], totals: {}, omitted: 0 }
   rejected = []
   store = {}
-  problem = '' // why the stream is interrupted
+  outage = '' // why the stream is interrupted
   onUpdate = () => {} // called when there is anything new to draw
   onChange = () => {} // called with the change when playback advances by one change
 
@@ -43,9 +43,9 @@ export class Timeline {
           expectMore()
           this.receive(JSON.parse(line))
         }, ending.signal)
-        this.problem = 'The dashboard server has stopped.'
+        this.outage = 'The dashboard server has stopped.'
       } catch (error) {
-        this.problem = error.status ? error.message : 'The dashboard server does not respond.'
+        this.outage = error.status ? error.message : 'The dashboard server does not respond.'
       }
       this.onUpdate()
       await new Promise((resolve) => setTimeout(resolve, RETRY_MS))
@@ -54,7 +54,7 @@ export class Timeline {
 
   receive({ objects, changes = [], isSilent, ...news }) {
     Object.assign(this, news)
-    if (isSilent !== undefined) this.problem = isSilent ? 'The API server does not respond.' : ''
+    if (isSilent !== undefined) this.outage = isSilent ? 'The API server does not respond.' : ''
     if (objects) this.begin(objects, changes)
     else {
       this.add(changes)

@@ -96,8 +96,9 @@ def read_dashboard(kube: LocalCluster) -> dict[str, str]:
     """Returns the unready objects from the dashboard's event stream."""
     url = kube._call(AsyncLocalCluster.dashboard, kube._inner)
     with urlopen(f"{url}events", timeout=WAIT_S) as lines:
-        unready = next(filter(None, (json.loads(line).get("unready") for line in lines)))
-    return dict(each["text"].split(": ", 1) for each in unready)
+        problems = next(filter(None, (json.loads(line).get("problems") for line in lines)))
+    rows = [row for row in problems["rows"] if row["level"] == "problem"]
+    return dict(each["text"].split(": ", 1) for row in rows for each in row["objects"])
 
 
 def test_ten_common_mistakes_have_the_same_reason_everywhere(kube: LocalCluster, tmp_path: Path):

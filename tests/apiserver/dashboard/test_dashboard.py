@@ -15,7 +15,10 @@ from urllib.request import urlopen
 
 import pytest
 
+from apiserver.client import is_ready, key_of
 from apiserver.cluster import AsyncLocalCluster, LocalCluster
+from tests.apiserver.dashboard.broken_shop import open_broken_shop
+from tests.builders import deployment, service
 from tests.processes import kubectl_command, run_process
 from tests.waiting import WAIT_S
 
@@ -55,6 +58,13 @@ spec:
   resourceClaims: [{name: gpus, resourceClaimName: gpus}]
   containers: [{name: main, image: trainer, resources: {claims: [{name: gpus}]}}]
 """
+
+FIND_CLIPPED = """(selector) => new Promise((resolve) => {
+  const observer = new IntersectionObserver((entries) =>
+    resolve(entries.filter((each) => each.intersectionRatio < 0.98).map((each) => each.target.textContent)))
+  document.querySelectorAll(selector).forEach((each) => observer.observe(each))
+})"""
+"""Returns the texts of the elements that the viewport or a scrolling area cuts off."""
 
 
 @pytest.fixture(scope="module")
@@ -124,6 +134,11 @@ def happened(page: Any, text: str) -> Any:
     return (
         page.get_by_role("region", name="what happens").get_by_role("listitem").filter(has_text=re.compile(text)).first
     )
+
+
+def find_problem(page: Any, text: str) -> Any:
+    """Returns the matching row of the list of problems."""
+    return page.get_by_role("region", name="problems").locator("[aria-expanded]").filter(has_text=text)
 
 
 def test_a_pod_shows_its_devices(page, kube):
@@ -284,8 +299,8 @@ def test_a_service_shows_its_pods_address_and_port(page, kube):
     kube.apply(WEB)
     kube.apply(SERVICE)
     page.get_by_role("region", name="Services").get_by_role("button", name="web 2/2").click()
-    (pod, _), service = kube.list("pods"), kube.get("service/web")
-    for text in (service["spec"]["clusterIP"], "8080/TCP", f"{pod['metadata']['name']} at {pod['status']['podIP']}"):
+    (pod, _), created = kube.list("pods"), kube.get("service/web")
+    for text in (created["spec"]["clusterIP"], "8080/TCP", f"{pod['metadata']['name']} at {pod['status']['podIP']}"):
         page.get_by_role("dialog").get_by_text(text).wait_for()
 
 
@@ -293,9 +308,62 @@ def test_a_crash_loop_shows_restarts_and_exit_code(page, kube):
     kube.pods("app=web").crash_loop(exit_code=3)
     kube.apply(WEB)
     kube.advance(minutes=1)
-    page.get_by_role("region", name="not ready").get_by_text(re.compile("deployment/web: .*; exit code 3")).wait_for()
+    find_problem(page, "deployment/web").click()
+    page.get_by_role("region", name="problems").get_by_text(re.compile("deployment/web: .*; exit code 3")).wait_for()
     page.get_by_role("button", name=re.compile("pod web-.*, CrashLoopBackOff, . restarts")).first.click()
     page.get_by_role("dialog").get_by_text(re.compile("Not ready: CrashLoopBackOff: .*; exit code 3")).wait_for()
+
+
+@pytest.mark.parametrize(
+    ("pods", "nodes"),
+    [(22, 3), *(pytest.param(*case, marks=pytest.mark.slow) for case in ((3, 3), (22, 20), (200, 3), (200, 20)))],
+)
+def test_ten_problems_and_all_pods_are_inside_the_viewport(tab, pods, nodes):
+    with LocalCluster(nodes=nodes, time="manual", seed=1) as kube:
+        open_broken_shop(kube, pods)
+        tab.set_viewport_size({"width": 1920, "height": 1080})
+        open_live(tab, url_of(kube))
+        sync_api.expect(find_problem(tab, "/")).to_have_count(10)
+        sync_api.expect(tab.locator(".pods .pod")).to_have_count(pods)
+        assert tab.evaluate(FIND_CLIPPED, ".pods .pod, .node, .chip, .problems li") == []
+
+        broken = [each for each in kube.list("pods") if not is_ready(each)]
+        for each in broken:
+            pod = tab.locator(f'.pod[data-key="Pod/{key_of(each)}"]')
+            sync_api.expect(pod.get_by_text(each["metadata"]["labels"]["app"], exact=True)).to_be_visible()
+        assert tab.locator(".pods > :not(.broken) + .broken").count() == 0
+
+        find_problem(tab, "deployment/search").click()
+        sync_api.expect(tab.locator(".pod:not(.dim)")).to_have_text([re.compile("^search")])
+        assert tab.evaluate(FIND_CLIPPED, ".pods .pod") == []
+
+        tab.set_viewport_size({"width": 390, "height": 844})
+        problems, plane = (
+            tab.get_by_role("region", name=name).bounding_box() for name in ("problems", "control plane")
+        )
+        assert problems["y"] < plane["y"]
+        assert tab.evaluate("document.documentElement.scrollWidth") == 390
+
+
+def test_a_cordoned_node_does_not_look_like_a_failed_one(page, kube):
+    kube.patch("node/node-0", {"spec": {"unschedulable": True}})
+    kube.node("node-1").fail()
+    kube.advance(minutes=1)
+    cordoned = page.get_by_role("region", name="node node-0, cordoned, 0 pods")
+    failed = page.get_by_role("region", name="node node-1, NotReady")
+    sync_api.expect(cordoned).not_to_have_css("border-color", failed.evaluate("n => getComputedStyle(n).borderColor"))
+
+
+def test_a_service_with_a_problem_is_not_green(page, kube):
+    web = {"app": "web"}
+    kube.apply(
+        [deployment(), service("good", selector=web), service("bad", {"port": 80, "targetPort": "x"}, selector=web)]
+    )
+    find_problem(page, "service/bad").wait_for()
+    good, bad = (
+        page.get_by_role("button", name=re.compile(f"^{name}")).locator(".count") for name in ("good 1.1", "bad")
+    )
+    sync_api.expect(bad).not_to_have_css("color", good.evaluate("count => getComputedStyle(count).color"))
 
 
 def test_old_and_new_pods_of_a_rollout_are_told_apart(page, kube):

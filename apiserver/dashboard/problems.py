@@ -1,0 +1,72 @@
+"""The dashboard's list of problems.
+
+{totals: {level: count}        the number of findings of each severity
+ omitted                       the number of findings beyond MAX_ROWS
+ rows: [{id                    identifies the row while its cause changes
+         level                 "problem", "warning" or "unknown"
+         reason, detail        the cause in a word, and its decisive detail
+         objects: [{key,       the key for the detail view, if the dashboard has one for this kind
+                    name,
+                    text}]     the line that `apiserver why` prints
+         pods}]}               the keys of the affected pods
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Sequence
+from typing import Any
+
+from apiserver.client import key_of
+from apiserver.dashboard.view_model import WATCHED
+from apiserver.diagnosis.verdicts import Problem, Severity
+
+MAX_ROWS = 50
+MAX_KEYS = 1000
+"""The most objects and pods in a row; the rest is omitted. The diagram never shows more pods individually."""
+MIN_MERGED = 3
+"""This many objects with the same reason and detail share a row, such as the workloads of a failed node."""
+
+
+def summarize_problems(problems: Iterable[Problem]) -> dict[str, Any]:
+    """Returns the list, most severe first. Omits objects that are still making progress."""
+    shown = [each for each in problems if not each.obstacle.is_progressing]
+    shown.sort(key=lambda each: list(Severity).index(each.severity))
+    groups = _merge_alike(shown)
+    seen: Counter[str] = Counter()
+    rows = []
+    for group in groups[:MAX_ROWS]:
+        name = group[0].name
+        seen[name] += 1  # an object may have several warnings
+        rows.append({"id": f"{name} {seen[name]}", **_build_row(group)})
+    return {
+        "totals": Counter(each.severity.value for each in shown),
+        "omitted": sum(map(len, groups[MAX_ROWS:])),
+        "rows": rows,
+    }
+
+
+def _merge_alike(problems: Iterable[Problem]) -> list[list[Problem]]:
+    alike: defaultdict[tuple[str, str, str], list[Problem]] = defaultdict(list)
+    for each in problems:
+        alike[each.severity, each.reason, each.detail].append(each)
+    groups = []
+    for group in alike.values():
+        groups += [group] if len(group) >= MIN_MERGED else [[each] for each in group]
+    return groups
+
+
+def _build_row(group: Sequence[Problem]) -> dict[str, Any]:
+    first = group[0]
+    pods = dict.fromkeys(f"Pod/{key_of(pod)}" for each in group for pod in each.pods)
+    return {
+        "level": first.severity.value,
+        "reason": first.reason,
+        "detail": first.detail,
+        "objects": [{"key": _find_key(each), "name": each.name, "text": str(each)} for each in group[:MAX_KEYS]],
+        "pods": list(pods)[:MAX_KEYS],
+    }
+
+
+def _find_key(problem: Problem) -> str:
+    return f"{problem.kind}/{key_of(problem.object)}" if problem.kind in WATCHED else ""

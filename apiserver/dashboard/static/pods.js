@@ -1,0 +1,38 @@
+// The pods of a node. They have the same markup at every size; fitting.js chooses the size, and the CSS draws it.
+
+import { Component, html } from './lib/html.js'
+import { colourOf, count } from './objects.js'
+
+const isOld = (pod, workload) => Boolean(pod.version && workload?.version && pod.version !== workload.version)
+
+// Returns the suffix of a pod's name after its workload's name.
+const endOf = (name, workload) => (workload && name.startsWith(`${workload.name}-`) ? name.split('-').at(-1) : '')
+
+// `alike` is the number of broken pods in this list with the same workload and state, or 0 if this is not the first.
+function Pod({ id, pod, workload, isBroken, alike, light }) {
+  const old = isOld(pod, workload)
+  const extras = [pod.restarts && count(pod.restarts, 'restart'), old && 'old version'].filter(Boolean).map((each) => `, ${each}`).join('')
+  const end = endOf(pod.name, workload)
+  return html`<li class=${isBroken ? `broken ${alike ? 'first' : ''}` : ''}><button data-key=${id} tabindex="-1" style=${{ '--colour': colourOf(pod.workload) }}
+    title=${`${pod.name}: ${pod.label}${extras}`} aria-label=${`pod ${pod.name}, ${pod.label}${extras}`} class=${`pod ${pod.mark} ${old ? 'old' : ''} ${light}`}>
+    <span class="name"><b>${end ? workload.name : pod.name}</b> <span class="end">${end}</span>${alike > 1 && html`<span class="alike">×${alike}</span>`}</span>
+    <small>${pod.label}<span class="extras">${extras}</span></small></button></li>`
+}
+
+const isSame = (one, other) => other && Object.keys(one).every((field) => one[field] === other[field])
+
+// Renders `pods`, which are {id, pod, workload, isBroken}, with the broken ones first. `lit` has the keys to highlight.
+export class Pods extends Component {
+  shouldComponentUpdate({ pods, lit }) {
+    const { props } = this
+    return lit !== props.lit || pods.length !== props.pods.length || !pods.every((each, n) => isSame(each, props.pods[n]))
+  }
+
+  render({ pods, lit }) {
+    const groups = Map.groupBy(pods.filter(({ isBroken }) => isBroken), ({ pod }) => `${pod.workload} ${pod.label}`)
+    const firsts = [...groups.values()].map((group) => ({ ...group[0], alike: group.length }))
+    const repeated = [...groups.values()].flatMap((group) => group.slice(1))
+    return html`<ul class="pods">${[...firsts, ...repeated, ...pods.filter(({ isBroken }) => !isBroken)].map((each) =>
+      html`<${Pod} key=${each.id} ...${each} light=${!lit ? '' : lit.has(each.id) ? 'lit' : 'dim'} />`)}</ul>`
+  }
+}

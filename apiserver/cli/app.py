@@ -117,7 +117,7 @@ def status(
         bool, typer.Option("--json", help="Print the addresses, and whether the cluster is ready, as JSON.")
     ] = False,
 ) -> None:
-    """Show the cluster that `up --detach` started. Exit code 1 if a node is not Ready."""
+    """Show the cluster that `up --detach` started. Exit code 1 if a node or the control plane is not ready."""
     from apiserver.cli.detached import run_status
 
     raise typer.Exit(run_status(state_dir, as_json=json))

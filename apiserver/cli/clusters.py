@@ -6,45 +6,88 @@ in the current directory. The user's own kubeconfig is never read, because it ma
 
 from __future__ import annotations
 
+import asyncio
+import sys
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 from apiserver.cli.addresses import Addresses, parse_addresses
 from apiserver.cli.background import open_dir
 from apiserver.cli.clients import KNOWN_ERRORS, connect
-from apiserver.client import Client
+from apiserver.cli.paused_server import find_paused_server
+from apiserver.client import Client, load_kubeconfig
+from apiserver.diagnosis.health import UNRESPONSIVE, Health, check_health
 from kvcluster.cli.running import run_command
 from kvcluster.cluster import ClusterError, is_alive
 from kvcluster.process.private_dir import is_locked
+from kvcluster.terminal import echo
 
 KUBECONFIG = Path(".kvcluster/kubeconfig")
 """The default kubeconfig path of `apiserver up`. If it is in use, the next cluster gets kubeconfig-2, and so on."""
+SLOW_S = 0.5
+"""A command that takes longer names the members that are down, because it may be waiting for a failover."""
+GRACE_S = 10.0
+"""How long a command waits for an unresponsive API server, which may only be overloaded."""
 
 
 def find_kubeconfig(explicit: Path | None = None) -> Path:
     """Returns `explicit`, or else the kubeconfig of the local running cluster. Raises ClusterError if there is none."""
     if explicit is not None:
         return explicit
-    if any(is_alive(process.pid, process.started) for process in open_dir(None).members()):
+    background = open_dir(None).members()
+    if any(is_alive(process.pid, process.started) for process in background):
         return Path(find_addresses(None).kubeconfig)
     found = [path for path in sorted(KUBECONFIG.parent.glob(f"{KUBECONFIG.name}*")) if is_locked(path)]
     if len(found) > 1:
         raise ClusterError(
             f"{len(found)} clusters run in this directory; name one with --kubeconfig: {', '.join(map(str, found))}"
         )
+    if not found and background:
+        return Path(find_addresses(None).kubeconfig)  # reports that it has exited
     if not found:
         raise ClusterError("no cluster is running here; start one with `apiserver up`, or name one with --kubeconfig")
     return found[0].absolute()
 
 
-def run_on_cluster(kubeconfig: Path | None, command: Callable[[Client], Awaitable[int]]) -> int:
-    """Runs a command with a client of the target cluster. Returns the exit code."""
+async def wait_for_health(client: Client, url: str) -> Health:
+    """Checks the control plane at `url`. An unresponsive API server is reported, and gets GRACE_S more to respond."""
+    if (pid := find_paused_server(url)) is not None:
+        return Health({}, f"the API server is paused; `kill -CONT {pid}` resumes it", has_responded=False)
+    health = await check_health(client)
+    if health.outage != UNRESPONSIVE:
+        return health
+    _print_notices([f"{UNRESPONSIVE}; waiting {GRACE_S:g} s more"])
+    return await check_health(client, GRACE_S)
+
+
+def run_on_cluster(
+    kubeconfig: Path | None, command: Callable[[Client], Awaitable[int]], *, needs_store: bool = True
+) -> int:
+    """Runs a command with a client of the target cluster. Returns the exit code.
+
+    The command fails with the cause if the API server is down, or if it `needs_store` and the store has no quorum.
+    """
 
     async def run() -> int:
-        async with connect(find_kubeconfig(kubeconfig)) as client:
-            return await command(client)
+        path = find_kubeconfig(kubeconfig)
+        async with connect(path) as client:
+            health = await wait_for_health(client, load_kubeconfig(path).server)
+            if health.outage and (needs_store or not health.has_responded):
+                raise ClusterError(health.outage)
+            notice = asyncio.get_running_loop().call_later(
+                SLOW_S, _print_notices, health.down_members if needs_store else []
+            )
+            try:
+                return await command(client)
+            finally:
+                notice.cancel()
 
     return run_command(run, *KNOWN_ERRORS, ValueError, prog="apiserver")
+
+
+def _print_notices(lines: list[str]) -> None:
+    for line in lines:
+        echo(f"apiserver: {line}", file=sys.stderr, flush=True)
 
 
 def find_addresses(state_dir: Path | None) -> Addresses:

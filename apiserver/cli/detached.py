@@ -15,9 +15,8 @@ from pathlib import Path
 from apiserver.cli.addresses import parse_addresses
 from apiserver.cli.background import STOP_S, open_dir
 from apiserver.cli.clients import KNOWN_ERRORS, connect
-from apiserver.cli.clusters import find_addresses
+from apiserver.cli.clusters import find_addresses, wait_for_health
 from apiserver.client import is_ready
-from apiserver.diagnosis.changes import find_alarms
 from kvcluster.cli.running import run_command
 from kvcluster.cluster import MemberProcess, StateDir, process_start_time, terminate_cluster
 from kvcluster.process.private_dir import write_private_file
@@ -80,22 +79,22 @@ def _spawn(directory: StateDir, arguments: Sequence[str]) -> tuple[subprocess.Po
 
 
 def run_status(state_dir: Path | None, *, as_json: bool) -> int:
-    """Prints an overview of the cluster, or its addresses, `ready` and any `alarms`.
+    """Prints an overview of the cluster, or its addresses, `ready`, and any `problems` and `alarms`.
 
-    Returns the exit code: 0 if all nodes are Ready and the store has no alarm.
+    Returns the exit code: 0 if all nodes are Ready, all members are up, and the store has no alarm.
     """
 
     async def command() -> int:
         addresses = find_addresses(state_dir)
         async with connect(addresses.kubeconfig) as client:
-            alarms = await find_alarms(client)
-            is_up = not alarms and all(map(is_ready, (await client.list_all("nodes"))[0]))
+            health = await wait_for_health(client, addresses.url)
+            is_up = not health.problems and all(map(is_ready, (await client.list_all("nodes"))[0]))
             if as_json:
-                echo(
-                    json.dumps(
-                        {"ready": is_up, **({"alarms": alarms} if alarms else {}), **json.loads(addresses.to_json())}
-                    )
-                )
+                details = {"problems": health.problems, "alarms": health.store.get("alarms")}
+                fields = {name: lines for name, lines in details.items() if lines}
+                echo(json.dumps({"ready": is_up, **fields, **json.loads(addresses.to_json())}))
+            elif health.outage:
+                echo("\n".join(health.problems))
             else:
                 from apiserver.cli.overview import show_overview  # noqa: PLC0415 - rich is slow to load
 

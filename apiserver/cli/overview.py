@@ -10,12 +10,10 @@ from typing import Any
 from rich.box import SIMPLE_HEAD
 from rich.table import Table
 
-import kvcluster
 from apiserver.cli.addresses import Addresses
 from apiserver.client import Client, is_mirror, is_ready
-from apiserver.diagnosis.changes import find_alarms
+from apiserver.diagnosis.health import fetch_health
 from apiserver.objects.kinds.core.pod_row import pod_status
-from kvcluster.client import TlsConfig
 from kvcluster.terminal import echo, new_console
 
 
@@ -33,19 +31,13 @@ def draw_bar(used: int, capacity: int, width: int = 20) -> str:
     return f"{'█' * full}{'·' * (width - full)} {share:4.0%}"
 
 
-async def _members_table(store_urls: list[str], tls: TlsConfig) -> Table:
+def _members_table(members: list[dict[str, Any]], store_urls: list[str]) -> Table:
+    """Renders the members of GET /kvcluster/members, which are in the same order as `store_urls`."""
     table = new_table("Members of the store", "NAME", "ID", "ROLE", "REVISION", "ENDPOINT")
     table.columns[-1].no_wrap, table.columns[-1].overflow = False, "fold"  # wrap long socket paths
-    for url in store_urls:
-        client = await kvcluster.connect([url], tls=tls)
-        try:
-            status = await client.status()
-            names = {member.id: member.name for member in await client.members()}
-        finally:
-            await client.close()
+    for member, url in zip(members, store_urls, strict=False):
         endpoint = url.replace(f"unix://{Path.cwd()}/", "unix://")
-        role = "leader" if status.leader == status.member_id else "follower"
-        table.add_row(names.get(status.member_id, ""), f"{status.member_id:x}", role, str(status.revision), endpoint)
+        table.add_row(member["name"], member["id"], member["role"], str(member["revision"] or ""), endpoint)
     return table
 
 
@@ -81,13 +73,14 @@ def _client_tools_hint() -> str:
 
 
 async def show_overview(client: Client, addresses: Addresses) -> None:
-    """Prints the members and alarms of the store, the nodes and pods, and how to use the cluster."""
+    """Prints the members and problems of the store, the nodes and pods, and how to use the cluster."""
+    health = await fetch_health(client)
+    console, tls = new_console(), addresses.store_tls
+    console.print(_members_table(health.store.get("members", []), addresses.store_urls))
+    for problem in health.problems:
+        echo(problem, flush=True)
     nodes, _ = await client.list_all("nodes")
     pods = [pod for pod in (await client.list_all("pods"))[0] if not is_mirror(pod)]
-    console, tls = new_console(), addresses.store_tls
-    console.print(await _members_table(addresses.store_urls, tls))
-    for alarm in await find_alarms(client):
-        echo(alarm)
     console.print(_nodes_table(nodes, pods))
     if pods:
         console.print(_pods_table(pods))

@@ -25,14 +25,14 @@ def run_dashboard(kubeconfig: Path | None, namespace: str | None) -> int:
     """Serves the dashboard until Ctrl-C."""
 
     async def command(client: Client) -> int:
-        await client.raw("/version")  # fail early if the server is unreachable
+        await client.raw("/version")  # fail early if the server rejects the credentials
         GcTuner().start()  # the dashboard loads whole clusters
         async with DashboardServer(client, namespace) as dashboard:
             echo(dashboard.url, flush=True)
             await asyncio.Event().wait()
         return 0
 
-    return run_on_cluster(kubeconfig, command)
+    return run_on_cluster(kubeconfig, command, needs_store=False)
 
 
 def run_why(kubeconfig: Path | None, reference: str, namespace: str | None) -> int:
@@ -74,4 +74,4 @@ def run_component_action(verb: str, names: list[str], kubeconfig: Path | None) -
             echo(f"{PAST_TENSE[verb]} {response.get('name', name)}")
         return 0
 
-    return run_on_cluster(kubeconfig, command)
+    return run_on_cluster(kubeconfig, command, needs_store=False)

@@ -17,7 +17,8 @@ from rich.text import Text
 from apiserver.cli.clusters import run_on_cluster
 from apiserver.cli.overview import draw_bar, new_table
 from apiserver.client import Client, InformerFactory, Object, Objects, is_finished, is_ready, key_of
-from apiserver.diagnosis.changes import find_unreadable_kinds, query_server
+from apiserver.diagnosis.changes import find_unreadable_kinds
+from apiserver.diagnosis.health import Health, check_health
 from apiserver.diagnosis.known_objects import RESOURCES
 from apiserver.diagnosis.progress import ReadinessExplainer
 from apiserver.diagnosis.readiness import classify_pod, describe_unready_state
@@ -119,19 +120,19 @@ def _draw_unready(objects_by_kind: dict[str, Objects]) -> list[Text]:
     )
 
 
-def _draw(store: Object, objects_by_kind: dict[str, Objects], height: int) -> Group:
+def _draw(health: Health, objects_by_kind: dict[str, Objects], height: int) -> Group:
     """Renders one screen.
 
     Args:
-        store: The response of /kvcluster/members.
+        health: The state of the control plane.
         objects_by_kind: The objects that the user may read.
         height: The terminal's height in lines.
     """
     nodes = objects_by_kind.get("Node")
     pods = objects_by_kind["Pod"]
-    members = store.get("members", [])
-    alarms = [Text(sanitize(line), "bold red", no_wrap=True, overflow="ellipsis") for line in store.get("alarms", ())]
-    unready = alarms + _draw_unready(objects_by_kind)
+    members = health.store.get("members", [])
+    outages = [Text(sanitize(line), "bold red", no_wrap=True, overflow="ellipsis") for line in health.problems]
+    unready = outages + _draw_unready(objects_by_kind)
     tables: list[Any] = [*unready, *([_draw_members(members)] if members else [])]
     free = height - (len(members) + FRAME_LINES if members else 0) - FRAME_LINES - len(unready)
     if nodes is not None:
@@ -158,8 +159,7 @@ def run_top(kubeconfig: Path | None, namespace: str | None) -> int:
             await informers.synced()
 
             async def draw(height: int) -> Group:
-                store = await query_server(client, "/kvcluster/members")
-                return _draw(store, {kind: each.list() for kind, each in found.items()}, height)
+                return _draw(await check_health(client), {kind: each.list() for kind, each in found.items()}, height)
 
             console = new_console()
             if not console.is_terminal:

@@ -5,6 +5,7 @@ kube-scheduler            binds    pod/web-7957                          to node
 
 from __future__ import annotations
 
+import asyncio
 import sys
 from collections import deque
 from collections.abc import AsyncIterator, Iterable, Iterator
@@ -17,7 +18,9 @@ from apiserver.cli.clusters import run_on_cluster
 from apiserver.client import Client, discover
 from apiserver.diagnosis.activity import Activity, describe_change
 from apiserver.diagnosis.changes import Changes, ObjectChange
+from apiserver.diagnosis.health import check_health
 from apiserver.objects.meta import format_local_time
+from kvcluster.process.tasks import cancel_tasks
 from kvcluster.terminal import echo, new_console, sanitize_line
 
 RESOURCES = {
@@ -38,6 +41,7 @@ WIDTHS = (28, 10, 36, 0)
 """The column widths of actor, verb, object and detail."""
 MAX_HISTORY_LINES = 20
 """The number of lines of recent history that are printed first."""
+HEALTH_CHECK_S = 0.5
 STYLES = {"scheduler": "magenta", "controller": "blue", "kubelet": "green"}
 
 
@@ -145,13 +149,29 @@ async def _stream_changes(client: Client, change_filter: Filter) -> AsyncIterato
                 yield line
 
 
+async def _report_health(client: Client) -> None:
+    """Prints each new problem of the control plane, and its recovery. Otherwise an outage would look like silence."""
+    known = (await check_health(client)).down_members  # run_on_cluster reports these
+    while True:
+        await asyncio.sleep(HEALTH_CHECK_S)
+        problems = (await check_health(client)).problems
+        if problems != known:
+            for line in problems or ["the control plane has recovered"]:
+                echo(line, file=sys.stderr, flush=True)
+        known = problems
+
+
 def run_watch(kubeconfig: Path | None, change_filter: Filter) -> int:
     """Prints changes until Ctrl-C. Returns the exit code."""
 
     async def command(client: Client) -> int:
         console = new_console(highlight=False)
-        async for line in _stream_changes(client, change_filter):
-            console.print(line, soft_wrap=True)
+        reporting = asyncio.create_task(_report_health(client))
+        try:
+            async for line in _stream_changes(client, change_filter):
+                console.print(line, soft_wrap=True)
+        finally:
+            await cancel_tasks([reporting])
         return 0
 
     return run_on_cluster(kubeconfig, command)

@@ -2,7 +2,8 @@
 
     GET  /kvcluster/members                  members: the store's members; time: "manual" if `advance` works;
                                              canChange: whether the commands below work; stopped: {NAME: "kill" or
-                                             "pause"}; alarms: a line for each store alarm and each full disk
+                                             "pause"}; alarms: a line for each store alarm and each full disk;
+                                             down: such as ["m0 is paused"]; lostQuorum: a message, or ""
     POST /kvcluster/NAME/kill|pause|start    NAME: "scheduler", "controllers", a store member, a node, or a device of
                                              a simulated node, such as "node-0/gpu-3". "leader" and "follower" are
                                              store members, and the response has the member's name
@@ -32,7 +33,16 @@ from apiserver.server.auth import LOOPBACK_USER
 from apiserver.server.http import Request, Response, Serve, error_response
 from apiserver.server.upstreams import Upstream, open_session
 from kvcluster.client import Client, TlsConfig
-from kvcluster.cluster import ROLES, MemberStatus, client_status, describe_alarms, describe_disks, resolve_roles
+from kvcluster.cluster import (
+    ROLES,
+    MemberStatus,
+    client_status,
+    describe_alarms,
+    describe_disks,
+    describe_down_members,
+    describe_lost_quorum,
+    resolve_roles,
+)
 from kvcluster.errors import KvClusterError
 from kvcluster.process.listening import BACKLOG, PeerCredFilter
 
@@ -69,10 +79,10 @@ class Control(ABC):
                     raise method_not_allowed()
                 rows = await self.members()
                 result = {
-                    "members": [
-                        {"name": row.name, "role": row.state, "revision": row.revision, "lag": row.lag} for row in rows
-                    ],
+                    "members": [_describe_member(row) for row in rows],
                     "alarms": describe_disks(rows) + describe_alarms(rows),
+                    "down": describe_down_members(rows),
+                    "lostQuorum": describe_lost_quorum(rows),
                     "time": "manual" if self.has_clock else "real",
                     "canChange": self.can_change,
                     "stopped": self._stopped,
@@ -211,6 +221,12 @@ class NodeControl(Control):
             await apply_verb({"kill": nodes.kill, "pause": nodes.pause, "start": nodes.start}, verb, name)
         else:
             raise LookupError(f"the cluster runs no nodes, and {name} is not one of its other components")
+
+
+def _describe_member(row: MemberStatus) -> dict[str, Any]:
+    """Returns an item of `members`. The ID is hexadecimal, as in etcdctl; "" if the member does not respond."""
+    id = f"{row.id:x}" if row.id else ""
+    return {"name": row.name, "id": id, "role": row.state, "revision": row.revision, "lag": row.lag}
 
 
 async def apply_verb(changes: Changes, verb: str, name: str) -> None:

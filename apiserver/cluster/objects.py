@@ -32,7 +32,7 @@ from apiserver.cluster.pod_logs import find_newest_pod, read_log
 from apiserver.cluster.states import Until, describe_state, format_wait_target, is_in_state
 from apiserver.cluster.waiting import wait_for
 from apiserver.cluster.webhooks import WebhookEndpoint, prepare_webhooks
-from apiserver.diagnosis.changes import find_alarms
+from apiserver.diagnosis.health import fetch_health
 from apiserver.diagnosis.known_objects import time_of_event
 from apiserver.diagnosis.progress import explain, find_unready
 from apiserver.diagnosis.unserved_kinds import explain_unserved_kind
@@ -517,21 +517,25 @@ class ObjectCommands:
 
         Args:
             reference: One object, such as "deployment/blog". The default is all objects except running Jobs; the
-                store's alarms are then listed first.
+                store's alarms and members that are down are then listed first.
             namespace: The namespace. None means all namespaces, or "default" if an object is named.
 
         Returns:
-            One line for each object that is not ready; "" if all are ready.
+            One line for each object that is not ready; "" if all are ready. If the store has no quorum, a line that
+            names the members that are down.
 
         Raises:
             StatusError: The named object does not exist.
         """
+        health = await fetch_health(self._client)
+        if health.outage:
+            return "\n".join(health.problems)
         if not reference:
             unready = []
             for each_namespace in [namespace] if namespace else self._all_namespaces():
                 unready += await find_unready(self._client, namespace=each_namespace)
             lines = [str(each) for each in unready if not each.obstacle.is_progressing]
-            return "\n".join(await find_alarms(self._client) + lines)
+            return "\n".join(health.problems + lines)
         resource, name, scope = await self.reference(reference, namespace or "default")
         return str(await explain(self._client, resource.kind, await self._client.get(resource.name, name, scope)) or "")
 

@@ -10,7 +10,7 @@
     problems  why objects are not ready, and the warnings (problems.py)
     rejected  the kinds that this user may not read
     store     the response of GET /kvcluster/members (control.py); {} if the cluster has no such endpoint
-    isSilent  whether the API server is unresponsive
+    outage    why the cluster is unavailable (health.py); "" if it is available
 
 A message is sent at least every HEARTBEAT_S seconds, so that the browser can detect a dead connection.
 """
@@ -29,12 +29,10 @@ from apiserver.dashboard.problems import summarize_problems
 from apiserver.dashboard.view_model import WATCHED, ViewModel, service_of
 from apiserver.diagnosis.activity import describe_change
 from apiserver.diagnosis.changes import Changes, ObjectChange
+from apiserver.diagnosis.health import check_health
 from apiserver.diagnosis.progress import ReadinessExplainer
-from apiserver.errors import ServerUnreachableError, StatusError
 
 HEARTBEAT_S = 1.0
-RESPONSE_TIMEOUT_S = 2.0
-"""After this time without a response, the API server counts as unresponsive."""
 IDLE_FACTOR = 10
 """A rate limit: diagnosing unready objects may take at most 1/IDLE_FACTOR of the time."""
 
@@ -47,7 +45,7 @@ async def stream_events(client: Client, namespace: str | None = None) -> AsyncGe
         reading = asyncio.ensure_future(stack.enter_async_context(Changes(client, WATCHED, namespace)))
         try:
             while not (await asyncio.wait({reading}, timeout=HEARTBEAT_S))[0]:
-                yield {}  # a heartbeat, sent while the objects of a large cluster are loading
+                yield await _poll_health(client)  # a large cluster is loading, or the store has no quorum
         finally:
             reading.cancel()
             await asyncio.wait({reading})
@@ -69,7 +67,7 @@ async def stream_events(client: Client, namespace: str | None = None) -> AsyncGe
                     has_changed = True
                 started_s = time.monotonic()
                 if started_s >= next_heartbeat_s:
-                    message |= await _poll_store(client)
+                    message |= await _poll_health(client)
                     next_heartbeat_s = time.monotonic() + HEARTBEAT_S
                 if has_changed and started_s >= next_diagnosis_s:
                     message["problems"] = _find_problems(model)
@@ -101,14 +99,9 @@ def _describe(change: ObjectChange) -> Message:
     return {**activity._asdict(), "actor": activity.actor_label, "key": key, "path": find_path(activity, change)}
 
 
-async def _poll_store(client: Client) -> Message:
-    try:
-        async with asyncio.timeout(RESPONSE_TIMEOUT_S):
-            return {"store": await client.raw("/kvcluster/members"), "isSilent": False}
-    except StatusError as error:
-        return {"store": {}, "isSilent": error.code >= 500}
-    except (TimeoutError, ServerUnreachableError):
-        return {"isSilent": True}
+async def _poll_health(client: Client) -> Message:
+    health = await check_health(client)
+    return {"outage": health.outage, **({"store": health.store} if health.has_responded else {})}
 
 
 def _find_problems(model: ViewModel) -> Message:

@@ -8,6 +8,7 @@ conditions      reads status conditions as `kubectl wait` does
 dependents      objects whose target is missing, such as a Service without pods
 known_objects   an index over a set of listed objects
 unserved_kinds  explains a removed API version, or a kind whose CRD is missing
+health          whether the API server responds, and which members of the store are down
 changes         a stream of object changes, including the recent past
 activity        a one-line description of each change
 authors         attributes a change to a client

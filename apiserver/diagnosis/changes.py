@@ -176,11 +176,6 @@ async def query_server(client: Client, path: str, **query: str) -> Object:
     return {}
 
 
-async def find_alarms(client: Client) -> list[str]:
-    """Returns a line for each store alarm and each full disk, or [] if the server does not report them."""
-    return list((await query_server(client, "/kvcluster/members")).get("alarms", ()))
-
-
 async def find_unreadable_kinds(
     client: Client, resources: Mapping[str, str], namespace: str | None
 ) -> dict[str, StatusError]:

@@ -26,6 +26,7 @@ from kvcluster.cluster import (
     Timeline,
     TimelineEvent,
     describe_alarms,
+    describe_lost_quorum,
 )
 from kvcluster.errors import NoLeaderError
 from kvcluster.links import Links
@@ -78,13 +79,11 @@ def _describe_quorum(rows: Sequence[MemberStatus]) -> list[str]:
     """Explains what fails without a quorum or a leader. Returns no lines if the cluster has both."""
     if any(row.state == "unknown" for row in rows):  # they respond, and may have a leader
         return []
-    voters = [row for row in rows if row.state != "learner"]
-    responding, needed = sum(row.id != 0 for row in voters), len(voters) // 2 + 1
-    if responding >= needed and any(row.leader for row in rows):
+    no_quorum = describe_lost_quorum(rows)
+    if not no_quorum and any(row.leader for row in rows):
         return []
-    no_quorum = f"no quorum: {responding} of {len(voters)} members respond, {needed} are needed"
     return [
-        no_quorum if responding < needed else "no leader: the members are electing one, or cannot reach each other",
+        no_quorum or "no leader: the members are electing one, or cannot reach each other",
         "Meanwhile, writes, leases, locks and ordinary reads fail.",
         "Serializable reads still work, but may be stale: etcdctl get --consistency=s KEY",
     ]

@@ -17,6 +17,7 @@ from kvcluster.cluster.state import (
     StateDir,
     default_state_dir,
     is_alive,
+    is_paused,
     process_start_time,
 )
 from kvcluster.lazy import lazy_getattr
@@ -28,7 +29,15 @@ if TYPE_CHECKING:
     from kvcluster.cluster.member_specs import OWN_FLAGS
     from kvcluster.cluster.processes import BASE_PORT, ProcessCluster
     from kvcluster.cluster.roles import ROLES, resolve_roles
-    from kvcluster.cluster.status import MemberStatus, client_status, cluster_status, describe_alarms, describe_disks
+    from kvcluster.cluster.status import (
+        MemberStatus,
+        client_status,
+        cluster_status,
+        describe_alarms,
+        describe_disks,
+        describe_down_members,
+        describe_lost_quorum,
+    )
     from kvcluster.cluster.sync import Cluster
     from kvcluster.cluster.timeline import Timeline, TimelineEvent
     from kvcluster.raft import Snapshot

@@ -21,6 +21,7 @@ AUTH_ERRORS = (UserEmptyError, PermissionDeniedError)
 """The responses to a client without a user, or with the user in a certificate, if authentication is enabled."""
 _ALARM = re.compile(r"memberID:\d+ alarm:(\w+) ")
 _DISK_ERROR = re.compile(r"(?:^|; )disk: ([^;]+)")
+_DOWN = {"exited": "has exited", "paused": "is paused", "no response": "does not respond"}
 _ADVICE = {
     "NOSPACE": "the store rejects writes. It recovers when a full disk has space again; "
     "otherwise compact or delete data, then run `etcdctl alarm disarm`",
@@ -74,6 +75,20 @@ def describe_disks(rows: Sequence[MemberStatus]) -> list[str]:
         for row in rows
         if (found := _DISK_ERROR.search(row.error))
     ]
+
+
+def describe_down_members(rows: Sequence[MemberStatus]) -> list[str]:
+    """Returns a phrase for each member that is down, such as "m0 is paused"."""
+    return [f"{row.name} {_DOWN[row.state]}" for row in rows if row.state in _DOWN]
+
+
+def describe_lost_quorum(rows: Sequence[MemberStatus]) -> str:
+    """Returns "no quorum: …" if too few voting members respond; otherwise ""."""
+    voters = [row for row in rows if row.state != "learner"]
+    responding, needed = sum(row.state not in _DOWN for row in voters), len(voters) // 2 + 1
+    if not voters or responding >= needed:
+        return ""
+    return f"no quorum: {responding} of {len(voters)} members respond, {needed} {'is' if needed == 1 else 'are'} needed"
 
 
 async def cluster_status(directory: StateDir) -> list[MemberStatus]:

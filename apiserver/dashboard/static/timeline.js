@@ -52,9 +52,9 @@ export class Timeline {
     }
   }
 
-  receive({ objects, changes = [], isSilent, ...news }) {
+  receive({ objects, changes = [], outage, ...news }) {
     Object.assign(this, news)
-    if (isSilent !== undefined) this.outage = isSilent ? 'The API server does not respond.' : ''
+    if (outage !== undefined) this.outage = outage && `${outage[0].toUpperCase()}${outage.slice(1)}.`
     if (objects) this.begin(objects, changes)
     else {
       this.add(changes)

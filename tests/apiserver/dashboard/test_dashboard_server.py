@@ -62,7 +62,18 @@ def test_the_server_sends_heartbeats_while_it_reads_the_cluster(running: LocalCl
         running.hang(user_agent="dashboard", verb="watch", resource="pods"),
         urlopen(f"{url}events", timeout=WAIT_S) as lines,
     ):
-        assert next(lines) == b"{}\n"
+        assert "objects" not in json.loads(next(lines))
+
+
+def test_a_dashboard_that_is_opened_without_a_quorum_names_the_members(running: LocalCluster, url: str):
+    cluster_url = f"{running.url}/kvcluster/m0"
+    urlopen(f"{cluster_url}/pause", b"", WAIT_S).close()
+    try:
+        with urlopen(f"{url}events", timeout=WAIT_S) as lines:
+            outage = next(filter(None, (json.loads(line).get("outage") for line in lines)))
+    finally:
+        urlopen(f"{cluster_url}/start", b"", WAIT_S).close()
+    assert outage == "the store has no quorum: 0 of 1 members respond, 1 is needed: m0 is paused"
 
 
 def test_forms_of_other_sites_change_nothing(url: str):

@@ -1,0 +1,79 @@
+"""The commands for a running cluster name the members that are down, or say that the API server is."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import signal
+import socket
+from pathlib import Path
+
+import pytest
+from typer.testing import CliRunner
+
+from apiserver.cli import clusters
+from apiserver.cli.app import app
+from apiserver.cluster import LocalCluster, write_kubeconfig
+from tests.apiserver.cli.processes import start
+
+NO_QUORUM = "the store has no quorum: 1 of 3 members respond, 2 are needed: m1 is paused, m2 has exited"
+
+
+def run(kubeconfig: Path, command: str) -> tuple[int, str]:
+    """Returns the exit code of a command, and its last line."""
+    done = CliRunner().invoke(app, [*command.split(), "--kubeconfig", str(kubeconfig)])
+    return done.exit_code, done.output.splitlines()[-1]
+
+
+def find_api_server(supervisor: int) -> int:
+    children = Path(f"/proc/{supervisor}/task/{supervisor}/children").read_text().split()
+    return next(int(each) for each in children if "--etcd-servers" in Path(f"/proc/{each}/cmdline").read_text())
+
+
+def test_commands_name_the_members_that_are_down():
+    with LocalCluster(nodes=1, members=3) as kube:
+        kubeconfig = kube.kubeconfig_path
+        run(kubeconfig, "kill m2")
+        assert run(kubeconfig, "why") == (1, "store member m2 has exited")
+        run(kubeconfig, "pause m1")
+        for command in ("why", "why node/node-0", "top", "history node/node-0", "watch"):
+            assert run(kubeconfig, command) == (1, f"apiserver: {NO_QUORUM}")
+        assert kube.why() == NO_QUORUM
+        assert run(kubeconfig, "start m1 m2") == (0, "started m2")
+        assert kube.why() == ""
+
+
+def test_commands_give_up_on_an_api_server_that_is_silent_or_gone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(clusters, "GRACE_S", 0.01)
+    kubeconfig = tmp_path / "kubeconfig"
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        url = f"http://127.0.0.1:{silent.getsockname()[1]}"
+        write_kubeconfig(kubeconfig, url)
+        assert run(kubeconfig, "kill m0") == (1, "apiserver: the API server does not respond")
+    assert run(kubeconfig, "why")[1].startswith(f"apiserver: the API server is unreachable: GET {url}")
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not Path("/proc/self").exists(), reason="needs /proc")
+@pytest.mark.parametrize("flags", [[], ["--processes"]])
+async def test_status_reports_a_lost_quorum_and_a_paused_or_killed_api_server(tmp_path: Path, flags: list[str]):
+    async def output_of(*arguments: str) -> str:
+        return b"".join(await (await start(tmp_path, *arguments)).communicate()).decode()
+
+    pid = json.loads(await output_of("up", "--detach", "--json", "--nodes=1", "--members=3", *flags))["pid"]
+    try:
+        await output_of("kill", "m2")
+        assert "store member m2 has exited" in await output_of("status")
+        await output_of("pause", "m1")
+        status = json.loads(await output_of("status", "--json"))
+        assert (status["ready"], status["problems"]) == (False, [NO_QUORUM])
+        await output_of("start", "m1")
+        pid = find_api_server(pid) if flags else pid
+        os.kill(pid, signal.SIGSTOP)
+        said = await output_of("status")
+        os.kill(pid, signal.SIGKILL)
+        assert said == f"the API server is paused; `kill -CONT {pid}` resumes it\n"
+        assert re.search("is unreachable|has exited unexpectedly", await output_of("why"))
+    finally:
+        await output_of("down")

@@ -65,7 +65,14 @@ def explore_controller(name: str, scenario: Callable[[LocalCluster], None]) -> E
 
 @needs_controller_manager
 def test_the_job_controller_of_kubernetes():
-    assert explore_controller("job-controller", complete_a_job).alarms == []
+    """One alarm is true. A stale Job does not count a pod whose finalizer is gone, and so a third pod is created."""
+    for alarm in explore_controller("job-controller", complete_a_job).alarms:
+        assert "job/work: status.succeeded is 3 instead of 2" in alarm.differences
+        for run in alarm.runs:
+            assert run.fault and run.fault.held == "jobs"
+            assert [(each.verb, each.resource, each.status) for each in run.requests].count(
+                ("create", "pods", 201)
+            ) == 3
 
 
 @needs_controller_manager

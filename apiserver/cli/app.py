@@ -162,7 +162,7 @@ def why(
     namespace: NamespaceOfObject = None,
     kubeconfig: RunningCluster = None,
 ) -> None:
-    """Explain why objects are not ready, one line each. Exit code 1 if any object is not ready."""
+    """Explain why objects are not ready, one line each. Exit code 1 if any is not ready, 3 if that is unknown."""
     from apiserver.cli.running_clusters import run_why
 
     raise typer.Exit(run_why(kubeconfig, object, namespace))

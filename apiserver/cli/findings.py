@@ -10,27 +10,35 @@ from textwrap import indent
 
 from apiserver.cli.junit import Case, Failure, format_suite
 from apiserver.cluster import Finding, Manifest
+from apiserver.diagnosis.verdicts import Verdict
+
+SIGNS = {Verdict.READY: "✅", Verdict.NOT_READY: "❌", Verdict.UNKNOWN: "❔"}
 
 
 def to_text(manifests: Sequence[Manifest], findings: Sequence[Finding]) -> str:
-    lines = [f"{problem}: {manifest}\n{indent(message, '    ')}" for problem, manifest, message, _ in findings]
+    lines = [f"{problem}: {manifest}\n{indent(message, '    ')}" for problem, manifest, message, *_ in findings]
     return "\n".join([*lines, summarize(manifests, findings)])
 
 
 def to_json(manifests: Sequence[Manifest], findings: Sequence[Finding]) -> str:
     """Returns the findings as JSON.
 
-    {"objects": 2, "findings": [{"problem": "rejected", "object": "pod/web", "file": …, "why": …, "isMistake": true}]}
+    {"objects": 2, "verdict": "not ready", "unknown": 0,
+     "findings": [{"problem": "rejected", "object": "pod/web", "file": …, "why": …, "isMistake": true}]}
     """
     found = [
         {"problem": problem, "object": manifest.name, "file": manifest.file, "why": message, "isMistake": is_mistake}
-        for problem, manifest, message, is_mistake in findings
+        for problem, manifest, message, is_mistake, _ in findings
     ]
-    return json.dumps({"objects": len(manifests), "findings": found}, indent=2)
+    totals = {"objects": len(manifests), "verdict": find_verdict(findings), "unknown": _count_unknown(findings)}
+    return json.dumps({**totals, "findings": found}, indent=2)
 
 
 def to_junit(manifests: Sequence[Manifest], findings: Sequence[Finding]) -> str:
-    """Returns JUnit XML with a test case for each object and each unreadable file. `classname` is the file name."""
+    """Returns JUnit XML with a test case for each object and each unreadable file. `classname` is the file name.
+
+    An object whose readiness is unknown is a skipped test case.
+    """
     found: defaultdict[tuple[str, str], list[Finding]] = defaultdict(list)
     for manifest in manifests:
         _ = found[manifest.file, manifest.name]
@@ -42,7 +50,8 @@ def to_junit(manifests: Sequence[Manifest], findings: Sequence[Finding]) -> str:
         message = "; ".join(each.message for each in errors)
         failure = Failure(errors[0].problem, message, message) if errors else None
         warnings = [f"{each.problem}: {each.message}" for each in case_findings if not each.is_mistake]
-        cases.append(Case(file, name or file, failure, warnings))
+        skipped = "" if errors else "; ".join(each.message for each in case_findings if each.is_unknown)
+        cases.append(Case(file, name or file, failure, warnings, skipped))
     return format_suite("apiserver try", cases)
 
 
@@ -53,20 +62,43 @@ FORMATS: Mapping[str, Callable[[Sequence[Manifest], Sequence[Finding]], str]] = 
 }
 
 
+def find_verdict(findings: Sequence[Finding]) -> Verdict:
+    """Returns the verdict on all manifests together."""
+    if any(finding.is_mistake for finding in findings):
+        return Verdict.NOT_READY
+    return Verdict.UNKNOWN if _count_unknown(findings) else Verdict.READY
+
+
+def _count_unknown(findings: Sequence[Finding]) -> int:
+    return sum(finding.is_unknown for finding in findings)
+
+
 def summarize(manifests: Sequence[Manifest], findings: Sequence[Finding]) -> str:
-    count, errors = len(manifests), sum(finding.is_mistake for finding in findings)
-    objects = f"{count} object{'s' * (count != 1)}"
+    """Returns the last line. It says "ready" only if every object was examined."""
+    errors, unknown = sum(finding.is_mistake for finding in findings), _count_unknown(findings)
+    warnings = len(findings) - errors - unknown
+    objects = _count(len(manifests), "object")
     if errors:
-        return f"{objects}, {errors} problem{'s' * (errors != 1)}"
-    return f"{objects}: all are accepted" + (", and some wait for other controllers" if findings else " and ready")
+        summary = f"{objects}, {_count(errors, 'problem')}"
+    else:
+        summary = f"{objects}: all are accepted" + ("" if unknown else " and ready")
+    if warnings:
+        summary += f", {_count(warnings, 'warning')}"
+    if not errors and unknown and all(each.problem == "warning" for each in findings if each.is_unknown):
+        return f"{summary}, and some wait for other controllers"
+    return summary + (f"; the readiness of {unknown} is unknown" if unknown else "")
+
+
+def _count(number: int, noun: str) -> str:
+    return f"{number} {noun}{'s' * (number != 1)}"
 
 
 def to_markdown(title: str, manifests: Sequence[Manifest], findings: Sequence[Finding]) -> str:
     """Returns a Markdown heading, and a table with a row for each finding."""
-    lines = [f"### {'❌' if findings else '✅'} {_code_span(title)}", "", summarize(manifests, findings), ""]
+    lines = [f"### {SIGNS[find_verdict(findings)]} {_code_span(title)}", "", summarize(manifests, findings), ""]
     if findings:
         lines += ["| Problem | Object | File | Why |", "|---|---|---|---|"]
-    for problem, manifest, message, _ in findings:
+    for problem, manifest, message, *_ in findings:
         lines.append(f"| {' | '.join((problem, *map(_code_span, (manifest.name, manifest.file, message))))} |")
     return "\n".join([*lines, "", ""])
 

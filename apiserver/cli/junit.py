@@ -18,18 +18,21 @@ class Failure(NamedTuple):
 
 
 class Case(NamedTuple):
-    """A test case. `output` holds its notes that are not failures."""
+    """A test case. `output` holds its notes that are not failures; `skipped` says why it has no result."""
 
     classname: str
     name: str
     failure: Failure | None = None
     output: Sequence[str] = ()
+    skipped: str = ""
 
 
 def format_suite(name: str, cases: Sequence[Case]) -> str:
     """Returns a `testsuite` element. All strings are sanitized, because XML cannot contain control characters."""
     failed = sum(case.failure is not None for case in cases)
     suite = ElementTree.Element("testsuite", name=name, tests=str(len(cases)), failures=str(failed), errors="0")
+    if skipped := sum(bool(case.skipped) for case in cases):
+        suite.set("skipped", str(skipped))
     for case in cases:
         element = ElementTree.SubElement(
             suite, "testcase", classname=sanitize(case.classname), name=sanitize(case.name)
@@ -37,6 +40,8 @@ def format_suite(name: str, cases: Sequence[Case]) -> str:
         if case.failure is not None:
             failure_type, message, details = map(sanitize, case.failure)
             ElementTree.SubElement(element, "failure", type=failure_type, message=message).text = details
+        if case.skipped:
+            ElementTree.SubElement(element, "skipped", message=sanitize(case.skipped))
         for line in case.output:
             ElementTree.SubElement(element, "system-out").text = sanitize(line)
     ElementTree.indent(suite)

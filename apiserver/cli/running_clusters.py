@@ -12,13 +12,17 @@ from apiserver.cli.clusters import run_on_cluster
 from apiserver.client import Client
 from apiserver.cluster import ObjectCommands
 from apiserver.dashboard import DashboardServer
+from apiserver.diagnosis.health import fetch_health
 from apiserver.diagnosis.history import fetch_history
-from apiserver.errors import StatusError
+from apiserver.diagnosis.report import report_cluster, report_object
+from apiserver.diagnosis.verdicts import Verdict
+from apiserver.errors import StatusError, ignoring
 from kvcluster.cluster import ClusterError
 from kvcluster.process.gc_tuning import GcTuner
 from kvcluster.terminal import echo
 
 PAST_TENSE = {"kill": "killed", "pause": "paused", "start": "started"}
+WHY_EXIT_CODES = {Verdict.READY: 0, Verdict.NOT_READY: 1, Verdict.UNKNOWN: 3}
 
 
 def run_dashboard(kubeconfig: Path | None, namespace: str | None) -> int:
@@ -39,12 +43,20 @@ def run_why(kubeconfig: Path | None, reference: str, namespace: str | None) -> i
     """Explains why objects are not ready. `reference` is like "deployment/web", or "" for all objects."""
 
     async def command(client: Client) -> int:
-        why = await ObjectCommands(client).why(reference, namespace=namespace)
-        for line in why.splitlines():
-            echo(line if not reference else f"{reference}: {line}")
-        if not why:
-            echo(f"{reference or 'everything'} is ready")
-        return 1 if why else 0
+        if reference:
+            resource, name, scope = await ObjectCommands(client).reference(reference, namespace or "default")
+            report = await report_object(client, resource.kind, await client.get(resource.name, name, scope))
+            lines = [f"{reference}: {line}" for line in report.lines]
+            summary = f"{reference} is ready" if report.verdict is Verdict.READY else ""
+        else:
+            if namespace:
+                with ignoring("Forbidden"):
+                    await client.get("namespaces", namespace)  # a misspelt namespace is an error, not ready
+            report = await report_cluster(client, [namespace or None], (await fetch_health(client)).problems)
+            lines, summary = [*report.lines], report.summarize()
+        for line in filter(None, [*lines, summary]):
+            echo(line)
+        return WHY_EXIT_CODES[report.verdict]
 
     return run_on_cluster(kubeconfig, command)
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import os
 import re
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -26,8 +27,9 @@ from apiserver.client import (
 from apiserver.cluster.aio import AsyncLocalCluster
 from apiserver.cluster.objects import ObjectCommands
 from apiserver.diagnosis.dependents import NO_POD
-from apiserver.diagnosis.progress import find_unready
-from apiserver.diagnosis.verdicts import name_of
+from apiserver.diagnosis.known_objects import is_custom
+from apiserver.diagnosis.loading import diagnose
+from apiserver.diagnosis.verdicts import Problem, Severity, name_of
 from apiserver.errors import StatusError
 
 WAIT_S = 600.0
@@ -72,16 +74,18 @@ class Finding(NamedTuple):
     """A problem with a manifest.
 
     Attributes:
-        problem: "unreadable", "rejected", "warning" or "not ready".
+        problem: "unreadable", "rejected", "warning", "not ready" or "unknown".
         message: The message from the server, the scheduler or an Event.
         is_mistake: False if the object waits for a dependency that a controller creates later, such as the Secret of a
-            certificate.
+            certificate, or if its readiness is unknown.
+        is_unknown: Whether the object's readiness depends on a controller or process that this cluster does not run.
     """
 
     problem: str
     manifest: Manifest
     message: str
     is_mistake: bool = True
+    is_unknown: bool = False
 
 
 def read_manifests(sources: Iterable[Path]) -> tuple[list[Manifest], list[Finding]]:
@@ -151,11 +155,27 @@ async def check_manifests(cluster: AsyncLocalCluster, manifests: Sequence[Manife
     for _ in range(int(WAIT_S / STEP_S)):  # wait even if all objects are ready: a container may crash later
         await _provide_volumes(cluster)
         await cluster.clock.advance(STEP_S)
-    unready = await find_unready(cluster.client(), manifests_of)
-    found = {each.object["metadata"]["uid"]: str(each.obstacle) for each in unready}
+    problems = defaultdict(list)
+    for problem in (await diagnose(cluster.client(), uids=manifests_of)).problems:
+        problems[problem.object["metadata"]["uid"]].append(problem)
     return findings + [
-        _unready_finding(manifest, found[uid], manifests) for uid, manifest in manifests_of.items() if uid in found
+        _to_finding(manifest, problem, manifests) for uid, manifest in manifests_of.items() for problem in problems[uid]
     ]
+
+
+def _to_finding(manifest: Manifest, problem: Problem, manifests: Sequence[Manifest]) -> Finding:
+    if problem.severity is Severity.WARNING:
+        return Finding("warning", manifest, problem.message, is_mistake=False)
+    if problem.severity is Severity.UNKNOWN or _is_undecidable(manifest, problem):
+        return Finding("unknown", manifest, problem.message, is_mistake=False, is_unknown=True)
+    return _unready_finding(manifest, problem.message, manifests)
+
+
+def _is_undecidable(manifest: Manifest, problem: Problem) -> bool:
+    """Whether an object is only unready because it needs more time, or a process that this cluster does not run."""
+    has_default_status = is_custom(problem.object) and "status" not in manifest.object  # the default of its CRD
+    needs_server = problem.kind == "APIService" and problem.reason == "FailedDiscoveryCheck"
+    return problem.obstacle.is_progressing or has_default_status or needs_server
 
 
 def _unready_finding(manifest: Manifest, message: str, manifests: Sequence[Manifest]) -> Finding:
@@ -167,7 +187,9 @@ def _unready_finding(manifest: Manifest, message: str, manifests: Sequence[Manif
     )
     for creator in manifests:
         if any(_may_create(creator.object, name, is_mountable=is_mountable) for name in names):
-            return Finding("warning", manifest, f"{message}; {creator} may create it", is_mistake=False)
+            return Finding(
+                "warning", manifest, f"{message}; {creator} may create it", is_mistake=False, is_unknown=True
+            )
     return Finding("not ready", manifest, message)
 
 

@@ -29,13 +29,15 @@ from apiserver.client import (
     load_manifests,
 )
 from apiserver.cluster.pod_logs import find_newest_pod, read_log
-from apiserver.cluster.states import Until, describe_state, format_wait_target, is_in_state
+from apiserver.cluster.states import Until, format_wait_target, is_in_state
 from apiserver.cluster.waiting import wait_for
 from apiserver.cluster.webhooks import WebhookEndpoint, prepare_webhooks
+from apiserver.diagnosis.conditions import describe_state
 from apiserver.diagnosis.health import fetch_health
 from apiserver.diagnosis.known_objects import time_of_event
-from apiserver.diagnosis.progress import explain, find_unready
+from apiserver.diagnosis.report import report_cluster, report_object
 from apiserver.diagnosis.unserved_kinds import explain_unserved_kind
+from apiserver.diagnosis.verdicts import Verdict
 from apiserver.errors import ServerUnreachableError, StatusError, ignoring
 from apiserver.objects.meta import encode_yaml
 from kvcluster.terminal import sanitize
@@ -481,7 +483,7 @@ class ObjectCommands:
     async def _timeout_error(
         self, reference: str, kind: str, obj: Object | None, until: Until, timeout_s: float
     ) -> TimeoutError:
-        why = await self._explain(kind, obj, until) or describe_state(obj)
+        why = await self._explain(kind, obj, until)
         failure = "does not exist" if until == "exists" else f"is not {format_wait_target(until)}"
         return TimeoutError(sanitize(f"{reference} {failure} after {timeout_s:g} s: {why}"))
 
@@ -521,8 +523,9 @@ class ObjectCommands:
             namespace: The namespace. None means all namespaces, or "default" if an object is named.
 
         Returns:
-            One line for each object that is not ready; "" if all are ready. If the store has no quorum, a line that
-            names the members that are down.
+            One line for each object that is not ready. Lines that start with "warning: " follow, and lines that start
+            with "unknown: " for what could not be examined. "" if all are ready. If the store has no quorum, a line
+            that names the members that are down.
 
         Raises:
             StatusError: The named object does not exist.
@@ -531,21 +534,20 @@ class ObjectCommands:
         if health.outage:
             return "\n".join(health.problems)
         if not reference:
-            unready = []
-            for each_namespace in [namespace] if namespace else self._all_namespaces():
-                unready += await find_unready(self._client, namespace=each_namespace)
-            lines = [str(each) for each in unready if not each.obstacle.is_progressing]
-            return "\n".join(health.problems + lines)
+            namespaces = [namespace] if namespace else self._all_namespaces()
+            return "\n".join((await report_cluster(self._client, namespaces, health.problems)).lines)
         resource, name, scope = await self.reference(reference, namespace or "default")
-        return str(await explain(self._client, resource.kind, await self._client.get(resource.name, name, scope)) or "")
+        obj = await self._client.get(resource.name, name, scope)
+        return "\n".join((await report_object(self._client, resource.kind, obj)).lines)
 
     async def _explain(self, kind: str, obj: Object | None, until: Until) -> str:
-        """Returns why an object is not ready; "" if the caller awaits another state, or the server is unreachable."""
+        """Returns why an object is not ready. If it is ready, or the caller awaits another state, describes its status."""
         if obj is None or (until == "deleted" and not is_deleting(obj)) or (isinstance(until, str) and "=" in until):
-            return ""
+            return describe_state(obj)
         with suppress(StatusError, ServerUnreachableError):
-            return str(await explain(self._client, kind, obj) or "")
-        return ""
+            verdict, lines, _ = await report_object(self._client, kind, obj)
+            return "; ".join([describe_state(obj), *lines] if verdict is Verdict.READY else lines)
+        return describe_state(obj)
 
     async def dump(self, *resources: str, namespace: str | None = None) -> str:
         """Exports objects as YAML that `apply` accepts. Server-set metadata, such as UIDs, is omitted.

@@ -1,4 +1,4 @@
-"""The states that `wait` accepts, and the descriptions in its errors. Upstream: kubectl/pkg/cmd/wait."""
+"""The states that `wait` accepts. Upstream: kubectl/pkg/cmd/wait."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import linecache
 from collections.abc import Callable
 
 from apiserver.client import Object
-from apiserver.diagnosis.conditions import explain_staleness, list_conditions, match_condition, status_of
+from apiserver.diagnosis.conditions import explain_staleness, match_condition, status_of
 
 Until = str | Callable[[Object], object]
 
@@ -39,19 +39,3 @@ def is_in_state(kind: str, obj: Object | None, until: Until) -> bool:
     phase = status_of(obj).get("phase")
     is_current = kind == "Pod" or not explain_staleness(obj)  # a pod's phase does not depend on spec changes
     return isinstance(phase, str) and phase.lower() == until.lower() and is_current
-
-
-def describe_state(obj: Object | None) -> str:
-    """Describes an object's phase and conditions; if it has neither, the scalar fields of its status."""
-    if obj is None:
-        return "it does not exist"
-    status = status_of(obj)
-    if not status:
-        return "it has no status"
-    details = [f"phase {status['phase']}"] if "phase" in status else []
-    for condition in list_conditions(obj):
-        cause = f"{condition.get('reason', '')}: {condition.get('message', '')}"
-        stale = explain_staleness(obj, condition)
-        details.append(f"{condition['type']}={condition['status']} ({cause})" + (f", but {stale}" if stale else ""))
-    fields = ", ".join(f"{name}={value}" for name, value in status.items() if not isinstance(value, dict | list))
-    return "; ".join(details) or f"it has no conditions and no phase; its status: {fields or ', '.join(status)}"

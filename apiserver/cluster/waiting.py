@@ -23,9 +23,9 @@ from apiserver.client import (
 from apiserver.controllers import Controller
 from apiserver.diagnosis.dependents import NO_BALANCER
 from apiserver.diagnosis.known_objects import RESOURCES
-from apiserver.diagnosis.progress import find_unready
+from apiserver.diagnosis.loading import diagnose
 from apiserver.diagnosis.readiness import SCALED, describe_unready_state
-from apiserver.diagnosis.verdicts import Problem
+from apiserver.diagnosis.verdicts import Problem, Severity
 from apiserver.errors import StatusError
 from apiserver.nodes.simulated import DeviceSource
 
@@ -219,9 +219,10 @@ async def wait_workloads(client: Client, applied: Iterable[Object]) -> list[Prob
     await asyncio.wait(waiting)
     for each in done:
         each.result()  # propagates its exception
-    unready = await find_unready(client, set().union(*uids_by_kind.values()))
+    diagnosis = await diagnose(client, uids=set().union(*uids_by_kind.values()))
+    unready = diagnosis.without_progress().select(Severity.PROBLEM)
     # A cloud provider may need minutes for a load balancer, or there may be no provider.
-    return [each for each in unready if not each.obstacle.is_progressing and each.obstacle.state != NO_BALANCER]
+    return [each for each in unready if each.obstacle.state != NO_BALANCER]
 
 
 def _count_ready(workload: Object) -> int:

@@ -19,7 +19,7 @@ from apiserver.dashboard.components import COMPONENTS
 from apiserver.dashboard.view_model import WATCHED, find_devices, read_columns
 from apiserver.diagnosis.history import fetch_history
 from apiserver.diagnosis.known_objects import time_of_event
-from apiserver.diagnosis.progress import explain
+from apiserver.diagnosis.loading import diagnose_object
 from apiserver.diagnosis.readiness import SERVICE_NAME
 from apiserver.errors import ignoring
 from apiserver.objects.kinds.core.pod_row import pod_status
@@ -54,8 +54,8 @@ async def _describe_object(client: Client, kind: str, key: str) -> dict[str, Any
         obj = await client.get(WATCHED[kind], name, namespace or None)
     if obj is None:
         return {"title": title, "text": "It no longer exists.", "facts": [], "sections": {}}
-    obstacle, events, history, extra_facts, pods = await asyncio.gather(
-        explain(client, kind, obj),
+    diagnosis, events, history, extra_facts, pods = await asyncio.gather(
+        diagnose_object(client, kind, obj),
         _read_events(client, kind, obj),
         fetch_history(client, resource_name(WATCHED[kind]), name, namespace or None),
         _read_extra_facts(client, kind, obj),
@@ -70,7 +70,7 @@ async def _describe_object(client: Client, kind: str, key: str) -> dict[str, Any
     metadata = {field: value for field, value in obj["metadata"].items() if field != "managedFields"}
     return {
         "title": title,
-        "text": "" if obstacle is None else f"Not ready: {obstacle}",
+        "text": "\n".join(f"{each.label.capitalize() or 'Not ready: '}{each.message}" for each in diagnosis.problems),
         "facts": facts + extra_facts,
         "sections": {
             "Events": events,

@@ -1,7 +1,12 @@
 """Cluster diagnostics: who changed what, and why an object is not ready. Works with any Kubernetes API server.
 
 progress        explains why an object is not ready, by following its dependencies
+loading         reads the objects for a diagnosis from an API server
 verdicts        the result of a diagnosis, and its one-line reason
+details         the decisive words of a message
+report          the lines of `why`
+conventions     the readiness of any kind, by the rules of kstatus
+deletions       what holds an object that is being deleted
 checks          mistakes in a spec that the status does not show
 readiness       the states of pods and workloads, in kubectl's terms
 conditions      reads status conditions as `kubectl wait` does

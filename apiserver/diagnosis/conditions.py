@@ -44,3 +44,19 @@ def explain_staleness(obj: Object, condition: Object | None = None) -> str:
             is_stale = observed < generation
             return f"its status is stale: it describes generation {observed}, not {generation}" if is_stale else ""
     return ""
+
+
+def describe_state(obj: Object | None) -> str:
+    """Describes an object's phase and conditions; if it has neither, the scalar fields of its status."""
+    if obj is None:
+        return "it does not exist"
+    status = status_of(obj)
+    if not status:
+        return "it has no status"
+    details = [f"phase {status['phase']}"] if "phase" in status else []
+    for condition in list_conditions(obj):
+        cause = f"{condition.get('reason', '')}: {condition.get('message', '')}"
+        stale = explain_staleness(obj, condition)
+        details.append(f"{condition['type']}={condition['status']} ({cause})" + (f", but {stale}" if stale else ""))
+    fields = ", ".join(f"{name}={value}" for name, value in status.items() if not isinstance(value, dict | list))
+    return "; ".join(details) or f"it has no conditions and no phase; its status: {fields or ', '.join(status)}"

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from functools import cached_property
 
 from apiserver.client import Object, controller_of, is_finished
+from apiserver.objects.kinds import catalog
 from apiserver.objects.meta import LabelSelector
 
 WORKLOADS = {
@@ -18,6 +20,7 @@ WORKLOADS = {
     "Job": "batch/v1/jobs",
     "Pod": "pods",
 }
+"""A workload creates only kinds that come later in this order."""
 RESOURCES = {
     "Node": "nodes",
     **WORKLOADS,
@@ -32,28 +35,56 @@ RESOURCES = {
 COMBINED = "(combined from similar events): "
 PVC_EVENTS = ("FailedBinding", "ExternalProvisioning")
 """The reasons of non-warning Events that explain why a PVC is pending."""
+MAX_DESCENDANTS = 1000
+_RANKS = {kind: rank for rank, kind in enumerate(WORKLOADS)}
+_BUILTIN_GROUPS = frozenset(each.group for each in catalog.resources())
+_WITH_STATUS = frozenset((each.group, each.kind) for each in catalog.resources() if each.has_status)
+
+
+def is_custom(obj: Object) -> bool:
+    """Whether the object is of a custom kind. That may have the name of a built-in kind, like Knative's Service."""
+    return obj.get("apiVersion", "").rpartition("/")[0] not in _BUILTIN_GROUPS
+
+
+def has_rules(kind: str, obj: Object) -> bool:
+    """Whether the object is of a kind in RESOURCES. Other kinds are judged by the API conventions."""
+    return kind in RESOURCES and not is_custom(obj)
+
+
+def has_readiness(group: str, kind: str) -> bool:
+    """Whether the objects of a kind may have a status. A ConfigMap has none."""
+    return group not in _BUILTIN_GROUPS or (group, kind) in _WITH_STATUS
 
 
 class KnownObjects:
-    """Indexes `objects`, which are keyed by kind as in RESOURCES. A missing kind is unknown, not empty."""
+    """Indexes `objects`, which are keyed by kind as in RESOURCES, and `others`, which are of any other kind.
 
-    def __init__(self, objects: Mapping[str, Collection[Object]]) -> None:
+    A kind of RESOURCES that is missing from `objects` is unknown, not empty.
+    """
+
+    def __init__(self, objects: Mapping[str, Collection[Object]], others: Sequence[Object] = ()) -> None:
         self._objects = objects
+        self._others = others
+        self._by_uid: dict[str, tuple[str, Object]] = {}
         self._named: dict[tuple[str, str, str], Object] = {}
-        self._children: defaultdict[str, list[tuple[str, Object]]] = defaultdict(list)
+        self._owned: defaultdict[str, list[tuple[str, Object]]] = defaultdict(list)
         self._labelled: defaultdict[tuple[str, str, str], list[Object]] = defaultdict(list)
         self._events: defaultdict[str, dict[str, str]] = defaultdict(dict)
         for kind, obj in self:
             metadata = obj["metadata"]
             namespace = metadata.get("namespace", "")
+            self._by_uid[metadata["uid"]] = kind, obj
+            for owner in metadata.get("ownerReferences") or ():
+                self._owned[owner["uid"]].append((kind, obj))
+            if is_custom(obj):
+                continue
             self._named[kind, namespace, metadata["name"]] = obj
-            owner = controller_of(obj)
-            if owner is not None:
-                self._children[owner["uid"]].append((kind, obj))
             if kind == "Pod" and not is_finished(obj):
                 for key, value in (metadata.get("labels") or {}).items():
                     self._labelled[namespace, key, value].append(obj)
-        for event in sorted(objects.get("Event", ()), key=time_of_event):
+        for event in sorted(
+            objects.get("Event", ()), key=lambda each: (time_of_event(each), each["metadata"].get("name", ""))
+        ):
             reason = event.get("reason", "")
             if event.get("type") == "Warning" or reason in PVC_EVENTS:
                 found = self._events[event["involvedObject"].get("uid", "")]
@@ -65,15 +96,64 @@ class KnownObjects:
         return kind in self._objects
 
     def __iter__(self) -> Iterator[tuple[str, Object]]:
-        """Iterates over all objects except Events, with their kinds, in the order of RESOURCES."""
-        return ((kind, obj) for kind in RESOURCES if kind != "Event" for obj in self.of_kind(kind))
+        """Iterates over all objects except Events, with their kinds, in the order of RESOURCES and then the others."""
+        yield from ((kind, obj) for kind in RESOURCES if kind != "Event" for obj in self.of_kind(kind))
+        yield from ((obj["kind"], obj) for obj in self._others)
 
     def of_kind(self, kind: str) -> Collection[Object]:
         return self._objects.get(kind, ())
 
     def children(self, owner: Object) -> list[tuple[str, Object]]:
-        """Returns the objects whose controller is `owner`, with their kinds."""
-        return self._children.get(owner["metadata"]["uid"], [])
+        """Returns the objects that a workload has created, with their kinds, oldest first."""
+        uid = owner["metadata"]["uid"]
+        found = [each for each in self.owned(owner) if self._find_creator(each[1]) == uid]
+        return sorted(found, key=lambda each: order_by_age(each[1]))
+
+    def is_created(self, obj: Object) -> bool:
+        """Whether a known workload has created the object, so that the workload's status covers it."""
+        return self._find_creator(obj) is not None
+
+    def _find_creator(self, obj: Object) -> str | None:
+        """Returns the UID of the workload that controls a workload or pod. The order of WORKLOADS rules out cycles."""
+        reference = controller_of(obj)
+        if reference is None or reference["uid"] not in self._by_uid:
+            return None
+        owner_kind, owner = self._by_uid[reference["uid"]]
+        kind, _ = self._by_uid.get(obj["metadata"]["uid"], ("", obj))
+        is_below = owner_kind in _RANKS and _RANKS[owner_kind] < _RANKS.get(kind, 0)
+        return reference["uid"] if is_below and not is_custom(owner) and not is_custom(obj) else None
+
+    def owners(self, obj: Object) -> list[Object]:
+        """Returns the known owners of an object, whether or not they are its controller."""
+        uids = (each["uid"] for each in obj["metadata"].get("ownerReferences") or ())
+        return [self._by_uid[uid][1] for uid in uids if uid in self._by_uid]
+
+    def owned(self, owner: Object) -> list[tuple[str, Object]]:
+        """Returns the objects that have an owner reference to `owner`, with their kinds."""
+        return self._owned.get(owner["metadata"]["uid"], [])
+
+    def descendants(self, owner: Object) -> list[tuple[str, Object]]:
+        """Returns the nearest MAX_DESCENDANTS objects that `owner` owns directly or indirectly, with their kinds."""
+        found, seen = [("", owner)], {owner["metadata"]["uid"]}
+        for _, parent in found:  # the list grows
+            for kind, obj in self.owned(parent):
+                if len(found) > MAX_DESCENDANTS:
+                    return found[1:]
+                if obj["metadata"]["uid"] not in seen:
+                    seen.add(obj["metadata"]["uid"])
+                    found.append((kind, obj))
+        return found[1:]
+
+    def in_namespace(self, namespace: str) -> list[tuple[str, Object]]:
+        """Returns the objects in a namespace, with their kinds."""
+        return self._by_namespace.get(namespace, [])
+
+    @cached_property
+    def _by_namespace(self) -> dict[str, list[tuple[str, Object]]]:
+        found = defaultdict(list)
+        for kind, obj in self:
+            found[obj["metadata"].get("namespace", "")].append((kind, obj))
+        return found
 
     def warnings(self, obj: Object) -> dict[str, str]:
         """Returns the messages of an object's warning Events by reason, newest last."""
@@ -98,6 +178,11 @@ class KnownObjects:
             and not is_finished(pod)
             and selector.matches(pod["metadata"].get("labels"))
         ]  # fmt: skip
+
+
+def order_by_age(obj: Object) -> tuple[str, str]:
+    """A sort key for oldest first. It makes a diagnosis independent of the order in which objects were read."""
+    return obj["metadata"].get("creationTimestamp", ""), obj["metadata"]["name"]
 
 
 def time_of_event(event: Object) -> str:

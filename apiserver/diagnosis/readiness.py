@@ -61,7 +61,11 @@ def _count_pods(kind: str, spec: Object, status: Object) -> str:
     ready = status.get("readyReplicas", status.get("numberReady", 0))
     if ready < desired:
         return f"{ready} of {desired} pods are ready"
-    return "" if _is_rolled_out(kind, spec, status, desired) else "its rollout is not finished"
+    if not _is_rolled_out(kind, spec, status, desired):
+        return "its rollout is paused" if spec.get("paused") else "its rollout is not finished"
+    available = status.get("availableReplicas", status.get("numberAvailable", 0))
+    is_too_young = spec.get("minReadySeconds") and available < desired
+    return f"{available} of {desired} pods are available" if is_too_young else ""
 
 
 def _is_rolled_out(kind: str, spec: Object, status: Object, desired: int) -> bool:
@@ -71,7 +75,9 @@ def _is_rolled_out(kind: str, spec: Object, status: Object, desired: int) -> boo
     """
     updated = status.get("updatedNumberScheduled" if kind == "DaemonSet" else "updatedReplicas", 0)
     if kind == "Deployment":
-        return bool(spec.get("paused") or desired <= updated == status.get("replicas", 0))
+        return bool(desired <= updated == status.get("replicas", 0))
+    if status.get("replicas", 0) > desired:
+        return False
     strategy = spec.get("updateStrategy") or {}
     if strategy.get("type") != "RollingUpdate":
         return True
@@ -103,6 +109,17 @@ def explain_pod(pod: Object, warnings: dict[str, str]) -> str:
         )
         return str(status.get("message") or next(terminations, last))
     return str(last or status.get("message") or (find_condition(pod, "Ready") or {}).get("message", ""))
+
+
+def find_pod_reason(pod: Object, warnings: dict[str, str]) -> str:
+    """Returns why an unready pod is stuck in one word, such as "Unschedulable". `warnings` is as for `explain_pod`."""
+    scheduled = find_condition(pod, "PodScheduled") or {}
+    if scheduled.get("status") == "False":
+        return str(scheduled.get("reason", "Unschedulable"))
+    status = pod_status(pod)
+    if not WAITING.fullmatch(status):
+        return status
+    return next(reversed(warnings), "NotReady" if status == "Running" else status)
 
 
 def _terminations(container: Object) -> Iterator[str]:

@@ -12,9 +12,11 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from apiserver.client import Object
+from apiserver.diagnosis.details import find_detail
 
 NOT_COMPLETE = "not complete"
 NOT_OBSERVED = "no controller has observed it yet"
+NO_CONSUMER = "it waits for its first consumer"
 
 
 class Verdict(StrEnum):
@@ -41,7 +43,7 @@ class Obstacle(NamedTuple):
         explanation: The cause in full; "" if none is reported.
         source: The object that the cause refers to, which may be a dependency.
         reason: The cause in a word or a few, such as "CrashLoopBackOff"; "" if `state` is short enough.
-        detail: The decisive words of `explanation`, such as "exit code 7"; "" if it is short enough.
+        detail: The decisive words of `explanation`, such as "exit code 7"; "" to let details.py pick them.
         pods: The pods that the cause affects.
     """
 
@@ -55,8 +57,8 @@ class Obstacle(NamedTuple):
 
     @property
     def is_progressing(self) -> bool:
-        """Whether this is normal progress: a Job is running, which may take hours, or an HPA has just been created."""
-        return self.state in (NOT_COMPLETE, NOT_OBSERVED) and not self.explanation
+        """Whether this is normal progress: a Job is running, an HPA is new, or a PVC waits for a pod."""
+        return self.state in (NOT_COMPLETE, NOT_OBSERVED, NO_CONSUMER) and not self.explanation
 
     def __str__(self) -> str:
         """Returns the state and the cause on one line."""
@@ -92,7 +94,7 @@ class Problem(NamedTuple):
     @property
     def detail(self) -> str:
         """The decisive words of the message, such as "exit code 7"; "" if the reason says everything."""
-        return " ".join((self.obstacle.detail or self.obstacle.explanation).split())
+        return self.obstacle.detail or find_detail(self.obstacle.explanation, self.reason)
 
     @property
     def message(self) -> str:
@@ -104,10 +106,14 @@ class Problem(NamedTuple):
         """The pods that the cause affects."""
         return self.obstacle.pods
 
+    @property
+    def label(self) -> str:
+        """The prefix of its line: "warning: ", "unknown: ", or "" if the object is not ready."""
+        return "" if self.severity is Severity.PROBLEM else f"{self.severity}: "
+
     def __str__(self) -> str:
-        """Returns the name and the message. A warning or an unknown verdict is labelled as such."""
-        label = "" if self.severity is Severity.PROBLEM else f"{self.severity}: "
-        return f"{label}{self.name}: {self.message}"
+        """Returns the label, the name and the message."""
+        return f"{self.label}{self.name}: {self.message}"
 
 
 class Diagnosis(NamedTuple):
@@ -124,6 +130,10 @@ class Diagnosis(NamedTuple):
     def select(self, severity: Severity) -> list[Problem]:
         """Returns the problems of one severity."""
         return [each for each in self.problems if each.severity is severity]
+
+    def without_progress(self) -> Diagnosis:
+        """Returns the diagnosis without the objects that only need more time, such as running Jobs."""
+        return self._replace(problems=[each for each in self.problems if not each.obstacle.is_progressing])
 
     @property
     def verdict(self) -> Verdict:

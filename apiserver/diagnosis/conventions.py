@@ -1,0 +1,90 @@
+"""Judges an object of any kind by the API conventions: observedGeneration, conditions and phase.
+
+The first rule that applies decides:
+
+    observedGeneration is behind                        not ready
+    Stalled or Reconciling is True                      not ready
+    Ready or Available exists                           its status
+    another well-known condition, or a well-known phase its meaning
+    observedGeneration is current, and nothing else     ready
+
+If none applies, a built-in kind has no readiness, and a custom resource is unknown. kstatus calls both ready, but a
+custom resource without a status may have no controller at all.
+
+Upstream: kstatus (sigs.k8s.io/cli-utils, pkg/kstatus/status).
+"""
+
+from __future__ import annotations
+
+from apiserver.client import Object
+from apiserver.diagnosis.conditions import (
+    describe_state,
+    explain_staleness,
+    list_conditions,
+    match_condition,
+    status_of,
+)
+from apiserver.diagnosis.verdicts import Obstacle, Severity
+
+BLOCKING_CONDITIONS = ("Stalled", "Reconciling")
+READY_CONDITIONS = ("Ready", "Available")
+GOOD_CONDITIONS = ("NamesAccepted", "Established", "Programmed", "Healthy", "Succeeded", "Complete", "Reconciled")
+"""Conditions that mean readiness for a kind without Ready or Available."""
+REQUIRED_CONDITIONS = ("Accepted", "ResolvedRefs", "Synced")
+"""Conditions that prevent readiness if they are False, but do not prove it."""
+BAD_CONDITIONS = ("Failed", "Degraded", "Error", "Denied", "Dangling")
+GOOD_PHASES = ("ready", "running", "active", "available", "bound", "healthy", "succeeded", "complete", "completed")
+BAD_PHASES = ("pending", "creating", "provisioning", "initializing", "progressing", "degraded", "error", "failed")
+
+
+def explain_by_convention(obj: Object, *, is_custom: bool) -> Obstacle | None:
+    """Returns why an object is not ready, or why that is unknown; None if it is ready."""
+    deciding = _match(obj, READY_CONDITIONS)
+    for condition in deciding or [{}]:
+        if stale := explain_staleness(obj, condition):
+            return Obstacle(stale, "", obj, reason="StaleStatus", detail=stale.partition(": ")[2])
+    bad, required = _match(obj, BLOCKING_CONDITIONS), deciding
+    if not deciding:
+        deciding = _match(obj, GOOD_CONDITIONS)
+        bad, required = bad + _match(obj, BAD_CONDITIONS), deciding + _match(obj, REQUIRED_CONDITIONS)
+    for condition in bad:
+        if _is_true(condition):
+            return _explain_condition(obj, condition["type"], condition)
+    for condition in required:
+        if stale := explain_staleness(obj, condition):
+            return Obstacle(stale, "", obj)
+        if not _is_true(condition):
+            return _explain_condition(obj, f"not {condition['type']}", condition)
+    return None if deciding else _explain_without_conditions(obj, is_custom=is_custom)
+
+
+def _match(obj: Object, names: tuple[str, ...]) -> list[Object]:
+    return [found for name in names if (found := match_condition(obj, name))]
+
+
+def _is_true(condition: Object) -> bool:
+    return bool(condition["status"].lower() == "true")
+
+
+def _explain_condition(obj: Object, state: str, condition: Object) -> Obstacle:
+    reason = str(condition.get("reason") or "")
+    return Obstacle(state, str(condition.get("message") or reason), obj, reason=reason)
+
+
+def _explain_without_conditions(obj: Object, *, is_custom: bool) -> Obstacle | None:
+    """Judges an object that has no deciding condition."""
+    status = status_of(obj)
+    phase = str(status.get("phase") or status.get("state") or "")
+    message = str(status.get("message") or "")
+    if phase.lower() in BAD_PHASES:
+        return Obstacle(phase, message, obj)
+    if status.get("ready") is False:
+        return Obstacle("not ready", message, obj)
+    if not is_custom or phase.lower() in GOOD_PHASES or status.get("ready") is True:
+        return None
+    if not status:
+        return Obstacle("it has no status", "no controller has reported on it", obj, Severity.UNKNOWN, "NoStatus")
+    others = [each for each in list_conditions(obj) if each["type"] not in (*BLOCKING_CONDITIONS, *BAD_CONDITIONS)]
+    if type(status.get("observedGeneration")) is int and not phase and not others:
+        return None
+    return Obstacle("it reports no readiness", describe_state(obj), obj, Severity.UNKNOWN, "NoReadyCondition")

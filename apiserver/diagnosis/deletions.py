@@ -1,0 +1,65 @@
+"""Explains a deletion in progress: which object holds it, and with which finalizer."""
+
+from __future__ import annotations
+
+from apiserver.client import Object, is_deleting, is_finished
+from apiserver.diagnosis.conditions import list_conditions
+from apiserver.diagnosis.known_objects import KnownObjects
+from apiserver.diagnosis.verdicts import Obstacle, name_of
+
+DELETING = "it is being deleted"
+REASON = "Terminating"
+PVC_PROTECTION = "kubernetes.io/pvc-protection"
+WAITING_FINALIZERS = ("foregroundDeletion", "batch.kubernetes.io/job-tracking", PVC_PROTECTION)
+"""Finalizers that Kubernetes removes by itself, as soon as other objects are gone or updated."""
+
+
+def explain_deletion(known: KnownObjects, kind: str, obj: Object) -> Obstacle:
+    """Returns the obstacle of an object that is being deleted. Its explanation is "" if nothing holds the object."""
+    holders = [each for each in _find_contents(known, kind, obj) if is_deleting(each[1])]
+    holders.sort(key=lambda each: (not is_held(each[1]), not _finalizers(each[1]), name_of(each[1], each[0])))
+    if holders:
+        holder_kind, holder = holders[0]
+        cause = f"has the finalizers {_finalizers(holder)}" if _finalizers(holder) else "is still terminating"
+        more = f"; {len(holders) - 1} more objects remain" if holders[2:] else ""
+        explanation = f"{holder_kind.lower()}/{holder['metadata']['name']} {cause}{more}"
+        pods = tuple(each for each_kind, each in holders if each_kind == "Pod")
+        return Obstacle(DELETING, explanation, holder, reason=REASON, pods=pods)
+    causes = [f"finalizers remain: {_finalizers(obj)}"] if _finalizers(obj) else []
+    if kind == "Namespace":
+        causes += [each.get("message", "") for each in list_conditions(obj) if each["status"] == "True"]
+    if PVC_PROTECTION in _finalizers(obj):
+        causes += [f"pod/{pod['metadata']['name']} uses it" for pod in _find_users(known, obj)[:1]]
+    return Obstacle(DELETING, "; ".join(causes), obj, reason=REASON)
+
+
+def is_held(obj: Object) -> bool:
+    """Whether an object is being deleted, and waits for a finalizer that Kubernetes does not remove by itself."""
+    return is_deleting(obj) and any(each not in WAITING_FINALIZERS for each in obj["metadata"].get("finalizers") or ())
+
+
+def _finalizers(obj: Object) -> str:
+    return ", ".join(obj["metadata"].get("finalizers") or ())
+
+
+def _find_contents(known: KnownObjects, kind: str, obj: Object) -> list[tuple[str, Object]]:
+    """Returns the objects that must be gone before this one, with their kinds."""
+    metadata = obj["metadata"]
+    if kind == "Namespace":
+        return known.in_namespace(metadata["name"])
+    if kind == "CustomResourceDefinition" and "names" in obj.get("spec", ()):
+        prefix, defined = f"{obj['spec']['group']}/", obj["spec"]["names"]["kind"]
+        return [each for each in known if each[0] == defined and each[1].get("apiVersion", "").startswith(prefix)]
+    return known.descendants(obj) if "foregroundDeletion" in _finalizers(obj) else []
+
+
+def _find_users(known: KnownObjects, pvc: Object) -> list[Object]:
+    namespace, name = pvc["metadata"].get("namespace"), pvc["metadata"]["name"]
+    users = [
+        pod
+        for pod in known.of_kind("Pod")
+        if pod["metadata"]["namespace"] == namespace and not is_finished(pod)
+        for volume in pod["spec"].get("volumes") or ()
+        if (volume.get("persistentVolumeClaim") or {}).get("claimName") == name
+    ]
+    return sorted(users, key=lambda pod: pod["metadata"]["name"])

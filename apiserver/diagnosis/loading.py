@@ -1,0 +1,140 @@
+"""Reads the objects that a diagnosis needs from an API server, and diagnoses them.
+
+The kinds of RESOURCES have their own rules. Every other kind comes from discovery. Of built-in kinds without a status,
+such as Secrets, only the metadata is read: they may own objects, or wait for a finalizer.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Iterable, Sequence
+from typing import NamedTuple
+
+from apiserver.client import Client, Object, ServedResource, discover, is_deleting, resource_name
+from apiserver.diagnosis.known_objects import RESOURCES, has_readiness, has_rules
+from apiserver.diagnosis.progress import ReadinessExplainer
+from apiserver.diagnosis.verdicts import Diagnosis, Problem
+from apiserver.errors import ServerUnreachableError, StatusError, ignoring
+from apiserver.scheduler import Simulation
+
+DEVICE_OBJECTS = ("resourceslices", "deviceclasses", "devicetaintrules", "resourceclaims")
+PARTS_OF_PODS = ("PodCertificateRequest", "ResourceClaim")
+"""Kinds that the role `view` may not list. Nothing is missed, because their problems show in the status of pods."""
+MAX_CONCURRENT_LISTS = 8
+LIST_TIMEOUT_S = 10.0
+"""How long the list of another kind may take. Its conversion webhook or aggregated API server may hang."""
+
+
+class OtherObjects(NamedTuple):
+    """The objects of the kinds that are not in RESOURCES, and the resources that could not be listed."""
+
+    objects: Sequence[Object] = ()
+    unlisted: Sequence[str] = ()
+
+
+async def diagnose(client: Client, namespace: str | None = None, uids: Collection[str] | None = None) -> Diagnosis:
+    """Diagnoses the objects of a cluster or of one namespace. `uids` is as for `ReadinessExplainer.diagnose`."""
+    others = await load_other_objects(client, namespace)
+    explainer, unlisted = await _load_explainer(client, namespace, others.objects)
+    problems = [await _add_devices(client, each) for each in explainer.diagnose(uids).problems]
+    return Diagnosis(problems, [*unlisted, *others.unlisted])
+
+
+async def diagnose_object(client: Client, kind: str, obj: Object) -> Diagnosis:
+    """Diagnoses one object. It reads other kinds than those of RESOURCES only if they can change the result."""
+    metadata, is_ruled = obj["metadata"], has_rules(kind, obj)
+    if is_ruled and kind == "Node":
+        return Diagnosis(ReadinessExplainer({}).examine(kind, obj))
+    namespace = metadata.get("namespace") or (metadata["name"] if kind == "Namespace" else None)
+    others = OtherObjects() if is_ruled and not is_deleting(obj) else await load_other_objects(client, namespace)
+    explainer, _ = await _load_explainer(client, namespace, others.objects)
+    return Diagnosis([await _add_devices(client, each) for each in explainer.examine(kind, obj)])
+
+
+async def load_other_objects(client: Client, namespace: str | None) -> OtherObjects:
+    """Lists the kinds that are not in RESOURCES: all of them, or those in one namespace and the Namespace itself."""
+    discovery = await discover(client)
+    objects: list[Object] = []
+    unlisted = [failure.partition(": ")[0] for failure in discovery.failed]
+    slots = asyncio.Semaphore(MAX_CONCURRENT_LISTS)
+
+    async def read(resource: ServedResource) -> None:
+        type_meta = {"apiVersion": resource.api_version, "kind": resource.kind}
+        is_judged = has_readiness(resource.name.group, resource.kind)
+        try:
+            async with slots, asyncio.timeout(LIST_TIMEOUT_S):
+                items, _ = await client.list_all(resource.name, namespace, metadata_only=not is_judged)
+            objects.extend(item | type_meta for item in items)
+        except (StatusError, TimeoutError) as error:
+            is_gone = isinstance(error, StatusError) and error.code == 404
+            if is_judged and not is_gone and resource.kind not in PARTS_OF_PODS:
+                unlisted.append(f"{resource.name.plural}.{resource.name.group}".rstrip("."))
+
+    await asyncio.gather(*map(read, _select_others(discovery.resources, namespace)))
+    if namespace is not None:
+        with ignoring("NotFound", "Forbidden"):
+            objects.append(await client.get("namespaces", namespace))
+    objects.sort(key=lambda obj: (obj["kind"], obj["metadata"].get("namespace", ""), obj["metadata"]["name"]))
+    return OtherObjects(objects, sorted(unlisted))
+
+
+def _select_others(resources: Iterable[ServedResource], namespace: str | None) -> list[ServedResource]:
+    """Returns the stored resources that are not in RESOURCES. Computed ones, such as metrics, cannot be watched."""
+    known = {(name.group, name.plural) for name in map(resource_name, RESOURCES.values())}
+    known.add(("events.k8s.io", "events"))
+    return [
+        each
+        for each in resources
+        if {"list", "watch"} <= each.verbs
+        and (each.name.group, each.name.plural) not in known
+        and (each.namespaced or namespace is None)
+    ]
+
+
+async def _load_explainer(
+    client: Client, namespace: str | None, others: Sequence[Object]
+) -> tuple[ReadinessExplainer, list[str]]:
+    """Lists RESOURCES in a cluster, or in one namespace plus the nodes. Also returns those that are forbidden."""
+    forbidden = []
+
+    async def read(kind: str, resource: str) -> Collection[Object] | None:
+        scope = None if kind == "Node" else namespace
+        try:
+            return (await client.list_all(resource, scope))[0]
+        except StatusError as error:
+            if error.code not in (403, 404):
+                raise
+            name = resource_name(resource)
+            if error.code == 403 and scope == namespace and has_readiness(name.group, kind):
+                forbidden.append(name.plural)
+            return None
+
+    found = await asyncio.gather(*(read(*item) for item in RESOURCES.items()))
+    objects = {kind: items for kind, items in zip(RESOURCES, found, strict=True) if items is not None}
+    return ReadinessExplainer(objects, others), sorted(forbidden)
+
+
+async def _add_devices(client: Client, problem: Problem) -> Problem:
+    obstacle = problem.obstacle
+    devices = await _explain_devices(client, obstacle.source) if obstacle.pods else ""
+    if not devices or devices in obstacle.explanation:
+        return problem
+    return problem._replace(obstacle=obstacle._replace(explanation=f"{obstacle.explanation}; {devices}"))
+
+
+async def _explain_devices(client: Client, pod: Object) -> str:
+    """Explains why an unscheduled pod's ResourceClaims are missing or cannot be allocated; "" for any other object."""
+    spec = pod.get("spec") or {}
+    if "containers" not in spec or "resourceClaims" not in spec or spec.get("nodeName"):
+        return ""
+    try:
+        nodes, _ = await client.list_all("nodes")
+        others: list[Object] = []
+        for name in DEVICE_OBJECTS:
+            with ignoring("NotFound"):  # older versions of Kubernetes lack DeviceTaintRules
+                others += (await client.list_all(f"resource.k8s.io/v1/{name}"))[0]
+    except (StatusError, ServerUnreachableError):
+        return ""
+    (placement,) = Simulation(nodes, [pod], others=others).run()
+    message, *details = placement.why.split("\n")
+    return "" if placement.node else "; ".join(details or [message])

@@ -1,0 +1,71 @@
+"""The output of `apiserver why` and `kube.why`."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
+
+from apiserver.client import Client, Object
+from apiserver.diagnosis.loading import diagnose, diagnose_object
+from apiserver.diagnosis.verdicts import Diagnosis, Problem, Severity, Verdict
+
+MAX_UNKNOWN_PER_KIND = 3
+"""Some custom kinds never have a status, and a cluster may have hundreds of their objects."""
+MAX_NAMES = 10
+
+
+class Report(NamedTuple):
+    """A verdict, a line for each finding, and the names of the objects that only need more time."""
+
+    verdict: Verdict
+    lines: Sequence[str]
+    in_progress: Sequence[str] = ()
+
+    def summarize(self) -> str:
+        """Returns the last line of the report on a cluster; "" if it has problems."""
+        if self.verdict is Verdict.NOT_READY:
+            return ""
+        summary = "no problem was found" if self.in_progress else "everything is ready"
+        if self.verdict is Verdict.UNKNOWN:
+            summary = "no problem was found, but not everything could be examined"
+        return summary + (f"; still in progress: {_join(self.in_progress)}" if self.in_progress else "")
+
+
+async def report_object(client: Client, kind: str, obj: Object) -> Report:
+    """Reports on one object. The lines do not contain its name."""
+    diagnosis = await diagnose_object(client, kind, obj)
+    return Report(diagnosis.verdict, [f"{each.label}{each.message}" for each in diagnosis.problems])
+
+
+async def report_cluster(client: Client, namespaces: Iterable[str | None], store_problems: Sequence[str]) -> Report:
+    """Reports on namespaces, where None means the whole cluster. The lines start with `store_problems`."""
+    problems: list[Problem] = []
+    unlisted: set[str] = set()
+    for namespace in namespaces:
+        found = await diagnose(client, namespace)
+        problems += found.problems
+        unlisted.update(found.unlisted)
+    diagnosis = Diagnosis(problems, sorted(unlisted)).without_progress()
+    in_progress = [each.name for each in problems if each.obstacle.is_progressing]
+    verdict = Verdict.NOT_READY if store_problems else diagnosis.verdict
+    return Report(verdict, [*store_problems, *_format_lines(diagnosis)], in_progress)
+
+
+def _format_lines(diagnosis: Diagnosis) -> list[str]:
+    """Returns a line for each problem, then the warnings, then what was not examined."""
+    lines = [str(each) for severity in (Severity.PROBLEM, Severity.WARNING) for each in diagnosis.select(severity)]
+    counts: Counter[str] = Counter()
+    for each in diagnosis.select(Severity.UNKNOWN):
+        counts[each.kind] += 1
+        if counts[each.kind] <= MAX_UNKNOWN_PER_KIND:
+            lines.append(str(each))
+    omitted = {kind: count - MAX_UNKNOWN_PER_KIND for kind, count in counts.items() if count > MAX_UNKNOWN_PER_KIND}
+    lines += [f"unknown: {count} more of the kind {kind}" for kind, count in omitted.items()]
+    if diagnosis.unlisted:
+        lines.append(f"unknown: could not list {_join(diagnosis.unlisted)}")
+    return lines
+
+
+def _join(names: Sequence[str]) -> str:
+    return ", ".join(names[:MAX_NAMES]) + (f" and {len(names) - MAX_NAMES} more" if names[MAX_NAMES:] else "")

@@ -4,7 +4,7 @@
 // On a phone, where the page may grow, only these limits apply.
 const SIZES = [
   { name: 'cards', pods: 16, nodes: 9 },
-  { name: 'chips', pods: 80, nodes: 9 },
+  { name: 'chips', pods: 80, nodes: 40 },
   { name: 'squares', pods: 300, nodes: Infinity },
   { name: 'grouped', pods: Infinity, nodes: Infinity },
   { name: 'tiny', pods: Infinity, nodes: Infinity },

@@ -94,10 +94,11 @@ class Dashboard extends Component {
     const lines = changes.slice(Math.max(0, position - MAX_LINES), position)
     // Problems describe the present, so they do not mark the objects of a paused replay.
     const isPast = timeline.speed === 'paused' && !timeline.isNow
-    const current = isPast ? [] : problems.rows
+    const rows = problems?.rows || []
+    const current = isPast ? [] : rows
     const levels = new Map(current.toReversed().flatMap(({ objects, level }) => objects.map(({ key }) => [key, level])))
     const concerned = new Set(current.flatMap(({ level, pods }) => (level === 'problem' ? pods : [])))
-    const chosen = problems.rows.find(({ id }) => id === selected)?.pods
+    const chosen = rows.find(({ id }) => id === selected)?.pods
     return html`<header>
         <h1>Cluster</h1>
         ${this.renderTimeline()}
@@ -107,7 +108,7 @@ class Dashboard extends Component {
       ${outage && html`<p class="alert" role="alert">${outage} ${timeline.isKnown && 'This is what was known last.'}</p>`}
       ${rejected.length > 0 && html`<p class="alert">You may not see: ${rejected.join(', ')}</p>`}
       <main onClick=${this.open}>
-        ${problems.rows.length > 0 && html`<${Problems} problems=${problems} selected=${selected} isPast=${isPast} onSelect=${(id, then) => this.setState({ selected: id }, then)} />`}
+        ${rows.length > 0 && html`<${Problems} problems=${problems} selected=${selected} isPast=${isPast} onSelect=${(id, then) => this.setState({ selected: id }, then)} />`}
         ${!timeline.isKnown ? html`<p>Reading the cluster…</p>` : isTable ? html`<${Tables} timeline=${timeline} />`
           : html`<${Picture} timeline=${timeline} change=${changes[position - 1]} concerned=${concerned} lit=${lit || (chosen?.length ? new Set(chosen) : null)} />`}
         <aside>

@@ -8,6 +8,7 @@ import { readLines } from './server.js'
 const MAX_CHANGES = 5000
 const RETRY_MS = 1000
 const SILENCE_MS = 5000 // the server sends a heartbeat every second
+const SETTLE_MS = 2500 // the list of problems opens only if they last this long, because every new pod is unready at first
 const SLOW_MS = 1100
 const HURRY = 30 // if more changes than this wait to be shown, "slow" goes faster
 const FEW_NODES = 6
@@ -22,7 +23,7 @@ export class Timeline {
   changes = [] // as the server sent them; `old` holds the previous view models
   position = 0
   speed = 'paused' // 'live', 'slow' or 'paused'
-  problems = { rows: [], totals: {}, omitted: 0 }
+  problems = null // see apiserver/dashboard/problems.py
   rejected = []
   store = {}
   outage = '' // why the stream is interrupted
@@ -52,8 +53,9 @@ export class Timeline {
     }
   }
 
-  receive({ objects, changes = [], outage, ...news }) {
+  receive({ objects, changes = [], outage, problems, ...news }) {
     Object.assign(this, news)
+    if (problems) this.receiveProblems(problems)
     if (outage !== undefined) this.outage = outage && `${outage[0].toUpperCase()}${outage.slice(1)}.`
     if (objects) this.begin(objects, changes)
     else {
@@ -61,6 +63,19 @@ export class Timeline {
       if (this.speed === 'live') this.go(this.changes.length)
     }
     this.onUpdate()
+  }
+
+  receiveProblems(problems) {
+    this.newestProblems = problems
+    const show = () => {
+      clearTimeout(this.settling)
+      this.settling = null
+      this.problems = this.newestProblems
+      this.onUpdate()
+    }
+    const wouldOpen = this.problems?.rows.length === 0 && problems.rows.length > 0
+    if (wouldOpen) this.settling ??= setTimeout(show, SETTLE_MS)
+    else show()
   }
 
   begin(objects, changes) {

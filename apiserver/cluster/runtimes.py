@@ -1,5 +1,6 @@
 """Validates the pod runtime (simulated, process or cri), and derives the settings that depend on it."""
 
+import sys
 from collections.abc import Iterable
 from pathlib import Path
 from typing import TypeVar, get_args
@@ -28,6 +29,8 @@ def check_runtime(name: str) -> str:
     kind, _, socket = name.partition(":")
     if kind not in RUNTIMES or (socket and kind != "cri"):
         raise ValueError(f"runtime is {name!r}; it must be one of: {', '.join(RUNTIMES)}")
+    if kind != "simulated" and sys.platform != "linux":
+        raise ValueError(f"the runtime {kind} needs Linux; the default runtime, simulated, does not")
     if socket and not Path(socket).is_socket():
         raise ValueError(f"no container runtime listens at {socket}: there is no such socket")
     if name == "process" and not can_protect_files():

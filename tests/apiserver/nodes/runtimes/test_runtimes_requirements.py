@@ -62,6 +62,15 @@ def test_a_cluster_names_the_missing_packages_before_it_starts(binaries):
         LocalCluster(nodes=1, runtime="cri")
 
 
+@pytest.mark.parametrize("runtime", ["process", "cri"])
+def test_other_systems_are_referred_to_simulated_nodes(monkeypatch, runtime):
+    monkeypatch.setattr("sys.platform", "darwin")
+    with pytest.raises(
+        ValueError, match=f"the runtime {runtime} needs Linux; the default runtime, simulated, does not"
+    ):
+        LocalCluster(nodes=1, runtime=runtime)
+
+
 def test_host_binaries_are_recognized():
     shell = shutil.which("sh")
     assert shell is not None and not requirements.is_static(Path(shell))

@@ -195,7 +195,7 @@ class NodeControl(Control):
 
     A killed or paused simulated node stops sending heartbeats: its pods keep their status until it restarts. Killing a
     device evicts its pods; pausing a device prevents its allocation to new pods. Killing a real node also kills its
-    pods' processes; pausing it stops only the kubelet.
+    pods' processes; pausing it stops only the kubelet. A restarted node registers again if its Node was deleted.
     """
 
     def __init__(self, nodes: Fleet | RealNodes | None) -> None:
@@ -211,12 +211,13 @@ class NodeControl(Control):
         nodes = self._nodes
         if isinstance(nodes, Fleet):
             node_name, slash, device_name = name.partition("/")
-            node = nodes.node(node_name)
             if slash:
-                device = node.device(device_name)
+                device = nodes.node(node_name).device(device_name)
                 await {"kill": device.fail, "pause": device.busy, "start": device.recover}[verb]()
+            elif verb == "start":
+                await nodes.restart_node(name)
             else:
-                (node.recover if verb == "start" else node.fail)()
+                nodes.node(name).fail()
         elif nodes is not None:
             await apply_verb({"kill": nodes.kill, "pause": nodes.pause, "start": nodes.start}, verb, name)
         else:

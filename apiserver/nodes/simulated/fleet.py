@@ -209,6 +209,22 @@ class Fleet:
             await self._nodes.add(name, labels or {}, capacity or {})
         return self.node(name)
 
+    async def restart_node(self, name: str) -> None:
+        """Restarts the kubelet of a node. As in Kubernetes, it registers the node again if the Node was deleted.
+
+        Args:
+            name: The name of the node, such as "node-0".
+
+        Raises:
+            ValueError: The fleet has never had such a node.
+            RuntimeError: The fleet has stopped.
+        """
+        await self.registered.wait()
+        self._check_running()
+        with using_features(self._features):
+            await self._nodes.register_if_deleted(name)
+        self.node(name).recover()
+
     def _find_pod(self, namespace: str, name: str) -> Object | None:
         pod = self._pods.get(name, namespace)
         node = None if pod is None else self._nodes.find_present(pod["spec"].get("nodeName") or "")

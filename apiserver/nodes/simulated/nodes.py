@@ -6,9 +6,9 @@ holds the numbers of the groups that are due, and the names of nodes that need i
 a renewal that the batch left out.
 
 A node whose Node object is deleted is no longer simulated: its lease is not renewed, and its pods are left to the pod
-garbage collector. If a Node of that name is created, the simulation resumes. A node restores its conditions and
-addresses if another client changes them. It keeps changes to its capacity, so that tests can simulate different
-hardware. A failed node (node_handle.py) sends nothing.
+garbage collector. The simulation resumes if a Node of that name is created, or if the node is restarted. A node restores
+its conditions and addresses if another client changes them. It keeps changes to its capacity, so that tests can simulate
+different hardware. A failed node (node_handle.py) sends nothing.
 
 Upstream: pkg/kubelet/kubelet_node_status.go.
 """
@@ -217,6 +217,12 @@ class SimulatedNodes:
         known = self._nodes.get(name)
         index = known.index if known is not None else 1 + max((each.index for each in self._nodes.values()), default=-1)
         await self._register(self._add(self._build_spec(name, index, labels, capacity)))
+
+    async def register_if_deleted(self, name: str) -> None:
+        """Registers a node again, with its labels, capacity and devices, if its Node object was deleted."""
+        known = self._nodes.get(name)
+        if known is not None and not known.present:
+            await self._register(self._add(NodeSpec(name, known.index, known.labels, known.capacity, known.devices)))
 
     async def register(self) -> None:
         """Registers every node, a few at a time. Waits and raises as NodeRegistration.register does."""

@@ -60,6 +60,23 @@ def test_a_killed_node_is_noticed_and_comes_back(kube: LocalCluster):
     kube.wait("node/node-1", "Ready")
 
 
+@pytest.mark.parametrize(("deleted_s", "keeps_pod"), [(0, True), (120, False)])
+def test_a_restarted_node_registers_again_if_it_was_deleted(kube: LocalCluster, deleted_s: int, keeps_pod: bool):
+    kube.add_node("small", labels={"size": "s"}, capacity={"cpu": "2"})
+    kube.apply(pod("old", nodeSelector={"size": "s"}))
+    kube.wait("pod/old", "Running")
+    assert send(kube.url, "small/kill") == (200, {})
+    kube.delete("node/small")
+    kube.advance(deleted_s)
+    assert send(kube.url, "small/start") == (200, {})
+    kube.apply(pod("new", nodeSelector={"size": "s"}))
+    kube.advance(120)
+    assert kube.wait("node/small", "Ready")["status"]["capacity"]["cpu"] == "2"
+    running = [each for each in kube.list("pods") if is_ready(each)]
+    assert [each["metadata"]["name"] for each in running] == (["new", "old"] if keeps_pod else ["new"])
+    assert len({each["status"]["podIP"] for each in running}) == len(running)
+
+
 def test_nothing_counts_as_stopped_after_a_reset(kube: LocalCluster):
     for name, verb in (("scheduler", "kill"), ("controllers", "pause"), ("node-1", "kill")):
         assert send(kube.url, f"{name}/{verb}") == (200, {})

@@ -1,4 +1,4 @@
-"""The lesson in docs/teaching.md works as a class types it, and the dashboard shows word for word what it says."""
+"""Both variants of docs/teaching.md work as a class types them, and the dashboard shows word for word what they say."""
 
 from __future__ import annotations
 
@@ -12,35 +12,77 @@ from typing import Any
 import pytest
 
 from apiserver.nodes.runtimes import missing_packages
-from tests.docs.test_docs_tutorials import ROOT, run, skip_without_namespaces, snippets
+from tests.docs.test_docs_tutorials import ROOT, run, skip_without_namespaces
 from tests.ports import free_ports
+from tests.processes import find_binary
 from tests.waiting import WAIT_S
 
 MISSING = [*missing_packages("cri"), *(name for name in ("buildah", "curl") if not shutil.which(name))]
 CHROMIUM = shutil.which("chromium")
+VARIANTS = ("Real nodes", "Simulated nodes")
+WAITING_S = 120
+"""The time for which the lesson waits for controllers, in addition to the time that its commands take."""
 
 
 @pytest.mark.skipif(MISSING != [], reason=f"not installed: {' '.join(MISSING)}")
-def test_the_lesson(tmp_path: Path):
+def test_the_lesson_with_real_nodes(tmp_path: Path):
     asyncio.run(skip_without_namespaces())
     (tmp_path / "examples").symlink_to(ROOT / "examples")
-    (port,) = free_ports(1)
-    commands = re.sub(r"(?<=-p )8080|(?<=127.0.0.1:)8080", str(port), snippets("teaching.md", "sh"))
-    lesson, end = commands.rstrip().rsplit("\n", 1)
-    assert end == "apiserver down"
-    try:
-        output = run(tmp_path, "bash", "-ec", f"trap 'kill $(jobs -p) || true' EXIT\n{lesson}")
-        if CHROMIUM is not None:
-            follow(json.loads(run(tmp_path, "apiserver", "status", "--json"))["dashboard_url"])
-    finally:
-        run(tmp_path, "apiserver", "down")
+    output = take_lesson(tmp_path, "Real nodes")
     assert "hello 1 from container\n" in output
     assert len(re.findall("^hello 1 from hello-", output, re.M)) == 4
-    assert len(re.findall("^hello 2 from hello-", output, re.M)) == 1
+    assert len(re.findall("^hello 2 from hello-", output, re.M)) == 2
+    assert "no response\nhello 2 from hello-" in output, "the pods do not serve requests without a quorum"
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not find_binary("kubectl"), reason="kubectl is not installed")
+def test_the_lesson_with_simulated_nodes(tmp_path: Path):
+    output = take_lesson(tmp_path, "Simulated nodes")
+    (endpoints,) = re.findall(r"^hello-\S+ +IPv4 +80 +(\S+)", output, re.M)
+    assert sorted(endpoints.split(",")) == sorted(re.findall(r" Running .* (\S+) +node-\d", output))
+    assert re.search(r"^hello-\S+ +0 .* hello:1 ", output, re.M), "the old ReplicaSet is not empty"
+    assert re.search(r"^hello-\S+ +3 .* hello:2 ", output, re.M)
+
+
+def test_simulated_nodes_need_only_kubectl():
+    lines = read_commands(read_lesson("Simulated nodes")).splitlines()
+    assert {line.split()[0] for line in lines} == {"export", "apiserver", "kubectl"}
+    assert not [line for line in lines if line.startswith("apiserver image") or "--runtime" in line]
+
+
+def read_lesson(variant: str) -> str:
+    """The page without the paragraphs of the other variant, and without the code blocks that follow these."""
+    (other,) = set(VARIANTS) - {variant}
+    paragraph_and_blocks = rf"^\*\*{other}:\*\*.*?\n\n(```\w+\n.*?^```\n\n)*"
+    return re.sub(paragraph_and_blocks, "", (ROOT / "docs/teaching.md").read_text(), flags=re.M | re.S)
+
+
+def read_commands(lesson: str) -> str:
+    return "".join(re.findall(r"^```sh\n(.*?)^```", lesson, re.M | re.S))
+
+
+def take_lesson(directory: Path, variant: str) -> str:
+    """Runs the commands of a variant, checks what both variants have in common, and returns the output."""
+    lesson = read_lesson(variant)
+    (port,) = free_ports(1)
+    commands = re.sub(r"(?<=-p )8080|(?<=127.0.0.1:)8080", str(port), read_commands(lesson))
+    steps, end = commands.rstrip().rsplit("\n", 1)
+    assert end == "apiserver down"
+    script = f"trap 'kill $(jobs -p) || true' EXIT\n{steps}"
+    try:
+        output = run(directory, "bash", "-ec", script, timeout_s=WAIT_S + WAITING_S)
+        if CHROMIUM is not None:
+            follow(json.loads(run(directory, "apiserver", "status", "--json"))["dashboard_url"], lesson)
+    finally:
+        run(directory, "apiserver", "down")
     assert output.count(" Pending ") == 2, "the paused scheduler has placed pods"
+    _, _, after_quorum_loss = output.partition("no response\n")
+    assert len(re.findall(r" 1/1 +Running +0 ", after_quorum_loss)) == 2
+    return output
 
 
-def follow(url: str) -> None:
+def follow(url: str, lesson: str) -> None:
     """Opens the dashboard after the lesson, replays the changes, and compares it with the text."""
     sync_api = pytest.importorskip("playwright.sync_api")
     with sync_api.sync_playwright() as playwright:
@@ -51,7 +93,7 @@ def follow(url: str) -> None:
         happened.first.wait_for()
         lines = [line.split(maxsplit=1)[1].strip() for line in reversed(happened.all_text_contents())]
         begin = 0
-        for section in (ROOT / "docs/teaching.md").read_text().split("\n## ")[1:]:
+        for section in lesson.split("\n## ")[1:]:
             places = find_lines(section, lines, begin)
             begin = min(places, default=begin)
             seen = "".join(show(page, place + 1) for place in places) or page.inner_text("body")

@@ -20,7 +20,7 @@ from tests.waiting import WAIT_S
 ROOT = Path(__file__).resolve().parents[2]
 
 
-def run(directory: Path, *command: str) -> str:
+def run(directory: Path, *command: str, timeout_s: float = WAIT_S) -> str:
     """Runs a command and returns its output. Skips the test if the command is not installed."""
     search_path = os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]])
     if shutil.which(command[0], path=search_path) is None:
@@ -31,7 +31,7 @@ def run(directory: Path, *command: str) -> str:
         "XDG_STATE_HOME": str(directory),
         "PYTHONPATH": str(ROOT),
     }
-    done = subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True, timeout=WAIT_S)
+    done = subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True, timeout=timeout_s)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
 

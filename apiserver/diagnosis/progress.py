@@ -156,11 +156,14 @@ class ReadinessExplainer:
         return explain_deletion(self._known, "Pod", pod) if is_held(pod) else Obstacle(DELETING, "", pod, reason=REASON)
 
     def _explain_node_of(self, pod: Object, state: str) -> Obstacle | None:
-        node = self._known.find("Node", "", pod["spec"].get("nodeName", ""))
-        if node is None or is_finished(pod) or not (cause := self.explain("Node", node)):
+        node_name = pod["spec"].get("nodeName")
+        if not node_name or is_finished(pod) or not self._known.of_kind("Node"):
             return None
-        name = f"node/{node['metadata']['name']}"
-        return Obstacle(state, f"{name} is {cause}", node, reason="NodeNotReady", detail=name)
+        name, node = f"node/{node_name}", self._known.find("Node", "", node_name)
+        if node is None:
+            return Obstacle(state, f"{name} does not exist", pod, reason="NodeNotFound", detail=name)
+        cause = self.explain("Node", node)
+        return cause and Obstacle(state, f"{name} is {cause}", node, reason="NodeNotReady", detail=name)
 
     def _explain_pod(self, pod: Object) -> Obstacle | None:
         state, namespace = describe_unready_state("Pod", pod), pod["metadata"]["namespace"]

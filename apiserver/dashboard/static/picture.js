@@ -94,8 +94,9 @@ export class Picture extends Component {
       ({ id, pod, workload: timeline.find(pod.workload), isBroken: pod.mark === 'problem' || (pod.mark !== 'ready' && concerned.has(id)) }))
     const byNode = Map.groupBy(pods, ({ pod }) => pod.node)
     const known = timeline.list('Node')
-    // Users who may list pods but not nodes see only the node names.
-    const nodes = known.length ? known : [...byNode.keys()].filter(Boolean).sort().map((name) => [`Node/${name}`, { name }])
+    // Pods outlive a deleted Node for a while. Users who may list pods but not nodes see only the node names.
+    const unknown = [...byNode.keys()].filter((name) => name && !timeline.find(`Node/${name}`)).sort()
+    const nodes = [...known, ...unknown.map((name) => [`Node/${name}`, { name, outage: known.length ? 'NotFound' : '' }])]
     const isCrowd = nodes.length > CROWD.nodes || pods.length > CROWD.pods
     const waiting = byNode.get('') || []
     this.counts = { pods: pods.length, nodes: nodes.length }

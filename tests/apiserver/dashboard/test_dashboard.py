@@ -18,7 +18,7 @@ import pytest
 from apiserver.client import is_ready, key_of
 from apiserver.cluster import AsyncLocalCluster, LocalCluster
 from tests.apiserver.dashboard.broken_shop import open_broken_shop
-from tests.builders import deployment, service
+from tests.builders import deployment, pod, service
 from tests.processes import kubectl_command, run_process
 from tests.waiting import WAIT_S
 
@@ -352,6 +352,16 @@ def test_a_cordoned_node_does_not_look_like_a_failed_one(page, kube):
     cordoned = page.get_by_role("region", name="node node-0, cordoned, 0 pods")
     failed = page.get_by_role("region", name="node node-1, NotReady")
     sync_api.expect(cordoned).not_to_have_css("border-color", failed.evaluate("n => getComputedStyle(n).borderColor"))
+
+
+def test_the_pods_of_a_deleted_node_stay_in_sight_and_name_it(page, kube):
+    kube.apply(pod("orphan", nodeName="node-1"))
+    kube.wait("pod/orphan", "Ready")
+    kube.node("node-1").fail()
+    kube.advance(minutes=1)
+    kube.delete("node/node-1")
+    page.get_by_role("region", name="node node-1, NotFound, 1 pod").wait_for()
+    sync_api.expect(find_problem(page, "NodeNotFound")).to_contain_text("node/node-1")
 
 
 def test_a_service_with_a_problem_is_not_green(page, kube):

@@ -32,7 +32,7 @@ def test_the_lesson_with_real_nodes(tmp_path: Path):
     assert "hello 1 from container\n" in output
     assert len(re.findall("^hello 1 from hello-", output, re.M)) == 4
     assert len(re.findall("^hello 2 from hello-", output, re.M)) == 2
-    assert "no response\nhello 2 from hello-" in output, "the pods do not serve requests without a quorum"
+    assert "not ready\nhello 2 from hello-" in output, "the pods do not serve requests without a quorum"
 
 
 @pytest.mark.slow
@@ -78,6 +78,8 @@ def take_lesson(directory: Path, variant: str) -> str:
         run(directory, "apiserver", "down")
     assert output.count(" Pending ") == 2, "the paused scheduler has placed pods"
     _, _, after_quorum_loss = output.partition("no response\n")
+    why = after_quorum_loss.partition("not ready\n")[0]
+    assert all(word in why for word in ("quorum", "m1", "m2")), why
     assert len(re.findall(r" 1/1 +Running +0 ", after_quorum_loss)) == 2
     return output
 

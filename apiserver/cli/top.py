@@ -18,10 +18,12 @@ from apiserver.cli.clusters import run_on_cluster
 from apiserver.cli.overview import draw_bar, new_table
 from apiserver.client import Client, InformerFactory, Object, Objects, is_finished, is_ready, key_of
 from apiserver.diagnosis.changes import find_unreadable_kinds
+from apiserver.diagnosis.crash_logs import CrashLogs
 from apiserver.diagnosis.health import Health, check_health
 from apiserver.diagnosis.known_objects import RESOURCES
 from apiserver.diagnosis.progress import ReadinessExplainer
 from apiserver.diagnosis.readiness import classify_pod, describe_unready_state
+from apiserver.diagnosis.verdicts import Problem
 from apiserver.objects.kinds.core.pod_row import TABLE, pod_status
 from apiserver.objects.placement import parse_resource_list, pod_requests
 from kvcluster.terminal import new_console, sanitize
@@ -109,9 +111,15 @@ def _with_omitted_count(table: Table, count: int) -> Group:
     return Group(table, Text(f" … and {omitted} more", "dim")) if omitted else Group(table)
 
 
-def _draw_unready(objects_by_kind: dict[str, Objects]) -> list[Text]:
-    """Renders a line for each object that is not ready."""
+async def _find_unready(objects_by_kind: dict[str, Objects], logs: CrashLogs) -> list[Problem]:
+    """Returns the objects that are not ready. Only the logs of those that are shown are read."""
     unready = [each for each in ReadinessExplainer(objects_by_kind).find_unready() if not each.obstacle.is_progressing]
+    await logs.load(unready[:MAX_UNREADY])
+    return logs.annotate(unready)
+
+
+def _draw_unready(unready: list[Problem]) -> list[Text]:
+    """Renders a line for each object that is not ready."""
     lines = [Text(sanitize(str(each)), "red", no_wrap=True, overflow="ellipsis") for each in unready[:MAX_UNREADY]]
     return (
         [*lines, Text(f" … and {len(unready) - MAX_UNREADY} more: `apiserver why`", "dim")]
@@ -120,11 +128,12 @@ def _draw_unready(objects_by_kind: dict[str, Objects]) -> list[Text]:
     )
 
 
-def _draw(health: Health, objects_by_kind: dict[str, Objects], height: int) -> Group:
+def _draw(health: Health, problems: list[Problem], objects_by_kind: dict[str, Objects], height: int) -> Group:
     """Renders one screen.
 
     Args:
         health: The state of the control plane.
+        problems: The objects that are not ready.
         objects_by_kind: The objects that the user may read.
         height: The terminal's height in lines.
     """
@@ -132,7 +141,7 @@ def _draw(health: Health, objects_by_kind: dict[str, Objects], height: int) -> G
     pods = objects_by_kind["Pod"]
     members = health.store.get("members", [])
     outages = [Text(sanitize(line), "bold red", no_wrap=True, overflow="ellipsis") for line in health.problems]
-    unready = outages + _draw_unready(objects_by_kind)
+    unready = outages + _draw_unready(problems)
     tables: list[Any] = [*unready, *([_draw_members(members)] if members else [])]
     free = height - (len(members) + FRAME_LINES if members else 0) - FRAME_LINES - len(unready)
     if nodes is not None:
@@ -157,9 +166,11 @@ def run_top(kubeconfig: Path | None, namespace: str | None) -> int:
                 if kind not in rejected
             }
             await informers.synced()
+            logs = CrashLogs(client)
 
             async def draw(height: int) -> Group:
-                return _draw(await check_health(client), {kind: each.list() for kind, each in found.items()}, height)
+                objects = {kind: each.list() for kind, each in found.items()}
+                return _draw(await check_health(client), await _find_unready(objects, logs), objects, height)
 
             console = new_console()
             if not console.is_terminal:

@@ -20,7 +20,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import AsyncGenerator, Iterable
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, closing
 from typing import Any
 
 from apiserver.client import Client, is_mirror, key_of
@@ -29,6 +29,7 @@ from apiserver.dashboard.problems import summarize_problems
 from apiserver.dashboard.view_model import WATCHED, ViewModel, service_of
 from apiserver.diagnosis.activity import describe_change
 from apiserver.diagnosis.changes import Changes, ObjectChange
+from apiserver.diagnosis.crash_logs import BackgroundCrashLogs
 from apiserver.diagnosis.health import check_health
 from apiserver.diagnosis.progress import ReadinessExplainer
 
@@ -57,6 +58,7 @@ async def stream_events(client: Client, namespace: str | None = None) -> AsyncGe
         batch = asyncio.ensure_future(anext(batches))
         next_heartbeat_s = next_diagnosis_s = 0.0
         has_changed = True
+        logs = stack.enter_context(closing(BackgroundCrashLogs(client)))
         try:
             while True:
                 message: Message = {}
@@ -69,8 +71,8 @@ async def stream_events(client: Client, namespace: str | None = None) -> AsyncGe
                 if started_s >= next_heartbeat_s:
                     message |= await _poll_health(client)
                     next_heartbeat_s = time.monotonic() + HEARTBEAT_S
-                if has_changed and started_s >= next_diagnosis_s:
-                    message["problems"] = _find_problems(model)
+                if (has_changed or logs.has_new_lines) and started_s >= next_diagnosis_s:
+                    message["problems"] = _find_problems(model, logs)
                     has_changed = False
                     next_diagnosis_s = started_s + max(HEARTBEAT_S, IDLE_FACTOR * (time.monotonic() - started_s))
                 if message not in ({}, {"changes": []}):
@@ -104,6 +106,6 @@ async def _poll_health(client: Client) -> Message:
     return {"outage": health.outage, **({"store": health.store} if health.has_responded else {})}
 
 
-def _find_problems(model: ViewModel) -> Message:
+def _find_problems(model: ViewModel, logs: BackgroundCrashLogs) -> Message:
     explainer = ReadinessExplainer({kind: objects.values() for kind, objects in model.objects.items()})
-    return summarize_problems(explainer.diagnose().problems)
+    return summarize_problems(logs.annotate(explainer.diagnose().problems))

@@ -9,6 +9,8 @@ conventions     the readiness of any kind, by the rules of kstatus
 deletions       what holds an object that is being deleted
 checks          mistakes in a spec that the status does not show
 readiness       the states of pods and workloads, in kubectl's terms
+crashes         how a container crashed: its exit code, or the binary that could not be started
+crash_logs      adds the last log line of a crashed container to its problem
 conditions      reads status conditions as `kubectl wait` does
 dependents      objects whose target is missing, such as a Service without pods
 known_objects   an index over a set of listed objects

@@ -9,6 +9,7 @@ MAX_SEARCHED = 4096
 DETAILS = tuple(
     (re.compile(pattern), template)
     for pattern, template in (
+        (r'cannot run (?:"|its command).*', r"\g<0>"),
         (r"exit code \d+.*", r"\g<0>"),
         (r'(?:pull|pulling) image ("[^"]+").*not found', r"image \1 not found"),
         (r'(?:pull|pulling) image ("[^"]+")', r"cannot pull image \1"),

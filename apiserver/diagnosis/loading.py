@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
 from apiserver.client import Client, Object, ServedResource, discover, is_deleting, resource_name
+from apiserver.diagnosis.crash_logs import add_log_lines
 from apiserver.diagnosis.known_objects import RESOURCES, has_readiness, has_rules
 from apiserver.diagnosis.progress import ReadinessExplainer
 from apiserver.diagnosis.verdicts import Diagnosis, Problem
@@ -37,7 +38,7 @@ async def diagnose(client: Client, namespace: str | None = None, uids: Collectio
     others = await load_other_objects(client, namespace)
     explainer, unlisted = await _load_explainer(client, namespace, others.objects)
     problems = [await _add_devices(client, each) for each in explainer.diagnose(uids).problems]
-    return Diagnosis(problems, [*unlisted, *others.unlisted])
+    return Diagnosis(await add_log_lines(client, problems), [*unlisted, *others.unlisted])
 
 
 async def diagnose_object(client: Client, kind: str, obj: Object) -> Diagnosis:
@@ -48,7 +49,8 @@ async def diagnose_object(client: Client, kind: str, obj: Object) -> Diagnosis:
     namespace = metadata.get("namespace") or (metadata["name"] if kind == "Namespace" else None)
     others = OtherObjects() if is_ruled and not is_deleting(obj) else await load_other_objects(client, namespace)
     explainer, _ = await _load_explainer(client, namespace, others.objects)
-    return Diagnosis([await _add_devices(client, each) for each in explainer.examine(kind, obj)])
+    problems = [await _add_devices(client, each) for each in explainer.examine(kind, obj)]
+    return Diagnosis(await add_log_lines(client, problems))
 
 
 async def load_other_objects(client: Client, namespace: str | None) -> OtherObjects:

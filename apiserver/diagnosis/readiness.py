@@ -7,10 +7,10 @@ Upstream: `kubectl rollout status` (kubectl, pkg/polymorphichelpers/rollout_stat
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
 
 from apiserver.client import Object, find_condition, is_deleting, is_ready
 from apiserver.diagnosis.conditions import explain_staleness
+from apiserver.diagnosis.crashes import Crash, find_crash, list_crashes
 from apiserver.diagnosis.verdicts import NOT_COMPLETE
 from apiserver.objects.kinds.core.pod_row import pod_status
 from apiserver.objects.meta import is_condition_true
@@ -95,20 +95,29 @@ def explain_pod(pod: Object, warnings: dict[str, str]) -> str:
     for container in (*status.get("initContainerStatuses", ()), *status.get("containerStatuses", ())):
         waiting = (container.get("state") or {}).get("waiting") or {}
         if waiting.get("reason", "") not in STARTING:
-            probe = warnings.get("Unhealthy", "")
-            probe_failure = probe if probe.startswith(("Liveness", "Startup")) else ""
-            details = (
-                ": ".join(filter(None, (waiting["reason"], waiting.get("message")))),
-                *_terminations(container),
-                probe_failure,
-            )
-            return "; ".join(filter(None, details))
+            return _explain_waiting(waiting, find_crash(container), warnings)
+    is_backing_off = "BackOff" in warnings  # otherwise a previous crash may be long past
+    crash = next((str(each) for each in list_crashes(pod) if is_backing_off or not each.is_previous), "")
     if status.get("phase") == "Failed":
-        terminations = (
-            termination for container in status.get("containerStatuses", ()) for termination in _terminations(container)
-        )
-        return str(status.get("message") or next(terminations, last))
+        return str(status.get("message") or crash or last)
+    if crash:
+        return "; ".join(filter(None, (crash, _find_fatal_probe(warnings))))
     return str(last or status.get("message") or (find_condition(pod, "Ready") or {}).get("message", ""))
+
+
+def _explain_waiting(waiting: Object, crash: Crash | None, warnings: dict[str, str]) -> str:
+    """Explains a container's `waiting` state. The runtime's long message for a start error is left to `crash`."""
+    message = waiting.get("message")
+    if crash is not None and message == crash.terminated.get("message") and not crash.has_started:
+        return f"{waiting['reason']}: {crash}"
+    state = ": ".join(filter(None, (waiting["reason"], message)))
+    return "; ".join(filter(None, (state, str(crash or ""), _find_fatal_probe(warnings))))
+
+
+def _find_fatal_probe(warnings: dict[str, str]) -> str:
+    """Returns the failure of a probe that makes the kubelet kill the container; "" if there is none."""
+    probe = warnings.get("Unhealthy", "")
+    return probe if probe.startswith(("Liveness", "Startup")) else ""
 
 
 def find_pod_reason(pod: Object, warnings: dict[str, str]) -> str:
@@ -120,13 +129,3 @@ def find_pod_reason(pod: Object, warnings: dict[str, str]) -> str:
     if not WAITING.fullmatch(status):
         return status
     return next(reversed(warnings), "NotReady" if status == "Running" else status)
-
-
-def _terminations(container: Object) -> Iterator[str]:
-    """Yields how the container terminated, such as "exit code 137 (OOMKilled)", unless it succeeded."""
-    for state in (container.get("state") or {}, container.get("lastState") or {}):
-        terminated = state.get("terminated") or {}
-        if terminated.get("exitCode"):
-            reason = terminated.get("reason", "Error")
-            yield f"exit code {terminated['exitCode']}" + ("" if reason == "Error" else f" ({reason})")
-            return

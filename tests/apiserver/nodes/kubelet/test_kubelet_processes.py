@@ -13,6 +13,7 @@ import pytest
 
 from apiserver.client import Client, LoopClock, Object
 from apiserver.cluster.node_host import open_node_host
+from apiserver.diagnosis.loading import diagnose_object
 from apiserver.nodes.kubelet import Kubelet, NodeIdentity
 from apiserver.nodes.runtimes import missing_packages
 from apiserver.nodes.runtimes.cri import ImageArchives
@@ -104,6 +105,8 @@ async def test_a_missing_binary_is_a_start_error(client, kubelet):
     assert "wbe" in failed["message"]
     ended = await find(client, lambda pod: pod["status"].get("phase") == "Failed")
     assert container_status(ended)["state"]["terminated"]["reason"] == "StartError"
+    (problem,) = (await diagnose_object(client, "Pod", ended)).problems
+    assert problem.detail == 'cannot run "wbe": executable file not found in $PATH'
 
 
 IS_PROTECTED = "while read -r _ _ _ _ path flags _; do case $path:$flags in /proc/sys:ro,*) echo protected;; esac; done"

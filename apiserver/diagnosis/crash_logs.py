@@ -1,0 +1,144 @@
+"""Adds the last log line of a crashed container to its problem.
+
+The line comes from the pod's `log` subresource, so the statuses that kubelets write stay as in Kubernetes. One log is read
+for each problem, however many pods it affects. If a log cannot be read in time, the problem is reported without it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import time
+from collections.abc import Iterable, Sequence
+from contextlib import aclosing
+from typing import NamedTuple
+
+from apiserver.client import Client, Object
+from apiserver.diagnosis.crashes import Crash, list_crashes
+from apiserver.diagnosis.verdicts import Problem
+from apiserver.errors import ServerUnreachableError, StatusError
+from kvcluster.terminal import sanitize_line
+
+READ_TIMEOUT_S = 2.0
+"""The timeout for one log. Its kubelet may be paused."""
+LOAD_S = 2.0
+"""After this time, `load` starts no more reads. The next call continues with the rest."""
+MAX_LOGS = 200
+"""The most logs that are read and cached. Further problems get no line."""
+MAX_CONCURRENT_READS = 4
+TAIL_LINES = 5
+"""The number of lines to request, because a log may end with blank lines."""
+MAX_LINE_CHARS = 200
+_COLOR = re.compile(r"\x1b\[[0-9;]*m")
+_LOG_IS_GONE = "unable to retrieve container logs for "
+"""What a kubelet sends instead of the log of a container that it has removed."""
+
+
+class _LastLine(NamedTuple):
+    """The last log line of a crash; "" if there is none."""
+
+    crash: Crash
+    line: str
+
+
+class CrashLogs:
+    """Reads and caches last log lines. Each run of a container is read once."""
+
+    def __init__(self, client: Client) -> None:
+        self._client = client
+        self._lines: dict[tuple[str, str], _LastLine] = {}  # by pod UID and container name
+
+    async def load(self, problems: Iterable[Problem]) -> bool:
+        """Reads the logs that these problems need, and forgets all others. Returns whether any log was read."""
+        needed = {_key_of(*found): found for each in problems if (found := _find_logged_crash(each))}
+        needed = dict(list(needed.items())[:MAX_LOGS])
+        self._lines = {key: known for key, known in self._lines.items() if key in needed}
+        missing = [(pod, crash) for pod, crash in needed.values() if not self._is_loaded(pod, crash)]
+        pending, deadline_s = iter(missing), time.monotonic() + LOAD_S
+
+        async def read_pending() -> None:
+            while time.monotonic() < deadline_s and (found := next(pending, None)):
+                pod, crash = found
+                self._lines[_key_of(pod, crash)] = _LastLine(crash, await _read_last_line(self._client, pod, crash))
+
+        await asyncio.gather(*(read_pending() for _ in range(min(len(missing), MAX_CONCURRENT_READS))))
+        return bool(missing)
+
+    def annotate(self, problems: Iterable[Problem]) -> list[Problem]:
+        """Adds the cached lines to the problems. Until a new crash is loaded, it has the line of the one before."""
+        return [self._annotate(each) for each in problems]
+
+    def _annotate(self, problem: Problem) -> Problem:
+        found = _find_logged_crash(problem)
+        known = self._lines.get(_key_of(*found)) if found else None
+        if known is None or not known.line:
+            return problem
+        obstacle = problem.obstacle._replace(
+            explanation=f"{problem.obstacle.explanation}; last log line: {known.line}",
+            detail=f"{problem.detail}: {known.line}",
+        )
+        return problem._replace(obstacle=obstacle)
+
+    def _is_loaded(self, pod: Object, crash: Crash) -> bool:
+        known = self._lines.get(_key_of(pod, crash))
+        return known is not None and known.crash.terminated == crash.terminated
+
+
+class BackgroundCrashLogs:
+    """CrashLogs for a live view, which never waits for a log. Call `close` at the end."""
+
+    def __init__(self, client: Client) -> None:
+        self._logs = CrashLogs(client)
+        self._loading: asyncio.Task[bool] | None = None
+
+    @property
+    def has_new_lines(self) -> bool:
+        """Whether logs have been read since the last call of `annotate`."""
+        return self._loading is not None and self._loading.done() and self._loading.result()
+
+    def annotate(self, problems: Sequence[Problem]) -> list[Problem]:
+        """Adds the cached lines to the problems, and starts to read the missing ones."""
+        if self._loading is None or self._loading.done():
+            self._loading = asyncio.create_task(self._logs.load(problems))
+        return self._logs.annotate(problems)
+
+    def close(self) -> None:
+        if self._loading is not None:
+            self._loading.cancel()
+
+
+async def add_log_lines(client: Client, problems: Sequence[Problem]) -> list[Problem]:
+    """Returns the problems with the last log lines of their crashed containers."""
+    logs = CrashLogs(client)
+    await logs.load(problems)
+    return logs.annotate(problems)
+
+
+def _key_of(pod: Object, crash: Crash) -> tuple[str, str]:
+    return pod["metadata"]["uid"], crash.container
+
+
+def _find_logged_crash(problem: Problem) -> tuple[Object, Crash] | None:
+    """Returns the pod and the crash that a problem reports, if that container has run."""
+    pod = problem.obstacle.source
+    if any(pod is each for each in problem.pods):
+        for crash in list_crashes(pod):
+            if str(crash) in problem.obstacle.explanation:
+                return (pod, crash) if crash.has_started else None
+    return None
+
+
+async def _read_last_line(client: Client, pod: Object, crash: Crash) -> str:
+    """Returns the last line that is not blank, shortened and sanitized; "" if the log cannot be read."""
+    name, namespace, last = pod["metadata"]["name"], pod["metadata"]["namespace"], ""
+    lines = client.logs(name, namespace, container=crash.container, previous=crash.is_previous, tail=TAIL_LINES)
+    try:
+        async with asyncio.timeout(READ_TIMEOUT_S), aclosing(lines):
+            async for line in lines:
+                last = " ".join(_COLOR.sub("", line).split()) or last
+    except (StatusError, ServerUnreachableError, TimeoutError):
+        return ""
+    is_simulated = crash.terminated.get("containerID", "").startswith("simulated://")
+    if last.startswith(_LOG_IS_GONE) or (is_simulated and last == f"{crash.container} started"):
+        return ""  # the node wrote this line, not the container
+    return sanitize_line(last if len(last) <= MAX_LINE_CHARS else f"{last[:MAX_LINE_CHARS]}…")

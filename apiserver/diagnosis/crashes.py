@@ -1,0 +1,55 @@
+"""Explains how a container crashed: its exit code, or the binary that could not be started."""
+
+from __future__ import annotations
+
+import re
+from typing import NamedTuple
+
+from apiserver.client import Object
+
+START_ERRORS = ("StartError", "ContainerCannotRun")
+"""The reasons that containerd and Docker give for a container whose process never ran."""
+_EXEC_ERROR = re.compile(r'exec: ("[^"]*"): (?:stat [^:]*: )?(.*?)(?:: unknown)?$', re.S)
+"""The end of the message of runc, and of the process runtime, if the binary is missing or not executable."""
+
+
+class Crash(NamedTuple):
+    """The last failed run of a container.
+
+    Attributes:
+        container: The container's name.
+        terminated: The `terminated` state of that run.
+        is_previous: Whether the run is in `lastState`, so that its log is the previous one.
+    """
+
+    container: str
+    terminated: Object
+    is_previous: bool
+
+    @property
+    def has_started(self) -> bool:
+        """Whether the container's process ran, and may have written a log."""
+        return self.terminated.get("reason") not in START_ERRORS
+
+    def __str__(self) -> str:
+        """Returns a phrase such as "exit code 137 (OOMKilled)" or 'cannot run "wbe": permission denied'."""
+        reason, message = self.terminated.get("reason", "Error"), self.terminated.get("message", "")
+        if self.has_started or not message:
+            return f"exit code {self.terminated['exitCode']}" + ("" if reason == "Error" else f" ({reason})")
+        found = _EXEC_ERROR.search(message)
+        return f"cannot run {found[1]}: {found[2]}" if found else f"cannot run its command: {message}"
+
+
+def find_crash(container: Object) -> Crash | None:
+    """Returns the last run in a container's status if it has failed, and None otherwise."""
+    for field in ("state", "lastState"):
+        if terminated := (container.get(field) or {}).get("terminated"):
+            return Crash(container["name"], terminated, field == "lastState") if terminated.get("exitCode") else None
+    return None
+
+
+def list_crashes(pod: Object) -> list[Crash]:
+    """Returns the crashes of a pod's containers that are not ready, those of init containers first."""
+    status = pod.get("status") or {}
+    containers = (*status.get("initContainerStatuses", ()), *status.get("containerStatuses", ()))
+    return [crash for each in containers if not each.get("ready") and (crash := find_crash(each))]

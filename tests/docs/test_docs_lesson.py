@@ -69,7 +69,7 @@ def take_lesson(directory: Path, variant: str) -> str:
     commands = re.sub(r"(?<=-p )8080|(?<=127.0.0.1:)8080", str(port), read_commands(lesson))
     steps, end = commands.rstrip().rsplit("\n", 1)
     assert end == "apiserver down"
-    script = f"trap 'kill $(jobs -p) || true' EXIT\n{steps}"
+    script = f"exec 2>&1\ntrap 'kill $(jobs -p) || true' EXIT\n{steps}"
     try:
         output = run(directory, "bash", "-ec", script, timeout_s=WAIT_S + WAITING_S)
         if CHROMIUM is not None:

@@ -11,8 +11,8 @@ DETAILS = tuple(
     for pattern, template in (
         (r'cannot run (?:"|its command).*', r"\g<0>"),
         (r"exit code \d+.*", r"\g<0>"),
-        (r'(?:pull|pulling) image ("[^"]+").*not found', r"image \1 not found"),
-        (r'(?:pull|pulling) image ("[^"]+")', r"cannot pull image \1"),
+        (r'(?:pull|pulling|unpack) image ("[^"]+").*not found', r"image \1 not found"),
+        (r'(?:pull|pulling|unpack) image ("[^"]+")', r"cannot pull image \1"),
         (r'storageclass\.storage\.k8s\.io ("[^"]+") not found', r"storage class \1 not found"),
         (r'failed calling (webhook "[^"]+"): .*: ([^:]+)$', r"\1: \2"),
         (r"exceeded quota: [^,]+", r"\g<0>"),

@@ -231,15 +231,16 @@ def try_(
     kubernetes_version: Annotated[
         KubernetesVersion, typer.Option(help="Kubernetes version to check the manifests against.")
     ] = DEFAULT_VERSION,
+    strict: Annotated[bool, typer.Option("--strict", help="Exit with code 1 if there are warnings, too.")] = False,
 ) -> None:
     """Validate manifests by applying them to a new cluster.
 
-    Prints rejected objects, server warnings, and objects that never become ready. Exit code 1 if the manifests have
+    Prints rejected objects, warnings, and objects that never become ready. Exit code 1 if the manifests have
     errors, 2 if the check could not run.
     """
     from apiserver.cli.manifest_check import run_try
 
-    raise typer.Exit(run_try(manifests, nodes, devices, service, output, summary, kubernetes_version))
+    raise typer.Exit(run_try(manifests, nodes, devices, service, output, summary, kubernetes_version, is_strict=strict))
 
 
 @app.command(context_settings={"allow_interspersed_args": False})

@@ -9,7 +9,7 @@ from pathlib import Path
 from apiserver.cli.clients import KNOWN_ERRORS
 from apiserver.cli.findings import FORMATS, to_markdown
 from apiserver.cli.running import fail
-from apiserver.cluster import AsyncLocalCluster, ManifestError, check_manifests, read_manifests
+from apiserver.cluster import AsyncLocalCluster, Finding, ManifestError, check_manifests, read_manifests
 from apiserver.config import ApiServerConfig
 from apiserver.features import KubernetesVersion
 from kvcluster.cli.running import UsageError, run_command
@@ -30,6 +30,8 @@ def run_try(
     output: str,
     summary: Path | None,
     version: KubernetesVersion,
+    *,
+    is_strict: bool = False,
 ) -> int:
     """Runs `apiserver try`. Returns the exit code: 0, INVALID or NOT_RUN.
 
@@ -38,6 +40,7 @@ def run_try(
         services: The values of `--service`.
         output: A key of FORMATS.
         summary: A file to append a Markdown report to.
+        is_strict: Whether warnings count as mistakes.
     """
     log_to_terminal("ERROR")  # the findings already cover the controllers' warnings
     clock = VirtualClock("manual")
@@ -54,6 +57,8 @@ def run_try(
                     raise UsageError(f"--service: {error}") from error
             await cluster.wait_ready()
             findings = unreadable + await check_manifests(cluster, manifests)
+        if is_strict:
+            findings = [*map(_count_warning_as_mistake, findings)]
         echo(FORMATS[output](manifests, findings))
         if summary is not None:
             with summary.open("a") as file:
@@ -72,3 +77,7 @@ def run_try(
     except Exception:  # unexpected, so print the traceback
         traceback.print_exc()
         return NOT_RUN
+
+
+def _count_warning_as_mistake(finding: Finding) -> Finding:
+    return finding._replace(is_mistake=True, is_unknown=False) if finding.problem == "warning" else finding

@@ -31,6 +31,7 @@ from apiserver.diagnosis.known_objects import is_custom
 from apiserver.diagnosis.loading import diagnose
 from apiserver.diagnosis.verdicts import Problem, Severity, name_of
 from apiserver.errors import StatusError
+from apiserver.objects.placement import PROVISIONED_BY
 
 WAIT_S = 600.0
 """How long objects get to become ready: the default of a Deployment's progressDeadlineSeconds."""
@@ -43,6 +44,7 @@ APPLY_ORDER = (
     ("ValidatingWebhookConfiguration", "MutatingWebhookConfiguration"),
 )
 """The kinds that affect the admission of other objects, in the order in which they are applied."""
+VOLUME_DRIVER = "volumes.kvcluster"
 CERT_MANAGER = "cert-manager.io/"
 _FOR_SECRETS = re.compile("Secret|Certificate")
 _MISSING = re.compile(r'(?P<kind>secret|configmap|(?<=missing: )service) "(?P<name>[^"]+)" not found')
@@ -76,8 +78,8 @@ class Finding(NamedTuple):
     Attributes:
         problem: "unreadable", "rejected", "warning", "not ready" or "unknown".
         message: The message from the server, the scheduler or an Event.
-        is_mistake: False if the object waits for a dependency that a controller creates later, such as the Secret of a
-            certificate, or if its readiness is unknown.
+        is_mistake: False for a warning, and if the object's readiness is unknown. An object that waits for a
+            dependency that a controller creates later, such as the Secret of a certificate, gets a warning.
         is_unknown: Whether the object's readiness depends on a controller or process that this cluster does not run.
     """
 
@@ -157,10 +159,19 @@ async def check_manifests(cluster: AsyncLocalCluster, manifests: Sequence[Manife
         await cluster.clock.advance(STEP_S)
     problems = defaultdict(list)
     for problem in (await diagnose(cluster.client(), uids=manifests_of)).problems:
-        problems[problem.object["metadata"]["uid"]].append(problem)
+        if not _is_created_later(problem, manifests):
+            problems[problem.object["metadata"]["uid"]].append(problem)
     return findings + [
         _to_finding(manifest, problem, manifests) for uid, manifest in manifests_of.items() for problem in problems[uid]
     ]
+
+
+def _is_created_later(problem: Problem, manifests: Sequence[Manifest]) -> bool:
+    """Whether a warning is only about a Secret or ConfigMap that a controller will create, such as a certificate."""
+    missing = _MISSING.search(problem.message) if problem.severity is Severity.WARNING else None
+    return missing is not None and any(
+        _may_create(each.object, missing["name"], is_mountable=True) for each in manifests
+    )
 
 
 def _to_finding(manifest: Manifest, problem: Problem, manifests: Sequence[Manifest]) -> Finding:
@@ -247,7 +258,7 @@ async def _apply(
     async def apply(number: int) -> None:
         manifest, found = manifests[number], findings.setdefault(number, [])
         found.clear()
-        client.on_warning = lambda message: found.append(Finding("warning", manifest, message))
+        client.on_warning = lambda message: found.append(Finding("warning", manifest, message, is_mistake=False))
         try:
             applied.extend((manifest, obj) for obj in await commands.apply(manifest.object))
         except (StatusError, ManifestError, TimeoutError) as error:
@@ -279,7 +290,9 @@ async def _provide_volumes(cluster: AsyncLocalCluster) -> None:
         }  # fmt: skip
         if attributes := spec.get("volumeAttributesClassName"):  # only CSI volumes have attributes
             del volume["hostPath"]
-            csi = {"driver": "volumes.kvcluster", "volumeHandle": metadata["uid"]}
+            csi = {"driver": VOLUME_DRIVER, "volumeHandle": metadata["uid"]}
             volume |= {"volumeAttributesClassName": attributes, "csi": csi}
-        name = {"name": f"pvc-{metadata['uid']}"}
-        await cluster.objects.apply({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": name, "spec": volume})
+        identity = {"name": f"pvc-{metadata['uid']}", "annotations": {PROVISIONED_BY: VOLUME_DRIVER}}
+        await cluster.objects.apply(
+            {"apiVersion": "v1", "kind": "PersistentVolume", "metadata": identity, "spec": volume}
+        )

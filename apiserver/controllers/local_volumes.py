@@ -21,10 +21,10 @@ from apiserver.client import Object, is_deleting, split_key
 from apiserver.controllers.controller import Controller, ControllerContext, delete_object, patch_status
 from apiserver.controllers.volume_binder import CLASSES, IS_DEFAULT, STORAGE_PROVISIONERS
 from apiserver.controllers.volume_expander import needs_expansion
-from apiserver.controllers.volume_plugins import PROVISIONED_BY
 from apiserver.controllers.volume_protection import CLAIMS, VOLUMES
 from apiserver.errors import ignoring
 from apiserver.objects.placement import (
+    PROVISIONED_BY,
     SELECTED_NODE,
     is_external_node,
     is_prebound_to,

@@ -10,8 +10,8 @@ from __future__ import annotations
 import re
 
 from apiserver.client import Object
+from apiserver.objects.placement import PROVISIONED_BY
 
-PROVISIONED_BY = "pv.kubernetes.io/provisioned-by"
 MIGRATED_TO = "pv.kubernetes.io/migrated-to"
 IN_TREE = "kubernetes.io/"
 HOST_PATH, NFS = "kubernetes.io/host-path", "kubernetes.io/nfs"

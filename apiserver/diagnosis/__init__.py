@@ -8,6 +8,9 @@ report          the lines of `why`
 conventions     the readiness of any kind, by the rules of kstatus
 deletions       what holds an object that is being deleted
 checks          mistakes in a spec that the status does not show
+dangling        references whose target does not exist
+targets         reads the objects that references may name
+ineffective     warnings about Services, PDBs and DaemonSets that are valid but unlikely to work
 readiness       the states of pods and workloads, in kubectl's terms
 crashes         how a container crashed: its exit code, or the binary that could not be started
 crash_logs      adds the last log line of a crashed container to its problem

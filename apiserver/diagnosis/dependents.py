@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 
 from apiserver.client import Object, find_condition, is_deleting, is_ready
+from apiserver.diagnosis.dangling import check_references, find_target
 from apiserver.diagnosis.known_objects import RESOURCES, WORKLOADS, KnownObjects, order_by_age
 from apiserver.diagnosis.readiness import SCALED, describe_unready_state
 from apiserver.diagnosis.verdicts import NO_CONSUMER, NOT_OBSERVED, Obstacle, Severity
 from apiserver.objects.meta import LabelSelector, label_selector_of
+from apiserver.objects.placement import Need, find_references
 
 Explain = Callable[[str, Object], Obstacle | None]
 """ReadinessExplainer.explain: given a kind and an object, returns the obstacle to its readiness."""
@@ -65,15 +67,23 @@ def _explain_selector(known: KnownObjects, explain: Explain, obj: Object, select
         return _explain_unlisted(obj, "Pod")
     if selector.is_everything or known.select_pods(namespace, selector):
         return None
+    for kind, workload, _ in select_templates(known, namespace, selector):
+        cause = explain(kind, workload)
+        return None if cause is None or cause.is_progressing else cause
+    return Obstacle(NO_POD, f"no pod has the labels {selector}", obj)
+
+
+def select_templates(
+    known: KnownObjects, namespace: str, selector: LabelSelector
+) -> Iterator[tuple[str, Object, Object]]:
+    """Yields (kind, workload, pod template) for the workloads in a namespace whose pods would match a selector."""
     for kind in CREATORS:
         for workload in known.of_kind(kind):
             spec = workload["spec"]
             template = (spec["jobTemplate"]["spec"] if kind == "CronJob" else spec).get("template") or {}
             labels = (template.get("metadata") or {}).get("labels")
             if workload["metadata"]["namespace"] == namespace and selector.matches(labels):
-                cause = explain(kind, workload)
-                return None if cause is None or cause.is_progressing else cause
-    return Obstacle(NO_POD, f"no pod has the labels {selector}", obj)
+                yield kind, workload, template
 
 
 def _explain_service(known: KnownObjects, explain: Explain, service: Object) -> Obstacle | None:
@@ -83,7 +93,7 @@ def _explain_service(known: KnownObjects, explain: Explain, service: Object) -> 
         pods = known.select_pods(service["metadata"]["namespace"], selector)
         if not pods:
             return _explain_selector(known, explain, service, selector)
-        names = {port.get("name") for pod in pods for port in _container_ports(pod)}
+        names = {port.get("name") for pod in pods for port in list_container_ports(pod)}
         for port in spec.get("ports") or ():
             target = port.get("targetPort")
             if isinstance(target, str) and target not in names:
@@ -95,41 +105,35 @@ def _explain_service(known: KnownObjects, explain: Explain, service: Object) -> 
     return None
 
 
-def _container_ports(pod: Object) -> Iterator[Object]:
+def list_container_ports(pod: Object) -> Iterator[Object]:
+    """Yields the ports that the containers of a pod or a pod template declare."""
     for container in (*pod["spec"]["containers"], *(pod["spec"].get("initContainers") or ())):
         yield from container.get("ports") or ()
 
 
-def _explain_ingress(known: KnownObjects, explain: Explain, ingress: Object) -> Obstacle | None:
-    spec, namespace = ingress["spec"], ingress["metadata"]["namespace"]
-    paths = [path for rule in spec.get("rules") or () for path in (rule.get("http") or {}).get("paths") or ()]
-    for backend in (spec.get("defaultBackend") or {}, *(path["backend"] for path in paths)):
-        backend_service = backend.get("service")
-        if not backend_service:
+def _explain_targets(known: KnownObjects, explain: Explain, kind: str, obj: Object) -> Obstacle | None:
+    """Explains which of the objects that `obj` cannot work without is missing, or else not ready."""
+    for obstacle in check_references(known, kind, obj):
+        if obstacle.severity is Severity.PROBLEM:
+            return obstacle
+    for reference in find_references(kind, obj):
+        if reference.need is not Need.OBJECT or reference.kind not in (*WORKLOADS, "Service"):
             continue
-        if "Service" not in known:
-            return _explain_unlisted(ingress, "Service")
-        name, port = backend_service["name"], backend_service.get("port") or {}
-        service = known.find("Service", namespace, name)
-        if service is None:
-            return Obstacle("a backend is missing", f'service "{name}" not found', ingress)
-        ports = [value for each in service["spec"].get("ports") or () for value in (each["port"], each.get("name"))]
-        value = port.get("name") or port.get("number")
-        if ports and value not in ports:
-            return Obstacle("a backend is missing", f'service "{name}" has no port {value}', ingress)
-        if cause := explain("Service", service):
-            return cause._replace(state=f"service/{name}: {cause.state}")
+        if reference.kind not in known:
+            return _explain_unlisted(obj, reference.kind)
+        target = find_target(known, reference)
+        if target is not None and (cause := explain(reference.kind, target)):
+            return cause._replace(state=f"{reference.kind.lower()}/{reference.name}: {cause.state}")
     return None
 
 
+def _explain_ingress(known: KnownObjects, explain: Explain, ingress: Object) -> Obstacle | None:
+    return _explain_targets(known, explain, "Ingress", ingress)
+
+
 def _explain_hpa(known: KnownObjects, explain: Explain, hpa: Object) -> Obstacle | None:
-    target = hpa["spec"]["scaleTargetRef"]
-    kind, name = target["kind"], target["name"]
-    found = known.find(kind, hpa["metadata"]["namespace"], name)
-    if found is None and kind in known:
-        return Obstacle("its target is missing", f'{kind.lower()} "{name}" not found', hpa)
-    if found is not None and kind in WORKLOADS and (cause := explain(kind, found)):
-        return cause._replace(state=f"{kind.lower()}/{name}: {cause.state}")
+    if cause := _explain_targets(known, explain, "HorizontalPodAutoscaler", hpa):
+        return cause
     if not (hpa.get("status") or {}).get("conditions"):
         return Obstacle(NOT_OBSERVED, "", hpa)
     able, active = find_condition(hpa, "AbleToScale") or {}, find_condition(hpa, "ScalingActive") or {}

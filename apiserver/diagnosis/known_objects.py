@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import cached_property
+from typing import NamedTuple
 
 from apiserver.client import Object, controller_of, is_finished
 from apiserver.objects.kinds import catalog
 from apiserver.objects.meta import LabelSelector
+from apiserver.objects.placement import Reference
 
 WORKLOADS = {
     "Deployment": "apps/v1/deployments",
@@ -56,14 +58,34 @@ def has_readiness(group: str, kind: str) -> bool:
     return group not in _BUILTIN_GROUPS or (group, kind) in _WITH_STATUS
 
 
+class Targets(NamedTuple):
+    """The objects that references may name, beyond those of RESOURCES. They are not diagnosed.
+
+    Attributes:
+        objects: The objects by kind. A missing kind is unknown. A Secret or ConfigMap may have a list of its `keys`.
+        namespace: The only namespace that was listed; None if all were.
+        references: The references that `objects` were read for. The target of a newer one may be newer, too.
+    """
+
+    objects: Mapping[str, Collection[Object]] = {}
+    namespace: str | None = None
+    references: frozenset[Reference] = frozenset()
+
+
+NO_TARGETS = Targets()
+
+
 class KnownObjects:
     """Indexes `objects`, which are keyed by kind as in RESOURCES, and `others`, which are of any other kind.
 
     A kind of RESOURCES that is missing from `objects` is unknown, not empty.
     """
 
-    def __init__(self, objects: Mapping[str, Collection[Object]], others: Sequence[Object] = ()) -> None:
-        self._objects = objects
+    def __init__(
+        self, objects: Mapping[str, Collection[Object]], others: Sequence[Object] = (), targets: Targets = NO_TARGETS
+    ) -> None:
+        self._objects = {**targets.objects, **objects}
+        self._targets = targets
         self._others = others
         self._by_uid: dict[str, tuple[str, Object]] = {}
         self._named: dict[tuple[str, str, str], Object] = {}
@@ -82,6 +104,9 @@ class KnownObjects:
             if kind == "Pod" and not is_finished(obj):
                 for key, value in (metadata.get("labels") or {}).items():
                     self._labelled[namespace, key, value].append(obj)
+        for kind, of_kind in targets.objects.items():
+            for obj in of_kind:
+                self._named[kind, obj["metadata"].get("namespace", ""), obj["metadata"]["name"]] = obj
         for event in sorted(
             objects.get("Event", ()), key=lambda each: (time_of_event(each), each["metadata"].get("name", ""))
         ):
@@ -99,6 +124,14 @@ class KnownObjects:
         """Iterates over all objects except Events, with their kinds, in the order of RESOURCES and then the others."""
         yield from ((kind, obj) for kind in RESOURCES if kind != "Event" for obj in self.of_kind(kind))
         yield from ((obj["kind"], obj) for obj in self._others)
+
+    def covers(self, namespace: str) -> bool:
+        """Whether the objects in this namespace are known."""
+        return self._targets.namespace in (None, namespace)
+
+    def has_resolved(self, reference: Reference) -> bool:
+        """Whether the targets were read after this reference, so that a missing target really is missing."""
+        return reference in self._targets.references
 
     def of_kind(self, kind: str) -> Collection[Object]:
         return self._objects.get(kind, ())

@@ -1,7 +1,7 @@
 """Reads the objects that a diagnosis needs from an API server, and diagnoses them.
 
-The kinds of RESOURCES have their own rules. Every other kind comes from discovery. Of built-in kinds without a status,
-such as Secrets, only the metadata is read: they may own objects, or wait for a finalizer.
+The kinds of RESOURCES have their own rules. Every other kind comes from discovery. Of built-in kinds without a status
+or references, such as Secrets, only the metadata is read: they may own objects, or wait for a finalizer.
 """
 
 from __future__ import annotations
@@ -12,10 +12,12 @@ from typing import NamedTuple
 
 from apiserver.client import Client, Object, ServedResource, discover, is_deleting, resource_name
 from apiserver.diagnosis.crash_logs import add_log_lines
-from apiserver.diagnosis.known_objects import RESOURCES, has_readiness, has_rules
+from apiserver.diagnosis.known_objects import RESOURCES, KnownObjects, has_readiness, has_rules
 from apiserver.diagnosis.progress import ReadinessExplainer
+from apiserver.diagnosis.targets import load_targets
 from apiserver.diagnosis.verdicts import Diagnosis, Problem
 from apiserver.errors import ServerUnreachableError, StatusError, ignoring
+from apiserver.objects.placement import REFERENCE_FIELDS
 from apiserver.scheduler import Simulation
 
 DEVICE_OBJECTS = ("resourceslices", "deviceclasses", "devicetaintrules", "resourceclaims")
@@ -48,7 +50,7 @@ async def diagnose_object(client: Client, kind: str, obj: Object) -> Diagnosis:
         return Diagnosis(ReadinessExplainer({}).examine(kind, obj))
     namespace = metadata.get("namespace") or (metadata["name"] if kind == "Namespace" else None)
     others = OtherObjects() if is_ruled and not is_deleting(obj) else await load_other_objects(client, namespace)
-    explainer, _ = await _load_explainer(client, namespace, others.objects)
+    explainer, _ = await _load_explainer(client, namespace, others.objects, (kind, obj))
     problems = [await _add_devices(client, each) for each in explainer.examine(kind, obj)]
     return Diagnosis(await add_log_lines(client, problems))
 
@@ -63,9 +65,10 @@ async def load_other_objects(client: Client, namespace: str | None) -> OtherObje
     async def read(resource: ServedResource) -> None:
         type_meta = {"apiVersion": resource.api_version, "kind": resource.kind}
         is_judged = has_readiness(resource.name.group, resource.kind)
+        is_checked = is_judged or resource.kind in REFERENCE_FIELDS
         try:
             async with slots, asyncio.timeout(LIST_TIMEOUT_S):
-                items, _ = await client.list_all(resource.name, namespace, metadata_only=not is_judged)
+                items, _ = await client.list_all(resource.name, namespace, metadata_only=not is_checked)
             objects.extend(item | type_meta for item in items)
         except (StatusError, TimeoutError) as error:
             is_gone = isinstance(error, StatusError) and error.code == 404
@@ -94,9 +97,12 @@ def _select_others(resources: Iterable[ServedResource], namespace: str | None) -
 
 
 async def _load_explainer(
-    client: Client, namespace: str | None, others: Sequence[Object]
+    client: Client, namespace: str | None, others: Sequence[Object], examined: tuple[str, Object] | None = None
 ) -> tuple[ReadinessExplainer, list[str]]:
-    """Lists RESOURCES in a cluster, or in one namespace plus the nodes. Also returns those that are forbidden."""
+    """Lists RESOURCES in a cluster, or in one namespace plus the nodes. Also returns those that are forbidden.
+
+    `examined` is the only object whose references will be checked, with its kind; None means all objects.
+    """
     forbidden = []
 
     async def read(kind: str, resource: str) -> Collection[Object] | None:
@@ -113,7 +119,8 @@ async def _load_explainer(
 
     found = await asyncio.gather(*(read(*item) for item in RESOURCES.items()))
     objects = {kind: items for kind, items in zip(RESOURCES, found, strict=True) if items is not None}
-    return ReadinessExplainer(objects, others), sorted(forbidden)
+    targets = await load_targets(client, namespace, [examined] if examined else KnownObjects(objects, others))
+    return ReadinessExplainer(objects, others, targets), sorted(forbidden)
 
 
 async def _add_devices(client: Client, problem: Problem) -> Problem:

@@ -19,9 +19,10 @@ from functools import cached_property
 from apiserver.client import Object, is_deleting, is_finished
 from apiserver.diagnosis.checks import CHECKS
 from apiserver.diagnosis.conventions import explain_by_convention
+from apiserver.diagnosis.dangling import is_repeated
 from apiserver.diagnosis.deletions import DELETING, REASON, explain_deletion, is_held
 from apiserver.diagnosis.dependents import EXPLAIN
-from apiserver.diagnosis.known_objects import WORKLOADS, KnownObjects, has_rules, is_custom
+from apiserver.diagnosis.known_objects import NO_TARGETS, WORKLOADS, KnownObjects, Targets, has_rules, is_custom
 from apiserver.diagnosis.readiness import describe_unready_state, explain_pod, find_pod_reason
 from apiserver.diagnosis.verdicts import NOT_OBSERVED, Diagnosis, Obstacle, Problem, Severity
 from apiserver.objects.meta import is_condition_true
@@ -33,10 +34,13 @@ class ReadinessExplainer:
     Args:
         objects: The objects by kind, as in RESOURCES. A missing kind could not be listed.
         others: The objects of all other kinds, each with its `apiVersion` and `kind`.
+        targets: The result of `load_targets`. Without it, only references to the kinds of RESOURCES are checked.
     """
 
-    def __init__(self, objects: Mapping[str, Collection[Object]], others: Sequence[Object] = ()) -> None:
-        self._known = KnownObjects(objects, others)
+    def __init__(
+        self, objects: Mapping[str, Collection[Object]], others: Sequence[Object] = (), targets: Targets = NO_TARGETS
+    ) -> None:
+        self._known = KnownObjects(objects, others, targets)
 
     def diagnose(self, uids: Collection[str] | None = None) -> Diagnosis:
         """Returns the findings. Omits Services and other dependents whose root cause is already reported.
@@ -65,8 +69,10 @@ class ReadinessExplainer:
 
     def examine(self, kind: str, obj: Object) -> list[Problem]:
         """Returns an object's obstacle, if it has one, and then its warnings."""
-        obstacles = [self.explain(kind, obj), *self._check(kind, obj, Severity.WARNING)]
-        return [Problem(kind, obj, each) for each in obstacles if each is not None]
+        found = self._check(kind, obj, Severity.WARNING)
+        if obstacle := self.explain(kind, obj):
+            found = [obstacle, *(warning for warning in found if not is_repeated(warning, obstacle))]
+        return [Problem(kind, obj, each) for each in found]
 
     def explain(self, kind: str, obj: Object) -> Obstacle | None:
         """Returns why an object is not ready, or why that is unknown; None if it is ready."""

@@ -107,6 +107,7 @@ from apiserver.objects.placement.volumes import (
     BIND_COMPLETED,
     BOUND_BY_CONTROLLER,
     NO_PROVISIONER,
+    PROVISIONED_BY,
     SELECTED_NODE,
     find_mismatch,
     has_access_modes,

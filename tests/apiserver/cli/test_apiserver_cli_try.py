@@ -110,8 +110,10 @@ async def test_mistakes_are_explained(tmp_path: Path):
         "not ready: pod/crash (all.yaml)",
         "not ready: pod/crash-later (all.yaml)",
         "not ready: job/fails (all.yaml)",
+        "warning: persistentvolumeclaim/data (all.yaml)",
     ]
-    warning, rejection, crash, later, job = found.values()
+    warning, rejection, crash, later, job, claim = found.values()
+    assert claim == 'dangling reference in storageClassName: storage class "fast" not found'
     assert warning == 'would violate PodSecurity "baseline:latest": host namespaces (hostPID=true)'
     assert rejection == (
         'no matches for kind "Wid`get|" in version "example.com/v1": '
@@ -357,3 +359,18 @@ spec:
 async def test_manifests_without_mistakes_and_without_files(tmp_path: Path):
     assert await run(tmp_path, str(ROOT / "examples/web.yaml")) == (0, "2 objects: all are accepted and ready\n", "")
     assert (await run(tmp_path, "."))[::2] == (2, "apiserver: .: there are no manifests (.yaml, .yml, .json)\n")
+
+
+async def test_warnings_fail_only_with_strict(tmp_path: Path):
+    (tmp_path / "all.yaml").write_text("""
+{apiVersion: v1, kind: ServiceAccount, metadata: {name: robot}, imagePullSecrets: [{name: registry}]}
+---
+{apiVersion: v1, kind: Endpoints, metadata: {name: deprecated}}
+""")
+    for flags, expected_code, summary in (
+        ((), 0, "2 objects: all are accepted and ready, 2 warnings"),
+        (("--strict",), 1, "2 objects, 2 problems"),
+    ):
+        code, out, _ = await run(tmp_path, "all.yaml", *flags)
+        assert (code, out.splitlines()[-1]) == (expected_code, summary)
+        assert 'dangling reference in imagePullSecrets: secret "registry" not found' in out

@@ -109,6 +109,7 @@ def test_ten_common_mistakes_have_the_same_reason_everywhere(kube: LocalCluster,
     tried = CliRunner().invoke(app, ["try", str(tmp_path / "all.yaml")])
     assert (shown.exit_code, tried.exit_code) == (1, 1)
     lines = dict(line.split(": ", 1) for line in shown.stdout.splitlines())
+    assert lines.pop("warning").startswith("validatingwebhookconfiguration/guard: dangling reference in service")
     findings = dict(re.findall(r"^not ready: (.*) \(.*\)\n    (.*)$", tried.stdout, re.M))
     assert lines.keys() == findings.keys() == REASONS.keys()
     assert lines == read_dashboard(kube)

@@ -1,0 +1,194 @@
+"""Finds dangling references: fields of REFERENCE_FIELDS whose target, or a key or port of it, does not exist.
+
+A reference that its object cannot work without is a problem, and any other is a warning. A target is reported only
+if its kind and its namespace were listed.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from functools import cache
+
+from apiserver.client import Object, controller_of, is_deleting, is_finished, is_mirror
+from apiserver.diagnosis.known_objects import RESOURCES, WORKLOADS, KnownObjects, is_custom
+from apiserver.diagnosis.readiness import describe_unready_state
+from apiserver.diagnosis.verdicts import Obstacle, Severity
+from apiserver.objects.kinds import catalog
+from apiserver.objects.meta import is_condition_true
+from apiserver.objects.placement import (
+    PROVISIONED_BY,
+    REFERENCE_FIELDS,
+    Need,
+    Reference,
+    find_references,
+    storage_class_of,
+)
+
+DANGLING = "dangling reference"
+_BOOTSTRAP_LABEL = "kubernetes.io/bootstrapping"
+"""The label of the default bindings. Their ServiceAccounts exist only if the components run."""
+_IN_EVERY_NAMESPACE = (("ServiceAccount", "default"), ("ConfigMap", "kube-root-ca.crt"))
+_ANNOTATED_BACKEND = "use-annotation"
+"""The port name with which an Ingress backend names an action of the AWS Load Balancer Controller, not a Service."""
+_STATES = {"Ingress": "a backend is missing", "HorizontalPodAutoscaler": "its target is missing"}
+BUILTIN = {resource.kind: resource for resource in catalog.resources()}
+
+
+def check_references(known: KnownObjects, kind: str, obj: Object) -> Iterator[Obstacle]:
+    """Yields an obstacle for each target that is missing or incomplete. Several references to it count as one."""
+    reported = set()
+    for reference in list_checked_references(kind, obj):
+        for defect in _find_defects(known, obj, reference):
+            if defect in reported or _may_be_absent(known, kind, obj, reference):
+                continue
+            reported.add(defect)
+            if reference.need is Need.OBJECT:
+                yield Obstacle(_STATES[kind], defect, obj)
+            else:
+                yield Obstacle(f"{DANGLING} in {reference.field}", defect, obj, Severity.WARNING, DANGLING)
+
+
+def list_checked_references(kind: str, obj: Object) -> list[Reference]:
+    """Returns the references of an object whose targets should exist."""
+    if kind not in REFERENCE_FIELDS or _is_exempt(kind, obj):
+        return []
+    has_unready_pods = kind in WORKLOADS and bool(describe_unready_state(kind, obj))
+    return [
+        each
+        for each in find_references(kind, obj)
+        if not each.is_optional
+        and not (each.need is Need.PODS and has_unready_pods)  # the status of the pods has the cause
+        and (each.kind, each.name) not in _IN_EVERY_NAMESPACE
+        and each.port != _ANNOTATED_BACKEND
+    ]
+
+
+def is_repeated(warning: Obstacle, obstacle: Obstacle) -> bool:
+    """Whether a warning is about a target that the obstacle of the same object already names."""
+    name = re.search('"[^"]+"', warning.explanation) if warning.reason == DANGLING else None
+    return name is not None and name[0] in obstacle.explanation
+
+
+def find_target(known: KnownObjects, reference: Reference) -> Object | None:
+    """Returns the object that a reference names; None if it is missing or unknown."""
+    namespace = _locate_target(known, reference)
+    return None if namespace is None else known.find(reference.kind, namespace, reference.name)
+
+
+def _locate_target(known: KnownObjects, reference: Reference) -> str | None:
+    """Returns the target's namespace, which is "" for a cluster-scoped kind; None if such objects were not listed."""
+    resource, group = BUILTIN.get(reference.kind), reference.group or ""
+    if resource is None or reference.kind not in known or ("." in group and group != resource.group):
+        return None
+    if reference.kind not in RESOURCES and not known.has_resolved(reference):
+        return None
+    if not resource.namespaced:
+        return ""
+    return reference.namespace if reference.namespace and known.covers(reference.namespace) else None
+
+
+def _find_defects(known: KnownObjects, obj: Object, reference: Reference) -> Iterator[str]:
+    """Yields what the target lacks, such as `secret "db" not found` or `service "web" has no port 80`."""
+    namespace = _locate_target(known, reference)
+    if namespace is None:
+        return
+    label = f'{re.sub("Class$", " class", reference.kind).lower()} "{reference.name}"'
+    if namespace not in ("", obj["metadata"].get("namespace")):
+        label += f' in namespace "{namespace}"'
+    target = known.find(reference.kind, namespace, reference.name)
+    if target is None:
+        yield f"{label} not found"
+        return
+    if "keys" in target:
+        yield from (f'{label} has no key "{key}"' for key in reference.keys if key not in target["keys"])
+    if reference.port and reference.kind == "Service" and not _has_port(target, reference.port):
+        yield f"{label} has no port {reference.port}"
+
+
+def _has_port(service: Object, port: str | int) -> bool:
+    """Whether a Service has a port of this name or number. An ExternalName Service need not declare its ports."""
+    ports = service["spec"].get("ports")
+    if not ports or service["spec"].get("type") == "ExternalName":
+        return True
+    return any(port in (each["port"], each.get("name")) for each in ports)
+
+
+def _is_exempt(kind: str, obj: Object) -> bool:
+    """Whether the table does not apply, the object no longer needs its references, or no user has written them."""
+    owner = controller_of(obj)
+    return (
+        is_custom(obj)
+        or is_deleting(obj)
+        or _BOOTSTRAP_LABEL in (obj["metadata"].get("labels") or {})
+        or (owner is not None and owner["kind"] in WORKLOADS)  # the owner's template is checked
+        or (kind == "Pod" and (is_finished(obj) or is_mirror(obj)))
+        or (kind == "Job" and (is_condition_true(obj, "Complete") or is_condition_true(obj, "Failed")))
+    )
+
+
+def _may_be_absent(known: KnownObjects, kind: str, obj: Object, reference: Reference) -> bool:
+    """Whether the target is not needed, or Kubernetes creates it."""
+    if reference.field in ("dataSource", "dataSourceRef"):
+        return kind == "PersistentVolumeClaim" and _is_populated(known, obj)
+    if reference.kind == "StorageClass":
+        return _has_static_volumes(known, reference.name)
+    if reference.kind == "PersistentVolumeClaim":
+        return _is_claim_of_stateful_set(known, kind, obj, reference)
+    if reference.kind in ("ClusterRole", "Role", "ServiceAccount"):
+        namespace = _locate_target(known, reference)
+        return (reference.kind, namespace, reference.name) in _list_bootstrap_objects()
+    return False
+
+
+@cache
+def _list_bootstrap_objects() -> frozenset[tuple[str, str, str]]:
+    """Returns (kind, namespace, name) of the default roles, and of the ServiceAccounts that they are bound to.
+
+    Every cluster with RBAC has the roles, but a cluster that allows everything does not create them.
+    """
+    from apiserver.server.auth import build_bootstrap_policy  # noqa: PLC0415 - the server is slow to load
+
+    found = set()
+    for obj in build_bootstrap_policy():
+        found.add((obj["kind"], obj["metadata"].get("namespace", ""), obj["metadata"]["name"]))
+        found.update((each.kind, each.namespace, each.name) for each in find_references(obj["kind"], obj))
+    return frozenset(found)
+
+
+def _is_populated(known: KnownObjects, pvc: Object) -> bool:
+    """Whether a PVC's data source has been copied, and may be deleted. Nothing is ever copied to a hostPath volume."""
+    if (pvc.get("status") or {}).get("phase") != "Bound":
+        return False
+    volume = known.find("PersistentVolume", "", pvc["spec"].get("volumeName", ""))
+    return volume is None or "hostPath" not in volume["spec"]
+
+
+def _has_static_volumes(known: KnownObjects, class_name: str) -> bool:
+    """Whether a class name may only match PVCs with PersistentVolumes, which needs no StorageClass."""
+    return "PersistentVolume" not in known or any(
+        storage_class_of(volume) == class_name and PROVISIONED_BY not in (volume["metadata"].get("annotations") or {})
+        for volume in known.of_kind("PersistentVolume")
+    )
+
+
+def _is_claim_of_stateful_set(known: KnownObjects, kind: str, obj: Object, reference: Reference) -> bool:
+    """Whether a StatefulSet will create the PVC, or replaces the volume that names it with a PVC of its own."""
+    if kind == "StatefulSet":
+        replaced = _list_claim_templates(obj)
+        for volume in obj["spec"]["template"]["spec"].get("volumes") or ():
+            claim_name = (volume.get("persistentVolumeClaim") or {}).get("claimName")
+            if claim_name == reference.name and volume["name"] in replaced:
+                return True
+    prefix, _, ordinal = reference.name.rpartition("-")
+    return ordinal.isdigit() and any(
+        prefix == f"{template}-{stateful_set['metadata']['name']}"
+        for stateful_set in known.of_kind("StatefulSet")
+        if stateful_set["metadata"]["namespace"] == reference.namespace
+        for template in _list_claim_templates(stateful_set)
+    )
+
+
+def _list_claim_templates(stateful_set: Object) -> list[str]:
+    templates = stateful_set["spec"].get("volumeClaimTemplates") or ()
+    return [(template.get("metadata") or {}).get("name", "") for template in templates]

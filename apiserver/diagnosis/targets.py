@@ -1,0 +1,62 @@
+"""Reads the objects that references may name, for dangling.py.
+
+Only the kinds that are referenced are listed, and only their metadata, except for PersistentVolumes. A Secret or
+ConfigMap is read only if a reference names one of its keys, and its values are discarded at once.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable
+from contextlib import suppress
+
+from apiserver.client import Client, Object, ResourceName
+from apiserver.diagnosis.dangling import BUILTIN, list_checked_references
+from apiserver.diagnosis.known_objects import RESOURCES, Targets
+from apiserver.errors import StatusError
+
+MAX_CONCURRENT_READS = 8
+
+
+async def load_targets(client: Client, namespace: str | None, referrers: Iterable[tuple[str, Object]]) -> Targets:
+    """Reads the possible targets of `referrers`, which are (kind, object). Omits kinds that cannot be listed.
+
+    Namespaced kinds are listed in `namespace`; None means all namespaces.
+    """
+    references = frozenset(each for kind, obj in referrers for each in list_checked_references(kind, obj))
+    kinds = {each.kind for each in references} & BUILTIN.keys()
+    if kinds & {"StorageClass", "PersistentVolumeClaim"}:
+        kinds.add("PersistentVolume")  # volumes show whether a class or a data source is needed
+    keyed = {(each.kind, each.namespace, each.name) for each in references if each.keys}
+    found: dict[str, list[Object]] = {}
+    slots = asyncio.Semaphore(MAX_CONCURRENT_READS)
+
+    async def read_kind(kind: str) -> None:
+        scope = namespace if BUILTIN[kind].namespaced else None
+        async with slots:
+            with suppress(StatusError):
+                has_spec = kind == "PersistentVolume"
+                found[kind], _ = await client.list_all(_resource_of(kind), scope, metadata_only=not has_spec)
+
+    async def read_keys(kind: str, target: Object) -> None:
+        metadata = target["metadata"]
+        async with slots:
+            with suppress(StatusError):
+                whole = await client.get(_resource_of(kind), metadata["name"], metadata["namespace"])
+                target["keys"] = [*(whole.get("data") or ()), *(whole.get("binaryData") or ())]
+
+    await asyncio.gather(*map(read_kind, sorted(kinds - RESOURCES.keys())))
+    await asyncio.gather(
+        *(
+            read_keys(kind, target)
+            for kind, targets in found.items()
+            for target in targets
+            if (kind, target["metadata"].get("namespace"), target["metadata"]["name"]) in keyed
+        )
+    )
+    return Targets(found, namespace, references)
+
+
+def _resource_of(kind: str) -> ResourceName:
+    resource = BUILTIN[kind]
+    return ResourceName(resource.group, resource.version, resource.plural)

@@ -25,12 +25,12 @@ class ScopedCommands(ObjectCommands):
         super().__init__(client, manager="test")
         self._scope = scope
 
-    async def _find(self, find: Callable[[Discovery], ServedResource | None], unknown: Exception) -> ServedResource:
+    async def _find(self, find: Callable[[Discovery], ServedResource | None]) -> ServedResource | None:
         for _ in range(DISCOVERY_ATTEMPTS - 1):
             with suppress(type(unknown)):
-                return await super()._find(find, unknown)
+                return await super()._find(find)
             await asyncio.sleep(DISCOVERY_DELAY_S)
-        return await super()._find(find, unknown)
+        return await super()._find(find)
 
     def _all_namespaces(self) -> Sequence[str | None]:
         return sorted(self._scope.list_namespaces())

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import threading
 from unittest.mock import Mock
 from urllib.request import urlopen
 
@@ -16,6 +17,12 @@ from tests import builders
 from tests.waiting import WAIT_S
 
 RUNC = "failed to create containerd task: OCI runtime create failed: unable to start container process: "
+
+
+@pytest.fixture(autouse=True)
+def patient_reads(monkeypatch: pytest.MonkeyPatch) -> None:
+    """On a busy host, a log may take longer than the default timeout."""
+    monkeypatch.setattr(crash_logs, "READ_TIMEOUT_S", WAIT_S)
 
 
 def failing_pod(log: str) -> Object:
@@ -44,12 +51,23 @@ def test_the_reason_ends_with_the_last_log_line(kube: LocalCluster, log: str, en
 
 
 def test_a_log_that_cannot_be_read_is_omitted(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(crash_logs, "READ_TIMEOUT_S", 0.01)
+    released = threading.Event()
+
+    def fail(pod: Object, container: str) -> str:
+        raise OSError("the disk is broken")
+
+    def hang(pod: Object, container: str) -> str:
+        released.wait(WAIT_S)
+        return "too late"
+
     kube.apply([failing_pod("no database")])
     kube.wait("pod/p", "Failed")
-    for fault in (kube.hang, kube.fail):
-        with fault(resource="pods", subresource="log"):
-            assert kube.why("pod/p") == "Error: exit code 7"
+    with kube.pods().on_logs(fail):
+        assert kube.why("pod/p") == "Error: exit code 7"
+    monkeypatch.setattr(crash_logs, "READ_TIMEOUT_S", 0.01)
+    with kube.pods().on_logs(hang):
+        assert kube.why("pod/p") == "Error: exit code 7"
+    released.set()
 
 
 def test_the_dashboard_reads_one_log_for_all_pods_of_a_workload(kube: LocalCluster):

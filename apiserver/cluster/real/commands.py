@@ -6,7 +6,6 @@ import asyncio
 import builtins
 import copy
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 
 from apiserver.client import Client, Discovery, Object, ServedResource
 from apiserver.cluster.objects import ObjectCommands
@@ -27,8 +26,8 @@ class ScopedCommands(ObjectCommands):
 
     async def _find(self, find: Callable[[Discovery], ServedResource | None]) -> ServedResource | None:
         for _ in range(DISCOVERY_ATTEMPTS - 1):
-            with suppress(type(unknown)):
-                return await super()._find(find)
+            if found := await super()._find(find):
+                return found
             await asyncio.sleep(DISCOVERY_DELAY_S)
         return await super()._find(find)
 

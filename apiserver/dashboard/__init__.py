@@ -3,6 +3,7 @@
 server      the HTTP server, at a capability URL
 handlers    its endpoints
 events      the event stream: who changed what, and how the view model changes
+unwatched   polls the kinds that the dashboard only diagnoses
 view_model  the data that the dashboard shows for each object
 problems    the list of problems and warnings
 components  the Kubernetes components in the diagram, and the path of a change through them

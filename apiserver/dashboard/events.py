@@ -26,12 +26,12 @@ from typing import Any
 from apiserver.client import Client, is_mirror, key_of
 from apiserver.dashboard.components import find_path
 from apiserver.dashboard.problems import summarize_problems
+from apiserver.dashboard.unwatched import UnwatchedObjects
 from apiserver.dashboard.view_model import WATCHED, ViewModel, service_of
 from apiserver.diagnosis.activity import describe_change
 from apiserver.diagnosis.changes import Changes, ObjectChange
 from apiserver.diagnosis.crash_logs import BackgroundCrashLogs
 from apiserver.diagnosis.health import check_health
-from apiserver.diagnosis.progress import ReadinessExplainer
 
 HEARTBEAT_S = 1.0
 IDLE_FACTOR = 10
@@ -59,6 +59,7 @@ async def stream_events(client: Client, namespace: str | None = None) -> AsyncGe
         next_heartbeat_s = next_diagnosis_s = 0.0
         has_changed = True
         logs = stack.enter_context(closing(BackgroundCrashLogs(client)))
+        unwatched = stack.enter_context(closing(UnwatchedObjects(client, namespace)))
         try:
             while True:
                 message: Message = {}
@@ -71,8 +72,8 @@ async def stream_events(client: Client, namespace: str | None = None) -> AsyncGe
                 if started_s >= next_heartbeat_s:
                     message |= await _poll_health(client)
                     next_heartbeat_s = time.monotonic() + HEARTBEAT_S
-                if (has_changed or logs.has_new_lines) and started_s >= next_diagnosis_s:
-                    message["problems"] = _find_problems(model, logs)
+                if (has_changed or logs.has_new_lines or unwatched.has_changed) and started_s >= next_diagnosis_s:
+                    message["problems"] = _find_problems(model, unwatched, logs)
                     has_changed = False
                     next_diagnosis_s = started_s + max(HEARTBEAT_S, IDLE_FACTOR * (time.monotonic() - started_s))
                 if message not in ({}, {"changes": []}):
@@ -106,6 +107,6 @@ async def _poll_health(client: Client) -> Message:
     return {"outage": health.outage, **({"store": health.store} if health.has_responded else {})}
 
 
-def _find_problems(model: ViewModel, logs: BackgroundCrashLogs) -> Message:
-    explainer = ReadinessExplainer({kind: objects.values() for kind, objects in model.objects.items()})
-    return summarize_problems(logs.annotate(explainer.diagnose().problems))
+def _find_problems(model: ViewModel, unwatched: UnwatchedObjects, logs: BackgroundCrashLogs) -> Message:
+    diagnosis = unwatched.diagnose({kind: objects.values() for kind, objects in model.objects.items()})
+    return summarize_problems(logs.annotate(diagnosis.problems), diagnosis.unlisted)

@@ -19,6 +19,8 @@ from typing import Any
 
 from apiserver.client import key_of
 from apiserver.dashboard.view_model import WATCHED
+from apiserver.diagnosis.known_objects import is_custom
+from apiserver.diagnosis.report import describe_unlisted
 from apiserver.diagnosis.verdicts import Problem, Severity
 
 MAX_ROWS = 50
@@ -28,8 +30,11 @@ MIN_MERGED = 3
 """This many objects with the same reason and detail share a row, such as the workloads of a failed node."""
 
 
-def summarize_problems(problems: Iterable[Problem]) -> dict[str, Any]:
-    """Returns the list, most severe first. Omits objects that are still making progress."""
+def summarize_problems(problems: Iterable[Problem], unlisted: Sequence[str] = ()) -> dict[str, Any]:
+    """Returns the list, most severe first. Omits objects that are still making progress.
+
+    `unlisted` are the resources that could not be listed. They share the last row.
+    """
     shown = [each for each in problems if not each.obstacle.is_progressing]
     shown.sort(key=lambda each: list(Severity).index(each.severity))
     groups = _merge_alike(shown)
@@ -39,8 +44,12 @@ def summarize_problems(problems: Iterable[Problem]) -> dict[str, Any]:
         name = group[0].name
         seen[name] += 1  # an object may have several warnings
         rows.append({"id": f"{name} {seen[name]}", **_build_row(group)})
+    totals = Counter(each.severity.value for each in shown)
+    if unlisted:
+        rows.append(_build_unlisted_row(unlisted))
+        totals[Severity.UNKNOWN.value] += 1
     return {
-        "totals": Counter(each.severity.value for each in shown),
+        "totals": totals,
         "omitted": sum(map(len, groups[MAX_ROWS:])),
         "rows": rows,
     }
@@ -68,5 +77,17 @@ def _build_row(group: Sequence[Problem]) -> dict[str, Any]:
     }
 
 
+def _build_unlisted_row(unlisted: Sequence[str]) -> dict[str, Any]:
+    return {
+        "id": "unlisted",
+        "level": Severity.UNKNOWN.value,
+        "reason": "could not list",
+        "detail": ", ".join(unlisted),
+        "objects": [{"key": "", "name": "resources", "text": describe_unlisted(unlisted)}],
+        "pods": [],
+    }
+
+
 def _find_key(problem: Problem) -> str:
-    return f"{problem.kind}/{key_of(problem.object)}" if problem.kind in WATCHED else ""
+    has_details = problem.kind in WATCHED and not is_custom(problem.object)
+    return f"{problem.kind}/{key_of(problem.object)}" if has_details else ""

@@ -63,8 +63,13 @@ def _format_lines(diagnosis: Diagnosis) -> list[str]:
     omitted = {kind: count - MAX_UNKNOWN_PER_KIND for kind, count in counts.items() if count > MAX_UNKNOWN_PER_KIND}
     lines += [f"unknown: {count} more of the kind {kind}" for kind, count in omitted.items()]
     if diagnosis.unlisted:
-        lines.append(f"unknown: could not list {_join(diagnosis.unlisted)}")
+        lines.append(describe_unlisted(diagnosis.unlisted))
     return lines
+
+
+def describe_unlisted(resources: Sequence[str]) -> str:
+    """Returns the line for resources that could not be listed."""
+    return f"unknown: could not list {_join(resources)}"
 
 
 def _join(names: Sequence[str]) -> str:

@@ -1,0 +1,165 @@
+"""The three verdicts: the rules for custom resources, owner references, and what could not be examined."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from functools import partial
+from xml.etree import ElementTree
+
+import pytest
+from typer.testing import CliRunner
+
+from apiserver.cli.app import app
+from apiserver.cli.findings import FORMATS, to_markdown
+from apiserver.client import Object
+from apiserver.cluster import LocalCluster, Manifest, check_manifests
+from apiserver.diagnosis.progress import ReadinessExplainer
+from tests.builders import config_map, container, deployment, job, pod, pod_spec, service
+
+SCHEMA = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
+CRD = {
+    "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
+    "metadata": {"name": "caches.example.com"},
+    "spec": {
+        "group": "example.com", "scope": "Namespaced", "names": {"plural": "caches", "kind": "Cache"},
+        "versions": [{"name": "v1", "served": True, "storage": True, "schema": SCHEMA}],
+    },
+}  # fmt: skip
+
+
+@pytest.fixture(scope="module")
+def running() -> Iterator[LocalCluster]:
+    with LocalCluster(nodes=1, time="manual") as cluster:
+        yield cluster
+
+
+def cache(name: str = "c", status: object = None, **metadata: object) -> Object:
+    obj = {"apiVersion": "example.com/v1", "kind": "Cache", "metadata": {"name": name, **metadata}}
+    return obj if status is None else {**obj, "status": status}
+
+
+def conditions(**statuses: str) -> Object:
+    return {"conditions": [{"type": name, "status": status} for name, status in statuses.items()]}
+
+
+def owned_by(owner: Object) -> Object:
+    names = {"name": owner["metadata"]["name"], "uid": owner["metadata"]["uid"]}
+    return {"ownerReferences": [{"apiVersion": owner["apiVersion"], "kind": owner["kind"], **names}]}
+
+
+def why(kube: LocalCluster, *arguments: str) -> tuple[int, list[str]]:
+    result = CliRunner().invoke(app, ["why", *arguments, "--kubeconfig", str(kube.kubeconfig_path)])
+    return result.exit_code, result.output.splitlines()
+
+
+@pytest.mark.parametrize(
+    ("status", "verdict"),
+    [
+        (conditions(Ready="True"), "ready"),
+        (conditions(Ready="True", Stalled="False", Degraded="True"), "ready"),
+        ({"observedGeneration": 2}, "ready"),
+        ({"observedGeneration": 2, **conditions(Reconciling="False")}, "ready"),
+        ({"phase": "Running"}, "ready"),
+        (conditions(Ready="Unknown"), "not ready"),
+        (conditions(Ready="True", Reconciling="True"), "not ready"),
+        (conditions(Ready="True", Stalled="True"), "not ready"),
+        ({"observedGeneration": 1, **conditions(Ready="True")}, "not ready"),
+        (conditions(Accepted="False"), "not ready"),
+        ({"observedGeneration": 2, **conditions(Failed="True")}, "not ready"),
+        ({"observedGeneration": 2, "phase": "Failed"}, "not ready"),
+        (None, "unknown"),
+        ("Ready", "unknown"),
+        ({"size": 3}, "unknown"),
+        ({"observedGeneration": 2, "phase": "Warming"}, "unknown"),
+        ({"observedGeneration": 2, **conditions(Warm="False")}, "unknown"),
+    ],
+    ids=str,
+)
+def test_a_custom_resource_is_judged_by_the_conventions(status: object, verdict: str):
+    assert ReadinessExplainer({}, [cache("c", status, uid="1", generation=2)]).diagnose().verdict == verdict
+
+
+def test_wait_names_the_pod_that_a_custom_resource_owns_through_other_kinds(kube: LocalCluster):
+    _, owner = kube.apply([CRD, cache()])
+    (between,) = kube.apply(config_map(metadata=owned_by(owner)))
+    workload = deployment(image="web:404")
+    workload["metadata"] |= owned_by(between)
+    kube.apply(workload)
+    kube.advance(minutes=1)
+    with pytest.raises(TimeoutError, match="deployment/web: 0 of 1 pods are ready: ImagePullBackOff"):
+        kube.wait("cache/c", "Ready", timeout_s=0)
+    assert [line.partition(":")[0] for line in kube.why().splitlines()] == ["deployment/web", "cache/c"]
+
+
+def test_a_failed_pod_is_only_history_for_an_owner_that_is_ready(kube: LocalCluster):
+    _, owner = kube.apply([CRD, cache(status=conditions(Ready="True"))])
+    failing = [container(command=["sh", "-c", "exit 5"])]
+    kube.apply(pod(metadata=owned_by(owner), restartPolicy="Never", containers=failing))
+    kube.advance(seconds=10)
+    assert kube.why("cache/c") == ""
+    kube.apply(cache(status=conditions(Ready="False")))
+    assert kube.why("cache/c") == "not Ready: pod/p: Error: exit code 5"
+
+
+def test_a_long_cycle_of_owners_ends():
+    ring = [cache(f"c{index}", conditions(Ready="True"), uid=str(index)) for index in range(2000)]
+    for index, each in enumerate(ring):
+        each["metadata"] |= owned_by(ring[index - 1])
+    assert ReadinessExplainer({}, ring).diagnose().verdict == "ready"
+    ring[7]["status"] = conditions(Stalled="True")
+    messages = {each.message for each in ReadinessExplainer({}, ring).diagnose().problems}
+    assert messages == {"Stalled", "an object that it owns is not ready: cache/c7: Stalled"}
+
+
+def test_why_says_what_it_has_not_examined(kube: LocalCluster):
+    kube.apply([CRD, config_map()])
+    assert why(kube) == (0, ["everything is ready"])
+    assert why(kube, "configmap/c") == (0, ["configmap/c is ready"])
+    assert why(kube, "--namespace", "shpo")[0] == 1
+    kube.apply([cache(f"c{index}") for index in range(5)])
+    assert why(kube, "cache/c0") == (3, ["cache/c0: unknown: it has no status: no controller has reported on it"])
+    code, lines = why(kube)
+    assert (code, lines[3:]) == (
+        3,
+        ["unknown: 2 more of the kind Cache", "no problem was found, but not everything could be examined"],
+    )
+
+
+def test_a_kind_that_cannot_be_listed_is_unknown_unless_it_has_no_readiness(kube: LocalCluster):
+    kube.apply([CRD, service("web", selector={"app": "web"})])
+    fail_list = partial(kube.fail, verb="list", user_agent="test*")
+    with fail_list(403, resource="pods"), fail_list(500, resource="caches"):
+        assert kube.why("service/web") == "unknown: it was not examined: could not list pods"
+        with fail_list(403, resource="secrets"):
+            assert kube.why().splitlines()[-1] == "unknown: could not list caches.example.com, pods"
+
+
+def test_a_running_job_is_no_problem_and_is_not_called_ready(kube: LocalCluster):
+    spec = pod_spec(restartPolicy="Never", containers=[container(command=["sleep", "3600"])])
+    kube.apply(job(template={"spec": spec}))
+    kube.advance(seconds=10)
+    assert why(kube) == (0, ["no problem was found; still in progress: job/work"])
+
+
+def test_a_pvc_that_is_being_deleted_names_the_pod_that_uses_it(kube: LocalCluster):
+    spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+    kube.apply({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "data"}, "spec": spec})
+    kube.apply(pod(nodeName="node-0", volumes=[{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]))
+    kube.settle()
+    with pytest.raises(TimeoutError, match="finalizers remain: kubernetes.io/pvc-protection; pod/p uses it"):
+        kube.delete("pvc/data", timeout_s=0)
+
+
+def test_each_format_of_try_says_what_is_unknown(kube: LocalCluster):
+    manifests = [Manifest("all.yaml", obj) for obj in (CRD, cache(), config_map())]
+    findings = kube._call(check_manifests, kube._inner, manifests)
+    text, as_json, junit = (FORMATS[name](manifests, findings) for name in ("text", "json", "junit"))
+    assert text.splitlines() == [
+        "unknown: cache/c (all.yaml)",
+        "    it has no status: no controller has reported on it",
+        "3 objects: all are accepted; the readiness of 1 is unknown",
+    ]
+    assert json.loads(as_json).items() >= {"verdict": "unknown", "unknown": 1}.items()
+    assert [case.get("name") for case in ElementTree.fromstring(junit).findall("testcase[skipped]")] == ["cache/c"]
+    assert "✅" not in to_markdown("all.yaml", manifests, findings)

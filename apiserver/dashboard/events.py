@@ -59,7 +59,7 @@ async def stream_events(client: Client, namespace: str | None = None) -> AsyncGe
         next_heartbeat_s = next_diagnosis_s = 0.0
         has_changed = True
         logs = stack.enter_context(closing(BackgroundCrashLogs(client)))
-        unwatched = stack.enter_context(closing(UnwatchedObjects(client, namespace)))
+        unwatched = stack.enter_context(closing(UnwatchedObjects(client, namespace, model.objects)))
         try:
             while True:
                 message: Message = {}
@@ -73,7 +73,7 @@ async def stream_events(client: Client, namespace: str | None = None) -> AsyncGe
                     message |= await _poll_health(client)
                     next_heartbeat_s = time.monotonic() + HEARTBEAT_S
                 if (has_changed or logs.has_new_lines or unwatched.has_changed) and started_s >= next_diagnosis_s:
-                    message["problems"] = _find_problems(model, unwatched, logs)
+                    message["problems"] = _find_problems(unwatched, logs)
                     has_changed = False
                     next_diagnosis_s = started_s + max(HEARTBEAT_S, IDLE_FACTOR * (time.monotonic() - started_s))
                 if message not in ({}, {"changes": []}):
@@ -107,6 +107,6 @@ async def _poll_health(client: Client) -> Message:
     return {"outage": health.outage, **({"store": health.store} if health.has_responded else {})}
 
 
-def _find_problems(model: ViewModel, unwatched: UnwatchedObjects, logs: BackgroundCrashLogs) -> Message:
-    diagnosis = unwatched.diagnose({kind: objects.values() for kind, objects in model.objects.items()})
+def _find_problems(unwatched: UnwatchedObjects, logs: BackgroundCrashLogs) -> Message:
+    diagnosis = unwatched.diagnose()
     return summarize_problems(logs.annotate(diagnosis.problems), diagnosis.unlisted)

@@ -59,15 +59,15 @@ def list_checked_references(kind: str, obj: Object) -> list[Reference]:
         for each in find_references(kind, obj)
         if not each.is_optional
         and not (each.need is Need.PODS and has_unready_pods)  # the status of the pods has the cause
-        and (each.kind, each.name) not in _IN_EVERY_NAMESPACE
+        and not ((each.kind, each.name) in _IN_EVERY_NAMESPACE and each.namespace == obj["metadata"].get("namespace"))
         and each.port != _ANNOTATED_BACKEND
     ]
 
 
 def is_repeated(warning: Obstacle, obstacle: Obstacle) -> bool:
     """Whether a warning is about a target that the obstacle of the same object already names."""
-    name = re.search('"[^"]+"', warning.explanation) if warning.reason == DANGLING else None
-    return name is not None and name[0] in obstacle.explanation
+    name = re.search('"([^"]+)"', warning.explanation) if warning.reason == DANGLING else None
+    return name is not None and any(form in obstacle.explanation for form in (name[0], f"/{name[1]} "))
 
 
 def find_target(known: KnownObjects, reference: Reference) -> Object | None:

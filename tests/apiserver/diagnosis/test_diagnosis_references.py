@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import aclosing
 from pathlib import Path
 
 from apiserver.cluster import AsyncLocalCluster, check_manifests, read_manifests
+from apiserver.dashboard.events import stream_events
 from apiserver.objects.kinds import catalog
 from apiserver.objects.placement import REFERENCE_FIELDS
 from kvcluster.timing.virtual_clock import VirtualClock
+from tests.waiting import WAIT_S
 
 DATA = Path(__file__).parent / "testdata"
 
@@ -44,6 +47,22 @@ def test_each_mistake_gets_the_warning_in_its_comment():
 def test_correct_manifests_get_no_warning():
     """In one namespace, the targets in others are unknown, not missing."""
     assert check("absent_by_design.yaml", {"namespace": "kube-system"}) == [[], []]
+
+
+async def test_the_dashboard_warns_about_kinds_that_it_does_not_watch():
+    wanted = {
+        'warning: rolebinding/read: dangling reference in roleRef: role "raeder" not found',
+        'warning: cronjob/nightly: dangling reference in configMapKeyRef: configmap "settings" has no key "levle"',
+    }
+    async with AsyncLocalCluster(nodes=0) as cluster:
+        await cluster.objects.apply(DATA / "dangling.yaml")
+        async with asyncio.timeout(WAIT_S), aclosing(stream_events(cluster.client())) as messages:
+            async for message in messages:
+                rows = message.get("problems", {}).get("rows", ())
+                wanted -= {each["text"] for row in rows for each in row["objects"]}
+                if not wanted:
+                    break
+    assert not wanted
 
 
 def test_the_table_has_only_builtin_kinds():

@@ -13,12 +13,12 @@ roleRef: {kind: Role, name: raeder}
 subjects: [{kind: ServiceAccount, name: robot}]
 ---
 # warning: clusterrolebinding/look: dangling reference in roleRef: clusterrole "veiw" not found
-# warning: clusterrolebinding/look: dangling reference in subjects: serviceaccount "robot" in namespace "ci" not found
+# warning: clusterrolebinding/look: dangling reference in subjects: serviceaccount "default" in namespace "ci" not found
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata: {name: look}
 roleRef: {kind: ClusterRole, name: veiw}
-subjects: [{kind: ServiceAccount, name: robot, namespace: ci}]
+subjects: [{kind: ServiceAccount, name: default, namespace: ci}]
 ---
 # warning: cronjob/nightly: dangling reference in configMapKeyRef: configmap "settings" has no key "levle"
 # warning: cronjob/nightly: dangling reference in secretRef: secret "db" not found

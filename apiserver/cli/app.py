@@ -409,7 +409,8 @@ def simulate(
         typer.Option(
             metavar="PATH",
             parser=reject_blank,
-            help="YAML file with pods. Can be repeated. Default: the pods in the --nodes files.",
+            help="YAML file with pods or workloads, such as Deployments and Jobs. Can be repeated. "
+            "Default: those in the --nodes files.",
         ),
     ] = [],  # noqa: B006
     reschedule: Annotated[

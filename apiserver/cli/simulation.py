@@ -3,41 +3,14 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
 
-import yaml
 from rich.console import Console
 
 from apiserver.cli.overview import draw_bar, new_table
-from apiserver.scheduler import NodeInfo, Placement, PluginError, PodInfo, SchedulerConfig, Simulation
+from apiserver.cli.simulation_input import load_input
+from apiserver.scheduler import NodeInfo, Placement, PluginError, SchedulerConfig, Simulation
 from kvcluster.cli.running import UsageError
-from kvcluster.process.user_files import read_file
 from kvcluster.terminal import new_console
-
-
-def _read(path: Path, kind: str) -> list[dict[str, Any]]:
-    """Returns the objects in a file, with Lists flattened. `kind` is the default kind. Raises UsageError."""
-    try:
-        loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
-        documents = [each for each in yaml.load_all(read_file(path), loader) if each]
-        objects = [{"kind": kind, **item} for each in documents for item in each.get("items", [each])]
-        if not all(isinstance(each["metadata"], dict) for each in objects):
-            raise TypeError("metadata is not a mapping")
-        return objects
-    except (OSError, UnicodeDecodeError, yaml.YAMLError) as cause:
-        raise UsageError(f"{path}: {cause.strerror if isinstance(cause, OSError) else cause}") from cause
-    except (KeyError, TypeError, AttributeError):
-        raise UsageError(f"{path}: this is not a file of Kubernetes objects") from None
-
-
-def _validate(nodes: list[dict[str, Any]], pods: list[dict[str, Any]]) -> None:
-    """Raises UsageError for the first object that the scheduler cannot parse."""
-    for obj, parse in [*((node, NodeInfo) for node in nodes), *((pod, PodInfo) for pod in pods)]:
-        try:
-            parse(obj if "name" in obj["metadata"] else {**obj, "metadata": {**obj["metadata"], "name": "?"}})
-        except (AttributeError, KeyError, TypeError, ValueError) as cause:
-            name = f"{obj['kind'].lower()}/{obj['metadata'].get('name', '')}"
-            raise UsageError(f"{name} is not valid: {type(cause).__name__}: {cause}") from cause
 
 
 def _print_placements(console: Console, placements: list[Placement], with_scores: bool) -> None:
@@ -70,28 +43,23 @@ def _print_nodes(console: Console, nodes: list[NodeInfo]) -> None:
 def run_simulation(
     node_files: list[Path], pod_files: list[Path], config: SchedulerConfig, *, reschedule: bool, with_scores: bool
 ) -> int:
-    """Prints the placements. Returns the exit code: 1 if a pod is unschedulable. Raises UsageError.
+    """Prints the placements and notes. Returns the exit code: 1 if a pod is unschedulable. Raises UsageError.
 
-    If `pod_files` is empty, the pods are read from `node_files`.
+    If `pod_files` is empty, pods and workloads are read from `node_files`.
     """
-    node_file_objects = [obj for path in node_files for obj in _read(path, "Node")]
-    pod_file_objects = [obj for path in pod_files for obj in _read(path, "Pod")] if pod_files else node_file_objects
-    nodes = [obj for obj in node_file_objects if obj["kind"] == "Node"]
-    pods = [obj for obj in pod_file_objects if obj["kind"] == "Pod"]
-    if not nodes:
-        raise UsageError(f"there is no node in {', '.join(map(str, node_files))}")
-    objects = node_file_objects if pod_file_objects is node_file_objects else [*node_file_objects, *pod_file_objects]
-    others = [obj for obj in objects if obj["kind"] not in ("Node", "Pod")]
-    _validate(nodes, pods)
     try:
-        simulation = Simulation(nodes, pods, config, others=others, reschedule=reschedule)
+        given = load_input(node_files, pod_files, reschedule=reschedule)
+        simulation = Simulation(given.nodes, given.pods, config, others=given.others, reschedule=reschedule)
     except PluginError as cause:
         raise UsageError(str(cause)) from cause
     except (AttributeError, KeyError, TypeError, ValueError) as cause:
         raise UsageError(f"an object is not valid: {type(cause).__name__}: {cause}") from cause
+    given.note("ignored, because the scheduler does not read them", simulation.ignored)
     placements = simulation.run()
     console = new_console()
     _print_placements(console, placements, with_scores)
     _print_nodes(console, simulation.nodes)
+    for note in given.notes:
+        console.print(note, highlight=False, soft_wrap=True)
     last = {placement.pod: placement.node for placement in placements}
     return 0 if all(last.values()) else 1

@@ -218,18 +218,20 @@ class JobPlan(NamedTuple):
     wait_s: float | None = None
 
 
+def wanted_pods(job: Object, active: int, succeeded: int, failed_indexes: int = 0) -> int:
+    """Returns how many pods of a Job that is not suspended should run now."""
+    parallelism, completions = int(job["spec"].get("parallelism", 1)), job["spec"].get("completions")
+    if completions is None:
+        # After the first success, the remaining pods run to completion.
+        return active if succeeded else parallelism
+    return max(min(int(completions) - succeeded - failed_indexes, parallelism), 0)
+
+
 def plan(job: Object, state: JobState, now_s: float) -> JobPlan:
-    spec = job["spec"]
     active = state.active
     if is_suspended(job):
         return JobPlan(delete=active)
-    parallelism, completions = int(spec.get("parallelism", 1)), spec.get("completions")
-    if completions is None:
-        # After the first success, the remaining pods run to completion.
-        wanted = len(active) if state.succeeded else parallelism
-    else:
-        remaining = int(completions) - state.succeeded - len(state.failed_indexes or ())
-        wanted = max(min(remaining, parallelism), 0)
+    wanted = wanted_pods(job, len(active), state.succeeded, len(state.failed_indexes or ()))
     surplus = _excess_pods(job, state, max(len(active) - wanted, 0))
     if surplus:
         return JobPlan(delete=surplus)

@@ -36,13 +36,23 @@ def fill_informers(profile: SchedulingProfile, objects: Iterable[dict[str, Any]]
         use(informers)
     found: dict[tuple[str, ...], list[dict[str, Any]]] = {}
     for obj in objects:
-        group, _, version = obj.get("apiVersion", "v1").rpartition("/")
-        resource = kinds.catalog.find_kind(group, version, obj.get("kind", ""))
-        if resource is not None:
-            found.setdefault((group, version, resource.plural), []).append(obj)
+        found.setdefault(_resource_of(obj), []).append(obj)
     for informer in informers:
         informer.replace(found.get(informer.resource, []), "")
     return informers
+
+
+def find_unread(objects: Iterable[Object], factories: Iterable[InformerFactory]) -> list[Object]:
+    """Returns the objects that neither an informer nor `generate_claims` reads."""
+    read: set[tuple[str, ...]] = {informer.resource for informers in factories for informer in informers}
+    return [obj for obj in objects if _resource_of(obj) not in read and obj.get("kind") != "ResourceClaimTemplate"]
+
+
+def _resource_of(obj: Object) -> tuple[str, ...]:
+    """Returns the group, version and plural of a built-in object, or ()."""
+    group, _, version = obj.get("apiVersion", "v1").rpartition("/")
+    resource = kinds.catalog.find_kind(group, version, obj.get("kind", ""))
+    return () if resource is None else (group, version, resource.plural)
 
 
 def generate_claims(pods: Iterable[Object], others: Iterable[Object]) -> tuple[list[Object], list[Object]]:

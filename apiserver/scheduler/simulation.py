@@ -23,7 +23,13 @@ from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.plugin_calls import call_plugin
 from apiserver.scheduler.plugins import DynamicResources
 from apiserver.scheduler.pod_info import PodInfo
-from apiserver.scheduler.simulated_claims import SimulatedClaims, explain_devices, fill_informers, generate_claims
+from apiserver.scheduler.simulated_claims import (
+    SimulatedClaims,
+    explain_devices,
+    fill_informers,
+    find_unread,
+    generate_claims,
+)
 
 Object = dict[str, Any]
 
@@ -86,7 +92,9 @@ class Simulation:
         defaulted, claims = generate_claims([_with_defaults(pod, number) for number, pod in enumerate(pods)], others)
         objects = [*({**node, "kind": "Node"} for node in nodes), *others, *claims]
         self._profiles = profiles
-        self._claims = [SimulatedClaims(fill_informers(profile, objects)) for profile in profiles.values()][0]
+        informers = [fill_informers(profile, objects) for profile in profiles.values()]
+        self._ignored = find_unread(others, informers)
+        self._claims = SimulatedClaims(informers[0])
         for node in nodes:
             self._cache.set_node(node)
         infos = [PodInfo(pod) for pod in defaulted]
@@ -107,6 +115,11 @@ class Simulation:
     def nodes(self) -> list[NodeInfo]:
         """The nodes with their current pods."""
         return list(self._cache.nodes.values())
+
+    @property
+    def ignored(self) -> list[Object]:
+        """The objects among `others` that no plugin reads, such as ConfigMaps and Deployments."""
+        return list(self._ignored)
 
     def run(self) -> list[Placement]:
         """Schedules all pending pods, and returns their placements in order. A preempted pod is scheduled again."""

@@ -14,15 +14,15 @@ from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
 from apiserver.objects.meta import Object, forbidden
 
 _MAX_USER_PRIORITY = 1_000_000_000
-_SYSTEM_PRIORITIES = {"system-cluster-critical": 2_000_000_000, "system-node-critical": 2_000_001_000}
+SYSTEM_PRIORITIES = {"system-cluster-critical": 2_000_000_000, "system-node-critical": 2_000_001_000}
 
 
 def _validate(priority_class: Object) -> Causes:
     name, value = priority_class["metadata"].get("name", ""), priority_class.get("value", 0)
     if name.startswith("system-"):
-        if _SYSTEM_PRIORITIES.get(name) != value:
-            mismatch = f"value of {name} PriorityClass must be {_SYSTEM_PRIORITIES.get(name)}"
-            why = mismatch if name in _SYSTEM_PRIORITIES else f"{name} is not a known system priority class"
+        if SYSTEM_PRIORITIES.get(name) != value:
+            mismatch = f"value of {name} PriorityClass must be {SYSTEM_PRIORITIES.get(name)}"
+            why = mismatch if name in SYSTEM_PRIORITIES else f"{name} is not a known system priority class"
             message = "priority class names with 'system-' prefix are reserved for system use only"
             yield forbidden("metadata.name", f"{message}. error: {why}")
     elif value > _MAX_USER_PRIORITY:

@@ -1,0 +1,251 @@
+"""Expands workloads into the pods that their controllers would create, for `apiserver scheduler simulate`.
+
+A workload gets only the pods that it lacks, so that a dump of a cluster with Deployments, ReplicaSets and pods counts
+each pod once. A manifest that was not read from the cluster may have another template, so its pods replace the old ones.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from copy import deepcopy
+from itertools import count
+from typing import NamedTuple
+
+from apiserver.client import Object, Objects, controller_of, is_deleting
+from apiserver.controllers import daemon_pods, job_plan, job_status, stateful_pods
+from apiserver.controllers.pod_control import pod_from_template
+from apiserver.controllers.pods import is_active
+from apiserver.controllers.rollout import TEMPLATE_HASH
+from apiserver.errors import StatusError
+from apiserver.objects import kinds
+from kvcluster.cli.running import UsageError
+
+API_VERSIONS = {
+    "DaemonSet": "apps/v1",
+    "StatefulSet": "apps/v1",
+    "Deployment": "apps/v1",
+    "ReplicaSet": "apps/v1",
+    "ReplicationController": "v1",
+    "Job": "batch/v1",
+    "CronJob": "batch/v1",
+}
+"""The kinds that are expanded."""
+MAX_PODS = 50_000
+"""The maximum number of pods that all workloads together expand into. More are a usage error."""
+REVISION = "simulated"
+"""Stands for the hash of the pod template in the labels of pods."""
+
+Key = tuple[str, str, str]
+
+
+class Expansion(NamedTuple):
+    """The new pods and PVCs of one workload, a note about them for the user, and the pods that they replace."""
+
+    pods: Objects
+    note: str
+    claims: tuple[Object, ...] = ()
+    replaced: tuple[Object, ...] = ()
+
+
+def key_of(obj: Object) -> Key:
+    """Returns the kind, namespace and name."""
+    return obj["kind"], obj["metadata"].get("namespace") or "default", obj["metadata"].get("name", "")
+
+
+def describe(obj: Object) -> str:
+    """Returns a name such as "deployment/web", followed by the namespace unless that is the default."""
+    kind, namespace, name = key_of(obj)
+    name = name or obj["metadata"].get("generateName", "")
+    return f"{kind.lower()}/{name}" + ("" if namespace == "default" else f" in {namespace}")
+
+
+def is_workload(obj: Object) -> bool:
+    """Returns whether the object is expanded. A custom resource is not, even if its kind is Job."""
+    return obj["kind"] in API_VERSIONS and "." not in str(obj.get("apiVersion", "")).rpartition("/")[0]
+
+
+def expand_workloads(workloads: Objects, pods: Objects, nodes: Objects) -> list[Expansion]:
+    """Returns the expansion of each workload, with DaemonSets first. `pods` exist already. Raises UsageError."""
+    expander = _Expander(workloads, pods, nodes)
+    expansions = []
+    for workload in sorted(workloads, key=lambda each: each["kind"] != "DaemonSet"):
+        try:
+            expansions.append(expander.expand(workload))
+        except StatusError as cause:
+            raise UsageError(f"{describe(workload)} is not valid: {cause.message}") from cause
+    _name_pods([pod for expansion in expansions for pod in expansion.pods], pods)
+    return expansions
+
+
+class _Expander:
+    """Knows the existing pods of each workload, and how many pods may still be created."""
+
+    def __init__(self, workloads: Objects, pods: Objects, nodes: Objects) -> None:
+        self._nodes = nodes
+        self._keys = {key_of(each) for each in workloads}
+        self._room = MAX_PODS
+        self._owned: dict[Key, Objects] = {}
+        for obj in [*filter(is_active, pods), *workloads]:
+            for owner in _owners(obj):
+                self._owned.setdefault(owner, []).append(obj)
+
+    def expand(self, given: Object) -> Expansion:
+        workload, warnings = _decode(given)
+        owned = self._owned.get(key_of(given), [])
+        existing = [each for each in owned if each["kind"] == "Pod"]
+        if reason := self._why_idle(workload, owned):
+            return Expansion([], "; ".join([f"{describe(given)}: no new pods, because {reason}", *warnings]))
+        replaced = tuple(existing) if _is_rollout(given, existing) else ()
+        existing = [] if replaced else existing
+        pods = []
+        for pod in _missing_pods(workload, existing, self._nodes):
+            if not self._room:
+                raise UsageError(f"{describe(given)}: the workloads have more than {MAX_PODS:,} pods")
+            self._room -= 1
+            pods.append(pod)
+        note = f"{describe(given)}: {len(pods)} {'pod' if len(pods) == 1 else 'pods'}{_explain_count(workload, pods)}"
+        if existing:
+            note += f", besides {len(existing)} in the files"
+        if replaced:
+            note += f", instead of {len(replaced)} in the files"
+        ordinals = map(stateful_pods.ordinal_of, pods) if workload["kind"] == "StatefulSet" else ()
+        claims = tuple(claim for ordinal in ordinals for claim in stateful_pods.build_claims(workload, ordinal))
+        return Expansion(pods, "; ".join([note, *warnings]), claims, replaced)
+
+    def _why_idle(self, workload: Object, owned: Objects) -> str:
+        """Returns why the workload gets no pods whatever its size, or ""."""
+        kind = workload["kind"]
+        if is_deleting(workload):
+            return "it is being deleted"
+        if workload["spec"].get("suspend"):
+            return "it is suspended"
+        if workload["spec"].get("paused") and not owned:
+            return "it is paused"
+        if kind == "Job" and job_status.is_finished(workload):
+            return "it has finished"
+        if kind == "CronJob" and not all(map(job_status.is_finished, owned)):
+            return "its running Job is in the files"
+        if kind == "ReplicaSet" and self._keys.intersection(_owners(workload)):
+            return "its Deployment is in the files"
+        return ""
+
+
+def _is_rollout(workload: Object, existing: Objects) -> bool:
+    """Returns whether the workload is a manifest that would update pods which were read from a cluster."""
+    is_manifest = not workload["metadata"].get("uid")
+    are_live = any(pod["metadata"].get("creationTimestamp") for pod in existing)
+    return is_manifest and are_live and workload["kind"] in ("Deployment", "StatefulSet", "DaemonSet")
+
+
+def _owners(obj: Object) -> Iterator[Key]:
+    """Yields the object's controller. For a pod of a Deployment, it yields the Deployment too."""
+    owner, namespace = controller_of(obj), key_of(obj)[1]
+    if owner is None:
+        return
+    kind, name = owner.get("kind", ""), owner.get("name", "")
+    yield kind, namespace, name
+    template_hash = (obj["metadata"].get("labels") or {}).get(TEMPLATE_HASH)
+    if kind == "ReplicaSet" and template_hash:
+        yield "Deployment", namespace, name.removesuffix(f"-{template_hash}")
+
+
+def _decode(given: Object) -> tuple[Object, list[str]]:
+    """Returns a copy with the API server's defaults, and warnings about unknown fields. Raises UsageError, StatusError."""
+    kind, api_version = given["kind"], API_VERSIONS[given["kind"]]
+    if given.get("apiVersion", api_version) != api_version:
+        raise UsageError(f"{describe(given)} has the apiVersion {given['apiVersion']}; use {api_version}")
+    group, _, version = api_version.rpartition("/")
+    resource = kinds.catalog.find_kind(group, version, kind)
+    assert resource is not None
+    workload = deepcopy({**given, "apiVersion": api_version})
+    warnings = kinds.decode_object(workload, resource.schema, version, kind)
+    metadata = workload["metadata"]
+    if not metadata.setdefault("name", metadata.get("generateName", "").rstrip("-")):
+        raise UsageError(f"a {kind} has no name")
+    metadata.setdefault("namespace", "default")
+    metadata.setdefault("uid", f"{kind}-{metadata['namespace']}-{metadata['name']}")
+    resource.defaults(workload)
+    spec = workload["spec"]["jobTemplate"]["spec"] if kind == "CronJob" else workload["spec"]
+    if not ((spec.get("template") or {}).get("spec") or {}).get("containers"):
+        raise UsageError(f"{describe(given)} is not valid: its pod template has no containers")
+    for field in ("replicas", "parallelism", "completions"):
+        if spec.get(field, 0) < 0:
+            raise UsageError(f"{describe(given)} is not valid: {field} is negative")
+    return workload, warnings
+
+
+def _missing_pods(workload: Object, existing: Objects, nodes: Objects) -> Iterator[Object]:
+    """Yields the pods that the controller would run at the same time, except for the existing ones."""
+    kind, spec = workload["kind"], workload["spec"]
+    if kind == "DaemonSet":
+        covered = set(map(daemon_pods.node_of, existing))
+        for node in nodes:
+            name = node["metadata"]["name"]
+            if name not in covered and daemon_pods.node_eligibility(workload, node).run:
+                yield daemon_pods.build_pod(workload, name, REVISION)
+    elif kind == "StatefulSet":
+        first, taken = stateful_pods.first_ordinal(workload), {key_of(pod)[2] for pod in existing}
+        for ordinal in range(first, first + stateful_pods.replicas_of(workload)):
+            pod = stateful_pods.build_pod(workload, spec["template"], ordinal, REVISION)
+            if pod["metadata"]["name"] not in taken:
+                yield pod
+    elif kind in ("Job", "CronJob"):
+        yield from _job_pods(workload, len(existing))
+    else:
+        for _ in range(spec["replicas"] - len(existing)):
+            yield _replica(workload, existing)
+
+
+def _replica(workload: Object, existing: Objects) -> Object:
+    """Builds a replica. That of a Deployment belongs to a ReplicaSet, by which the scheduler spreads it."""
+    pod = pod_from_template(workload["spec"]["template"], workload)
+    if workload["kind"] == "Deployment":
+        metadata = pod["metadata"]
+        metadata["ownerReferences"][0]["kind"] = "ReplicaSet"
+        metadata.setdefault("labels", {})[TEMPLATE_HASH] = REVISION
+        if existing:
+            sibling = existing[0]["metadata"]
+            metadata["ownerReferences"] = sibling["ownerReferences"]
+            metadata["labels"][TEMPLATE_HASH] = (sibling.get("labels") or {}).get(TEMPLATE_HASH, REVISION)
+    return pod
+
+
+def _job_pods(workload: Object, active: int) -> Iterator[Object]:
+    """Yields the pods that a Job, or one run of a CronJob, starts in addition to `active` ones."""
+    job = deepcopy(workload)
+    if workload["kind"] == "CronJob":
+        job |= {"kind": "Job", "spec": job["spec"]["jobTemplate"]["spec"]}
+    resource = kinds.catalog.find_kind("batch", "v1", "Job")
+    assert resource is not None
+    resource.defaults(job)
+    resource.prepare_create(job)  # adds the label job-name, which affinity rules select
+    succeeded = (workload.get("status") or {}).get("succeeded", 0)
+    wanted = 0 if job_plan.is_suspended(job) else job_plan.wanted_pods(job, active, succeeded)
+    for number in range(active, wanted):
+        index = succeeded + number if job_plan.is_indexed(job) else None
+        pod = job_plan.build_pod(job, job_plan.PlannedPod(index))
+        pod["metadata"]["generateName"] = f"{job['metadata']['name']}-"
+        yield pod
+
+
+def _explain_count(workload: Object, pods: Objects) -> str:
+    """Returns what the number of pods means, for kinds without `replicas`."""
+    if workload["kind"] == "DaemonSet":
+        return " for the nodes that it selects and tolerates"
+    if workload["kind"] == "CronJob":
+        return " for one run"
+    completions = workload["spec"].get("completions", 0)
+    return f" at a time, for {completions} completions" if completions > len(pods) else ""
+
+
+def _name_pods(new: Objects, existing: Objects) -> None:
+    """Numbers the pods that have only a generateName: web-0, web-1 and so on. Names that are taken are skipped."""
+    taken = {key_of(pod) for pod in [*existing, *new]}
+    numbers: dict[tuple[str, str], Iterator[int]] = {}
+    for pod in new:
+        metadata = pod["metadata"]
+        namespace, prefix = metadata["namespace"], metadata["generateName"]
+        while "name" not in metadata:
+            name = f"{prefix}{next(numbers.setdefault((namespace, prefix), count()))}"
+            if ("Pod", namespace, name) not in taken:
+                metadata["name"] = name

@@ -68,6 +68,7 @@ nav:
       - client.md
       - store-service.md
       - scheduler.md
+      - trace-replay.md
       - autoscaling.md
       - access.md
       - audit.md

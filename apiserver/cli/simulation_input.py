@@ -108,7 +108,7 @@ def _select_objects(found: SimulationInput, node_files: list[Path], pod_files: l
         if unique.get(key, obj) != obj:
             replaced.append(obj)
         unique[key] = obj
-    found.note("defined more than once, and the last definition is used", replaced)
+    found.note("defined more than once, and the last one is used", replaced)
     return list(unique.values())
 
 

@@ -172,7 +172,7 @@ def test_no_document_is_ignored_without_a_note(simulate: Simulate):
     )
     assert result.output.splitlines()[-5:] == [
         "ignored, because their file is given to --nodes but not to --pods: pod/running",
-        "defined more than once, and the last definition is used: pod/twice",
+        "defined more than once, and the last one is used: pod/twice",
         "ignored, because they have finished: pod/done",
         "ignored, because their node is not in the files: pod/far",
         "ignored, because the scheduler does not read them: job/custom, configmap/v, configmap/w, configmap/x and 2 more",

@@ -11,10 +11,9 @@ from collections.abc import Iterator
 from functools import cache
 
 from apiserver.client import Object, controller_of, is_deleting, is_finished, is_mirror
-from apiserver.diagnosis.known_objects import RESOURCES, WORKLOADS, KnownObjects, is_custom
+from apiserver.diagnosis.known_objects import RESOURCES, WORKLOADS, KnownObjects, builtin_kinds, is_custom
 from apiserver.diagnosis.readiness import describe_unready_state
 from apiserver.diagnosis.verdicts import Obstacle, Severity
-from apiserver.objects.kinds import catalog
 from apiserver.objects.meta import is_condition_true
 from apiserver.objects.placement import (
     PROVISIONED_BY,
@@ -32,7 +31,6 @@ _IN_EVERY_NAMESPACE = (("ServiceAccount", "default"), ("ConfigMap", "kube-root-c
 _ANNOTATED_BACKEND = "use-annotation"
 """The port name with which an Ingress backend names an action of the AWS Load Balancer Controller, not a Service."""
 _STATES = {"Ingress": "a backend is missing", "HorizontalPodAutoscaler": "its target is missing"}
-BUILTIN = {resource.kind: resource for resource in catalog.resources()}
 
 
 def check_references(known: KnownObjects, kind: str, obj: Object) -> Iterator[Obstacle]:
@@ -78,7 +76,7 @@ def find_target(known: KnownObjects, reference: Reference) -> Object | None:
 
 def _locate_target(known: KnownObjects, reference: Reference) -> str | None:
     """Returns the target's namespace, which is "" for a cluster-scoped kind; None if such objects were not listed."""
-    resource, group = BUILTIN.get(reference.kind), reference.group or ""
+    resource, group = builtin_kinds().get(reference.kind), reference.group or ""
     if resource is None or reference.kind not in known or ("." in group and group != resource.group):
         return None
     if reference.kind not in RESOURCES and not known.has_resolved(reference):

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from functools import cached_property
-from typing import NamedTuple
+from functools import cache, cached_property
+from types import MappingProxyType
+from typing import TYPE_CHECKING, NamedTuple
 
 from apiserver.client import Object, controller_of, is_finished
-from apiserver.objects.kinds import catalog
 from apiserver.objects.meta import LabelSelector
 from apiserver.objects.placement import Reference
+
+if TYPE_CHECKING:
+    from apiserver.objects.kinds import Resource
 
 WORKLOADS = {
     "Deployment": "apps/v1/deployments",
@@ -39,13 +42,29 @@ PVC_EVENTS = ("FailedBinding", "ExternalProvisioning")
 """The reasons of non-warning Events that explain why a PVC is pending."""
 MAX_DESCENDANTS = 1000
 _RANKS = {kind: rank for rank, kind in enumerate(WORKLOADS)}
-_BUILTIN_GROUPS = frozenset(each.group for each in catalog.resources())
-_WITH_STATUS = frozenset((each.group, each.kind) for each in catalog.resources() if each.has_status)
+
+
+@cache
+def builtin_kinds() -> Mapping[str, Resource]:
+    """Returns the built-in resources by kind. Event, which two groups have, maps to one of them."""
+    return {each.kind: each for each in _list_builtin_resources()}
+
+
+@cache
+def builtin_groups() -> frozenset[str]:
+    """Returns the API groups of the built-in resources."""
+    return frozenset(each.group for each in _list_builtin_resources())
+
+
+def _list_builtin_resources() -> Sequence[Resource]:
+    from apiserver.objects.kinds import catalog  # noqa: PLC0415 - it loads every kind
+
+    return catalog.resources()
 
 
 def is_custom(obj: Object) -> bool:
     """Whether the object is of a custom kind. That may have the name of a built-in kind, like Knative's Service."""
-    return obj.get("apiVersion", "").rpartition("/")[0] not in _BUILTIN_GROUPS
+    return obj.get("apiVersion", "").rpartition("/")[0] not in builtin_groups()
 
 
 def has_rules(kind: str, obj: Object) -> bool:
@@ -55,7 +74,8 @@ def has_rules(kind: str, obj: Object) -> bool:
 
 def has_readiness(group: str, kind: str) -> bool:
     """Whether the objects of a kind may have a status. A ConfigMap has none."""
-    return group not in _BUILTIN_GROUPS or (group, kind) in _WITH_STATUS
+    resource = builtin_kinds().get(kind)
+    return group not in builtin_groups() or (resource is not None and resource.has_status)
 
 
 class Targets(NamedTuple):
@@ -67,7 +87,7 @@ class Targets(NamedTuple):
         references: The references that `objects` were read for. The target of a newer one may be newer, too.
     """
 
-    objects: Mapping[str, Collection[Object]] = {}
+    objects: Mapping[str, Collection[Object]] = MappingProxyType({})
     namespace: str | None = None
     references: frozenset[Reference] = frozenset()
 

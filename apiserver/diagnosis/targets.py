@@ -11,8 +11,8 @@ from collections.abc import Iterable
 from contextlib import suppress
 
 from apiserver.client import Client, Object, ResourceName
-from apiserver.diagnosis.dangling import BUILTIN, list_checked_references
-from apiserver.diagnosis.known_objects import RESOURCES, Targets
+from apiserver.diagnosis.dangling import list_checked_references
+from apiserver.diagnosis.known_objects import RESOURCES, Targets, builtin_kinds
 from apiserver.errors import StatusError
 
 MAX_CONCURRENT_READS = 8
@@ -24,7 +24,7 @@ async def load_targets(client: Client, namespace: str | None, referrers: Iterabl
     Namespaced kinds are listed in `namespace`; None means all namespaces.
     """
     references = frozenset(each for kind, obj in referrers for each in list_checked_references(kind, obj))
-    kinds = {each.kind for each in references} & BUILTIN.keys()
+    kinds = {each.kind for each in references} & builtin_kinds().keys()
     if kinds & {"StorageClass", "PersistentVolumeClaim"}:
         kinds.add("PersistentVolume")  # volumes show whether a class or a data source is needed
     keyed = {(each.kind, each.namespace, each.name) for each in references if each.keys}
@@ -32,7 +32,7 @@ async def load_targets(client: Client, namespace: str | None, referrers: Iterabl
     slots = asyncio.Semaphore(MAX_CONCURRENT_READS)
 
     async def read_kind(kind: str) -> None:
-        scope = namespace if BUILTIN[kind].namespaced else None
+        scope = namespace if builtin_kinds()[kind].namespaced else None
         async with slots:
             with suppress(StatusError):
                 has_spec = kind == "PersistentVolume"
@@ -58,5 +58,5 @@ async def load_targets(client: Client, namespace: str | None, referrers: Iterabl
 
 
 def _resource_of(kind: str) -> ResourceName:
-    resource = BUILTIN[kind]
+    resource = builtin_kinds()[kind]
     return ResourceName(resource.group, resource.version, resource.plural)

@@ -7,9 +7,9 @@ from contextlib import suppress
 from difflib import get_close_matches
 
 from apiserver.client import Client, Discovery
+from apiserver.diagnosis.known_objects import builtin_groups, builtin_kinds
 from apiserver.errors import StatusError
 from apiserver.features import DEFAULT_VERSION, find_removal
-from apiserver.objects.kinds import catalog
 from apiserver.objects.meta import split_api_version
 
 MIN_SIMILARITY = 0.85
@@ -38,7 +38,8 @@ def _find_cause(discovery: Discovery, api_version: str, kind: str, minor: int) -
         return f"it was removed in Kubernetes 1.{removal.minor}; {advice}"
     if failure := next((each for each in discovery.failed if each.startswith(f"{api_version}: ")), None):
         return f"its API is unavailable: {failure.removeprefix(f'{api_version}: ')}"
-    if any(each.kind == kind for each in catalog.resources(group, version)):
+    builtin = builtin_kinds().get(kind)
+    if builtin is not None and (builtin.group, builtin.version) == (group, version):
         return f"this server (Kubernetes 1.{minor}) does not serve it; it is disabled, or needs a newer release"
     if served := _find_served_version(discovery, group, kind):
         return f"the server does not serve it in this version; use {served}"
@@ -64,4 +65,4 @@ def _find_served_version(discovery: Discovery, group: str, kind: str) -> str:
 
 def _is_builtin_group(group: str) -> bool:
     """Whether a group cannot belong to a CRD: Kubernetes has it, or it has no dot."""
-    return "." not in group or bool(catalog.resources(group))
+    return "." not in group or group in builtin_groups()

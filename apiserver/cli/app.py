@@ -231,7 +231,9 @@ def try_(
     kubernetes_version: Annotated[
         KubernetesVersion, typer.Option(help="Kubernetes version to check the manifests against.")
     ] = DEFAULT_VERSION,
-    strict: Annotated[bool, typer.Option("--strict", help="Exit with code 1 if there are warnings, too.")] = False,
+    strict: Annotated[
+        bool, typer.Option("--strict", help="Exit with code 1 for warnings, and 3 for unknown readiness.")
+    ] = False,
 ) -> None:
     """Validate manifests by applying them to a new cluster.
 

@@ -7,10 +7,11 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from apiserver.cli.clients import KNOWN_ERRORS
-from apiserver.cli.findings import FORMATS, to_markdown
+from apiserver.cli.findings import FORMATS, find_verdict, to_markdown
 from apiserver.cli.running import fail
 from apiserver.cluster import AsyncLocalCluster, Finding, ManifestError, check_manifests, read_manifests
 from apiserver.config import ApiServerConfig
+from apiserver.diagnosis.verdicts import Verdict
 from apiserver.features import KubernetesVersion
 from kvcluster.cli.running import UsageError, run_command
 from kvcluster.terminal import echo, log_to_terminal
@@ -18,8 +19,8 @@ from kvcluster.timing.virtual_clock import VirtualClock
 
 SERVER = ApiServerConfig(disabled_admission=("IgnoredObjects",))
 """Server settings that suppress warnings about features that only this cluster lacks, such as an Ingress controller."""
-INVALID, NOT_RUN = 1, 2
-"""The exit codes for manifests with errors, and for a check that could not run."""
+INVALID, NOT_RUN, UNKNOWN = 1, 2, 3
+"""The exit codes for manifests with errors, for a check that could not run, and for unknown readiness if strict."""
 
 
 def run_try(
@@ -33,14 +34,14 @@ def run_try(
     *,
     is_strict: bool = False,
 ) -> int:
-    """Runs `apiserver try`. Returns the exit code: 0, INVALID or NOT_RUN.
+    """Runs `apiserver try`. Returns the exit code: 0, INVALID, NOT_RUN or UNKNOWN.
 
     Args:
         devices: The devices of each node.
         services: The values of `--service`.
         output: A key of FORMATS.
         summary: A file to append a Markdown report to.
-        is_strict: Whether warnings count as mistakes.
+        is_strict: Whether warnings count as mistakes, and unknown readiness fails the check.
     """
     log_to_terminal("ERROR")  # the findings already cover the controllers' warnings
     clock = VirtualClock("manual")
@@ -63,7 +64,7 @@ def run_try(
         if summary is not None:
             with summary.open("a") as file:
                 file.write(to_markdown(" ".join(map(str, sources)), manifests, findings))
-        return INVALID if any(finding.is_mistake for finding in findings) else 0
+        return {Verdict.NOT_READY: INVALID, Verdict.UNKNOWN: UNKNOWN if is_strict else 0}.get(find_verdict(findings), 0)
 
     try:
         # Read outside the event loop, so that Ctrl-C interrupts a read from stdin.

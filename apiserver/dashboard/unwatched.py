@@ -1,4 +1,4 @@
-"""Polls the kinds that the dashboard does not watch, such as custom resources, so that it can diagnose them.
+"""Polls the kinds that the dashboard does not watch, but needs for its diagnosis: custom resources, Secrets and so on.
 
 A cluster may serve hundreds of kinds, and gains new ones while it runs. A watch on each would hold as many connections.
 """
@@ -7,16 +7,18 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 
 from apiserver.client import Client, Object
-from apiserver.diagnosis.known_objects import NO_TARGETS, KnownObjects
+from apiserver.diagnosis.dangling import DANGLING
+from apiserver.diagnosis.known_objects import Targets, is_custom
 from apiserver.diagnosis.loading import OtherObjects, load_other_objects
 from apiserver.diagnosis.progress import ReadinessExplainer
 from apiserver.diagnosis.targets import load_targets
 from apiserver.diagnosis.verdicts import Diagnosis
 from apiserver.errors import ServerUnreachableError, StatusError
+from apiserver.objects.placement import REFERENCE_FIELDS
 
 MIN_INTERVAL_S, MAX_INTERVAL_S = 5.0, 60.0
 IDLE_FACTOR = 20
@@ -26,10 +28,8 @@ IDLE_FACTOR = 20
 class UnwatchedObjects:
     """Polls in the background until `close` is called. During an outage, it keeps the last result.
 
-    It also polls the objects that references name, such as Secrets.
-
     Args:
-        watched: The watched objects, by kind and key. The caller keeps them up to date.
+        watched: The live objects of the view model, by kind and key.
 
     Attributes:
         has_changed: Whether a poll has found a change since the last call of `diagnose`.
@@ -40,17 +40,21 @@ class UnwatchedObjects:
         self._client = client
         self._namespace = namespace
         self._watched = watched
-        self._others, self._targets = OtherObjects(), NO_TARGETS
+        self._others = OtherObjects()
+        self._targets = Targets({}, namespace)
+        self._referrers: set[tuple[str, int]] = set()
         self._polling = asyncio.create_task(self._poll_forever())
 
     def diagnose(self) -> Diagnosis:
-        """Diagnoses the watched objects together with those of the last poll."""
-        self.has_changed = False
-        problems = ReadinessExplainer(self._list_watched(), self._others.objects, self._targets).diagnose().problems
-        return Diagnosis(problems, self._others.unlisted)
+        """Diagnoses the watched objects together with those of the last poll.
 
-    def _list_watched(self) -> dict[str, Collection[Object]]:
-        return {kind: objects.values() for kind, objects in self._watched.items()}
+        An object that is newer than that poll gets no warning about its references: their targets may be as new.
+        """
+        self.has_changed = False
+        watched = {kind: objects.values() for kind, objects in self._watched.items()}
+        found = ReadinessExplainer(watched, self._others.objects, self._targets).diagnose().problems
+        problems = [each for each in found if each.reason != DANGLING or _identify(each.object) in self._referrers]
+        return Diagnosis(problems, self._others.unlisted)
 
     def close(self) -> None:
         self._polling.cancel()
@@ -64,7 +68,14 @@ class UnwatchedObjects:
 
     async def _poll(self) -> None:
         others = await load_other_objects(self._client, self._namespace)
-        referrers = KnownObjects(self._list_watched(), others.objects)
-        targets = await load_targets(self._client, self._namespace, referrers)
-        self.has_changed |= (others, targets) != (self._others, self._targets)
-        self._others, self._targets = others, targets
+        objects = [(kind, obj) for kind in REFERENCE_FIELDS for obj in self._watched.get(kind, {}).values()]
+        objects += [(obj["kind"], obj) for obj in others.objects if not is_custom(obj)]
+        targets = await load_targets(self._client, self._namespace, objects)
+        polled = others, targets, {_identify(obj) for _, obj in objects}
+        self.has_changed |= polled != (self._others, self._targets, self._referrers)
+        self._others, self._targets, self._referrers = polled
+
+
+def _identify(obj: Object) -> tuple[str, int]:
+    """Returns what identifies an object's spec."""
+    return obj["metadata"]["uid"], obj["metadata"].get("generation", 0)

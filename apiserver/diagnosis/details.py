@@ -16,7 +16,7 @@ DETAILS = tuple(
         (r'storageclass\.storage\.k8s\.io ("[^"]+") not found', r"storage class \1 not found"),
         (r'failed calling (webhook "[^"]+"): .*: ([^:]+)$', r"\1: \2"),
         (r"exceeded quota: [^,]+", r"\g<0>"),
-        (r'\b[a-zA-Z]+ "[^"]+" not found$', r"\g<0>"),
+        (r': (\w+ "[^"]+" not found)$', r"\1"),
         (r"nodes are available: (.*?)\.?$", r"\1"),
         (r"is forbidden: (.*)", r"\1"),
         (r"missing request for \S+ in container \S+", r"\g<0>"),

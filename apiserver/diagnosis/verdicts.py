@@ -62,6 +62,8 @@ class Obstacle(NamedTuple):
 
     def __str__(self) -> str:
         """Returns the state and the cause on one line."""
+        if self.state.endswith(f": {self.explanation}"):  # the condition and the Event of a Job may agree
+            return " ".join(self.state.split())
         line = (
             self.explanation
             if self.state in self.explanation

@@ -1,0 +1,95 @@
+"""Each ordinary mistake gets the same one-line reason from `try`, `why`, `kube.wait` and the dashboard."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from contextlib import aclosing
+from pathlib import Path
+
+import pytest
+
+from apiserver.cli.manifest_check import SERVER
+from apiserver.client import load_manifests
+from apiserver.cluster import AsyncLocalCluster, Finding, LocalCluster, Manifest, check_manifests, read_manifests
+from apiserver.dashboard.events import stream_events
+from tests.builders import deployment
+from tests.waiting import WAIT_S
+
+DATA = Path(__file__).parent / "testdata"
+EXAMPLES = Path(__file__).parents[3] / "examples"
+FILES = (DATA / "mistakes.yaml", DATA / "dangling.yaml")
+EXPECTED = [line for file in FILES for line in re.findall(r"^# ((?:\w+: )?\w+/\S+.*: .*)$", file.read_text(), re.M)]
+DETAILS = {
+    "deployment/crash": ("CrashLoopBackOff", "exit code 7", 2),
+    "deployment/misspelt": ("ImagePullBackOff", 'image "web:no-such-version" not found', 1),
+    "deployment/extra -n small": ("FailedCreate", "exceeded quota: team", 0),
+    "pod/no-volume": ("FailedMount", 'configmap "optoins" not found', 1),
+    "deployment/idle": ("dangling reference", 'runtime class "gvisor" not found', 0),
+    "cache/owner": ("ImagePullBackOff", 'image "cache:404" not found', 1),
+    "namespace/old": ("Terminating", "secret/token has the finalizers example.com/revoke", 0),
+}
+"""The reason, the detail and the number of pods in some of the dashboard's rows."""
+
+
+async def prepare(cluster: AsyncLocalCluster, manifests: list[Manifest]) -> None:
+    """Creates what manifests cannot express: a taint, earlier revisions, deletions and an owner reference."""
+    objects, by_name = cluster.objects, {each.name: each.object for each in manifests}
+    await objects.patch("node/node-1", {"spec": {"taints": [{"key": "reserved", "effect": "NoSchedule"}]}})
+    await objects.apply([deployment(name, labels={"app": name}) for name in ("paused", "upgraded")])
+    names = ("customresourcedefinition/caches.example.com", "configmap/kept", "namespace/old", "secret/token -n old")
+    *_, owner = await objects.apply([by_name[name] for name in (*names, "cache/owner")])
+    await objects.apply(by_name["pod/of-cache"])
+    reference = {"apiVersion": owner["apiVersion"], "kind": "Cache", "name": "owner", "uid": owner["metadata"]["uid"]}
+    await objects.patch("pod/of-cache", {"metadata": {"ownerReferences": [reference]}})
+    await cluster.client().delete("configmaps", "kept", "default")
+    await cluster.client().delete("namespaces", "old")
+    await cluster.clock.advance(5)
+
+
+def format_finding(finding: Finding) -> str:
+    label = "" if finding.problem == "not ready" else f"{finding.problem}: "
+    return f"{label}{finding.manifest.name}: {finding.message}"
+
+
+def matches(expected: str, line: str) -> bool:
+    return re.fullmatch(".*".join(map(re.escape, expected.split("…"))), line) is not None
+
+
+async def read_dashboard(cluster: AsyncLocalCluster) -> list[dict]:
+    """Returns the dashboard's rows, as soon as it has read the custom resources."""
+    async with asyncio.timeout(WAIT_S), aclosing(stream_events(cluster.client())) as messages:
+        async for message in messages:
+            if message.get("problems", {}).get("totals", {}).get("unknown"):
+                return message["problems"]["rows"]
+    raise AssertionError("the stream has ended")
+
+
+def test_each_mistake_has_the_same_reason_everywhere(monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr("apiserver.dashboard.problems.MAX_ROWS", 2 * len(EXPECTED))
+    manifests = [Manifest(file.name, obj) for file in FILES for obj in load_manifests(file)]
+    with LocalCluster(nodes=2, time="manual", seed=1, server=SERVER) as kube:
+        kube._call(prepare, kube._inner, manifests)
+        findings = kube._call(check_manifests, kube._inner, manifests)
+        lines = kube.why().splitlines()
+        rows = kube._call(read_dashboard, kube._inner)
+        for finding in findings:
+            reference, _, namespace = finding.manifest.name.partition(" -n ")
+            with pytest.raises(TimeoutError, match=re.escape(finding.message)):
+                kube.wait(reference, lambda _: False, namespace=namespace or "default", timeout_s=0)
+    assert len(EXPECTED) >= 30
+    assert [each for each in EXPECTED if not any(matches(each, line) for line in lines)] == []
+    of_manifests = [line for line in lines if "persistentvolumeclaim/data-db-0" not in line]  # a StatefulSet's PVC
+    assert [line for line in of_manifests if not any(matches(each, line) for each in EXPECTED)] == []
+    assert sorted(map(format_finding, findings)) == sorted(of_manifests)
+    assert sorted(each["text"] for row in rows for each in row["objects"]) == sorted(lines)
+    shown = {each["name"]: (row["reason"], row["detail"], len(row["pods"])) for row in rows for each in row["objects"]}
+    assert {name: shown[name] for name in DETAILS} == DETAILS
+
+
+def test_the_examples_get_no_warning():
+    manifests, _ = read_manifests([EXAMPLES])  # some YAML files configure other tools, and are no manifests
+    with LocalCluster(nodes=1, time="manual", devices="h100", server=SERVER) as kube:
+        findings = kube._call(check_manifests, kube._inner, manifests)
+    assert len(manifests) >= 30
+    assert [format_finding(each) for each in findings if each.problem == "warning"] == []

@@ -23,7 +23,7 @@ from apiserver.diagnosis.dangling import is_repeated
 from apiserver.diagnosis.deletions import DELETING, REASON, explain_deletion, is_held
 from apiserver.diagnosis.dependents import EXPLAIN
 from apiserver.diagnosis.known_objects import NO_TARGETS, WORKLOADS, KnownObjects, Targets, has_rules, is_custom
-from apiserver.diagnosis.readiness import describe_unready_state, explain_pod, find_pod_reason
+from apiserver.diagnosis.readiness import PAUSED, describe_unready_state, explain_pod, find_pod_reason
 from apiserver.diagnosis.verdicts import NOT_OBSERVED, Diagnosis, Obstacle, Problem, Severity
 from apiserver.objects.meta import is_condition_true
 
@@ -53,11 +53,11 @@ class ReadinessExplainer:
             is_created = self._known.is_created(obj)
             if (is_created and not is_held(obj)) if uids is None else obj["metadata"]["uid"] not in uids:
                 continue
-            is_always_reported = is_custom(obj) or (kind in WORKLOADS and not is_created)
+            is_always_reported = not is_created and (kind in WORKLOADS or is_custom(obj) or is_deleting(obj))
             for problem in self.examine(kind, obj):
                 if problem.severity is Severity.PROBLEM:
                     source = problem.obstacle.source
-                    if source["metadata"]["uid"] in sources and not is_always_reported and kind != "Namespace":
+                    if source["metadata"]["uid"] in sources and not is_always_reported:
                         continue
                     sources.add(source["metadata"]["uid"])
                 found.append(problem)
@@ -151,6 +151,8 @@ class ReadinessExplainer:
             return causes[-1]._replace(state=state, pods=tuple(pod for each in causes for pod in each.pods))
         if explanation := self._known.last_event(obj):
             return Obstacle(state, explanation, obj, reason=next(reversed(self._known.warnings(obj))))
+        if obj["spec"].get("paused"):
+            return Obstacle(state, PAUSED, obj, reason=PAUSED)
         observed = (obj.get("status") or {}).get("observedGeneration", 0)
         is_ignored = kind != "Job" and observed < metadata.get("generation", 0)
         return Obstacle(state, NOT_OBSERVED if is_ignored else "", obj)

@@ -22,6 +22,7 @@ STARTING = ("", "ContainerCreating", "PodInitializing")
 """Generic waiting reasons that do not identify the cause. An Event has the details."""
 WAITING = re.compile("Pending|ContainerCreating|PodInitializing|SchedulingGated|Running|NotReady|Init:[0-9]+/[0-9]+")
 """The values of the STATUS column for pods that only need more time."""
+PAUSED = "its rollout is paused"
 _PREEMPTION = re.compile(r"(?<=\.) ([^.]*preemption: .*|not found)$", re.S)
 """The preemption suffix of the scheduler's message for an unschedulable pod."""
 
@@ -62,7 +63,7 @@ def _count_pods(kind: str, spec: Object, status: Object) -> str:
     if ready < desired:
         return f"{ready} of {desired} pods are ready"
     if not _is_rolled_out(kind, spec, status, desired):
-        return "its rollout is paused" if spec.get("paused") else "its rollout is not finished"
+        return PAUSED if spec.get("paused") else "its rollout is not finished"
     available = status.get("availableReplicas", status.get("numberAvailable", 0))
     is_too_young = spec.get("minReadySeconds") and available < desired
     return f"{available} of {desired} pods are available" if is_too_young else ""

@@ -142,6 +142,12 @@ def test_a_running_job_is_no_problem_and_is_not_called_ready(kube: LocalCluster)
     assert why(kube) == (0, ["no problem was found; still in progress: job/work"])
 
 
+def test_a_deployment_that_is_paused_from_the_start_says_so(kube: LocalCluster):
+    kube.apply(deployment(paused=True))
+    kube.settle()
+    assert kube.why() == "deployment/web: 0 of 1 pods are ready: its rollout is paused"
+
+
 def test_a_pvc_that_is_being_deleted_names_the_pod_that_uses_it(kube: LocalCluster):
     spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
     kube.apply({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "data"}, "spec": spec})

@@ -69,6 +69,7 @@ class ScreenshotSession:
         )
         page.goto(self.kube._call(AsyncLocalCluster.dashboard, self.kube._inner))
         page.get_by_role("region", name="node node-0").wait_for()
+        page.get_by_text("leader", exact=True).wait_for()  # arrives with the first diagnosis
         yield page
         page.close()
 
@@ -95,6 +96,8 @@ def record_gif(screen: ScreenshotSession, file: Path) -> None:
     """Records the creation of a Deployment in slow motion."""
     frames: list[tuple[float, bytes]] = []
     with screen.page(GIF_SIZE) as page:
+        # The README is about `apiserver up`, whose clock has no button.
+        page.get_by_role("button", name="Clock + 1 min").evaluate("button => button.hidden = true")
         session = page.context.new_cdp_session(page)
 
         def keep(frame: dict[str, Any]) -> None:

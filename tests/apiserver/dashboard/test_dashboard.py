@@ -112,7 +112,7 @@ def page(tab: Any, kube: LocalCluster) -> Iterator[Any]:
 def open_live(tab: Any, url: str) -> Any:
     """Waits until the dashboard shows the cluster, and switches to live mode. Returns the button for that."""
     tab.goto(url)
-    tab.get_by_role("region", name="node node-1").wait_for()
+    tab.get_by_role("region", name="node node-1,").wait_for()
     live = tab.get_by_role("button", name="Live")
     live.click()
     sync_api.expect(live).to_have_attribute("aria-pressed", "true")

@@ -19,6 +19,8 @@ from kvcluster.timing.virtual_clock import VirtualClock
 
 SERVER = ApiServerConfig(disabled_admission=("IgnoredObjects",))
 """Server settings that suppress warnings about features that only this cluster lacks, such as an Ingress controller."""
+CONTROLLERS = ("*", "-ttl-after-finished-controller")
+"""A failed Job must still exist when the manifests are diagnosed."""
 INVALID, NOT_RUN, UNKNOWN = 1, 2, 3
 """The exit codes for manifests with errors, for a check that could not run, and for unknown readiness if strict."""
 
@@ -48,16 +50,23 @@ def run_try(
 
     async def command() -> int:
         async with AsyncLocalCluster(
-            nodes=nodes, version=version, devices=devices, time=clock, seed=1, server=SERVER, tune_gc=True
+            nodes=nodes,
+            version=version,
+            devices=devices,
+            time=clock,
+            seed=1,
+            server=SERVER,
+            tune_gc=True,
+            controllers=CONTROLLERS,
         ) as cluster:
-            for service in services:
-                name, _, url = service.partition("=")
+            routes = dict(service.partition("=")[::2] for service in services)
+            for name, url in routes.items():
                 try:
                     cluster.service(name, url)
                 except ValueError as error:
                     raise UsageError(f"--service: {error}") from error
             await cluster.wait_ready()
-            findings = unreadable + await check_manifests(cluster, manifests)
+            findings = unreadable + await check_manifests(cluster, manifests, routes)
         if is_strict:
             findings = [*map(_count_warning_as_mistake, findings)]
         echo(FORMATS[output](manifests, findings))

@@ -11,7 +11,7 @@ from __future__ import annotations
 import os
 import re
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -20,13 +20,16 @@ from apiserver.client import (
     STDIN,
     ManifestError,
     Object,
+    discover,
     find_included_directories,
     is_kustomization,
     read_manifest,
 )
 from apiserver.cluster.aio import AsyncLocalCluster
 from apiserver.cluster.objects import ObjectCommands
+from apiserver.diagnosis.dangling import DANGLING
 from apiserver.diagnosis.dependents import NO_POD
+from apiserver.diagnosis.ineffective import NO_ENDPOINTS
 from apiserver.diagnosis.known_objects import is_custom
 from apiserver.diagnosis.loading import diagnose
 from apiserver.diagnosis.verdicts import Problem, Severity, name_of
@@ -150,24 +153,69 @@ def _find_files(source: Path) -> list[Path]:
     return sorted(files + [directory for directory in built if directory.resolve() not in included])
 
 
-async def check_manifests(cluster: AsyncLocalCluster, manifests: Sequence[Manifest]) -> list[Finding]:
-    """Applies the manifests to a cluster with a manual clock, and returns the findings."""
+async def check_manifests(
+    cluster: AsyncLocalCluster, manifests: Sequence[Manifest], routed: Collection[str] = ()
+) -> list[Finding]:
+    """Applies the manifests to a cluster with a manual clock, and returns the findings.
+
+    `routed` are the Services ("NAMESPACE/NAME") that were given to `cluster.service`. They need not exist.
+    """
     applied, findings = await _apply(cluster, manifests)
     manifests_of = {obj["metadata"]["uid"]: manifest for manifest, obj in applied}
     for _ in range(int(WAIT_S / STEP_S)):  # wait even if all objects are ready: a container may crash later
         await _provide_volumes(cluster)
         await cluster.clock.advance(STEP_S)
     problems = defaultdict(list)
-    for problem in (await diagnose(cluster.client(), uids=manifests_of)).problems:
-        if not _is_created_later(problem, manifests):
+    diagnosis = await diagnose(cluster.client(), uids=manifests_of)
+    findings += await _find_unexamined(cluster, manifests_of, diagnosis.unlisted)
+    for problem in diagnosis.problems:
+        if not _is_created_later(problem, manifests) and not _is_routed(problem, routed):
             problems[problem.object["metadata"]["uid"]].append(problem)
     return findings + [
         _to_finding(manifest, problem, manifests) for uid, manifest in manifests_of.items() for problem in problems[uid]
     ]
 
 
+async def _find_unexamined(
+    cluster: AsyncLocalCluster, manifests_of: Mapping[str, Manifest], unlisted: Collection[str]
+) -> list[Finding]:
+    """Returns a finding for each object that the diagnosis has missed: a deleted pod, or one of an unlisted kind."""
+    pods = {pod["metadata"]["uid"] for pod in await cluster.objects.list("pods")}
+    resources = (await discover(cluster.client())).resources if unlisted else []
+    names = {(each.name.group, each.kind): f"{each.name.plural}.{each.name.group}".rstrip(".") for each in resources}
+    findings = []
+    for uid, manifest in manifests_of.items():
+        group, kind = manifest.object["apiVersion"].rpartition("/")[0], manifest.object["kind"]
+        if (name := names.get((group, kind), "")) in unlisted:
+            findings.append(Finding("unknown", manifest, f"could not list {name}", is_mistake=False, is_unknown=True))
+        elif (group, kind) == ("", "Pod") and uid not in pods:
+            findings.append(Finding("not ready", manifest, "it was deleted: it was evicted, or its node is missing"))
+    return findings
+
+
+def _is_routed(problem: Problem, routed: Collection[str]) -> bool:
+    """Whether a warning is about the Service of a webhook or an APIService whose requests go to another address."""
+    labels = ('service "{1}" in namespace "{0}"'.format(*name.split("/")) for name in routed)
+    return problem.reason == DANGLING and problem.obstacle.explanation.startswith(tuple(labels))
+
+
+def _may_write_endpoints(obj: Object) -> bool:
+    """Whether `obj` is a role that lets an application create the endpoints of its Services, as Patroni does."""
+    rules = obj.get("rules") if obj["kind"] in ("Role", "ClusterRole") else None
+    return isinstance(rules, list) and any(
+        {"endpoints", "endpointslices", "*"} & words and {"create", "*"} & words
+        for words in (set(_strings(rule)) for rule in rules)
+    )
+
+
 def _is_created_later(problem: Problem, manifests: Sequence[Manifest]) -> bool:
-    """Whether a warning is only about a Secret or ConfigMap that a controller will create, such as a certificate."""
+    """Whether a warning is only about an object that a controller will create, such as a certificate or endpoints."""
+    if problem.reason == NO_ENDPOINTS:
+        name = problem.object["metadata"]["name"]
+        return any(
+            _may_write_endpoints(each.object) or _may_create(each.object, name, is_mountable=False)
+            for each in manifests
+        )
     missing = _MISSING.search(problem.message) if problem.severity is Severity.WARNING else None
     return missing is not None and any(
         _may_create(each.object, missing["name"], is_mountable=True) for each in manifests

@@ -33,7 +33,7 @@ from apiserver.cluster.states import Until, format_wait_target, is_in_state
 from apiserver.cluster.waiting import wait_for
 from apiserver.cluster.webhooks import WebhookEndpoint, prepare_webhooks
 from apiserver.diagnosis.conditions import describe_state
-from apiserver.diagnosis.health import fetch_health
+from apiserver.diagnosis.health import fetch_health, find_outage, outage_timeout
 from apiserver.diagnosis.known_objects import time_of_event
 from apiserver.diagnosis.report import report_cluster, report_object
 from apiserver.diagnosis.unserved_kinds import explain_unserved_kind
@@ -421,13 +421,14 @@ class ObjectCommands:
             raise ValueError(
                 f'count {count}: expected at least 1, with label_selector and a state other than "deleted"'
             )
-        if label_selector is not None:
-            return await self._wait_selected(reference, until, label_selector, count, namespace, timeout_s)
-        target = await self.reference(reference, namespace)
-        found = await self.get(reference, namespace=namespace)
-        if is_in_state(target.resource.kind, found, until):
-            return found or {}
-        return await self._watch_until(reference, target, found, until, timeout_s)
+        async with outage_timeout(self._client, reference, timeout_s):
+            if label_selector is not None:
+                return await self._wait_selected(reference, until, label_selector, count, namespace, timeout_s)
+            target = await self.reference(reference, namespace)
+            found = await self.get(reference, namespace=namespace)
+            if is_in_state(target.resource.kind, found, until):
+                return found or {}
+            return await self._watch_until(reference, target, found, until, timeout_s)
 
     async def _watch_until(
         self, reference: str, target: Reference, first: Object | None, until: Until, timeout_s: float
@@ -483,7 +484,7 @@ class ObjectCommands:
     async def _timeout_error(
         self, reference: str, kind: str, obj: Object | None, until: Until, timeout_s: float
     ) -> TimeoutError:
-        why = await self._explain(kind, obj, until)
+        why = await find_outage(self._client) or await self._explain(kind, obj, until)
         failure = "does not exist" if until == "exists" else f"is not {format_wait_target(until)}"
         return TimeoutError(sanitize(f"{reference} {failure} after {timeout_s:g} s: {why}"))
 

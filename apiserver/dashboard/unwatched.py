@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from apiserver.client import Client, Object
+from apiserver.diagnosis.checks import CHECKED_KINDS
 from apiserver.diagnosis.dangling import DANGLING
 from apiserver.diagnosis.known_objects import Targets, is_custom
 from apiserver.diagnosis.loading import OtherObjects, load_other_objects
@@ -18,7 +19,6 @@ from apiserver.diagnosis.progress import ReadinessExplainer
 from apiserver.diagnosis.targets import load_targets
 from apiserver.diagnosis.verdicts import Diagnosis
 from apiserver.errors import ServerUnreachableError, StatusError
-from apiserver.objects.placement import REFERENCE_FIELDS
 
 MIN_INTERVAL_S, MAX_INTERVAL_S = 5.0, 60.0
 IDLE_FACTOR = 20
@@ -68,7 +68,7 @@ class UnwatchedObjects:
 
     async def _poll(self) -> None:
         others = await load_other_objects(self._client, self._namespace)
-        objects = [(kind, obj) for kind in REFERENCE_FIELDS for obj in self._watched.get(kind, {}).values()]
+        objects = [(kind, obj) for kind in CHECKED_KINDS for obj in self._watched.get(kind, {}).values()]
         objects += [(obj["kind"], obj) for obj in others.objects if not is_custom(obj)]
         targets = await load_targets(self._client, self._namespace, objects)
         polled = others, targets, {_identify(obj) for _, obj in objects}

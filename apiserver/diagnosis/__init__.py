@@ -10,7 +10,7 @@ deletions       what holds an object that is being deleted
 checks          mistakes in a spec that the status does not show
 dangling        references whose target does not exist
 targets         reads the objects that references may name
-ineffective     warnings about Services, PDBs and DaemonSets that are valid but unlikely to work
+ineffective     warnings about Services, NetworkPolicies, PDBs and DaemonSets that are valid but unlikely to work
 readiness       the states of pods and workloads, in kubectl's terms
 crashes         how a container crashed: its exit code, or the binary that could not be started
 crash_logs      adds the last log line of a crashed container to its problem

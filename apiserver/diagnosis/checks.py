@@ -6,12 +6,28 @@ from collections.abc import Callable, Iterable
 
 from apiserver.client import Object
 from apiserver.diagnosis.dangling import check_references
-from apiserver.diagnosis.ineffective import check_daemon_nodes, check_evictions, check_target_ports
+from apiserver.diagnosis.ineffective import (
+    check_daemon_nodes,
+    check_endpoints,
+    check_evictions,
+    check_policy_selector,
+    check_target_ports,
+)
 from apiserver.diagnosis.known_objects import KnownObjects
 from apiserver.diagnosis.verdicts import Obstacle
+from apiserver.objects.placement import REFERENCE_FIELDS
 
 Check = Callable[[KnownObjects, str, Object], Iterable[Obstacle]]
 """Given the kind and an object of a built-in kind, yields its problems and warnings."""
 
-CHECKS: tuple[Check, ...] = (check_references, check_target_ports, check_evictions, check_daemon_nodes)
+CHECKS: tuple[Check, ...] = (
+    check_references,
+    check_target_ports,
+    check_endpoints,
+    check_policy_selector,
+    check_evictions,
+    check_daemon_nodes,
+)
 """Every warning is reported. A problem is reported only if the object's status shows no other."""
+CHECKED_KINDS = (*REFERENCE_FIELDS, "NetworkPolicy", "PodDisruptionBudget", "Service")
+"""The kinds whose spec a check reads."""

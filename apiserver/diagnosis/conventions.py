@@ -42,7 +42,7 @@ def explain_by_convention(obj: Object, *, is_custom: bool) -> Obstacle | None:
     deciding = _match(obj, READY_CONDITIONS)
     for condition in deciding or [{}]:
         if stale := explain_staleness(obj, condition):
-            return Obstacle(stale, "", obj, reason="StaleStatus", detail=stale.partition(": ")[2])
+            return _explain_stale(obj, stale)
     bad, required = _match(obj, BLOCKING_CONDITIONS), deciding
     if not deciding:
         deciding = _match(obj, GOOD_CONDITIONS)
@@ -52,7 +52,7 @@ def explain_by_convention(obj: Object, *, is_custom: bool) -> Obstacle | None:
             return _explain_condition(obj, condition["type"], condition)
     for condition in required:
         if stale := explain_staleness(obj, condition):
-            return Obstacle(stale, "", obj)
+            return _explain_stale(obj, stale)
         if not _is_true(condition):
             return _explain_condition(obj, f"not {condition['type']}", condition)
     return None if deciding else _explain_without_conditions(obj, is_custom=is_custom)
@@ -64,6 +64,10 @@ def _match(obj: Object, names: tuple[str, ...]) -> list[Object]:
 
 def _is_true(condition: Object) -> bool:
     return bool(condition["status"].lower() == "true")
+
+
+def _explain_stale(obj: Object, message: str) -> Obstacle:
+    return Obstacle(message, "", obj, reason="StaleStatus", detail=message.partition(": ")[2])
 
 
 def _explain_condition(obj: Object, state: str, condition: Object) -> Obstacle:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from apiserver.client import Object, find_condition, is_deleting, is_ready
 from apiserver.diagnosis.dangling import check_references, find_target
@@ -16,6 +16,8 @@ Explain = Callable[[str, Object], Obstacle | None]
 """ReadinessExplainer.explain: given a kind and an object, returns the obstacle to its readiness."""
 NO_BALANCER = "it has no load balancer"
 NO_POD = "it selects no pod"
+ADAPTER_FAILURES = ("FailedGetExternalMetric", "FailedGetObjectMetric", "FailedGetPodsMetric")
+"""The reasons of an HPA whose metrics need an adapter. They do not show whether the HPA itself is correct."""
 CREATORS = (*SCALED, "CronJob", "Job")
 
 
@@ -79,29 +81,50 @@ def select_templates(
     """Yields (kind, workload, pod template) for the workloads in a namespace whose pods would match a selector."""
     for kind in CREATORS:
         for workload in known.of_kind(kind):
-            spec = workload["spec"]
-            template = (spec["jobTemplate"]["spec"] if kind == "CronJob" else spec).get("template") or {}
+            template = template_of(kind, workload)
             labels = (template.get("metadata") or {}).get("labels")
             if workload["metadata"]["namespace"] == namespace and selector.matches(labels):
                 yield kind, workload, template
 
 
+def template_of(kind: str, workload: Object) -> Object:
+    """Returns the pod template of a workload; {} if it has none."""
+    spec = workload["spec"]
+    return (spec["jobTemplate"]["spec"] if kind == "CronJob" else spec).get("template") or {}
+
+
 def _explain_service(known: KnownObjects, explain: Explain, service: Object) -> Obstacle | None:
     spec = service["spec"]
-    if spec.get("selector") and spec.get("type") != "ExternalName":
-        selector = label_selector_of({"matchLabels": spec["selector"]})
+    if (selector := selector_of_service(service)) is not None:
         pods = known.select_pods(service["metadata"]["namespace"], selector)
         if not pods:
             return _explain_selector(known, explain, service, selector)
-        names = {port.get("name") for pod in pods for port in list_container_ports(pod)}
-        for port in spec.get("ports") or ():
-            target = port.get("targetPort")
-            if isinstance(target, str) and target not in names:
-                return Obstacle(f"its port {port['port']} has no endpoints", f'no pod has a port "{target}"', service)
+        if obstacle := explain_named_ports(service, pods):
+            return obstacle
         if not any(map(is_ready, pods)) and (cause := explain("Pod", max(pods, key=order_by_age))):
             return cause._replace(state=f"0 of {len(pods)} pods are ready", pods=tuple(pods))
     if spec.get("type") == "LoadBalancer" and not (service["status"].get("loadBalancer") or {}).get("ingress"):
         return Obstacle(NO_BALANCER, known.last_event(service), service)
+    return None
+
+
+def selector_of_service(service: Object) -> LabelSelector | None:
+    """Returns the selector of a Service; None if Kubernetes does not manage its endpoints."""
+    spec = service["spec"]
+    is_managed = spec.get("selector") and spec.get("type") != "ExternalName"
+    return label_selector_of({"matchLabels": spec["selector"]}) if is_managed else None
+
+
+def explain_named_ports(service: Object, pods: Sequence[Object]) -> Obstacle | None:
+    """Explains a named targetPort that none of the pods or pod templates has with the same protocol."""
+    for port in service["spec"].get("ports") or ():
+        target, protocol = port.get("targetPort"), port.get("protocol", "TCP")
+        if not isinstance(target, str):
+            continue
+        named = [each for pod in pods for each in list_container_ports(pod) if each.get("name") == target]
+        if not any(each.get("protocol", "TCP") == protocol for each in named):
+            explanation = f'no pod has a {f"{protocol} " if named else ""}port "{target}"'
+            return Obstacle(f"its port {port['port']} has no endpoints", explanation, service)
     return None
 
 
@@ -137,9 +160,10 @@ def _explain_hpa(known: KnownObjects, explain: Explain, hpa: Object) -> Obstacle
     if not (hpa.get("status") or {}).get("conditions"):
         return Obstacle(NOT_OBSERVED, "", hpa)
     able, active = find_condition(hpa, "AbleToScale") or {}, find_condition(hpa, "ScalingActive") or {}
-    for condition in (able, active if active.get("reason") == "FailedGetResourceMetric" else {}):
-        if condition.get("status") == "False":
-            return Obstacle("it cannot scale", condition.get("message", ""), hpa)
+    for condition in (able, active):
+        if condition.get("status") == "False" and condition.get("reason") != "ScalingDisabled":
+            severity = Severity.UNKNOWN if condition.get("reason") in ADAPTER_FAILURES else Severity.PROBLEM
+            return Obstacle("it cannot scale", condition.get("message", ""), hpa, severity)
     return None
 
 

@@ -7,7 +7,8 @@ quorum, so the commands and the dashboard send them first.
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
 from typing import NamedTuple
 
 from apiserver.client import Client, Object
@@ -71,6 +72,40 @@ async def check_health(client: Client, timeout_s: float = RESPONSE_TIMEOUT_S) ->
         return _describe_unreachable(error)
     except StatusError as error:
         return Health({}, f"the API server cannot query the store: {error.message}" if error.code >= 500 else "")
+
+
+async def find_outage(client: Client) -> str:
+    """Returns which members are down if the store has no quorum; "" if it has one, or if that is unknown."""
+    with suppress(StatusError, ServerUnreachableError, TimeoutError):
+        async with asyncio.timeout(MEMBERS_TIMEOUT_S):
+            return (await fetch_health(client)).outage
+    return ""
+
+
+@asynccontextmanager
+async def outage_timeout(client: Client, subject: str, timeout_s: float) -> AsyncIterator[None]:
+    """Ends a block that is overdue while the store has no quorum, with a TimeoutError that names the members."""
+    outage = ""
+
+    async def expire_on_outage() -> None:
+        nonlocal outage
+        await asyncio.sleep(timeout_s)
+        while not outage:
+            await asyncio.sleep(RESPONSE_TIMEOUT_S)
+            outage = await find_outage(client)
+        limit.reschedule(0.0)
+
+    try:
+        async with asyncio.timeout(None) as limit:
+            watchdog = asyncio.create_task(expire_on_outage())
+            try:
+                yield
+            finally:
+                watchdog.cancel()
+    except TimeoutError:
+        if not limit.expired():
+            raise
+        raise TimeoutError(f"{subject} could not be read within {timeout_s:g} s: {outage}") from None
 
 
 async def _ping(client: Client) -> None:

@@ -1,25 +1,44 @@
-"""Warns about Services, PDBs and DaemonSets that are valid and count as ready, but are unlikely to work as intended."""
+"""Warns about Services, NetworkPolicies, PDBs and DaemonSets that count as ready, but are unlikely to work."""
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
 
-from apiserver.client import Object
+from apiserver.client import Object, find_condition
 from apiserver.diagnosis.conditions import explain_staleness, status_of
-from apiserver.diagnosis.dependents import list_container_ports, select_templates
-from apiserver.diagnosis.known_objects import KnownObjects
+from apiserver.diagnosis.dependents import (
+    CREATORS,
+    NO_POD,
+    explain_named_ports,
+    list_container_ports,
+    select_templates,
+    selector_of_service,
+    template_of,
+)
+from apiserver.diagnosis.known_objects import KnownObjects, is_custom
+from apiserver.diagnosis.readiness import SERVICE_NAME
 from apiserver.diagnosis.verdicts import Obstacle, Severity
 from apiserver.objects.meta import label_selector_of
 
+NO_ENDPOINTS = "it has no endpoints"
+ENDPOINT_KINDS = ("Endpoints", "EndpointSlice")
+APP_LABELS = ("app", "app.kubernetes.io/name", "k8s-app")
+"""The usual labels for the name of an application, which are easily confused."""
+
 
 def check_target_ports(known: KnownObjects, kind: str, service: Object) -> Iterator[Obstacle]:
-    """Warns about a numeric targetPort that no selected container declares, if they declare any port."""
-    if kind != "Service" or not service["spec"].get("selector") or service["spec"].get("type") == "ExternalName":
+    """Warns about a numeric targetPort that no selected container declares, if they declare any port.
+
+    A named targetPort is checked here only while the Service has no pods. Afterwards, it is not ready.
+    """
+    if kind != "Service" or (selector := selector_of_service(service)) is None:
         return
     spec, namespace = service["spec"], service["metadata"]["namespace"]
-    selector = label_selector_of({"matchLabels": spec["selector"]})
     pods = known.select_pods(namespace, selector)
     templates = pods or [template for _, _, template in select_templates(known, namespace, selector)]
+    if templates and not pods and (obstacle := explain_named_ports(service, templates)):
+        yield obstacle._replace(severity=Severity.WARNING)
     declared = sorted({port["containerPort"] for each in templates for port in list_container_ports(each)})
     for port in spec.get("ports") or ():
         target = port.get("targetPort")
@@ -30,12 +49,79 @@ def check_target_ports(known: KnownObjects, kind: str, service: Object) -> Itera
             yield Obstacle(state, explanation, service, Severity.WARNING, "undeclared targetPort", pods=tuple(pods))
 
 
+def needs_manual_endpoints(kind: str, obj: Object) -> bool:
+    """Whether the object is a Service that forwards ports, but has neither a selector nor an owner."""
+    if kind != "Service" or is_custom(obj) or obj["metadata"].get("ownerReferences"):
+        return False
+    spec, metadata = obj["spec"], obj["metadata"]
+    is_api_server = (metadata["namespace"], metadata["name"]) == ("default", "kubernetes")
+    return bool(spec.get("ports")) and not (spec.get("selector") or spec.get("type") == "ExternalName" or is_api_server)
+
+
+def check_endpoints(known: KnownObjects, kind: str, service: Object) -> Iterator[Obstacle]:
+    """Warns about a Service without a selector for which nobody has created Endpoints or an EndpointSlice."""
+    if not needs_manual_endpoints(kind, service) or not all(each in known for each in ENDPOINT_KINDS):
+        return
+    namespace, name = service["metadata"]["namespace"], service["metadata"]["name"]
+    slices = (each["metadata"] for each in known.of_kind("EndpointSlice"))
+    has_slice = any(
+        each["namespace"] == namespace and (each.get("labels") or {}).get(SERVICE_NAME) == name for each in slices
+    )
+    if not has_slice and known.find("Endpoints", namespace, name) is None:
+        yield Obstacle(NO_ENDPOINTS, "it has neither a selector nor an EndpointSlice", service, Severity.WARNING)
+
+
+def check_policy_selector(known: KnownObjects, kind: str, policy: Object) -> Iterator[Obstacle]:
+    """Warns about a NetworkPolicy that selects no pod, but would if one label were corrected.
+
+    Selecting no pod is no mistake in itself: a policy may be meant for pods that are created on demand.
+    """
+    if kind != "NetworkPolicy" or "Pod" not in known:
+        return
+    namespace, written = policy["metadata"]["namespace"], (policy.get("spec") or {}).get("podSelector") or {}
+    selector = label_selector_of(written)
+    if known.select_pods(namespace, selector):
+        return
+    label_sets = _list_pod_labels(known, namespace)
+    if any(map(selector.matches, label_sets)):
+        return
+    for wanted in (written.get("matchLabels") or {}).items():
+        for labels in label_sets:
+            similar = next((each for each in labels.items() if _is_confused(wanted, each)), None)
+            if similar and selector.matches(labels | dict([wanted])):
+                explanation = f"no pod has the labels {selector}; did you mean {'='.join(similar)}?"
+                yield Obstacle(NO_POD, explanation, policy, Severity.WARNING)
+                return
+
+
+def _list_pod_labels(known: KnownObjects, namespace: str) -> list[dict[str, str]]:
+    """Returns the labels of each pod and pod template in a namespace."""
+    pods = [
+        obj if kind == "Pod" else template_of(kind, obj)
+        for kind, obj in known.in_namespace(namespace)
+        if kind in (*CREATORS, "Pod") and not is_custom(obj)
+    ]
+    return [(each.get("metadata") or {}).get("labels") or {} for each in pods]
+
+
+def _is_confused(wanted: tuple[str, str], actual: tuple[str, str]) -> bool:
+    """Whether two labels differ only in the usual key for a name, in the order of letters, or in one extra letter."""
+    if wanted[0] != actual[0]:
+        return wanted[1] == actual[1] and wanted[0] in APP_LABELS and actual[0] in APP_LABELS
+    first, second = Counter(wanted[1]), Counter(actual[1])
+    has_same_digits = [*filter(str.isdigit, wanted[1])] == [*filter(str.isdigit, actual[1])]
+    return has_same_digits and ((first - second) + (second - first)).total() <= 1
+
+
 def check_evictions(_: KnownObjects, kind: str, pdb: Object) -> Iterator[Obstacle]:
     """Warns about a PDB that allows no eviction even if all its pods are healthy."""
     if kind != "PodDisruptionBudget" or explain_staleness(pdb):
         return
     expected, desired = status_of(pdb).get("expectedPods", 0), status_of(pdb).get("desiredHealthy", 0)
-    if 0 < expected <= desired:
+    allowed = find_condition(pdb, "DisruptionAllowed") or {}
+    if allowed.get("reason") == "SyncFailed":
+        yield Obstacle("it allows no eviction", allowed.get("message", ""), pdb, Severity.WARNING)
+    elif 0 < expected <= desired:
         explanation = f"{desired} of {expected} pods must stay available, which blocks node drains"
         yield Obstacle("it allows no eviction", explanation, pdb, Severity.WARNING)
 

@@ -11,13 +11,13 @@ from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
 from apiserver.client import Client, Object, ServedResource, discover, is_deleting, resource_name
+from apiserver.diagnosis.checks import CHECKED_KINDS
 from apiserver.diagnosis.crash_logs import add_log_lines
 from apiserver.diagnosis.known_objects import RESOURCES, KnownObjects, has_readiness, has_rules
 from apiserver.diagnosis.progress import ReadinessExplainer
 from apiserver.diagnosis.targets import load_targets
 from apiserver.diagnosis.verdicts import Diagnosis, Problem
 from apiserver.errors import ServerUnreachableError, StatusError, ignoring
-from apiserver.objects.placement import REFERENCE_FIELDS
 from apiserver.scheduler import Simulation
 
 DEVICE_OBJECTS = ("resourceslices", "deviceclasses", "devicetaintrules", "resourceclaims")
@@ -65,7 +65,7 @@ async def load_other_objects(client: Client, namespace: str | None) -> OtherObje
     async def read(resource: ServedResource) -> None:
         type_meta = {"apiVersion": resource.api_version, "kind": resource.kind}
         is_judged = has_readiness(resource.name.group, resource.kind)
-        is_checked = is_judged or resource.kind in REFERENCE_FIELDS
+        is_checked = is_judged or resource.kind in CHECKED_KINDS
         try:
             async with slots, asyncio.timeout(LIST_TIMEOUT_S):
                 items, _ = await client.list_all(resource.name, namespace, metadata_only=not is_checked)

@@ -23,7 +23,7 @@ from apiserver.diagnosis.dangling import is_repeated
 from apiserver.diagnosis.deletions import DELETING, REASON, explain_deletion, is_held
 from apiserver.diagnosis.dependents import EXPLAIN
 from apiserver.diagnosis.known_objects import NO_TARGETS, WORKLOADS, KnownObjects, Targets, has_rules, is_custom
-from apiserver.diagnosis.readiness import PAUSED, describe_unready_state, explain_pod, find_pod_reason
+from apiserver.diagnosis.readiness import PAUSED, SCALED, describe_unready_state, explain_pod, find_pod_reason
 from apiserver.diagnosis.verdicts import NOT_OBSERVED, Diagnosis, Obstacle, Problem, Severity
 from apiserver.objects.meta import is_condition_true
 
@@ -144,7 +144,7 @@ class ReadinessExplainer:
     def _explain_workload(self, kind: str, obj: Object) -> Obstacle | None:
         state, metadata = describe_unready_state(kind, obj), obj["metadata"]
         if not state:
-            return None
+            return self._explain_lost_pods(obj) if kind in SCALED else None
         children = sorted(self._known.children(obj), key=lambda each: not is_deleting(each[1]))
         causes = [found for each in children if (found := self.explain(*each)) and found.explanation]
         if causes:
@@ -157,26 +157,41 @@ class ReadinessExplainer:
         is_ignored = kind != "Job" and observed < metadata.get("generation", 0)
         return Obstacle(state, NOT_OBSERVED if is_ignored else "", obj)
 
+    def _explain_lost_pods(self, workload: Object) -> Obstacle | None:
+        """The status of a workload counts the pods of a deleted node as ready until they are garbage collected."""
+        causes = [
+            cause
+            for kind, obj in self._known.descendants(workload)
+            if kind == "Pod" and has_rules(kind, obj) and not is_deleting(obj)
+            if (cause := self._explain_missing_node(obj, "a pod is lost"))
+        ]
+        return causes[0]._replace(pods=tuple(each.source for each in causes)) if causes else None
+
     def _explain_deleted_pod(self, pod: Object) -> Obstacle:
         """A terminating pod waits for its finalizers, or for the kubelet of its node."""
         if not is_held(pod) and (cause := self._explain_node_of(pod, DELETING)):
             return cause
         return explain_deletion(self._known, "Pod", pod) if is_held(pod) else Obstacle(DELETING, "", pod, reason=REASON)
 
-    def _explain_node_of(self, pod: Object, state: str) -> Obstacle | None:
+    def _explain_missing_node(self, pod: Object, state: str) -> Obstacle | None:
         node_name = pod["spec"].get("nodeName")
-        if not node_name or is_finished(pod) or not self._known.of_kind("Node"):
+        if not node_name or is_finished(pod) or "Node" not in self._known or self._known.find("Node", "", node_name):
             return None
-        name, node = f"node/{node_name}", self._known.find("Node", "", node_name)
-        if node is None:
-            return Obstacle(state, f"{name} does not exist", pod, reason="NodeNotFound", detail=name)
+        name = f"node/{node_name}"
+        return Obstacle(state, f"{name} does not exist", pod, reason="NodeNotFound", detail=name)
+
+    def _explain_node_of(self, pod: Object, state: str) -> Obstacle | None:
+        node = self._known.find("Node", "", pod["spec"].get("nodeName", ""))
+        if node is None or is_finished(pod):
+            return self._explain_missing_node(pod, state)
+        name = f"node/{node['metadata']['name']}"
         cause = self.explain("Node", node)
         return cause and Obstacle(state, f"{name} is {cause}", node, reason="NodeNotReady", detail=name)
 
     def _explain_pod(self, pod: Object) -> Obstacle | None:
         state, namespace = describe_unready_state("Pod", pod), pod["metadata"]["namespace"]
         if not state:
-            return None
+            return self._explain_missing_node(pod, "it is lost")
         if cause := self._explain_node_of(pod, state):
             return cause
         warnings = self._known.warnings(pod)

@@ -12,6 +12,7 @@ from contextlib import suppress
 
 from apiserver.client import Client, Object, ResourceName
 from apiserver.diagnosis.dangling import list_checked_references
+from apiserver.diagnosis.ineffective import ENDPOINT_KINDS, needs_manual_endpoints
 from apiserver.diagnosis.known_objects import RESOURCES, Targets, builtin_kinds
 from apiserver.errors import StatusError
 
@@ -23,10 +24,13 @@ async def load_targets(client: Client, namespace: str | None, referrers: Iterabl
 
     Namespaced kinds are listed in `namespace`; None means all namespaces.
     """
+    referrers = list(referrers)
     references = frozenset(each for kind, obj in referrers for each in list_checked_references(kind, obj))
     kinds = {each.kind for each in references} & builtin_kinds().keys()
     if kinds & {"StorageClass", "PersistentVolumeClaim"}:
         kinds.add("PersistentVolume")  # volumes show whether a class or a data source is needed
+    if any(needs_manual_endpoints(kind, obj) for kind, obj in referrers):
+        kinds.update(ENDPOINT_KINDS)
     keyed = {(each.kind, each.namespace, each.name) for each in references if each.keys}
     found: dict[str, list[Object]] = {}
     slots = asyncio.Semaphore(MAX_CONCURRENT_READS)

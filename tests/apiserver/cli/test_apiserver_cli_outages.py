@@ -40,6 +40,8 @@ def test_commands_name_the_members_that_are_down():
         for command in ("why", "why node/node-0", "top", "history node/node-0", "watch"):
             assert run(kubeconfig, command) == (1, f"apiserver: {NO_QUORUM}")
         assert kube.why() == NO_QUORUM
+        with pytest.raises(TimeoutError, match=NO_QUORUM):
+            kube.wait("pod/absent", timeout_s=0)
         assert run(kubeconfig, "start m1 m2") == (0, "started m2")
         assert kube.why() == ""
 

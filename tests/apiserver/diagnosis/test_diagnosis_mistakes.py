@@ -8,7 +8,9 @@ from contextlib import aclosing
 from pathlib import Path
 
 import pytest
+from typer.testing import CliRunner
 
+from apiserver.cli.app import app
 from apiserver.cli.manifest_check import SERVER
 from apiserver.client import load_manifests
 from apiserver.cluster import AsyncLocalCluster, Finding, LocalCluster, Manifest, check_manifests, read_manifests
@@ -85,6 +87,15 @@ def test_each_mistake_has_the_same_reason_everywhere(monkeypatch: pytest.MonkeyP
     assert sorted(each["text"] for row in rows for each in row["objects"]) == sorted(lines)
     shown = {each["name"]: (row["reason"], row["detail"], len(row["pods"])) for row in rows for each in row["objects"]}
     assert {name: shown[name] for name in DETAILS} == DETAILS
+
+
+def test_try_finds_mistakes_that_no_status_shows():
+    file = DATA / "silent.yaml"
+    expected = re.findall(r"^# ((?:not ready|warning): .*)$", file.read_text(), re.M)
+    result = CliRunner().invoke(app, ["try", str(file), "--nodes=1", "--service=default/guard=https://127.0.0.1:1"])
+    *lines, _ = result.output.replace(f" ({file})\n    ", ": ").splitlines()
+    assert len(lines) == len(expected), lines
+    assert [each for each in expected if not any(matches(each, line) for line in lines)] == []
 
 
 def test_the_examples_get_no_warning():

@@ -135,6 +135,27 @@ def test_a_kind_that_cannot_be_listed_is_unknown_unless_it_has_no_readiness(kube
             assert kube.why().splitlines()[-1] == "unknown: could not list caches.example.com, pods"
 
 
+def test_why_and_try_call_a_kind_that_cannot_be_listed_unknown(kube: LocalCluster):
+    manifests = [Manifest("all.yaml", obj) for obj in (CRD, cache(status=conditions(Ready="True")))]
+    kube.apply(CRD)
+    with kube.fail(500, verb="list", resource="caches", user_agent="*"):
+        findings = kube._call(check_manifests, kube._inner, manifests)
+        code, lines = why(kube)
+    assert [(each.problem, each.message) for each in findings] == [("unknown", "could not list caches.example.com")]
+    assert (code, lines[0]) == (3, "unknown: could not list caches.example.com")
+
+
+def test_the_pods_of_a_deleted_node_are_not_ready():
+    with LocalCluster(nodes=1, time="manual") as kube:
+        kube.apply([pod(), deployment()])
+        kube.advance(seconds=10)
+        kube.delete("node/node-0")
+        assert kube.why().splitlines() == [
+            "deployment/web: a pod is lost: node/node-0 does not exist",
+            "pod/p: it is lost: node/node-0 does not exist",
+        ]
+
+
 def test_a_running_job_is_no_problem_and_is_not_called_ready(kube: LocalCluster):
     spec = pod_spec(restartPolicy="Never", containers=[container(command=["sleep", "3600"])])
     kube.apply(job(template={"spec": spec}))

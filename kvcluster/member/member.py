@@ -147,6 +147,7 @@ class Member:
         """Index of the last entry written before this start; 0 once that entry has been applied."""
         self.log = LogCompactor(config, storage, self.applier.state, snapshot)
         self._snapshot_receiver = SnapshotReceiver(config.tier_limits)
+        self._is_tiering_due = False
         self._node = RawNode(
             Config(
                 id=config.id,
@@ -353,6 +354,7 @@ class Member:
         for read_done in self._reads.expire(self.now_tick):
             self._respond(read_done, RequestTimeoutError())
         self.leader_requests.tick(self.now_tick)
+        self._is_tiering_due = not self._replay_end  # during the replay, it would delay the first response
         self.leadership.complete_transfers(self.now_tick)
         self.leader_requests.flush(self.leader)
         if self.lessor.is_primary:
@@ -500,7 +502,7 @@ class Member:
         """
         more_watchers = self.hub.catch_up()
         more_compaction = self.store.compact_step()
-        more_tiering = not self._replay_end and self.store.tier_step()  # it would delay the first response
+        more_tiering = self._is_tiering_due = self._is_tiering_due and self.store.tier_step()
         more_log = self.log.step(self.now_tick, self.leadership.followers_lagging)
         is_reading = self._snapshot_receiver.is_reading
         try:

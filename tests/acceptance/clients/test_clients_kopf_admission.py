@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -16,7 +17,8 @@ OPERATOR = Path(__file__).parent / "operator_admission.py"
 
 
 @pytest.fixture
-def operator(kube, tmp_path, monkeypatch) -> Iterator[None]:
+def operator(kube, tmp_path, monkeypatch, caplog) -> Iterator[None]:
+    caplog.set_level(logging.INFO)  # as kopf does; caplog restores the level for later tests
     authority = make_ca()
     issued = issue_serving(authority, ["127.0.0.1"])
     for name, text in (("ca", authority.certificate), ("cert", issued.certificate), ("key", issued.key)):

@@ -118,7 +118,7 @@ async def test_a_node_gets_other_devices(fleet, api):
     assert stored["status"]["capacity"]["cpu"] == "8"
     with pytest.raises(ValueError, match="no device .gpu-0.; there are: fpga-0, fpga-1"):
         node.device("gpu-0")
-    with pytest.raises(ManifestError, match="h200.*there are: h100, "):
+    with pytest.raises(ManifestError, match="h200.*available presets: h100, "):
         await node.devices("h200")
     with pytest.raises(StatusError, match="Not A Driver"):
         await node.devices(OWN.replace("fpga.example.com", "Not A Driver"))

@@ -242,12 +242,14 @@ def read_connection(flags: ConnectionFlags) -> dict[str, Any]:
 
 def check_files(output: Mapping[str, Any]) -> None:
     """Checks before the run whether the requested files can be written."""
-    for name in ("json_file", "csv_file", "html_file", "png_file"):
-        path = output[name]
-        if path is not None and not path.absolute().parent.is_dir():
+    paths = [path for name in ("json_file", "csv_file", "html_file", "png_file") if (path := output[name]) is not None]
+    for path in paths:
+        if not path.absolute().parent.is_dir():
             raise ConfigError(f"{path}: the directory {path.absolute().parent} does not exist")
-        if path is not None and path.is_dir():
+        if path.is_dir():
             raise ConfigError(f"{path} is a directory; give the name of a file")
+        if sum(each.resolve() == path.resolve() for each in paths) > 1:
+            raise ConfigError(f"{path} is given for two formats; each needs its own file")
     if output["html_file"] or output["png_file"]:
         from kvcluster.bench.report import require_matplotlib
 

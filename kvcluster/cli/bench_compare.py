@@ -42,6 +42,8 @@ def compare_command(
 def _compare(a: Path, b: Path, expressions: Sequence[str], html: Path | None) -> int:
     from kvcluster.bench.report import Side, compare, compare_html, compare_text, parse_gate_condition, read_runs
 
+    if html is not None and (html.suffix == ".json" or html.resolve() in (a.resolve(), b.resolve())):
+        raise ConfigError(f"--html {html} could overwrite a result; give the name of an HTML file")
     conditions = [parse_gate_condition(expression) for expression in expressions]
     name_a, name_b = (a.name, b.name) if a.name != b.name else (str(a), str(b))
     comparison = compare(Side(name_a, read_runs(a)), Side(name_b, read_runs(b)))

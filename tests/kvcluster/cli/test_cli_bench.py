@@ -97,6 +97,7 @@ async def test_fail_if_gives_exit_code_1(url: str):
         (("mixed", "--read-ratio", "7"), "read_ratio must be from 0 to 1"),
         (("put", "--runs", "0"), "--runs must be at least 1"),
         (("put", "--json", "."), ". is a directory"),
+        (("put", "--json", "r.out", "--csv", "./r.out"), "r.out is given for two formats"),
         (("put", "--cert", "client.crt"), "--cert and --key must be given together"),
         (("put", "--user", "alice"), "--user alice requires a password"),
         (("put", "--password", "secret"), "--password requires --user"),

@@ -102,6 +102,13 @@ def test_another_server_with_the_same_load_gets_a_verdict(compare: Compare):
     assert compare(make_runs(999, 999, plan=plan), "--fail-if", "throughput < -10%").code == 0
 
 
+@pytest.mark.parametrize("result", ["after.json", "before/0.json"])
+def test_the_page_never_replaces_a_result(compare: Compare, result: str):
+    output = compare(BASELINE, "--html", result)
+    assert output.code == 2 and "could overwrite a result" in output.err
+    assert "<html" not in Path(result).read_text()
+
+
 def test_the_page_is_written_even_if_the_gate_fails(compare: Compare):
     runs = make_runs(500, 510, server_version="<script>")
     assert compare(runs, "--fail-if", "throughput < -10%", "--fail-if", "errors > 0", "--html", "page.html").code == 1

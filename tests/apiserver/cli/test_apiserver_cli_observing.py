@@ -134,9 +134,10 @@ def test_every_change_has_an_author(kube: LocalCluster, monkeypatch: pytest.Monk
         "Garbage collector controller deletes endpointslice/web-…",
     } <= set(lines)
     monkeypatch.setattr("webbrowser.open", lambda url: True)
-    with urllib.request.urlopen(f"{kube.dashboard()}events", timeout=WAIT_S) as story:
-        told = [change["actor"] for change in json.loads(story.readline())["changes"] if "actor" in change]
-    assert len(told) >= len(lines) and "unknown client" not in told
+    with urllib.request.urlopen(f"{kube.dashboard()}events", timeout=WAIT_S) as messages:
+        initial = next(message for message in map(json.loads, messages) if "objects" in message)  # after heartbeats
+    actors = [change["actor"] for change in initial["changes"] if "actor" in change]
+    assert len(actors) >= len(lines) and "unknown client" not in actors
 
 
 async def test_the_awaitable_dashboard_opens_its_url(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):

@@ -4,7 +4,7 @@
  omitted                       the number of findings beyond MAX_ROWS
  rows: [{id                    identifies the row while its cause changes
          level                 "problem", "warning" or "unknown"
-         reason, detail        the cause in a word, and its decisive detail
+         reason, detail        the cause in a word, and the actionable part of its message
          objects: [{key,       the key for the detail view, if the dashboard has one for this kind
                     name,
                     text}]     the line that `apiserver why` prints

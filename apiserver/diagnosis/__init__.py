@@ -3,10 +3,10 @@
 progress        explains why an object is not ready, by following its dependencies
 loading         reads the objects for a diagnosis from an API server
 verdicts        the result of a diagnosis, and its one-line reason
-details         the decisive words of a message
-report          the lines of `why`
+details         extracts the actionable part of a message
+report          formats the output of `why`
 conventions     the readiness of any kind, by the rules of kstatus
-deletions       what holds an object that is being deleted
+deletions       explains what blocks a deletion
 checks          mistakes in a spec that the status does not show
 dangling        references whose target does not exist
 targets         reads the objects that references may name

@@ -1,4 +1,4 @@
-"""Judges an object of any kind by the API conventions: observedGeneration, conditions and phase.
+"""Evaluates the readiness of any kind by the API conventions: observedGeneration, conditions and phase.
 
 The first rule that applies decides:
 
@@ -28,26 +28,26 @@ from apiserver.diagnosis.verdicts import Obstacle, Severity
 
 BLOCKING_CONDITIONS = ("Stalled", "Reconciling")
 READY_CONDITIONS = ("Ready", "Available")
-GOOD_CONDITIONS = ("NamesAccepted", "Established", "Programmed", "Healthy", "Succeeded", "Complete", "Reconciled")
+SUCCESS_CONDITIONS = ("NamesAccepted", "Established", "Programmed", "Healthy", "Succeeded", "Complete", "Reconciled")
 """Conditions that mean readiness for a kind without Ready or Available."""
 REQUIRED_CONDITIONS = ("Accepted", "ResolvedRefs", "Synced")
 """Conditions that prevent readiness if they are False, but do not prove it."""
-BAD_CONDITIONS = ("Failed", "Degraded", "Error", "Denied", "Dangling")
-GOOD_PHASES = ("ready", "running", "active", "available", "bound", "healthy", "succeeded", "complete", "completed")
-BAD_PHASES = ("pending", "creating", "provisioning", "initializing", "progressing", "degraded", "error", "failed")
+FAILURE_CONDITIONS = ("Failed", "Degraded", "Error", "Denied", "Dangling")
+READY_PHASES = ("ready", "running", "active", "available", "bound", "healthy", "succeeded", "complete", "completed")
+UNREADY_PHASES = ("pending", "creating", "provisioning", "initializing", "progressing", "degraded", "error", "failed")
 
 
 def explain_by_convention(obj: Object, *, is_custom: bool) -> Obstacle | None:
     """Returns why an object is not ready, or why that is unknown; None if it is ready."""
-    deciding = _match(obj, READY_CONDITIONS)
-    for condition in deciding or [{}]:
+    readiness = _match(obj, READY_CONDITIONS)
+    for condition in readiness or [{}]:
         if stale := explain_staleness(obj, condition):
             return _explain_stale(obj, stale)
-    bad, required = _match(obj, BLOCKING_CONDITIONS), deciding
-    if not deciding:
-        deciding = _match(obj, GOOD_CONDITIONS)
-        bad, required = bad + _match(obj, BAD_CONDITIONS), deciding + _match(obj, REQUIRED_CONDITIONS)
-    for condition in bad:
+    blocking, required = _match(obj, BLOCKING_CONDITIONS), readiness
+    if not readiness:
+        readiness = _match(obj, SUCCESS_CONDITIONS)
+        blocking, required = blocking + _match(obj, FAILURE_CONDITIONS), readiness + _match(obj, REQUIRED_CONDITIONS)
+    for condition in blocking:
         if _is_true(condition):
             return _explain_condition(obj, condition["type"], condition)
     for condition in required:
@@ -55,7 +55,7 @@ def explain_by_convention(obj: Object, *, is_custom: bool) -> Obstacle | None:
             return _explain_stale(obj, stale)
         if not _is_true(condition):
             return _explain_condition(obj, f"not {condition['type']}", condition)
-    return None if deciding else _explain_without_conditions(obj, is_custom=is_custom)
+    return None if readiness else _explain_without_conditions(obj, is_custom=is_custom)
 
 
 def _match(obj: Object, names: tuple[str, ...]) -> list[Object]:
@@ -76,19 +76,19 @@ def _explain_condition(obj: Object, state: str, condition: Object) -> Obstacle:
 
 
 def _explain_without_conditions(obj: Object, *, is_custom: bool) -> Obstacle | None:
-    """Judges an object that has no deciding condition."""
+    """Evaluates an object that has no readiness condition."""
     status = status_of(obj)
     phase = str(status.get("phase") or status.get("state") or "")
     message = str(status.get("message") or "")
-    if phase.lower() in BAD_PHASES:
+    if phase.lower() in UNREADY_PHASES:
         return Obstacle(phase, message, obj)
     if status.get("ready") is False:
         return Obstacle("not ready", message, obj)
-    if not is_custom or phase.lower() in GOOD_PHASES or status.get("ready") is True:
+    if not is_custom or phase.lower() in READY_PHASES or status.get("ready") is True:
         return None
     if not status:
         return Obstacle("it has no status", "no controller has reported on it", obj, Severity.UNKNOWN, "NoStatus")
-    others = [each for each in list_conditions(obj) if each["type"] not in (*BLOCKING_CONDITIONS, *BAD_CONDITIONS)]
+    others = [each for each in list_conditions(obj) if each["type"] not in (*BLOCKING_CONDITIONS, *FAILURE_CONDITIONS)]
     if type(status.get("observedGeneration")) is int and not phase and not others:
         return None
     return Obstacle("it reports no readiness", describe_state(obj), obj, Severity.UNKNOWN, "NoReadyCondition")

@@ -21,16 +21,16 @@ from kvcluster.terminal import sanitize_line
 
 READ_TIMEOUT_S = 2.0
 """The timeout for one log. Its kubelet may be paused."""
-LOAD_S = 2.0
+LOAD_BUDGET_S = 2.0
 """After this time, `load` starts no more reads. The next call continues with the rest."""
 MAX_LOGS = 200
-"""The most logs that are read and cached. Further problems get no line."""
+"""The maximum number of logs to read and cache. Further problems get no line."""
 MAX_CONCURRENT_READS = 4
 TAIL_LINES = 5
 """The number of lines to request, because a log may end with blank lines."""
 MAX_LINE_CHARS = 200
 _COLOR = re.compile(r"\x1b\[[0-9;]*m")
-_LOG_IS_GONE = "unable to retrieve container logs for "
+_LOG_UNAVAILABLE = "unable to retrieve container logs for "
 """What a kubelet sends instead of the log of a container that it has removed."""
 
 
@@ -49,12 +49,12 @@ class CrashLogs:
         self._lines: dict[tuple[str, str], _LastLine] = {}  # by pod UID and container name
 
     async def load(self, problems: Iterable[Problem]) -> bool:
-        """Reads the logs that these problems need, and forgets all others. Returns whether any log was read."""
+        """Reads the logs that these problems need, and evicts all others. Returns whether any log was read."""
         needed = {_key_of(*found): found for each in problems if (found := _find_logged_crash(each))}
         needed = dict(list(needed.items())[:MAX_LOGS])
         self._lines = {key: known for key, known in self._lines.items() if key in needed}
         missing = [(pod, crash) for pod, crash in needed.values() if not self._is_loaded(pod, crash)]
-        pending, deadline_s = iter(missing), time.monotonic() + LOAD_S
+        pending, deadline_s = iter(missing), time.monotonic() + LOAD_BUDGET_S
 
         async def read_pending() -> None:
             while time.monotonic() < deadline_s and (found := next(pending, None)):
@@ -65,7 +65,7 @@ class CrashLogs:
         return bool(missing)
 
     def annotate(self, problems: Iterable[Problem]) -> list[Problem]:
-        """Adds the cached lines to the problems. Until a new crash is loaded, it has the line of the one before."""
+        """Adds the cached lines to the problems. Until a new crash is loaded, the previous crash's line is used."""
         return [self._annotate(each) for each in problems]
 
     def _annotate(self, problem: Problem) -> Problem:
@@ -139,6 +139,6 @@ async def _read_last_line(client: Client, pod: Object, crash: Crash) -> str:
     except (StatusError, ServerUnreachableError, TimeoutError):
         return ""
     is_simulated = crash.terminated.get("containerID", "").startswith("simulated://")
-    if last.startswith(_LOG_IS_GONE) or (is_simulated and last == f"{crash.container} started"):
+    if last.startswith(_LOG_UNAVAILABLE) or (is_simulated and last == f"{crash.container} started"):
         return ""  # the node wrote this line, not the container
     return sanitize_line(last if len(last) <= MAX_LINE_CHARS else f"{last[:MAX_LINE_CHARS]}…")

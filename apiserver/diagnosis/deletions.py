@@ -1,4 +1,4 @@
-"""Explains a deletion in progress: which object holds it, and with which finalizer."""
+"""Explains a deletion in progress: which object blocks it, and with which finalizer."""
 
 from __future__ import annotations
 
@@ -8,41 +8,43 @@ from apiserver.diagnosis.known_objects import KnownObjects
 from apiserver.diagnosis.verdicts import Obstacle, name_of
 
 DELETING = "it is being deleted"
-REASON = "Terminating"
+TERMINATING = "Terminating"
 PVC_PROTECTION = "kubernetes.io/pvc-protection"
-WAITING_FINALIZERS = ("foregroundDeletion", "batch.kubernetes.io/job-tracking", PVC_PROTECTION)
+AUTOMATIC_FINALIZERS = ("foregroundDeletion", "batch.kubernetes.io/job-tracking", PVC_PROTECTION)
 """Finalizers that Kubernetes removes by itself, as soon as other objects are gone or updated."""
 
 
 def explain_deletion(known: KnownObjects, kind: str, obj: Object) -> Obstacle:
-    """Returns the obstacle of an object that is being deleted. Its explanation is "" if nothing holds the object."""
-    holders = [each for each in _find_contents(known, kind, obj) if is_deleting(each[1])]
-    holders.sort(key=lambda each: (not is_held(each[1]), not _finalizers(each[1]), name_of(each[1], each[0])))
-    if holders:
-        holder_kind, holder = holders[0]
-        cause = f"has the finalizers {_finalizers(holder)}" if _finalizers(holder) else "is still terminating"
-        more = f"; {len(holders) - 1} more objects remain" if holders[2:] else ""
-        explanation = f"{holder_kind.lower()}/{holder['metadata']['name']} {cause}{more}"
-        pods = tuple(each for each_kind, each in holders if each_kind == "Pod")
-        return Obstacle(DELETING, explanation, holder, reason=REASON, pods=pods)
+    """Returns the obstacle of an object that is being deleted. Its explanation is "" if nothing blocks it."""
+    blockers = [each for each in _find_dependents(known, kind, obj) if is_deleting(each[1])]
+    blockers.sort(key=lambda each: (not is_blocked(each[1]), not _finalizers(each[1]), name_of(each[1], each[0])))
+    if blockers:
+        blocker_kind, blocker = blockers[0]
+        cause = f"has the finalizers {_finalizers(blocker)}" if _finalizers(blocker) else "is still terminating"
+        more = f"; {len(blockers) - 1} more objects remain" if blockers[2:] else ""
+        explanation = f"{blocker_kind.lower()}/{blocker['metadata']['name']} {cause}{more}"
+        pods = tuple(each for each_kind, each in blockers if each_kind == "Pod")
+        return Obstacle(DELETING, explanation, blocker, reason=TERMINATING, pods=pods)
     causes = [f"finalizers remain: {_finalizers(obj)}"] if _finalizers(obj) else []
     if kind == "Namespace":
         causes += [each.get("message", "") for each in list_conditions(obj) if each["status"] == "True"]
     if PVC_PROTECTION in _finalizers(obj):
-        causes += [f"pod/{pod['metadata']['name']} uses it" for pod in _find_users(known, obj)[:1]]
-    return Obstacle(DELETING, "; ".join(causes), obj, reason=REASON)
+        causes += [f"pod/{pod['metadata']['name']} uses it" for pod in _find_consumers(known, obj)[:1]]
+    return Obstacle(DELETING, "; ".join(causes), obj, reason=TERMINATING)
 
 
-def is_held(obj: Object) -> bool:
+def is_blocked(obj: Object) -> bool:
     """Whether an object is being deleted, and waits for a finalizer that Kubernetes does not remove by itself."""
-    return is_deleting(obj) and any(each not in WAITING_FINALIZERS for each in obj["metadata"].get("finalizers") or ())
+    return is_deleting(obj) and any(
+        each not in AUTOMATIC_FINALIZERS for each in obj["metadata"].get("finalizers") or ()
+    )
 
 
 def _finalizers(obj: Object) -> str:
     return ", ".join(obj["metadata"].get("finalizers") or ())
 
 
-def _find_contents(known: KnownObjects, kind: str, obj: Object) -> list[tuple[str, Object]]:
+def _find_dependents(known: KnownObjects, kind: str, obj: Object) -> list[tuple[str, Object]]:
     """Returns the objects that must be gone before this one, with their kinds."""
     metadata = obj["metadata"]
     if kind == "Namespace":
@@ -53,7 +55,7 @@ def _find_contents(known: KnownObjects, kind: str, obj: Object) -> list[tuple[st
     return known.descendants(obj) if "foregroundDeletion" in _finalizers(obj) else []
 
 
-def _find_users(known: KnownObjects, pvc: Object) -> list[Object]:
+def _find_consumers(known: KnownObjects, pvc: Object) -> list[Object]:
     namespace, name = pvc["metadata"].get("namespace"), pvc["metadata"]["name"]
     users = [
         pod

@@ -135,7 +135,7 @@ def list_container_ports(pod: Object) -> Iterator[Object]:
 
 
 def _explain_targets(known: KnownObjects, explain: Explain, kind: str, obj: Object) -> Obstacle | None:
-    """Explains which of the objects that `obj` cannot work without is missing, or else not ready."""
+    """Explains which required target of `obj` is missing or, if all exist, not ready."""
     for obstacle in check_references(known, kind, obj):
         if obstacle.severity is Severity.PROBLEM:
             return obstacle

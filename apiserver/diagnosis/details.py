@@ -1,10 +1,10 @@
-"""Picks the decisive words from the message of a kubelet, the scheduler or a controller."""
+"""Extracts the actionable part from a message of a kubelet, the scheduler or a controller."""
 
 from __future__ import annotations
 
 import re
 
-MAX_SEARCHED = 4096
+MAX_SEARCHED_CHARS = 4096
 """Only this many characters of a message are searched. A custom resource may report a message of any length."""
 DETAILS = tuple(
     (re.compile(pattern), template)
@@ -28,7 +28,7 @@ DETAILS = tuple(
 
 def find_detail(message: str, reason: str) -> str:
     """Returns the part of a message that tells the user what to fix; by default, all that follows the reason."""
-    line = " ".join(message[:MAX_SEARCHED].split())
+    line = " ".join(message[:MAX_SEARCHED_CHARS].split())
     for pattern, template in DETAILS:
         if found := pattern.search(line):
             return found.expand(template)

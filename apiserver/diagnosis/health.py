@@ -84,7 +84,7 @@ async def find_outage(client: Client) -> str:
 
 @asynccontextmanager
 async def outage_timeout(client: Client, subject: str, timeout_s: float) -> AsyncIterator[None]:
-    """Ends a block that is overdue while the store has no quorum, with a TimeoutError that names the members."""
+    """Cancels the block if the store has no quorum after `timeout_s`. The TimeoutError names the down members."""
     outage = ""
 
     async def expire_on_outage() -> None:

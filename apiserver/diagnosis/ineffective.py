@@ -30,7 +30,7 @@ APP_LABELS = ("app", "app.kubernetes.io/name", "k8s-app")
 def check_target_ports(known: KnownObjects, kind: str, service: Object) -> Iterator[Obstacle]:
     """Warns about a numeric targetPort that no selected container declares, if they declare any port.
 
-    A named targetPort is checked here only while the Service has no pods. Afterwards, it is not ready.
+    A named targetPort is checked here only while the Service has no pods. Once it has pods, that is a problem.
     """
     if kind != "Service" or (selector := selector_of_service(service)) is None:
         return
@@ -59,7 +59,7 @@ def needs_manual_endpoints(kind: str, obj: Object) -> bool:
 
 
 def check_endpoints(known: KnownObjects, kind: str, service: Object) -> Iterator[Obstacle]:
-    """Warns about a Service without a selector for which nobody has created Endpoints or an EndpointSlice."""
+    """Warns about a Service without a selector that has neither Endpoints nor an EndpointSlice."""
     if not needs_manual_endpoints(kind, service) or not all(each in known for each in ENDPOINT_KINDS):
         return
     namespace, name = service["metadata"]["namespace"], service["metadata"]["name"]
@@ -74,20 +74,20 @@ def check_endpoints(known: KnownObjects, kind: str, service: Object) -> Iterator
 def check_policy_selector(known: KnownObjects, kind: str, policy: Object) -> Iterator[Obstacle]:
     """Warns about a NetworkPolicy that selects no pod, but would if one label were corrected.
 
-    Selecting no pod is no mistake in itself: a policy may be meant for pods that are created on demand.
+    Selecting no pod is not a mistake in itself: a policy may be meant for pods that are created on demand.
     """
     if kind != "NetworkPolicy" or "Pod" not in known:
         return
-    namespace, written = policy["metadata"]["namespace"], (policy.get("spec") or {}).get("podSelector") or {}
-    selector = label_selector_of(written)
+    namespace, pod_selector = policy["metadata"]["namespace"], (policy.get("spec") or {}).get("podSelector") or {}
+    selector = label_selector_of(pod_selector)
     if known.select_pods(namespace, selector):
         return
     label_sets = _list_pod_labels(known, namespace)
     if any(map(selector.matches, label_sets)):
         return
-    for wanted in (written.get("matchLabels") or {}).items():
+    for wanted in (pod_selector.get("matchLabels") or {}).items():
         for labels in label_sets:
-            similar = next((each for each in labels.items() if _is_confused(wanted, each)), None)
+            similar = next((each for each in labels.items() if _is_likely_typo(wanted, each)), None)
             if similar and selector.matches(labels | dict([wanted])):
                 explanation = f"no pod has the labels {selector}; did you mean {'='.join(similar)}?"
                 yield Obstacle(NO_POD, explanation, policy, Severity.WARNING)
@@ -104,7 +104,7 @@ def _list_pod_labels(known: KnownObjects, namespace: str) -> list[dict[str, str]
     return [(each.get("metadata") or {}).get("labels") or {} for each in pods]
 
 
-def _is_confused(wanted: tuple[str, str], actual: tuple[str, str]) -> bool:
+def _is_likely_typo(wanted: tuple[str, str], actual: tuple[str, str]) -> bool:
     """Whether two labels differ only in the usual key for a name, in the order of letters, or in one extra letter."""
     if wanted[0] != actual[0]:
         return wanted[1] == actual[1] and wanted[0] in APP_LABELS and actual[0] in APP_LABELS

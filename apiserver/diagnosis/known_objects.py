@@ -68,7 +68,7 @@ def is_custom(obj: Object) -> bool:
 
 
 def has_rules(kind: str, obj: Object) -> bool:
-    """Whether the object is of a kind in RESOURCES. Other kinds are judged by the API conventions."""
+    """Whether the object is of a kind in RESOURCES. Other kinds are evaluated by the API conventions."""
     return kind in RESOURCES and not is_custom(obj)
 
 
@@ -162,7 +162,7 @@ class KnownObjects:
         found = [each for each in self.owned(owner) if self._find_creator(each[1]) == uid]
         return sorted(found, key=lambda each: order_by_age(each[1]))
 
-    def is_created(self, obj: Object) -> bool:
+    def is_managed(self, obj: Object) -> bool:
         """Whether a known workload has created the object, so that the workload's status covers it."""
         return self._find_creator(obj) is not None
 

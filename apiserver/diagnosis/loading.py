@@ -21,11 +21,11 @@ from apiserver.errors import ServerUnreachableError, StatusError, ignoring
 from apiserver.scheduler import Simulation
 
 DEVICE_OBJECTS = ("resourceslices", "deviceclasses", "devicetaintrules", "resourceclaims")
-PARTS_OF_PODS = ("PodCertificateRequest", "ResourceClaim")
+POD_SCOPED_KINDS = ("PodCertificateRequest", "ResourceClaim")
 """Kinds that the role `view` may not list. Nothing is missed, because their problems show in the status of pods."""
 MAX_CONCURRENT_LISTS = 8
 LIST_TIMEOUT_S = 10.0
-"""How long the list of another kind may take. Its conversion webhook or aggregated API server may hang."""
+"""The timeout for listing a kind outside RESOURCES. Its conversion webhook or aggregated API server may hang."""
 
 
 class OtherObjects(NamedTuple):
@@ -44,12 +44,12 @@ async def diagnose(client: Client, namespace: str | None = None, uids: Collectio
 
 
 async def diagnose_object(client: Client, kind: str, obj: Object) -> Diagnosis:
-    """Diagnoses one object. It reads other kinds than those of RESOURCES only if they can change the result."""
-    metadata, is_ruled = obj["metadata"], has_rules(kind, obj)
-    if is_ruled and kind == "Node":
+    """Diagnoses one object. It reads kinds outside RESOURCES only if they can change the result."""
+    metadata, has_own_rules = obj["metadata"], has_rules(kind, obj)
+    if has_own_rules and kind == "Node":
         return Diagnosis(ReadinessExplainer({}).examine(kind, obj))
     namespace = metadata.get("namespace") or (metadata["name"] if kind == "Namespace" else None)
-    others = OtherObjects() if is_ruled and not is_deleting(obj) else await load_other_objects(client, namespace)
+    others = OtherObjects() if has_own_rules and not is_deleting(obj) else await load_other_objects(client, namespace)
     explainer, _ = await _load_explainer(client, namespace, others.objects, (kind, obj))
     problems = [await _add_devices(client, each) for each in explainer.examine(kind, obj)]
     return Diagnosis(await add_log_lines(client, problems))
@@ -64,15 +64,15 @@ async def load_other_objects(client: Client, namespace: str | None) -> OtherObje
 
     async def read(resource: ServedResource) -> None:
         type_meta = {"apiVersion": resource.api_version, "kind": resource.kind}
-        is_judged = has_readiness(resource.name.group, resource.kind)
-        is_checked = is_judged or resource.kind in CHECKED_KINDS
+        has_status = has_readiness(resource.name.group, resource.kind)
+        is_checked = has_status or resource.kind in CHECKED_KINDS
         try:
             async with slots, asyncio.timeout(LIST_TIMEOUT_S):
                 items, _ = await client.list_all(resource.name, namespace, metadata_only=not is_checked)
             objects.extend(item | type_meta for item in items)
         except (StatusError, TimeoutError) as error:
             is_gone = isinstance(error, StatusError) and error.code == 404
-            if is_judged and not is_gone and resource.kind not in PARTS_OF_PODS:
+            if has_status and not is_gone and resource.kind not in POD_SCOPED_KINDS:
                 unlisted.append(f"{resource.name.plural}.{resource.name.group}".rstrip("."))
 
     await asyncio.gather(*map(read, _select_others(discovery.resources, namespace)))

@@ -19,8 +19,8 @@ from functools import cached_property
 from apiserver.client import Object, is_deleting, is_finished
 from apiserver.diagnosis.checks import CHECKS
 from apiserver.diagnosis.conventions import explain_by_convention
-from apiserver.diagnosis.dangling import is_repeated
-from apiserver.diagnosis.deletions import DELETING, REASON, explain_deletion, is_held
+from apiserver.diagnosis.dangling import is_redundant
+from apiserver.diagnosis.deletions import DELETING, TERMINATING, explain_deletion, is_blocked
 from apiserver.diagnosis.dependents import EXPLAIN
 from apiserver.diagnosis.known_objects import NO_TARGETS, WORKLOADS, KnownObjects, Targets, has_rules, is_custom
 from apiserver.diagnosis.readiness import PAUSED, SCALED, describe_unready_state, explain_pod, find_pod_reason
@@ -45,15 +45,15 @@ class ReadinessExplainer:
     def diagnose(self, uids: Collection[str] | None = None) -> Diagnosis:
         """Returns the findings. Omits Services and other dependents whose root cause is already reported.
 
-        `uids` selects the objects to check. The default is all objects that no workload speaks for.
+        `uids` selects the objects to check. The default is all objects that no workload manages.
         """
         found: list[Problem] = []
         sources: set[str] = set()
         for kind, obj in self._known:
-            is_created = self._known.is_created(obj)
-            if (is_created and not is_held(obj)) if uids is None else obj["metadata"]["uid"] not in uids:
+            is_managed = self._known.is_managed(obj)
+            if (is_managed and not is_blocked(obj)) if uids is None else obj["metadata"]["uid"] not in uids:
                 continue
-            is_always_reported = not is_created and (kind in WORKLOADS or is_custom(obj) or is_deleting(obj))
+            is_always_reported = not is_managed and (kind in WORKLOADS or is_custom(obj) or is_deleting(obj))
             for problem in self.examine(kind, obj):
                 if problem.severity is Severity.PROBLEM:
                     source = problem.obstacle.source
@@ -71,34 +71,34 @@ class ReadinessExplainer:
         """Returns an object's obstacle, if it has one, and then its warnings."""
         found = self._check(kind, obj, Severity.WARNING)
         if obstacle := self.explain(kind, obj):
-            found = [obstacle, *(warning for warning in found if not is_repeated(warning, obstacle))]
+            found = [obstacle, *(warning for warning in found if not is_redundant(warning, obstacle))]
         return [Problem(kind, obj, each) for each in found]
 
     def explain(self, kind: str, obj: Object) -> Obstacle | None:
         """Returns why an object is not ready, or why that is unknown; None if it is ready."""
-        own = self._explain_itself(kind, obj)
+        own = self._explain_own_state(kind, obj)
         if has_rules(kind, obj) or is_deleting(obj):
             return own
         owned = self._owned_problems.get(obj["metadata"]["uid"])
         is_unready = own is not None and own.severity is Severity.PROBLEM
-        if owned is None or (_has_ended(owned) and not is_unready):
-            return own  # a failed Job may only be history
+        if owned is None or (_is_terminal(owned) and not is_unready):
+            return own  # a failed Job may belong to an earlier run
         cause = f"{owned.kind.lower()}/{owned.object['metadata']['name']}: {owned.message}"
         state = str(own) if is_unready else "an object that it owns is not ready"
         return owned.obstacle._replace(state=state, explanation=cause, reason=owned.reason, detail=owned.detail)
 
     @cached_property
     def _owned_problems(self) -> dict[str, Problem]:
-        """The most telling problem among the descendants of each owner, by the owner's UID.
+        """The most relevant problem among the descendants of each owner, by the owner's UID.
 
-        Problems are passed upwards, the best first. Each owner is visited once, so cycles end and the cost is linear.
+        Problems propagate to owners in rank order. Each owner is visited once, so the cost is linear even with cycles.
         """
         problems = [
             Problem(kind, obj, obstacle)
             for kind, obj in self._known
-            if obj["metadata"].get("ownerReferences") and not self._known.is_created(obj)
-            if (obstacle := self._explain_itself(kind, obj)) and obstacle.severity is Severity.PROBLEM
-            if not obstacle.is_progressing and not (is_deleting(obj) and not is_held(obj))
+            if obj["metadata"].get("ownerReferences") and not self._known.is_managed(obj)
+            if (obstacle := self._explain_own_state(kind, obj)) and obstacle.severity is Severity.PROBLEM
+            if not obstacle.is_progressing and not (is_deleting(obj) and not is_blocked(obj))
         ]
         problems.sort(key=self._rank)
         found: dict[str, Problem] = {}
@@ -115,9 +115,9 @@ class ReadinessExplainer:
     def _rank(self, problem: Problem) -> tuple[bool | str, ...]:
         """Sorts current problems first, then those with a cause, those of pods, and those at the end of a chain."""
         is_owner = bool(self._known.owned(problem.object))
-        return _has_ended(problem), not problem.obstacle.explanation, not problem.pods, is_owner, problem.name
+        return _is_terminal(problem), not problem.obstacle.explanation, not problem.pods, is_owner, problem.name
 
-    def _explain_itself(self, kind: str, obj: Object) -> Obstacle | None:
+    def _explain_own_state(self, kind: str, obj: Object) -> Obstacle | None:
         found = self._explain_status(kind, obj)
         if found is not None and found.severity is Severity.PROBLEM and not found.is_progressing:
             return found
@@ -129,15 +129,15 @@ class ReadinessExplainer:
         return [each for check in CHECKS for each in check(self._known, kind, obj) if each.severity is severity]
 
     def _explain_status(self, kind: str, obj: Object) -> Obstacle | None:
-        is_ruled = has_rules(kind, obj)
-        if is_ruled and kind == "Pod":
+        has_own_rules = has_rules(kind, obj)
+        if has_own_rules and kind == "Pod":
             obstacle = self._explain_deleted_pod(obj) if is_deleting(obj) else self._explain_pod(obj)
             return obstacle and obstacle._replace(pods=(obj,))
         if is_deleting(obj):
             return explain_deletion(self._known, kind, obj)
-        if is_ruled and kind in EXPLAIN:
+        if has_own_rules and kind in EXPLAIN:
             return EXPLAIN[kind](self._known, self.explain, obj)
-        if is_ruled and kind in WORKLOADS:
+        if has_own_rules and kind in WORKLOADS:
             return self._explain_workload(kind, obj)
         return explain_by_convention(obj, is_custom=is_custom(obj))
 
@@ -169,9 +169,13 @@ class ReadinessExplainer:
 
     def _explain_deleted_pod(self, pod: Object) -> Obstacle:
         """A terminating pod waits for its finalizers, or for the kubelet of its node."""
-        if not is_held(pod) and (cause := self._explain_node_of(pod, DELETING)):
+        if not is_blocked(pod) and (cause := self._explain_node_of(pod, DELETING)):
             return cause
-        return explain_deletion(self._known, "Pod", pod) if is_held(pod) else Obstacle(DELETING, "", pod, reason=REASON)
+        return (
+            explain_deletion(self._known, "Pod", pod)
+            if is_blocked(pod)
+            else Obstacle(DELETING, "", pod, reason=TERMINATING)
+        )
 
     def _explain_missing_node(self, pod: Object, state: str) -> Obstacle | None:
         node_name = pod["spec"].get("nodeName")
@@ -206,7 +210,7 @@ class ReadinessExplainer:
         return Obstacle(state, explanation, pod, reason=reason)
 
 
-def _has_ended(problem: Problem) -> bool:
+def _is_terminal(problem: Problem) -> bool:
     """Whether the problem is that of a Job or pod that will not run again."""
     obj = problem.object
     if not has_rules(problem.kind, obj):

@@ -65,8 +65,8 @@ def _count_pods(kind: str, spec: Object, status: Object) -> str:
     if not _is_rolled_out(kind, spec, status, desired):
         return PAUSED if spec.get("paused") else "its rollout is not finished"
     available = status.get("availableReplicas", status.get("numberAvailable", 0))
-    is_too_young = spec.get("minReadySeconds") and available < desired
-    return f"{available} of {desired} pods are available" if is_too_young else ""
+    awaits_min_ready = spec.get("minReadySeconds") and available < desired
+    return f"{available} of {desired} pods are available" if awaits_min_ready else ""
 
 
 def _is_rolled_out(kind: str, spec: Object, status: Object, desired: int) -> bool:
@@ -102,7 +102,7 @@ def explain_pod(pod: Object, warnings: dict[str, str]) -> str:
     if status.get("phase") == "Failed":
         return str(status.get("message") or crash or last)
     if crash:
-        return "; ".join(filter(None, (crash, _find_fatal_probe(warnings))))
+        return "; ".join(filter(None, (crash, _find_fatal_probe_failure(warnings))))
     return str(last or status.get("message") or (find_condition(pod, "Ready") or {}).get("message", ""))
 
 
@@ -112,10 +112,10 @@ def _explain_waiting(waiting: Object, crash: Crash | None, warnings: dict[str, s
     if crash is not None and message == crash.terminated.get("message") and not crash.has_started:
         return f"{waiting['reason']}: {crash}"
     state = ": ".join(filter(None, (waiting["reason"], message)))
-    return "; ".join(filter(None, (state, str(crash or ""), _find_fatal_probe(warnings))))
+    return "; ".join(filter(None, (state, str(crash or ""), _find_fatal_probe_failure(warnings))))
 
 
-def _find_fatal_probe(warnings: dict[str, str]) -> str:
+def _find_fatal_probe_failure(warnings: dict[str, str]) -> str:
     """Returns the failure of a probe that makes the kubelet kill the container; "" if there is none."""
     probe = warnings.get("Unhealthy", "")
     return probe if probe.startswith(("Liveness", "Startup")) else ""

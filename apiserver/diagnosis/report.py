@@ -1,4 +1,4 @@
-"""The output of `apiserver why` and `kube.why`."""
+"""Formats the output of `apiserver why` and `kube.why`."""
 
 from __future__ import annotations
 

@@ -28,7 +28,7 @@ class Verdict(StrEnum):
 
 
 class Severity(StrEnum):
-    """What an obstacle means for its object: it is not ready, it is ready but suspect, or it cannot be judged."""
+    """What an obstacle means for its object: it is not ready, it is ready but suspect, or it cannot be evaluated."""
 
     PROBLEM = "problem"
     WARNING = "warning"
@@ -36,14 +36,14 @@ class Severity(StrEnum):
 
 
 class Obstacle(NamedTuple):
-    """The reason why an object is not ready, has a warning, or cannot be judged.
+    """The reason why an object is not ready, has a warning, or cannot be evaluated.
 
     Attributes:
         state: The object's progress, such as "1 of 3 pods are ready".
         explanation: The cause in full; "" if none is reported.
         source: The object that the cause refers to, which may be a dependency.
         reason: The cause in a word or a few, such as "CrashLoopBackOff"; "" if `state` is short enough.
-        detail: The decisive words of `explanation`, such as "exit code 7"; "" to let details.py pick them.
+        detail: The actionable part of `explanation`, such as "exit code 7"; "" to let details.py extract it.
         pods: The pods that the cause affects.
     """
 
@@ -95,7 +95,7 @@ class Problem(NamedTuple):
 
     @property
     def detail(self) -> str:
-        """The decisive words of the message, such as "exit code 7"; "" if the reason says everything."""
+        """The actionable part of the message, such as "exit code 7"; "" if the reason says everything."""
         return self.obstacle.detail or find_detail(self.obstacle.explanation, self.reason)
 
     @property
@@ -119,7 +119,7 @@ class Problem(NamedTuple):
 
 
 class Diagnosis(NamedTuple):
-    """What is known about a set of objects.
+    """The findings for a set of objects.
 
     Attributes:
         problems: The findings of all severities. An object may have several warnings.

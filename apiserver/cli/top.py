@@ -14,7 +14,7 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
-from apiserver.cli.clusters import run_on_cluster
+from apiserver.cli.clusters import GRACE_S, run_on_cluster
 from apiserver.cli.overview import draw_bar, new_table
 from apiserver.client import Client, InformerFactory, Object, Objects, is_finished, is_ready, key_of
 from apiserver.diagnosis.changes import find_unreadable_kinds
@@ -168,17 +168,17 @@ def run_top(kubeconfig: Path | None, namespace: str | None) -> int:
             await informers.synced()
             logs = CrashLogs(client)
 
-            async def draw(height: int) -> Group:
+            async def draw(health: Health, height: int) -> Group:
                 objects = {kind: each.list() for kind, each in found.items()}
-                return _draw(await check_health(client), await _find_unready(objects, logs), objects, height)
+                return _draw(health, await _find_unready(objects, logs), objects, height)
 
             console = new_console()
             if not console.is_terminal:
-                new_console(width=200).print(await draw(sys.maxsize))
+                new_console(width=200).print(await draw(await check_health(client, GRACE_S), sys.maxsize))
                 return 0
             with Live(console=console, auto_refresh=False) as live:
                 while True:
-                    live.update(await draw(console.height), refresh=True)
+                    live.update(await draw(await check_health(client), console.height), refresh=True)
                     await asyncio.sleep(REFRESH_S)
 
     return run_on_cluster(kubeconfig, command)

@@ -18,6 +18,7 @@ from apiserver.diagnosis.crashes import Crash, list_crashes
 from apiserver.diagnosis.verdicts import Problem
 from apiserver.errors import ServerUnreachableError, StatusError
 from kvcluster.terminal import sanitize_line
+from kvcluster.timing.timeouts import response_timeout
 
 READ_TIMEOUT_S = 2.0
 """The timeout for one log. Its kubelet may be paused."""
@@ -133,7 +134,7 @@ async def _read_last_line(client: Client, pod: Object, crash: Crash) -> str:
     name, namespace, last = pod["metadata"]["name"], pod["metadata"]["namespace"], ""
     lines = client.logs(name, namespace, container=crash.container, previous=crash.is_previous, tail=TAIL_LINES)
     try:
-        async with asyncio.timeout(READ_TIMEOUT_S), aclosing(lines):
+        async with response_timeout(READ_TIMEOUT_S), aclosing(lines):
             async for line in lines:
                 last = " ".join(_COLOR.sub("", line).split()) or last
     except (StatusError, ServerUnreachableError, TimeoutError):

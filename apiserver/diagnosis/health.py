@@ -14,6 +14,7 @@ from typing import NamedTuple
 from apiserver.client import Client, Object
 from apiserver.diagnosis.changes import query_server
 from apiserver.errors import ServerUnreachableError, StatusError
+from kvcluster.timing.timeouts import response_timeout
 
 RESPONSE_TIMEOUT_S = 1.0
 """After this time without a response, the API server counts as unresponsive. It may be paused, or only overloaded."""
@@ -57,14 +58,14 @@ async def fetch_health(client: Client) -> Health:
 async def check_health(client: Client, timeout_s: float = RESPONSE_TIMEOUT_S) -> Health:
     """Like `fetch_health`, but a failure is reported as an outage. The API server has `timeout_s` to respond."""
     try:
-        async with asyncio.timeout(timeout_s):
+        async with response_timeout(timeout_s):
             await _ping(client)
     except TimeoutError:
         return Health({}, UNRESPONSIVE, has_responded=False)
     except ServerUnreachableError as error:
         return _describe_unreachable(error)
     try:
-        async with asyncio.timeout(MEMBERS_TIMEOUT_S):
+        async with response_timeout(MEMBERS_TIMEOUT_S):
             return await fetch_health(client)
     except TimeoutError:
         return Health({}, "the API server gets no response from the store")
@@ -77,7 +78,7 @@ async def check_health(client: Client, timeout_s: float = RESPONSE_TIMEOUT_S) ->
 async def find_outage(client: Client) -> str:
     """Returns which members are down if the store has no quorum; "" if it has one, or if that is unknown."""
     with suppress(StatusError, ServerUnreachableError, TimeoutError):
-        async with asyncio.timeout(MEMBERS_TIMEOUT_S):
+        async with response_timeout(MEMBERS_TIMEOUT_S):
             return (await fetch_health(client)).outage
     return ""
 

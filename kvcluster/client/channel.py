@@ -24,6 +24,7 @@ from kvcluster.client.endpoints import Endpoint
 from kvcluster.client.errors import INTERNAL, RpcError, error_of
 from kvcluster.client.tls_errors import explain_handshake_error, explain_rejection
 from kvcluster.errors import ConnectionLostError
+from kvcluster.timing.timeouts import response_timeout
 from kvcluster.wire import CLIENT_LIMITS, ClientConnection, ClientStream, Outcome, WireLimits
 
 log = logging.getLogger(__name__)
@@ -74,7 +75,7 @@ async def open_channel(
     loop = asyncio.get_running_loop()
     channel = Channel(endpoint, metadata, limits)
     try:
-        async with asyncio.timeout(timeout_s):
+        async with response_timeout(timeout_s):
             if endpoint.path:
                 await loop.create_unix_connection(lambda: channel, endpoint.path)
             else:

@@ -2,6 +2,7 @@
 
 clock            injectable clocks, and exponential backoff
 timers           clocks with timers, for asyncio
+timeouts         a timeout that does not count stalls of this process
 virtual_clock    a clock that tests control
 histogram        latency histograms, for metrics
 """

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from kvcluster.client import RemoteClient, connect
 from kvcluster.cluster.signals import POLL_S, is_running
 from kvcluster.cluster.state import ClusterError, MemberProcess, is_paused
-from kvcluster.cluster.status import AUTH_ERRORS, QUERY_TIMEOUT_S, client_tls, query_members
+from kvcluster.cluster.status import AUTH_ERRORS, client_tls, query_members
 from kvcluster.errors import AuthFailedError, ConfigError, KvClusterError
 
 CONNECT_S = 20.0
@@ -40,7 +40,7 @@ async def connect_as_admin(members: Sequence[MemberProcess], credentials: tuple[
                     login = credentials
                 except (AuthFailedError, ClusterError, ConfigError):
                     raise
-                except KvClusterError:  # during an election, for example
+                except (KvClusterError, TimeoutError):  # during an election, for example
                     await asyncio.sleep(POLL_S)
     except TimeoutError:
         problem = "no quorum confirmed the login" if login[0] else "no member responded"
@@ -69,7 +69,7 @@ async def _connect(members: Sequence[MemberProcess], user: str = "", password: s
     if not candidates:
         raise ClusterError("no other member is running")
     urls, tls = [member.client_url for member in candidates], client_tls(candidates[0].flags)
-    client = await connect(urls, timeout_s=QUERY_TIMEOUT_S, tls=tls, user=user, password=password)
+    client = await connect(urls, tls=tls, user=user, password=password)
     try:
         await (client.users() if user else client.status())
     except BaseException:

@@ -108,6 +108,12 @@ def fill_in_lags(responses: Sequence[tuple[MemberStatus, int]]) -> list[MemberSt
 
 
 async def _query(member: MemberProcess) -> tuple[MemberStatus, int]:
+    """Queries a local member. One that runs and is silent gets a second query, because the host may have been busy."""
+    row, applied_index = await _query_once(member)
+    return await _query_once(member) if row.state == "no response" else (row, applied_index)
+
+
+async def _query_once(member: MemberProcess) -> tuple[MemberStatus, int]:
     base = MemberStatus(member.name, member.pid, member.client_url, True, "no response")
     if not is_running(member):
         return base._replace(alive=False, state="exited", error=_fatal_error(member) or "the process has exited"), 0

@@ -4,10 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import sys
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[3]
+
+
+def strip_waiting_notice(output: str) -> str:
+    """Removes the line that a command prints if the host is so busy that the API server needs over a second."""
+    return re.sub(r"\Aapiserver: the API server does not respond; waiting .*\n", "", output)
 
 
 async def start(directory: Path, *arguments: str, module: str = "apiserver") -> asyncio.subprocess.Process:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import kvcluster
 from apiserver.client import Client, HttpTransport, load_kubeconfig
-from tests.apiserver.cli.processes import start
+from tests.apiserver.cli.processes import start, strip_waiting_notice
 
 DIALOGUE = """
 $ kill scheduler node-0
@@ -41,7 +41,7 @@ started m0
 async def run(directory: Path, *arguments: str) -> str:
     """Runs a command and returns its output."""
     out, error = await (await start(directory, *arguments)).communicate()
-    return (out + error).decode()
+    return out.decode() + strip_waiting_notice(error.decode())
 
 
 async def test_components_of_the_local_cluster_are_stopped_and_recovered(tmp_path: Path):
@@ -63,7 +63,8 @@ async def test_components_of_an_external_cluster_cannot_be_stopped(tmp_path: Pat
             assert server.stdout is not None
             assert (await server.stdout.readline()).startswith(b"serving on ")
             async with Client(HttpTransport.from_kubeconfig(load_kubeconfig(tmp_path / "admin"))) as client:
-                shown = await client.raw("/kvcluster/members")
+                while (shown := await client.raw("/kvcluster/members"))["down"]:
+                    pass  # the store runs in this process, and does not respond during a garbage collection
             assert [(member["name"], member["role"]) for member in shown["members"]] == [("m0", "leader")]
             assert not shown["canChange"]
             assert await run(tmp_path, "kill", "m0", "--kubeconfig=admin") == (

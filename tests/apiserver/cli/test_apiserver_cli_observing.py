@@ -19,6 +19,7 @@ from typer.testing import CliRunner
 from apiserver.cli.app import app
 from apiserver.cluster import LocalCluster
 from apiserver.objects.kinds.core.pod_row import pod_status
+from tests.apiserver.cli.processes import strip_waiting_notice
 from tests.processes import run_process
 from tests.waiting import WAIT_S
 
@@ -167,7 +168,7 @@ def test_watch_begins_with_what_has_just_happened_and_follows_a_deletion_to_the_
 def test_watch_says_that_an_object_does_not_exist_yet(kube: LocalCluster):
     command = [sys.executable, "-m", "apiserver", "watch", "deploy/wbe", "--kubeconfig", str(kube.kubeconfig_path)]
     with run_process(command, stderr=subprocess.PIPE, text=True) as process:
-        assert process.stderr.readline() == "deploy/wbe does not exist yet\n"
+        assert next(filter(strip_waiting_notice, process.stderr)) == "deploy/wbe does not exist yet\n"
 
 
 def test_history_shows_every_change_with_its_author(kube: LocalCluster):

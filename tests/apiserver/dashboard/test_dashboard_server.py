@@ -70,7 +70,7 @@ def test_a_dashboard_that_is_opened_without_a_quorum_names_the_members(running: 
     urlopen(f"{cluster_url}/pause", b"", WAIT_S).close()
     try:
         with urlopen(f"{url}events", timeout=WAIT_S) as lines:
-            outage = next(filter(None, (json.loads(line).get("outage") for line in lines)))
+            outage = next(message["outage"] for message in map(json.loads, lines) if message.get("store"))
     finally:
         urlopen(f"{cluster_url}/start", b"", WAIT_S).close()
     assert outage == "the store has no quorum: 0 of 1 members respond, 1 is needed: m0 is paused"

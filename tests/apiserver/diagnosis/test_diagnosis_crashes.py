@@ -23,6 +23,7 @@ RUNC = "failed to create containerd task: OCI runtime create failed: unable to s
 def patient_reads(monkeypatch: pytest.MonkeyPatch) -> None:
     """On a busy host, a log may take longer than the default timeout."""
     monkeypatch.setattr(crash_logs, "READ_TIMEOUT_S", WAIT_S)
+    monkeypatch.setattr(crash_logs, "LOAD_BUDGET_S", WAIT_S)
 
 
 def failing_pod(log: str) -> Object:
@@ -70,7 +71,8 @@ def test_a_log_that_cannot_be_read_is_omitted(kube: LocalCluster, monkeypatch: p
     released.set()
 
 
-def test_the_dashboard_reads_one_log_for_all_pods_of_a_workload(kube: LocalCluster):
+def test_the_dashboard_reads_one_log_for_all_pods_of_a_workload(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr("webbrowser.open", lambda url: True)  # a browser would read the log, too
     kube.pods("app=web").fail(exit_code=7)
     read_log = Mock(return_value="no database", __name__="read_log")
     kube.pods("app=web").on_logs(read_log)

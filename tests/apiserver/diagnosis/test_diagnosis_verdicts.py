@@ -15,6 +15,7 @@ from apiserver.cli.findings import FORMATS, to_markdown
 from apiserver.client import Object
 from apiserver.cluster import LocalCluster, Manifest, check_manifests
 from apiserver.diagnosis.progress import ReadinessExplainer
+from tests.apiserver.cli.processes import strip_waiting_notice
 from tests.builders import config_map, container, deployment, job, pod, pod_spec, service
 
 SCHEMA = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
@@ -50,7 +51,7 @@ def owned_by(owner: Object) -> Object:
 
 def why(kube: LocalCluster, *arguments: str) -> tuple[int, list[str]]:
     result = CliRunner().invoke(app, ["why", *arguments, "--kubeconfig", str(kube.kubeconfig_path)])
-    return result.exit_code, result.output.splitlines()
+    return result.exit_code, strip_waiting_notice(result.output).splitlines()
 
 
 @pytest.mark.parametrize(

@@ -71,14 +71,6 @@ async def test_events_of_the_warm_up_are_not_measured(etcd_url: str):
     await check(etcd_url, plan, DELIVERED_EVENTS["prefix"])
 
 
-async def test_timeline_does_not_end_with_the_length_of_the_warm_up():
-    """The writer's timeline once began before the warm-up, and the readers' after it: the plot ended in a collapse."""
-    async with AsyncCluster(members=1) as cluster:
-        plan = replace(SMALL, endpoints=[await cluster.listen()], workers=1, warm_up_s=2.1, put_rate=20.0, put_total=2)
-        result = await run_plan(plan)
-    assert result.timeline[-1]["ops"] > 0
-
-
 async def test_result_names_the_server(etcd_url: str):
     plan = replace(SMALL, workers=1, put_total=1)
     async with AsyncCluster(members=1) as cluster:

@@ -114,6 +114,16 @@ async def test_old_revision_is_the_first_one_after_the_warm_up():
     assert failure("catch_up_ms > 0", result) and "time to catch up, slowest watcher" in build_text(result)
 
 
+async def test_timeline_does_not_end_with_the_length_of_the_warm_up():
+    """The writer's timeline once began before the warm-up, and the readers' after it: the plot ended in a collapse.
+
+    The workers share an event loop, because one that waits for a stalled worker records idle seconds, too.
+    """
+    async with AsyncCluster(members=1) as cluster:
+        result = await run([await cluster.listen()], warm_up_s=2.1, put_rate=20.0, put_total=2)
+    assert result["timeline"][-1]["ops"] > 0
+
+
 async def test_slow_watchers_receive_more_than_their_window():
     async with AsyncCluster(members=1) as cluster:
         result = await run([await cluster.listen()], scenarios=["slow"], val_size=16_000, outage=0.5, read_rate=100.0)

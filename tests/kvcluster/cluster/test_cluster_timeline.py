@@ -74,9 +74,9 @@ async def test_membership_changes_snapshots_and_alarms_are_in_the_timeline(caplo
         await cluster.remove_member("m1")
         await cluster.faults.fill_quota()
         await cluster.snapshots.create()
-        while "was raised" not in caplog.text:  # noqa: ASYNC110 - the next tick logs it, and ticks have no public event
-            await asyncio.sleep(0)
-    assert "m0 created a snapshot at index" in caplog.text
+        for message in ("was raised", "m0 created a snapshot at index"):
+            while message not in caplog.text:  # noqa: ASYNC110 - the next tick logs it, and ticks have no public event
+                await asyncio.sleep(0)
     timeline = timeline_of(caplog)
     for event in (
         "m0 added m1 as a learner at http://m1:2380",

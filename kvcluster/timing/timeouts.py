@@ -17,6 +17,7 @@ TICKS = 10
 async def response_timeout(timeout_s: float) -> AsyncIterator[None]:
     """Like `asyncio.timeout`, but a stall of the event loop uses up only 1/TICKS of the time, however long it is."""
     loop, tick_s = asyncio.get_running_loop(), timeout_s / TICKS
+    timer: asyncio.TimerHandle
 
     def on_tick(ticks: int) -> None:
         nonlocal timer

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 from uuid import uuid4
 
-from apiserver.cli.running import run_command
+from apiserver.cli.running import run_command, usage_errors
 from apiserver.client import Client, KubeconfigError, LeaderElector, ServerUnreachableError, load_kubeconfig
 from apiserver.errors import StatusError
 from apiserver.features import CURRENT_FEATURES, DEFAULT_VERSION, find_features, nearest_version, parse_gates
@@ -48,10 +48,13 @@ async def adopt_server_version(client: Client, feature_gates: str) -> None:
     """Makes the current task, and the tasks that it creates, behave like the API server's version of Kubernetes.
 
     Waits for a server that is still starting. If the client may not read the version, the default version applies.
-    `feature_gates` is the value of --feature-gates. Raises ConfigError if it is invalid.
+    `feature_gates` is the value of --feature-gates. Raises UsageError if it is invalid.
     """
-    gates = parse_gates(split_list(feature_gates))
-    CURRENT_FEATURES.set(find_features(await _find_version(client), gates))
+    with usage_errors():
+        gates = parse_gates(split_list(feature_gates))
+    version = await _find_version(client)
+    with usage_errors():
+        CURRENT_FEATURES.set(find_features(version, gates))
 
 
 async def _find_version(client: Client) -> str:

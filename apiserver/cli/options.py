@@ -95,10 +95,20 @@ class UpOptions(NamedTuple):
         ),
     ] = ()
     port: Annotated[
-        int | None, Flag("Port of the API server. Default: 6443, or any free port if that is in use, and with --json.")
+        int | None,
+        Flag(
+            "Port of the API server. Default: 6443, or any free port if that is in use, and with --json.",
+            min=0,
+            max=65535,
+        ),
     ] = None
     store_port: Annotated[
-        int | None, Flag("Also serve the store on this TCP port; 0 means any free port. Default: a unix socket only.")
+        int | None,
+        Flag(
+            "Also serve the store on this TCP port; 0 means any free port. Default: a unix socket only.",
+            min=0,
+            max=65535,
+        ),
     ] = None
     scheduler: SchedulerOptions = SchedulerOptions()
     controllers: Annotated[

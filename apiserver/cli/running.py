@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Awaitable, Callable
-from contextlib import ExitStack
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from kvcluster.cli import running
+from kvcluster.errors import ConfigError
 from kvcluster.process.private_dir import try_lock
 from kvcluster.terminal import log_to_terminal
 
@@ -44,6 +45,19 @@ def run_command(
 def fail(message: str, code: int) -> int:
     """Prints one line to stderr. Returns the exit code."""
     return running.fail(message, code, "apiserver")
+
+
+@contextmanager
+def usage_errors() -> Iterator[None]:
+    """Raises the errors of invalid settings as UsageError, for exit code 2. Wrap only code that applies the flags."""
+    try:
+        yield
+    except ConfigError as error:
+        if isinstance(error.__cause__, OSError):  # such as a port in use
+            raise
+        raise running.UsageError(str(error)) from error
+    except ValueError as error:
+        raise running.UsageError(str(error)) from error
 
 
 async def lock_names(directory: str | Path, name_lock: ExitStack) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from pathlib import Path
+from typing import Any
 
 from apiserver.cli.clients import LostLeadershipError, adopt_server_version, run_client, run_with_leader_election
 from apiserver.cli.options import SchedulerOptions
@@ -26,12 +27,20 @@ def load_scheduler_config(options: SchedulerOptions) -> SchedulerConfig:
     try:
         config = SchedulerConfig()
         if options.file is not None:
-            config = parse_config(load_config_file(read_file(options.file)))
+            config = parse_config(_read_config_file(options.file))
         config = config._replace(plugins=options.plugins)
         check_config(config)
         return config
     except (ValueError, OSError) as cause:
         raise UsageError(str(cause)) from cause
+
+
+def _read_config_file(file: Path) -> Any:
+    """Parses a configuration file. Raises OSError, or a ValueError that names the file."""
+    try:
+        return load_config_file(read_file(file))
+    except ValueError as cause:
+        raise ValueError(f"{file}: {cause}") from cause
 
 
 def run_scheduler(

@@ -15,8 +15,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import kvcluster
-from apiserver.cli.running import run_command
+from apiserver.cli.running import run_command, usage_errors
 from apiserver.cli.serve_flags import DEFAULT_PREFIX, ComponentOptions, ServeOptions
+from apiserver.config import features_of
 from apiserver.errors import StatusError
 from apiserver.server import ApiServer
 from apiserver.server.http import Extension
@@ -48,10 +49,8 @@ def run_serve(options: ServeOptions, ignored: Mapping[str, str]) -> int:
             client = store.client() if store else await kvcluster.connect(options.etcd_servers, tls=_store_tls(options))
             stack.push_async_callback(client.close)
             kv = _with_prefix(client, options.etcd_prefix)
-            try:
+            with usage_errors():
                 server = await stack.enter_async_context(_serving(options, kv, store, clock or "real"))
-            except ValueError as cause:
-                raise UsageError(str(cause)) from cause
             if options.admin_kubeconfig is not None:
                 _write_admin_kubeconfig(options.admin_kubeconfig, server)
             gc.freeze()
@@ -94,7 +93,9 @@ def _with_prefix(kv: KvClient, prefix: str) -> KvClient:
 
 
 def _check_options(options: ServeOptions) -> None:
-    """Raises UsageError if an option or a TLS file is missing. An http:// URL would hide a missing file."""
+    """Raises UsageError for invalid options, before the store is contacted. An http:// URL would hide a missing file."""
+    with usage_errors():
+        features_of(options.server)
     if not options.etcd_servers:
         raise UsageError("--etcd-servers: specify at least one URL")
     files = {"cafile": options.etcd_cafile, "certfile": options.etcd_certfile, "keyfile": options.etcd_keyfile}

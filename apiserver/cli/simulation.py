@@ -50,7 +50,7 @@ def run_simulation(
     try:
         given = load_input(node_files, pod_files, reschedule=reschedule)
         simulation = Simulation(given.nodes, given.pods, config, others=given.others, reschedule=reschedule)
-    except PluginError as cause:
+    except (UsageError, PluginError) as cause:
         raise UsageError(str(cause)) from cause
     except (AttributeError, KeyError, TypeError, ValueError) as cause:
         raise UsageError(f"an object is not valid: {type(cause).__name__}: {cause}") from cause

@@ -11,6 +11,7 @@ from apiserver.cli.simulation_workloads import Key, describe, expand_workloads, 
 from apiserver.client import Object, Objects, is_finished
 from apiserver.objects import kinds
 from apiserver.objects.kinds.scheduling.priority_class import SYSTEM_PRIORITIES
+from apiserver.objects.meta.yaml_reader import describe_yaml_error
 from apiserver.objects.placement import pvc_name_of, storage_class_of, waits_for_first_consumer
 from apiserver.scheduler import NodeInfo, PodInfo
 from kvcluster.cli.running import UsageError
@@ -71,7 +72,7 @@ def load_input(node_files: list[Path], pod_files: list[Path], *, reschedule: boo
 def _read(path: Path, kind: str) -> Objects:
     """Returns the objects in a file, with Lists flattened. `kind` is the default kind. Raises UsageError."""
     try:
-        loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
+        loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)  # a cluster's dump exceeds the limits of load_documents
         objects = []
         for document in filter(None, yaml.load_all(read_file(path), loader)):
             item_kind = document.get("kind", "").removesuffix("List") or kind
@@ -81,8 +82,10 @@ def _read(path: Path, kind: str) -> Objects:
         if not all(isinstance(part, str) for each in objects for part in key_of(each)):
             raise UsageError(f"{path}: the kind, name and namespace of an object must be strings")
         return objects
-    except (OSError, UnicodeDecodeError, yaml.YAMLError) as cause:
-        raise UsageError(f"{path}: {cause.strerror if isinstance(cause, OSError) else cause}") from cause
+    except OSError as cause:
+        raise UsageError(f"{path}: {cause.strerror}") from cause
+    except (UnicodeDecodeError, yaml.YAMLError) as cause:
+        raise UsageError(f"{path}: not YAML: {describe_yaml_error(cause)}") from cause
     except (KeyError, TypeError, AttributeError):
         raise UsageError(f"{path}: this is not a file of Kubernetes objects") from None
 

@@ -20,7 +20,7 @@ from apiserver.cli.addresses import Addresses, parse_addresses
 from apiserver.cli.clients import KNOWN_ERRORS
 from apiserver.cli.clusters import KUBECONFIG
 from apiserver.cli.options import UpOptions
-from apiserver.cli.running import fail, lock_names, run_command
+from apiserver.cli.running import fail, lock_names, run_command, usage_errors
 from apiserver.cli.scheduling import load_scheduler_config
 from apiserver.cli.serve_flags import with_tls
 from apiserver.client import STDIN
@@ -182,7 +182,9 @@ async def _bring_up(
     name_lock: ExitStack,
 ) -> None:  # fmt: skip
     """Runs the cluster. Releases `name_lock` once the cluster's files exist."""
-    async with cluster, AsyncExitStack() as stack:
+    async with AsyncExitStack() as stack:
+        with usage_errors():  # the API server validates its settings when it starts
+            await stack.enter_async_context(cluster)
         write_kubeconfig(kubeconfig, cluster.url, cluster.credentials, lock=True)
         name_lock.close()
         try:
@@ -292,9 +294,9 @@ def run_up(options: UpOptions, log_level: str, *, is_version_given: bool) -> int
                 kubeconfig = find_free_kubeconfig(kubeconfig)
                 hide_from_pods(kubeconfig.parent)
             hide_from_pods(kubeconfig)  # must precede any pod; the file is only written after the nodes have started
-            await _bring_up(
-                _build_cluster(options, runtime, kubeconfig.parent, clock), options, kubeconfig, objects, name_lock
-            )
+            with usage_errors():
+                cluster = _build_cluster(options, runtime, kubeconfig.parent, clock)
+            await _bring_up(cluster, options, kubeconfig, objects, name_lock)
 
     if options.exits_with_stdin:
         exit_with_stdin()

@@ -46,6 +46,8 @@ from kvcluster.process.tasks import cancel_tasks
 GRACE_S = 1.5
 READY_S = 120.0
 """The startup timeout of the API server and the store. It matters only for hangs: exits are detected at once."""
+USAGE_EXIT_CODE = 2
+"""The exit code of `apiserver serve` for an invalid flag."""
 POLL_S = 0.05
 MEMBER_CHECK_S = 0.5
 """Interval of the liveness checks of the store's members."""
@@ -196,7 +198,10 @@ class SupervisedCluster:
         return Client(self._transport)
 
     async def start(self) -> None:
-        """Starts all processes, and returns when the API server responds. Raises ProcessFailed."""
+        """Starts all processes, and returns when the API server responds.
+
+        Raises ValueError if the API server rejects a setting, and ProcessFailed for any other failure of a process.
+        """
         try:
             sockets = await self._start_store()
             await self._control.enter_async_context(
@@ -311,9 +316,11 @@ class SupervisedCluster:
         return child
 
     async def _wait_url(self, server: Child) -> str:
-        """Returns the URL that the server prints first, once the server responds there."""
+        """Returns the URL that the server prints first, once it responds there. Raises as `start` does."""
         async with asyncio.timeout(READY_S):
             while True:
+                if server.process.returncode == USAGE_EXIT_CODE:
+                    raise ValueError(server.tail(1).removeprefix("apiserver: "))
                 if server.process.returncode is not None:
                     raise ProcessFailed(f"{server.name} exited:\n{server.tail()}")
                 lines = server.log.read_text().splitlines()

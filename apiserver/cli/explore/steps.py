@@ -20,7 +20,7 @@ import yaml
 
 from apiserver.client import ManifestError, Object, load_manifests
 from apiserver.cluster import LocalCluster
-from apiserver.objects.meta.yaml_reader import read_yaml
+from apiserver.objects.meta.yaml_reader import describe_yaml_error, read_yaml
 from kvcluster.cli.running import UsageError
 from kvcluster.process.user_files import read_file
 
@@ -69,7 +69,7 @@ def read_scenario(file: Path) -> Callable[[LocalCluster], None]:
     except OSError as error:
         raise UsageError(f"{file}: {error.strerror or error}") from None
     except (yaml.YAMLError, ValueError) as error:
-        raise UsageError(f"{file}: {' '.join(str(error).split())}") from None
+        raise UsageError(f"{file}: {describe_yaml_error(error)}") from None
     if duplicates:
         raise UsageError(f"{file}: {duplicates[0]}")
     if not isinstance(steps, list) or not steps:

@@ -252,7 +252,7 @@ def decode_yaml(body: bytes, kind: str = "object", *, max_bytes: int = MAX_BODY_
         # A JSON round trip turns keys into strings and aliases into copies, and rejects non-JSON values.
         value = orjson.loads(orjson.dumps(value, option=orjson.OPT_NON_STR_KEYS | orjson.OPT_SORT_KEYS))
     except (yaml.YAMLError, ValueError, orjson.JSONEncodeError) as error:
-        raise bad_request(_unrecognized(kind, f"error converting YAML to JSON: {_first_line(error)}", body)) from None
+        raise bad_request(_unrecognized(kind, f"error converting YAML to JSON: {_one_line(error)}", body)) from None
     if not isinstance(value, dict):
         raise bad_request(_unrecognized(kind, "a YAML body must be a map", body))
     check_object_count(value, MAX_OBJECTS + 1)  # aliases duplicate objects, so the body size does not limit them
@@ -264,19 +264,19 @@ def load_documents(text: bytes) -> list[Any]:
     """Parses the documents of a YAML or JSON file of any size. Raises ValueError."""
     import yaml
 
-    from apiserver.objects.meta.yaml_reader import read_documents
+    from apiserver.objects.meta.yaml_reader import describe_yaml_error, read_documents
 
     try:
         return [orjson.loads(orjson.dumps(each, option=orjson.OPT_NON_STR_KEYS)) for each in read_documents(text)]
     except (yaml.YAMLError, orjson.JSONEncodeError) as error:
-        raise ValueError(str(error)) from None
+        raise ValueError(describe_yaml_error(error)) from None
 
 
 def load_config_file(text: bytes) -> Any:
     """Parses the configuration file of a component: its first document, without duplicate keys. Raises ValueError."""
     import yaml
 
-    from apiserver.objects.meta.yaml_reader import read_yaml
+    from apiserver.objects.meta.yaml_reader import describe_yaml_error, read_yaml
 
     try:
         value, duplicates = read_yaml(text, first_only=True)
@@ -284,7 +284,7 @@ def load_config_file(text: bytes) -> Any:
             raise ValueError(f"strict decoding error: {', '.join(duplicates)}")
         return orjson.loads(orjson.dumps(value, option=orjson.OPT_NON_STR_KEYS))
     except (yaml.YAMLError, orjson.JSONEncodeError) as error:
-        raise ValueError(str(error)) from None
+        raise ValueError(describe_yaml_error(error)) from None
 
 
 def parse_json(body: bytes, error: Callable[[str], Exception] = bad_request) -> Any:
@@ -320,7 +320,7 @@ def summarize_body(body: bytes) -> str:
     return shown if len(body) <= _SUMMARY_BYTES else f"{shown} ..."
 
 
-def _first_line(error: Exception) -> str:
+def _one_line(error: Exception) -> str:
     return " ".join(str(error).split())[:300]
 
 

@@ -41,6 +41,8 @@ NUMBER = re.compile(f"(?:{_INTEGER.pattern}|{_FLOAT.pattern})$")
 MAX_DIGITS = 400
 """Maximum length of a number. Longer ones are read as strings."""
 _MERGE = object()
+_STREAM_NAME = re.compile(r'^  in "[^"]*",', re.M)
+"""The start of a position in PyYAML's messages. It names the stream, not the file."""
 
 
 class _Loader(getattr(yaml, "CSafeLoader", yaml.SafeLoader)):  # type: ignore[misc]
@@ -102,6 +104,11 @@ def read_documents(body: bytes) -> list[Any]:
             documents.append(reader.result)
             reader = _Reader()
     return documents
+
+
+def describe_yaml_error(error: Exception) -> str:
+    """Returns the message of an error in a file as one line. The caller names the file."""
+    return " ".join(_STREAM_NAME.sub("at", str(error)).split())
 
 
 class _Reader:

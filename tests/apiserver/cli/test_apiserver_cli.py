@@ -7,6 +7,7 @@ import base64
 import os
 import re
 import signal
+import socket
 import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -220,7 +221,16 @@ async def test_the_scheduler_can_load_a_third_party_plugin(tmp_path: Path):
         (("up", "--scheduler-plugin", "nonsense"), 2, "nonsense"),
         (("up", "--log-level", "loud"), 2, "--log-level loud"),
         (("up", "--bogus"), 2, "--bogus"),
-        (("up", "--host", "0.0.0.0", "--port", "0"), 1, "(--tls --authorization-mode RBAC), or pass --insecure"),
+        (("up", "--host", "0.0.0.0", "--port", "0"), 2, "(--tls --authorization-mode RBAC), or pass --insecure"),
+        (("up", "--feature-gates", "Nope=true"), 2, "unrecognized feature gate: Nope"),
+        (("up", "--feature-gates", "Nope=true", "--processes"), 2, "unrecognized feature gate: Nope"),
+        (("up", "--controllers", "nope"), 2, "'nope-controller' is not a controller"),
+        (("up", "--devices", "nope"), 2, "neither a file nor a preset"),
+        (("up", "--runtime-config", "nope/v1=true"), 2, "unknown api groups nope"),
+        (("up", "--enable-admission-plugins", "Nope"), 2, 'plugin "Nope" is unknown'),
+        (("up", "--port", "65536"), 2, "--port"),
+        (("up", "--store-port", "65536"), 2, "--store-port"),
+        (("serve", "--etcd-servers", "http://127.0.0.1:1", "--feature-gates", "Nope=true"), 2, "feature gate: Nope"),
         (("up", "--detach", "--exit-with-stdin"), 2, "a cluster in the background has no standard input"),
         (("up", "--time", "never"), 2, "--time: time is 'never'; it must be one of: real, manual, auto"),
         (("up", "--processes", "--seed", "1"), 2, "omit --processes"),
@@ -253,6 +263,27 @@ def test_invalid_arguments_are_explained_without_a_traceback(arguments: tuple[st
     assert (run.exit_code, run.stdout) == (code, "")
     assert message in " ".join(run.stderr.replace("│", " ").split())
     assert "Traceback" not in run.stderr
+
+
+async def test_a_setting_that_the_api_server_process_rejects_is_a_usage_error(tmp_path: Path):
+    process = await start(tmp_path, "up", "--port", "0", "--processes", "--enable-admission-plugins", "Nope")
+    _, error = await process.communicate()
+    assert (process.returncode, error) == (2, b'apiserver: enable-admission-plugins plugin "Nope" is unknown\n')
+
+
+@pytest.mark.parametrize("flag", ["--port", "--store-port"])
+def test_a_port_in_use_is_not_a_usage_error(flag: str):
+    with socket.create_server(("127.0.0.1", 0)) as listening:
+        run = CliRunner().invoke(app, ["up", "--json", flag, str(listening.getsockname()[1])])
+    assert run.exit_code == 1 and "in use" in run.stderr
+
+
+@pytest.mark.parametrize("command", ["scheduler simulate --nodes", "up --apply", "up --json --scheduler-config"])
+def test_a_yaml_error_is_one_line_with_the_file_and_the_position(tmp_path: Path, command: str):
+    file = tmp_path / "bad.yaml"
+    file.write_text("a: [1\nb: }\n")
+    (line,) = CliRunner().invoke(app, [*command.split(), str(file)]).stderr.splitlines()
+    assert line.startswith(f"apiserver: {file}: ") and "at line 2, column 2" in line
 
 
 def test_version():

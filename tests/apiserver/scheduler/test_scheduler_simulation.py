@@ -86,7 +86,7 @@ def test_the_command_prints_placements_and_the_usage_of_nodes(dump: str):
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("[", "f: while parsing"),
+        ("[", "f: not YAML: while parsing"),
         ("just text", "f: this is not a file of Kubernetes objects"),
         ("{metadata: }", "f: this is not a file of Kubernetes objects"),
         ("{kind: Pod, metadata: {name: p}}", "there is no node in"),

@@ -28,7 +28,7 @@ WAITING_S = 120
 def test_the_lesson_with_real_nodes(tmp_path: Path):
     asyncio.run(skip_without_namespaces())
     (tmp_path / "examples").symlink_to(ROOT / "examples")
-    output = take_lesson(tmp_path, "Real nodes")
+    output = run_lesson(tmp_path, "Real nodes")
     assert "hello 1 from container\n" in output
     assert len(re.findall("^hello 1 from hello-", output, re.M)) == 4
     assert len(re.findall("^hello 2 from hello-", output, re.M)) == 2
@@ -38,7 +38,7 @@ def test_the_lesson_with_real_nodes(tmp_path: Path):
 @pytest.mark.slow
 @pytest.mark.skipif(not find_binary("kubectl"), reason="kubectl is not installed")
 def test_the_lesson_with_simulated_nodes(tmp_path: Path):
-    output = take_lesson(tmp_path, "Simulated nodes")
+    output = run_lesson(tmp_path, "Simulated nodes")
     (endpoints,) = re.findall(r"^hello-\S+ +IPv4 +80 +(\S+)", output, re.M)
     assert sorted(endpoints.split(",")) == sorted(re.findall(r" Running .* (\S+) +node-\d", output))
     assert re.search(r"^hello-\S+ +0 .* hello:1 ", output, re.M), "the old ReplicaSet is not empty"
@@ -62,7 +62,7 @@ def read_commands(lesson: str) -> str:
     return "".join(re.findall(r"^```sh\n(.*?)^```", lesson, re.M | re.S))
 
 
-def take_lesson(directory: Path, variant: str) -> str:
+def run_lesson(directory: Path, variant: str) -> str:
     """Runs the commands of a variant, checks what both variants have in common, and returns the output."""
     lesson = read_lesson(variant)
     (port,) = free_ports(1)

@@ -145,8 +145,8 @@ async def test_nodes_that_join_have_metrics_or_say_why_not(tmp_path: Path):
         await server.stdout.readline()
         nodes = await start(tmp_path, "nodes", "--kubeconfig=admin")
         assert nodes.stdout is not None
-        said = [(await nodes.stdout.readline()).decode() for _ in range(2)]
-        assert said[1].startswith("kubectl top and HPAs do not see these nodes")
+        printed = [(await nodes.stdout.readline()).decode() for _ in range(2)]
+        assert printed[1].startswith("kubectl top and HPAs do not see these nodes")
         for process in (nodes, server):
             process.terminate()
             await process.wait()

@@ -48,8 +48,8 @@ async def test_components_of_the_local_cluster_are_stopped_and_recovered(tmp_pat
     assert "no cluster is running here; start one with `apiserver up`" in await run(tmp_path, "kill", "scheduler")
     await run(tmp_path, "up", "--detach", "--nodes", "1", "--devices", "h100")
     try:
-        said = [f"$ {line}\n{await run(tmp_path, *line.split())}" for line in commands(DIALOGUE)]
-        assert "".join(said) == DIALOGUE.lstrip()
+        printed = [f"$ {line}\n{await run(tmp_path, *line.split())}" for line in commands(DIALOGUE)]
+        assert "".join(printed) == DIALOGUE.lstrip()
     finally:
         await run(tmp_path, "down")
 

@@ -46,7 +46,9 @@ def test_commands_name_the_members_that_are_down():
         assert kube.why() == ""
 
 
-def test_commands_give_up_on_an_api_server_that_is_silent_or_gone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+def test_commands_fail_if_the_api_server_is_unresponsive_or_unreachable(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+):
     monkeypatch.setattr(clusters, "GRACE_S", 0.01)
     kubeconfig = tmp_path / "kubeconfig"
     with socket.create_server(("127.0.0.1", 0)) as silent:
@@ -73,9 +75,9 @@ async def test_status_reports_a_lost_quorum_and_a_paused_or_killed_api_server(tm
         await output_of("start", "m1")
         pid = find_api_server(pid) if flags else pid
         os.kill(pid, signal.SIGSTOP)
-        said = await output_of("status")
+        printed = await output_of("status")
         os.kill(pid, signal.SIGKILL)
-        assert said == f"the API server is paused; `kill -CONT {pid}` resumes it\n"
+        assert printed == f"the API server is paused; `kill -CONT {pid}` resumes it\n"
         assert re.search("is unreachable|has exited unexpectedly", await output_of("why"))
     finally:
         await output_of("down")

@@ -140,8 +140,8 @@ async def test_the_backup_of_a_real_cluster_can_be_looked_at(tmp_path: Path, bac
         ]
     assert any("web-1" in line and "Running" in line for line in lines), "the overview lacks the pod"
     assert process.stderr is not None
-    said = (await process.stderr.read()).decode()
-    assert said.splitlines()[:2] == [
+    error_output = (await process.stderr.read()).decode()
+    assert error_output.splitlines()[:2] == [
         "Left out (encrypted): secrets/shop/password",
         "No scheduler, controllers or nodes run, so only you change the objects. --nodes 3 starts them.",
     ]
@@ -166,9 +166,9 @@ def corrupt(request: pytest.FixtureRequest, backup: Path, tmp_path: Path) -> Pat
 
 async def test_a_corrupt_backup_is_rejected(tmp_path: Path, corrupt: Path):
     process = await start(tmp_path, "up", "--from-snapshot", str(corrupt), "--data-dir", "data")
-    _, said = await process.communicate()
+    _, error_output = await process.communicate()
     assert process.returncode == 1
-    assert re.match("apiserver: the (file has no hash: it is truncated|snapshot is corrupt)", said.decode()), (
-        said.decode()
+    assert re.match("apiserver: the (file has no hash: it is truncated|snapshot is corrupt)", error_output.decode()), (
+        error_output.decode()
     )
     assert not {file.name for file in (tmp_path / "data").iterdir()}  # noqa: ASYNC240

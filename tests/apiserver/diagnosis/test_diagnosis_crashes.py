@@ -20,7 +20,7 @@ RUNC = "failed to create containerd task: OCI runtime create failed: unable to s
 
 
 @pytest.fixture(autouse=True)
-def patient_reads(monkeypatch: pytest.MonkeyPatch) -> None:
+def long_read_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     """On a busy host, a log may take longer than the default timeout."""
     monkeypatch.setattr(crash_logs, "READ_TIMEOUT_S", WAIT_S)
     monkeypatch.setattr(crash_logs, "LOAD_BUDGET_S", WAIT_S)

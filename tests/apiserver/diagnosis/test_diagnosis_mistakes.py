@@ -99,7 +99,7 @@ def test_try_finds_mistakes_that_no_status_shows():
 
 
 def test_the_examples_get_no_warning():
-    manifests, _ = read_manifests([EXAMPLES])  # some YAML files configure other tools, and are no manifests
+    manifests, _ = read_manifests([EXAMPLES])  # some YAML files configure other tools, and are not manifests
     with LocalCluster(nodes=1, time="manual", devices="h100", server=SERVER) as kube:
         findings = kube._call(check_manifests, kube._inner, manifests)
     assert len(manifests) >= 30

@@ -35,10 +35,10 @@ def check(name: str, *questions: dict[str, str]) -> list[list[str]]:
 def test_each_mistake_gets_the_warning_in_its_comment():
     lines = (DATA / "dangling.yaml").read_text().splitlines()
     expected = [line.removeprefix("# ") for line in lines if line.startswith("# warning: ")]
-    tried, cluster, namespace, cron_job = check(
+    try_output, cluster, namespace, cron_job = check(
         "dangling.yaml", {}, {"namespace": "default"}, {"reference": "cronjob/nightly"}
     )
-    assert sorted(tried) == sorted(expected)
+    assert sorted(try_output) == sorted(expected)
     assert set(expected) <= set(cluster)
     assert {line for line in expected if "rolebinding/read" in line or "statefulset/db" in line} <= set(namespace)
     assert cron_job == [line.replace(" cronjob/nightly:", "") for line in expected if "cronjob/nightly" in line]

@@ -77,7 +77,7 @@ def why(kube: LocalCluster, *arguments: str) -> tuple[int, list[str]]:
     ],
     ids=str,
 )
-def test_a_custom_resource_is_judged_by_the_conventions(status: object, verdict: str):
+def test_a_custom_resource_is_evaluated_by_the_conventions(status: object, verdict: str):
     assert ReadinessExplainer({}, [cache("c", status, uid="1", generation=2)]).diagnose().verdict == verdict
 
 
@@ -93,7 +93,7 @@ def test_wait_names_the_pod_that_a_custom_resource_owns_through_other_kinds(kube
     assert [line.partition(":")[0] for line in kube.why().splitlines()] == ["deployment/web", "cache/c"]
 
 
-def test_a_failed_pod_is_only_history_for_an_owner_that_is_ready(kube: LocalCluster):
+def test_a_failed_pod_does_not_affect_an_owner_that_is_ready(kube: LocalCluster):
     _, owner = kube.apply([CRD, cache(status=conditions(Ready="True"))])
     failing = [container(command=["sh", "-c", "exit 5"])]
     kube.apply(pod(metadata=owned_by(owner), restartPolicy="Never", containers=failing))
@@ -103,7 +103,7 @@ def test_a_failed_pod_is_only_history_for_an_owner_that_is_ready(kube: LocalClus
     assert kube.why("cache/c") == "not Ready: pod/p: Error: exit code 5"
 
 
-def test_a_long_cycle_of_owners_ends():
+def test_a_long_ownership_cycle_terminates():
     ring = [cache(f"c{index}", conditions(Ready="True"), uid=str(index)) for index in range(2000)]
     for index, each in enumerate(ring):
         each["metadata"] |= owned_by(ring[index - 1])
@@ -157,7 +157,7 @@ def test_the_pods_of_a_deleted_node_are_not_ready():
         ]
 
 
-def test_a_running_job_is_no_problem_and_is_not_called_ready(kube: LocalCluster):
+def test_a_running_job_is_reported_as_in_progress(kube: LocalCluster):
     spec = pod_spec(restartPolicy="Never", containers=[container(command=["sleep", "3600"])])
     kube.apply(job(template={"spec": spec}))
     kube.advance(seconds=10)

@@ -169,7 +169,7 @@ def test_the_report_of_a_failed_test_keeps_causes_that_are_not_ours(tmp_path: Pa
     """One without frames, as that of an error in another process, and errors that are causes of each other."""
     suite = """
 def test_other_process(kube):
-    raise ValueError("no result") from KeyError("told by another process")
+    raise ValueError("no result") from KeyError("raised in another process")
 
 def test_circle(kube):
     try:
@@ -181,7 +181,7 @@ def test_circle(kube):
             raise first from second
 """
     report = run_pytest(tmp_path, suite)
-    assert "\nKeyError: 'told by another process'\n" in report
+    assert "\nKeyError: 'raised in another process'\n" in report
     assert "2 failed" in report
 
 

@@ -131,7 +131,7 @@ def test_a_cron_job_with_a_running_job_gets_no_second_run(simulate: Simulate):
     assert list(simulate(cron_job(), owned_by(builders.job("work-7"), "CronJob", "work")).placed) == ["work-7-0"]
 
 
-def test_priority_classes_decide_who_gets_the_room(simulate: Simulate):
+def test_priority_classes_decide_which_pods_are_scheduled(simulate: Simulate):
     high = {"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": {"name": "high"}, "value": 9}
     low = builders.deployment(name="low", template_spec=TWO_CPUS | {"priorityClassName": "typo"})
     urgent = builders.deployment(replicas=2, template_spec=TWO_CPUS | {"priorityClassName": "high"})

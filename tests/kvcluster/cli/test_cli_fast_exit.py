@@ -22,7 +22,7 @@ class Record:
 with fast_exit():
     kept = Record()
     atexit.register(print, "registered")
-    print("said", end=" ")
+    print("printed", end=" ")
     {end}
 """
 
@@ -40,7 +40,7 @@ with fast_exit():
 def test_a_fast_exit_keeps_exit_code_output_and_atexit_functions(end: str, code: int, error: str):
     command = [sys.executable, "-c", SCRIPT.format(end=end)]
     run = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_S, check=False)
-    assert (run.returncode, run.stdout) == (code, "said registered\n")
+    assert (run.returncode, run.stdout) == (code, "printed registered\n")
     assert error in run.stderr
 
 

@@ -8,14 +8,14 @@ from kvcluster.client import parse_endpoints
 
 
 class Proxy:
-    """Forwards connections to a server. `cut` resets them; with `is_swallowing`, the server gets nothing from the clients."""
+    """Forwards connections to a server. `cut` resets them; with `drops_requests`, the server gets nothing from the clients."""
 
     def __init__(self, target: str) -> None:
         self._target = parse_endpoints(target)[0]
         self._writers: list[asyncio.StreamWriter] = []
         self._tasks: list[asyncio.Task[None]] = []
         self._server: asyncio.Server | None = None
-        self.is_swallowing = False
+        self.drops_requests = False
         self.connections = 0
         self.swallowed = asyncio.Event()
         self.connected = asyncio.Event()
@@ -38,7 +38,7 @@ class Proxy:
     async def _pump(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, *, from_client: bool) -> None:
         try:
             while data := await reader.read(65536):
-                if from_client and self.is_swallowing:
+                if from_client and self.drops_requests:
                     self.swallowed.set()
                     continue
                 writer.write(data)

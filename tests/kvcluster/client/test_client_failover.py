@@ -78,7 +78,7 @@ async def wait_leaderless(client: RemoteClient) -> None:
         pass
 
 
-class ImpatientReader:
+class ShortReadTimeoutClient:
     """A client whose reads time out quickly and are retried, while its writes are sent once and may take long."""
 
     def __init__(self, client: RemoteClient) -> None:
@@ -148,7 +148,7 @@ async def test_blocking_client_fails_over(cluster: AsyncCluster, fault: str, rol
     await asyncio.to_thread(work)
 
 
-async def test_member_without_a_leader_costs_no_write_and_still_serves_local_reads(cluster: AsyncCluster):
+async def test_member_without_a_leader_fails_no_write_and_still_serves_local_reads(cluster: AsyncCluster):
     member, urls = await choose(cluster, "follower")
     await cluster.faults.partition(member)
     async with await connect(urls, timeout_s=WAIT_S) as client:
@@ -183,7 +183,7 @@ async def test_write_in_flight_does_not_raise_the_error_of_an_earlier_attempt(cl
     async with await connect([second.url, first.url], timeout_s=WAIT_S) as client:
         client._pool.fail_over(client._pool.endpoint)  # the connection to `second` stays open
         await first.stop()
-        second.is_swallowing = True
+        second.drops_requests = True
         client.timeout_s = SHORT_S
         with pytest.raises(OSError) as raised:
             await client.put(b"k", b"v")
@@ -210,8 +210,8 @@ async def test_standby_takes_over_a_lock_and_an_election(cluster: AsyncCluster, 
     async with (
         await connect(urls, timeout_s=WAIT_S) as first,
         await connect(urls, timeout_s=WAIT_S) as second,
-        Session(ImpatientReader(first), ttl_s=WAIT_S) as active,
-        Session(ImpatientReader(second), ttl_s=WAIT_S) as standby,
+        Session(ShortReadTimeoutClient(first), ttl_s=WAIT_S) as active,
+        Session(ShortReadTimeoutClient(second), ttl_s=WAIT_S) as standby,
     ):
         lock, election = Lock(active, b"lock"), Election(active, b"election")
         await lock.acquire()

@@ -60,10 +60,10 @@ async def test_resumed_watch_starts_where_it_was_created(remote: Client, proxy: 
     """This holds even if the connection was lost before the first event."""
     async with await connect(proxy.url) as client:
         watcher = await client.watch(key("a"))
-        proxy.is_swallowing = True
+        proxy.drops_requests = True
         proxy.cut()
         await remote.put(key("a"), b"1")
-        proxy.is_swallowing = False
+        proxy.drops_requests = False
         proxy.cut()
         assert await take_values(watcher, 1) == [1]
 
@@ -82,14 +82,14 @@ async def test_reads_are_retried_after_a_lost_connection(proxy: Proxy, key: Key)
 async def test_write_that_may_have_happened_is_not_retried(proxy: Proxy, key: Key):
     async with await connect(proxy.url) as client:
         await client.put(key("a"), b"1")
-        proxy.is_swallowing = True
+        proxy.drops_requests = True
         writing = asyncio.ensure_future(client.put(key("a"), b"2"))
         await proxy.swallowed.wait()
         proxy.cut()
         with pytest.raises(errors.ConnectionLostError) as lost:
             await writing
         assert lost.value.maybe_sent and isinstance(lost.value, ConnectionError)
-        proxy.is_swallowing = False
+        proxy.drops_requests = False
         found = await client.get(key("a"))
         assert found.kv is not None and found.kv.version == 1
 
@@ -97,7 +97,7 @@ async def test_write_that_may_have_happened_is_not_retried(proxy: Proxy, key: Ke
 async def test_calls_to_a_silent_server_time_out(proxy: Proxy, key: Key):
     async with await connect(proxy.url) as client:
         client.timeout_s = 0.1
-        proxy.is_swallowing = True
+        proxy.drops_requests = True
         with pytest.raises(TimeoutError):
             await client.get(key("a"))
         with pytest.raises(TimeoutError):
@@ -112,11 +112,11 @@ async def test_watch_leaves_a_connection_whose_pings_time_out(
     monkeypatch.setattr("kvcluster.client.channel.KEEPALIVE_S", 0.05)
     async with await connect(proxy.url) as client:
         watcher = await client.watch(key("a"))
-        proxy.is_swallowing = True
+        proxy.drops_requests = True
         before = proxy.connections
         while proxy.connections == before:
             await remote.put(key("other"), b"")
-        proxy.is_swallowing = False
+        proxy.drops_requests = False
         proxy.cut()
         await remote.put(key("a"), b"1")
         assert await take_values(watcher, 1) == [1]
@@ -174,7 +174,7 @@ async def test_endpoint_without_a_server_is_skipped(etcd_url: str, key: Key):
 async def test_read_fails_over_from_a_silent_endpoint(proxy: Proxy, etcd_url: str, key: Key):
     async with await connect([proxy.url, etcd_url], timeout_s=4) as client:
         await client.put(key("a"), b"1")
-        proxy.is_swallowing = True
+        proxy.drops_requests = True
         found = await client.get(key("a"))
         assert found.kv is not None and found.kv.value == b"1"
 

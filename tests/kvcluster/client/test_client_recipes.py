@@ -63,8 +63,8 @@ class LosingClient:
         return lose_response if name == self.method else call
 
 
-class HeldClient:
-    """A client that holds back the first call of one method, until `proceed` is set."""
+class DelayingClient:
+    """A client that delays the first call of one method, until `proceed` is set."""
 
     def __init__(self, client: Any, method: str) -> None:
         self.client = client
@@ -137,7 +137,7 @@ async def test_cancelled_acquire_removes_its_key(client: Any, key: Key):
 
 
 async def test_try_acquire_fails_if_its_key_is_deleted_meanwhile(client: Any, key: Key):
-    held = HeldClient(client, "range")
+    held = DelayingClient(client, "range")
     async with Session(held) as one, Session(client) as other:
         trying = asyncio.create_task(Lock(one, key("lock")).try_acquire())
         await held.is_held.wait()
@@ -150,7 +150,7 @@ async def test_try_acquire_fails_if_its_key_is_deleted_meanwhile(client: Any, ke
 async def test_waiter_whose_key_was_created_again_waits_at_its_new_place():
     async with AsyncCluster(members=1) as cluster:
         client = cluster.client()
-        held = HeldClient(client, "range")
+        held = DelayingClient(client, "range")
         async with Session(held) as one, Session(client) as other:
             waiting = asyncio.create_task(Lock(one, b"lock").acquire())
             await held.is_held.wait()
@@ -170,7 +170,7 @@ async def test_waiter_whose_key_was_created_again_waits_at_its_new_place():
 async def test_interrupted_cleanup_does_not_unlock_a_later_acquisition():
     async with AsyncCluster(members=1) as cluster:
         client = cluster.client()
-        held = HeldClient(client, "delete_if")
+        held = DelayingClient(client, "delete_if")
         async with Session(held) as one, Session(client) as other:
             lock = Lock(one, b"lock")
             await lock.acquire()

@@ -120,7 +120,7 @@ def test_the_outage_begins_at_the_last_contact_of_any_member():
     )[-2:] == ["m0 stepped down in term 1: quorum is not active", "m1 became leader in term 2, after 3.5 s without one"]
 
 
-def test_a_leadership_transfer_is_no_outage():
+def test_a_leadership_transfer_is_not_an_outage():
     assert build_timeline(
         (1, "m0 became leader at term 1"),
         (9, "m1 lost leader m0 at term 1, last heard 0.0 s ago"),

@@ -75,7 +75,7 @@ def acknowledge_before_sync(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(DiskStorage, "_call_or_fail", do)
 
 
-def tell_only_leaders_about_new_members(patch: pytest.MonkeyPatch) -> None:
+def notify_only_leaders_of_new_members(patch: pytest.MonkeyPatch) -> None:
     """After a membership change, the next leader still counts quorums of the original members."""
     apply = confchange.apply_conf_state
 
@@ -134,7 +134,7 @@ BUGS = {
     commit_alone: (1, "commit|lost"),
     keep_conflicting_entries: (3, "commit|lost"),
     acknowledge_before_sync: (0, "corrupt|lost"),
-    tell_only_leaders_about_new_members: (4, "after the last fault|commit"),
+    notify_only_leaders_of_new_members: (4, "after the last fault|commit"),
     skip_events_of_slow_watchers: (0, "watcher .* expected|background work"),
     send_old_events_to_watchers_of_future_revisions: (0, "watcher .* (after|needs)"),
     lose_deletes_in_compactions: (40, "revision .* expected"),

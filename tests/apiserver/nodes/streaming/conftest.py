@@ -63,14 +63,14 @@ class Process:
 class FakeKubelet:
     """Serves the streaming endpoints of a kubelet.
 
-    `started` holds its processes, and `heard` the lines that its port has received.
+    `started` holds its processes, and `received_lines` the lines that its port has received.
     """
 
     def __init__(self, directory: Path) -> None:
         self.path = directory / "kubelet.sock"
         self.started: list[Process] = []
         self.has_started = threading.Event()
-        self.heard: queue.SimpleQueue[bytes] = queue.SimpleQueue()
+        self.received_lines: queue.SimpleQueue[bytes] = queue.SimpleQueue()
 
     async def start(self) -> None:
         app = web.Application()
@@ -93,7 +93,7 @@ class FakeKubelet:
     async def _greet(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Responds to each line until the client closes its side."""
         while line := await reader.readline():
-            self.heard.put(line)
+            self.received_lines.put(line)
             writer.write(b"hello " + line)
         writer.close()
 

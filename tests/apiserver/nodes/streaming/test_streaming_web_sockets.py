@@ -107,7 +107,7 @@ def test_a_port_gets_what_has_arrived_before_the_client_hangs_up(kube, kubelet):
         assert [next(received), next(received)] == [(0, b"\x50\0"), (1, b"\x50\0")]
         messages.send(connection, 0, line)
         connection.shutdown()  # unread messages would reset the connection
-    while kubelet.heard.get(timeout=WAIT_S) != line:
+    while kubelet.received_lines.get(timeout=WAIT_S) != line:
         pass  # of an earlier test
 
 
